@@ -2,12 +2,26 @@
 //!
 //! `sha2` is Rust alone: whoever builds this crate by itself needs nothing else. Where the feature `ring` is on, it is
 //! ring's assembly: where a processor has no extensions for SHA, most of what a message costs is its digests, and they
-//! take half the time (`docs/performance.md`). With these extensions both use them.
+//! take half the time (`docs/performance.md`). With these extensions both use them, and what is digested in one go is
+//! left to `sha2`: most of it is short, and ring takes as long to begin and to end as to digest a frame's header.
 
 #[cfg(feature = "ring")]
 use ring::digest::Context as State;
 #[cfg(not(feature = "ring"))]
-use sha2::{Digest as _, Sha256 as State};
+use sha2::Sha256 as State;
+
+use sha2::Digest as _;
+
+#[cfg(all(feature = "ring", target_arch = "x86_64"))]
+cpufeatures::new!(extensions, "sha");
+
+/// See the module.
+fn prefers_ring() -> bool {
+    #[cfg(all(feature = "ring", target_arch = "x86_64"))]
+    return !extensions::get();
+    #[cfg(not(all(feature = "ring", target_arch = "x86_64")))]
+    return cfg!(feature = "ring");
+}
 
 /// A value in the making.
 #[derive(Clone)]
@@ -26,7 +40,18 @@ impl Sha256 {
     /// The value of these bytes alone.
     #[must_use]
     pub fn digest(bytes: &[u8]) -> [u8; 32] {
-        Self::new().chain_update(bytes).finalize()
+        Self::of_parts([bytes])
+    }
+
+    /// The value of these parts, one behind the other.
+    #[must_use]
+    pub fn of_parts<const N: usize>(parts: [&[u8]; N]) -> [u8; 32] {
+        if prefers_ring() {
+            return parts.iter().fold(Self::new(), Self::chain_update).finalize();
+        }
+        let mut state = sha2::Sha256::new();
+        parts.iter().for_each(|part| state.update(part));
+        state.finalize().into()
     }
 
     pub fn update(&mut self, bytes: impl AsRef<[u8]>) {

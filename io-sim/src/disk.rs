@@ -17,6 +17,7 @@ use crate::faults::{DiskErrors, DiskSpeed};
 use crate::random::Random;
 use crate::sector::Sector;
 
+mod cells;
 mod clash;
 mod forsaken;
 mod harm;
@@ -24,6 +25,7 @@ mod image;
 mod left;
 mod power;
 mod work;
+use cells::{Cell, Cells};
 pub use harm::Once;
 pub use image::Image;
 pub use left::Left;
@@ -50,7 +52,7 @@ pub enum Step {
 /// One data file.
 #[derive(Debug)]
 pub struct Disk {
-    cells: Vec<Cell>,
+    cells: Cells,
     /// Sectors with versions that are not durable.
     dirty: BTreeSet<usize>,
     /// Sectors of which the cache shows what a failed flush left.
@@ -121,29 +123,6 @@ pub struct DiskCounts {
 /// How many sectors count as written lately.
 const RECENT: usize = 128;
 
-#[derive(Debug, Default)]
-struct Cell {
-    durable: Option<Sector>,
-    /// What was durable before that.
-    before: Option<Sector>,
-    /// What reads see instead, and no flush writes.
-    forsaken: Option<Sector>,
-    /// Newer versions by the number of their write, ascending.
-    cached: Vec<(u64, Sector)>,
-}
-
-impl Cell {
-    /// What a read finds.
-    fn shown(&self) -> Option<&Sector> {
-        let newest = self.cached.last().map(|(_, sector)| sector);
-        newest.or(self.forsaken.as_ref()).or(self.durable.as_ref())
-    }
-
-    fn is_shown_as(&self, sector: &Sector) -> bool {
-        self.shown().is_some_and(|shown| shown.stamp() == sector.stamp())
-    }
-}
-
 #[derive(Debug)]
 enum Work {
     Read {
@@ -178,7 +157,7 @@ impl Disk {
     pub fn new(bytes: u64, speed: DiskSpeed, random: Random) -> Self {
         let sectors = usize::try_from(bytes).expect("simulated disks are small").div_ceil(SECTOR);
         Self {
-            cells: std::iter::repeat_with(Cell::default).take(sectors).collect(),
+            cells: Cells::blank(sectors),
             dirty: BTreeSet::new(),
             forsaken: BTreeSet::new(),
             in_flight: BTreeMap::new(),
@@ -207,14 +186,14 @@ impl Disk {
 
     /// Puts bytes where they are durable: formatting.
     pub fn format(&mut self, bytes: &[u8]) {
-        for (cell, bytes) in self.cells.iter_mut().zip(bytes.chunks(SECTOR)) {
-            cell.durable = Some(Sector::of(bytes));
+        for (at, bytes) in bytes.chunks(SECTOR).enumerate() {
+            self.cells[at].durable = Some(Sector::of(bytes));
         }
     }
 
     /// Another disk takes its place, formatted with these bytes. No process runs on it.
     pub fn replace(&mut self, bytes: &[u8]) {
-        self.cells.fill_with(Cell::default);
+        self.cells = Cells::blank(self.cells.len());
         (self.dirty, self.damaged, self.unreadable) = Default::default();
         (self.astray, self.lost, self.replaced, self.recent, self.forsaken) = Default::default();
         self.format(bytes);
@@ -385,9 +364,8 @@ impl Disk {
 
     fn read(&self, offset: u64, into: &mut [u8]) {
         let first = sector_at(offset);
-        assert!(into.len().div_ceil(SECTOR) <= self.cells.len() - first, "nothing is read behind the end");
-        for (cell, bytes) in self.cells[first..].iter().zip(into.chunks_mut(SECTOR)) {
-            match cell.shown() {
+        for (at, bytes) in (first..).zip(into.chunks_mut(SECTOR)) {
+            match self.cells[at].shown() {
                 Some(sector) => sector.read(bytes),
                 None => bytes.fill(0),
             }
@@ -405,8 +383,7 @@ impl Disk {
     /// Behind this nothing was ever written.
     #[must_use]
     pub fn reach(&self) -> u64 {
-        let is_written = |cell: &Cell| cell.durable.is_some() || !cell.cached.is_empty();
-        self.cells.iter().rposition(is_written).map_or(0, |last| ((last + 1) * SECTOR) as u64)
+        (self.cells.reach() * SECTOR) as u64
     }
 
     /// Reads, unless there is a sector among them that can't be.
@@ -441,9 +418,7 @@ impl Disk {
 
     /// The same, but the file has its place: the first `fixed` bytes, and up to where it was ever written. It can't grow.
     pub fn fill_behind(&mut self, until: Instant, fixed: u64) {
-        let was_written = |cell: &Cell| cell.durable.is_some() || !cell.cached.is_empty();
-        let end = self.cells.iter().rposition(was_written).map_or(0, |last| last + 1);
-        (self.full_until, self.full_from) = (until, end.max(sector_at(fixed)));
+        (self.full_until, self.full_from) = (until, self.cells.reach().max(sector_at(fixed)));
     }
 
     fn refuses_write(&mut self, now: Instant, sector: usize) -> Option<DiskError> {
@@ -495,7 +470,7 @@ impl Disk {
     /// All that lies on it, also below what is not durable yet.
     pub fn versions(&self) -> impl Iterator<Item = [u8; SECTOR]> {
         self.cells
-            .iter()
+            .touched()
             .flat_map(|cell| cell.durable.iter().chain(cell.cached.iter().map(|(_, sector)| sector)))
             .map(Sector::whole)
     }
@@ -503,8 +478,7 @@ impl Disk {
     /// Sectors of a range that were ever written.
     #[must_use]
     pub fn written(&self, range: Range<usize>) -> Vec<usize> {
-        let written = |at: &usize| self.cells[*at].durable.is_some() || !self.cells[*at].cached.is_empty();
-        range.filter(written).collect()
+        (range.start..range.end.min(self.cells.reach())).filter(|at| self.cells[*at].is_written()).collect()
     }
 
     /// Sectors of a range that were written lately.

@@ -14,6 +14,7 @@ pub mod apart;
 mod audit;
 pub mod branches;
 mod buffers;
+pub mod calls;
 mod clearing;
 pub mod clock;
 pub mod connections;

@@ -310,10 +310,11 @@ impl Clock for Outside {
 
 impl Network for Outside {
     fn send(&mut self, _: Address, to: Address, frame: Frame) {
-        let mut bytes = Vec::with_capacity(FRAME_HEADER + frame.body().len());
-        bytes.extend_from_slice(frame.header.as_bytes());
-        bytes.extend_from_slice(frame.body());
-        self.acts.push(Act::Send { to, command: frame.header.command(), bytes: bytes.into() });
+        let bytes = match frame.body() {
+            [] => frame.header.as_bytes().into(),
+            body => [frame.header.as_bytes(), body].concat().into(),
+        };
+        self.acts.push(Act::Send { to, command: frame.header.command(), bytes });
     }
 }
 

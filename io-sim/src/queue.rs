@@ -12,83 +12,81 @@ use tigerchat_core::types::Instant;
 use crate::network::Place;
 use crate::world::Event;
 
+/// When, the how manieth of all that were ever put here, and where it lies: one number, which is compared without a branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key(u128);
+
+impl Key {
+    const NEVER: Self = Self(u128::MAX);
+
+    fn at(self) -> Instant {
+        Instant((self.0 >> 64) as u64)
+    }
+
+    fn place(self) -> usize {
+        self.0 as u32 as usize
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Queue {
-    /// By process: when its turn comes, and its number among all that were ever put here.
-    turns: Vec<Option<(Instant, u64)>>,
-    /// When, the how manieth it is of all that were ever put here, and where it lies.
-    order: BinaryHeap<Reverse<(Instant, u64, usize)>>,
+    /// By process.
+    turns: Vec<Key>,
+    /// The first of them.
+    turn: Key,
+    order: BinaryHeap<Reverse<Key>>,
     events: Vec<Option<Event>>,
     /// Where nothing lies.
     free: Vec<usize>,
-    sequence: u64,
-    /// The first of the turns, unless it has to be looked for.
-    first: Option<(Instant, u64, Place)>,
+    sequence: u32,
 }
 
 impl Queue {
     pub(crate) fn new(processes: usize) -> Self {
-        let turns = vec![None; processes];
-        Self {
-            turns,
-            order: BinaryHeap::new(),
-            events: Vec::new(),
-            free: Vec::new(),
-            sequence: 0,
-            first: None,
-        }
+        let (turns, turn) = (vec![Key::NEVER; processes], Key::NEVER);
+        Self { turns, turn, order: BinaryHeap::new(), events: Vec::new(), free: Vec::new(), sequence: 0 }
+    }
+
+    fn key(&mut self, at: Instant, place: usize) -> Key {
+        self.sequence = self.sequence.checked_add(1).expect("a world has less than 2^32 events");
+        Key(u128::from(at.0) << 64 | u128::from(self.sequence) << 32 | place as u128)
     }
 
     /// Lets a process have its turn then, or when it was to have it, whichever comes first.
     pub(crate) fn plan_turn(&mut self, place: Place, at: Instant) {
-        if self.turns[place].is_none_or(|(planned, _)| at < planned) {
-            self.sequence += 1;
-            self.turns[place] = Some((at, self.sequence));
-            self.first = self
-                .first
-                .filter(|first| first.2 != place)
-                .map(|first| first.min((at, self.sequence, place)));
-        }
+        let key = self.key(at, place);
+        self.turns[place] = self.turns[place].min(key);
+        self.turn = self.turn.min(key);
     }
 
     pub(crate) fn forget_turn(&mut self, place: Place) {
-        (self.turns[place], self.first) = (None, None);
+        self.turns[place] = Key::NEVER;
+        self.turn = self.turns.iter().copied().fold(Key::NEVER, Key::min);
     }
 
     pub(crate) fn push(&mut self, at: Instant, event: Event) {
-        let place = match self.free.pop() {
-            Some(place) => {
-                self.events[place] = Some(event);
-                place
-            }
-            None => {
-                self.events.push(Some(event));
-                self.events.len() - 1
-            }
-        };
-        self.sequence += 1;
-        self.order.push(Reverse((at, self.sequence, place)));
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            self.events.len() - 1
+        });
+        self.events[place] = Some(event);
+        let key = self.key(at, place);
+        self.order.push(Reverse(key));
     }
 
     /// Takes the next event, unless that comes after `end`.
     pub(crate) fn next_until(&mut self, end: Instant) -> Option<(Instant, Event)> {
-        if self.first.is_none() {
-            let turns = self.turns.iter().zip(0..);
-            self.first = turns.filter_map(|(turn, place)| turn.map(|(at, number)| (at, number, place))).min();
+        let next = self.order.peek().map_or(self.turn, |Reverse(event)| self.turn.min(*event));
+        if next == Key::NEVER || next.at() > end {
+            return None;
         }
-        let turn = self.first;
-        let event = self.order.peek().map(|Reverse((at, number, _))| (*at, *number));
-        if let Some((at, number, place)) = turn.filter(|(at, ..)| *at <= end)
-            && event.is_none_or(|event| (at, number) < event)
-        {
-            (self.turns[place], self.first) = (None, None);
-            return Some((at, Event::Turn(place)));
+        if next == self.turn {
+            self.forget_turn(next.place());
+            return Some((next.at(), Event::Turn(next.place())));
         }
-        event.filter(|(at, _)| *at <= end)?;
-        let Reverse((at, _, place)) = self.order.pop()?;
-        self.free.push(place);
-        let event = self.events[place].take().expect("each key names its event");
-        Some((at, event))
+        self.order.pop();
+        self.free.push(next.place());
+        Some((next.at(), self.events[next.place()].take().expect("each key names its event")))
     }
 }
 

@@ -10,6 +10,7 @@ use tigerchat_core::store::layout::{PAYLOAD, SECTOR};
 use tigerchat_core::store::sealing::{
     BOUND, Envelope, NodeKeyBefore, SALT, Sealing, SectorKey, TAG, WRAPPED,
 };
+use tigerchat_core::store::sector::filled;
 
 use crate::random::Random;
 
@@ -204,6 +205,7 @@ impl OneWrite<'_> {
     }
 }
 
+/// Padding, of which most sectors of a log consist, stays as it is. Nobody here learns anything from its length.
 impl SectorKey for OneWrite<'_> {
     fn seal(&self, nonce: u32, bound: &[u8; BOUND], payload: &mut [u8; PAYLOAD]) -> [u8; TAG] {
         self.ledger.note(self.key, nonce);
@@ -220,14 +222,6 @@ impl SectorKey for OneWrite<'_> {
         self.flip(nonce, payload);
         whole
     }
-}
-
-/// Bytes before the zeros at the end, in steps: padding, of which most sectors of a log consist, stays as it is. Nobody here
-/// learns anything from its length.
-fn filled(payload: &[u8; PAYLOAD]) -> usize {
-    const STEP: usize = 64;
-    let is_blank = |step: &&[u8]| step.iter().fold(0, |seen, byte| seen | byte) == 0;
-    PAYLOAD - STEP * payload.rchunks_exact(STEP).take_while(is_blank).count()
 }
 
 fn mixed(one: u64, other: u64) -> u64 {

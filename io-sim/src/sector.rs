@@ -4,13 +4,12 @@
 //! thousands of them in several versions, and what makes worlds slow is memory that no cache holds.
 
 use tigerchat_core::store::layout::SECTOR;
+use tigerchat_core::store::sector::filled;
 
 /// Kept whole at the end: more than a trailer.
 const TAIL: usize = 128;
 /// Bytes at the very end that say to which write a sector belongs.
 const STAMP: usize = 32;
-/// Zeros before that are left out in steps of this.
-const STEP: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Sector(Box<[u8]>);
@@ -20,8 +19,7 @@ impl Sector {
     pub(crate) fn of(bytes: &[u8]) -> Self {
         match bytes.split_at_checked(SECTOR - TAIL) {
             Some((head, tail)) if bytes.len() == SECTOR => {
-                let zeros = head.rchunks_exact(STEP).take_while(|step| is_zero(step)).count();
-                Self([&head[..head.len() - zeros * STEP], tail].concat().into())
+                Self([&head[..filled(head)], tail].concat().into())
             }
             _ => {
                 let mut whole = [0; SECTOR];
@@ -62,16 +60,15 @@ impl Sector {
     }
 }
 
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().fold(0, |seen, byte| seen | byte) == 0
-}
-
 #[cfg(test)]
 mod tests {
     use tigerchat_core::store::sector::{self, Place, Stamp, Zone};
     use tigerchat_core::types::{ClusterId, ShardId};
 
     use super::*;
+
+    /// Zeros are left out in steps of this.
+    const STEP: usize = 64;
 
     #[test]
     fn what_is_read_is_what_was_written_and_padding_takes_no_room() {

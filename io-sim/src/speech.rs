@@ -214,8 +214,8 @@ pub(crate) fn first_frame(bytes: &[u8]) -> Option<(&[u8], usize)> {
 }
 
 pub(crate) fn key_text(key: Key) -> String {
-    let digit = |of: u8| char::from(b"0123456789abcdef"[usize::from(of)]);
-    key.0.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+    let digits = key.0.map(|byte| [byte >> 4, byte & 15].map(|value| DIGITS[usize::from(value)]));
+    String::from_utf8(digits.concat()).expect("digits")
 }
 
 fn big<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
@@ -228,20 +228,25 @@ fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D:
     if text.len() != 2 * N {
         return Err(serde::de::Error::custom("digits are missing"));
     }
-    for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        let value = digit(digits[0]).zip(digit(digits[1])).map(|(high, low)| high << 4 | low);
-        *byte = value.ok_or_else(|| serde::de::Error::custom("a digit is none"))?;
+    let mut seen = 0;
+    for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
+        let [high, low] = digits.map(|digit| VALUES[usize::from(digit)]);
+        *byte = high << 4 | low;
+        seen |= high | low;
     }
-    Ok(bytes)
+    if seen < 16 { Ok(bytes) } else { Err(serde::de::Error::custom("a digit is none")) }
 }
 
-fn digit(text: u8) -> Option<u8> {
-    match text {
-        b'0'..=b'9' => Some(text - b'0'),
-        b'a'..=b'f' => Some(text - b'a' + 10),
-        _ => None,
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+/// Of each byte as a digit; more than 15 where it is none.
+static VALUES: [u8; 256] = {
+    let (mut values, mut value) = ([u8::MAX; 256], 0);
+    while value < 16 {
+        values[DIGITS[value as usize] as usize] = value;
+        value += 1;
     }
-}
+    values
+};
 
 fn digest<'de, D: Deserializer<'de>>(from: D) -> Result<Digest, D::Error> {
     hex(from).map(Digest)
@@ -253,7 +258,7 @@ fn some_digest<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Digest>, D::
 
 /// Whether a line tells who types that it is no longer in its room: history went on without it.
 pub(crate) fn is_out(line: &[u8]) -> bool {
-    line.starts_with(format!("! {} ", ErrorCode::PositionGone.code()).as_bytes())
+    line.starts_with(b"!") && line.starts_with(format!("! {} ", ErrorCode::PositionGone.code()).as_bytes())
 }
 
 /// What users say in messages.

@@ -12,6 +12,7 @@ use tigerchat_core::io::Transport;
 use tigerchat_core::types::{ConnectionId, Instant};
 use tigerchat_core::wire::chat::Key;
 
+use crate::calls::ByCall;
 use crate::clock::wall;
 use crate::connections::Connections;
 use crate::erasing::{Erasers, Erasure};
@@ -40,7 +41,7 @@ const LINEARIZABLE: Ppm = 400_000;
 pub struct Users {
     pub(crate) users: Vec<User>,
     pub(crate) rooms: Vec<String>,
-    calls: BTreeMap<CallId, Call>,
+    calls: ByCall<Call>,
     /// Those that waited for others of their user, and whose turn it is.
     turn: Vec<CallId>,
     pub(crate) next_call: u64,
@@ -208,7 +209,7 @@ impl Users {
         Self {
             users: (0..).zip(kinds).map(user).collect(),
             rooms: (0..work.rooms).map(|room| format!("room{room}")).collect(),
-            calls: BTreeMap::new(),
+            calls: ByCall::default(),
             turn: Vec::new(),
             next_call: 1,
             work,
@@ -271,8 +272,7 @@ impl Users {
 
     /// Somebody was told of a message at this place.
     pub(crate) fn saw_head(&mut self, room: &str, seq: u64) {
-        let head = self.heads.entry(room.to_owned()).or_default();
-        *head = seq.max(*head);
+        self.heads.entry(room.to_owned()).and_modify(|head| *head = seq.max(*head)).or_insert(seq);
     }
 
     /// Begins a call; it is asked when there is a connection.

@@ -14,7 +14,6 @@ pub mod coverage;
 pub mod distribution;
 pub mod junit;
 pub mod marks;
-pub mod memory;
 pub mod progress;
 pub mod report;
 pub mod run;

@@ -11,7 +11,6 @@ use io_sim::{Plan, Recipe};
 use tigerchat_core::wire::entry::Digest;
 use vopr::args::Args;
 use vopr::junit;
-use vopr::memory::prefer_large_pages;
 use vopr::progress::Progress;
 use vopr::report::Report;
 use vopr::run::{asked_for, catch_panics, play_scenario, run_recipe, run_seed, tell_recipe};
@@ -21,8 +20,12 @@ use vopr::swarm::{self, Failure, Harvest, Orders};
 use vopr::tell::tell;
 use vopr::trace::{Heading, Recorder};
 
+/// Worlds allocate small things all the time, and touch tens of megabytes without any order: this one is quick at the first, and
+/// asks for large pages.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
-    prefer_large_pages();
     let args = Args::parse();
     let Some(plan) = Plan::named(&args.plan) else {
         let known: Vec<_> = Plan::ALL.iter().map(|plan| plan.name).collect();

@@ -66,6 +66,8 @@ pub enum Found {
 
 /// What is digested of a payload is a multiple of this.
 const STEP: usize = 64;
+/// Long padding is looked at in so many bytes at once.
+const STRIDE: usize = 8 * STEP;
 
 const TAG: usize = PAYLOAD;
 const SALT: usize = TAG + 16;
@@ -235,30 +237,37 @@ pub fn payloads(image: &[u8]) -> impl Iterator<Item = &[u8]> {
     image.chunks_exact(SECTOR).map(|sector| &sector[..PAYLOAD])
 }
 
-/// Bytes of a payload before the zeros at its end, in steps of [`STEP`]: most sectors of a log are mostly padding,
+/// Bytes of a payload before the zeros at its end, which are taken off 64 at a time: most sectors of a log are mostly padding,
 /// and looking for zeros costs a tenth of digesting them.
-fn filled(payload: &[u8]) -> u32 {
-    let zeros = payload.rchunks_exact(STEP).take_while(|step| is_zero(step)).count();
-    u32::try_from(payload.len() - zeros * STEP).expect("a payload is small")
+#[must_use]
+pub fn filled(payload: &[u8]) -> usize {
+    without_zeros::<STEP>(without_zeros::<STRIDE>(payload)).len()
+}
+
+fn without_zeros<const BY: usize>(mut bytes: &[u8]) -> &[u8] {
+    while let Some((before, last)) = bytes.split_last_chunk::<BY>()
+        // Without a way out in between, the processor looks at many words at once.
+        && last.as_chunks().0.iter().fold(0, |seen, word| seen | u64::from_ne_bytes(*word)) == 0
+    {
+        bytes = before;
+    }
+    bytes
 }
 
 /// Whole steps at once: a look at each byte by itself is several times as slow, and most of a new log is zero.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
-    let (steps, rest) = bytes.as_chunks::<STEP>();
-    let any = |bytes: &[u8]| bytes.iter().fold(0, |seen, byte| seen | byte);
-    steps.iter().all(|step| any(step) == 0) && any(rest) == 0
+    bytes[..filled(bytes)].iter().rev().all(|byte| *byte == 0)
 }
 
 fn tag(place: Place<'_>, offset: u64, sector: &[u8]) -> [u8; 16] {
-    let filled = filled(&sector[..PAYLOAD]);
+    let filled = u32::try_from(filled(&sector[..PAYLOAD])).expect("a payload is small");
     let mut head = [0; 32 + SECTOR - SALT];
     head[..16].copy_from_slice(&place.cluster.0.to_le_bytes());
     head[16..20].copy_from_slice(&place.shard.0.to_le_bytes());
     head[20..28].copy_from_slice(&offset.to_le_bytes());
     head[28..28 + SECTOR - SALT].copy_from_slice(&sector[SALT..]);
     head[28 + SECTOR - SALT..].copy_from_slice(&filled.to_le_bytes());
-    let digest: [u8; 32] =
-        Sha256::new().chain_update(head).chain_update(&sector[..filled as usize]).finalize();
+    let digest = Sha256::of_parts([&head, &sector[..filled as usize]]);
     let (tag, _) = digest.split_first_chunk::<16>().expect("32 bytes hold 16");
     *tag
 }

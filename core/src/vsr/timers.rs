@@ -56,21 +56,27 @@ const TIMERS: [Timer; 14] = [
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     at: [Option<Instant>; TIMERS.len()],
+    /// The nearest of them: it is asked for several times in each turn, and changes in few.
+    next: Option<(Instant, Timer)>,
 }
 
 impl Timers {
     pub(super) fn set(&mut self, timer: Timer, at: Instant) {
+        self.clear(timer);
         self.at[timer as usize] = Some(at);
+        self.next = Some(self.next.map_or((at, timer), |next| next.min((at, timer))));
     }
 
     /// Moves a timer nearer, never farther.
     pub(super) fn hasten(&mut self, timer: Timer, at: Instant) {
-        let slot = &mut self.at[timer as usize];
-        *slot = Some(slot.map_or(at, |old| old.min(at)));
+        self.set(timer, self.at[timer as usize].map_or(at, |old| old.min(at)));
     }
 
     pub(super) fn clear(&mut self, timer: Timer) {
         self.at[timer as usize] = None;
+        if self.next.is_some_and(|(_, next)| next == timer) {
+            self.next = TIMERS.iter().filter_map(|timer| Some((self.at[*timer as usize]?, *timer))).min();
+        }
     }
 
     pub(super) fn is_set(&self, timer: Timer) -> bool {
@@ -78,7 +84,7 @@ impl Timers {
     }
 
     pub(super) fn next(&self) -> Option<(Instant, Timer)> {
-        TIMERS.iter().filter_map(|timer| Some((self.at[*timer as usize]?, *timer))).min()
+        self.next
     }
 
     /// Takes one timer that is due.

@@ -35,8 +35,7 @@ impl Disk {
     /// The last durable write to the sectors of `from` went to `to` and those behind it: what was there is gone, and where
     /// it belongs lies what lay there before.
     pub fn misdirect(&mut self, from: Range<usize>, to: usize) -> bool {
-        let astray: Vec<Option<Sector>> =
-            self.cells[from.clone()].iter().map(|cell| cell.durable.clone()).collect();
+        let astray: Vec<Option<Sector>> = from.clone().map(|at| self.cells[at].durable.clone()).collect();
         if to + astray.len() > self.cells.len() || !self.lose_write(from) {
             return false;
         }

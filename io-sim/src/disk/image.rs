@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Cell, Disk, Harm};
+use super::{Cells, Disk, Harm};
 use crate::sector::Sector;
 use tigerchat_core::store::layout::SECTOR;
 
@@ -33,15 +33,17 @@ impl Disk {
     /// As after a loss of power at this moment that keeps nothing but what was flushed.
     #[must_use]
     pub fn image(&self) -> Image {
-        let sectors = self.cells.iter().map(|cell| cell.durable.clone()).collect();
+        let sectors = self.cells.touched().map(|cell| cell.durable.clone()).collect();
         let (damaged, lost, unreadable) = (self.damaged.clone(), self.lost.clone(), self.unreadable.clone());
         Image { sectors, damaged, lost, unreadable }
     }
 
     /// It is as it was then. No process runs on it.
     pub fn put_back(&mut self, image: Image) {
-        let cells = image.sectors.into_iter().map(|durable| Cell { durable, ..Cell::default() });
-        self.cells = cells.collect();
+        self.cells = Cells::blank(self.cells.len());
+        for (at, durable) in image.sectors.into_iter().enumerate() {
+            self.cells[at].durable = durable;
+        }
         self.replaced = BTreeSet::new();
         (self.damaged, self.lost, self.unreadable) = (image.damaged, image.lost, image.unreadable);
         (self.dirty, self.astray, self.recent, self.forsaken) = Default::default();

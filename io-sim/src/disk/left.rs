@@ -61,7 +61,7 @@ impl Disk {
             let is = |sector: &Sector| sector.stamp() == (op, view, index);
             cell.durable.as_ref().is_some_and(is) && newer.all(is)
         };
-        if self.cells[all].iter().zip(0..).all(is_of_it) { Left::Whole } else { Left::Nothing }
+        if all.map(|at| &self.cells[at]).zip(0..).all(is_of_it) { Left::Whole } else { Left::Nothing }
     }
 
     /// The op and view of the entry of which a read finds a part here.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use io_sim::calls::ByCall;
 use io_sim::history::{CallId, Final, Observation, Violation, What};
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::wire::chat::Key;
@@ -24,7 +25,7 @@ pub struct Durability {
     config_of: BTreeMap<u64, u32>,
     /// The last op that was executed for the first time, and whose disks had it then.
     last: Option<(u64, Vec<ReplicaId>)>,
-    calls: BTreeMap<CallId, (String, Key)>,
+    calls: ByCall<(String, Key)>,
     /// What was promised, by room and sequence.
     acknowledged: BTreeMap<(String, u64), Promise>,
     /// The highest op that was found on disks.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use io_sim::calls::ByCall;
 use io_sim::history::{CallId, Final, Observation, SeenMessage, Violation, What};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::wire::chat::Key;
@@ -18,7 +19,7 @@ type Scope = (Key, String, String);
 
 #[derive(Debug, Default)]
 pub struct ExactlyOnce {
-    calls: BTreeMap<CallId, (Scope, Vec<u8>)>,
+    calls: ByCall<(Scope, Vec<u8>)>,
     /// The sequence under which each key was seen, by anyone and in any way, and the first message that had a body.
     places: BTreeMap<Scope, u64>,
     bodies: BTreeMap<Scope, Arc<SeenMessage>>,

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use io_sim::calls::ByCall;
 use io_sim::history::{CallId, Final, Observation, SeenMessage, UserId, Violation, What};
 use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
@@ -27,7 +28,7 @@ type Scope = (Key, String, String);
 
 #[derive(Debug, Default)]
 pub struct Linearizability {
-    calls: BTreeMap<CallId, Scope>,
+    calls: ByCall<Scope>,
     /// By key: the contents that were sent under it. More than one is a conflict that the room resolves.
     intents: BTreeMap<Scope, Vec<Intent>>,
     acknowledged: BTreeMap<Scope, Answer>,
@@ -36,7 +37,7 @@ pub struct Linearizability {
     /// The same for each user: the floor of their reads.
     seen: BTreeMap<UserId, BTreeMap<String, u64>>,
     /// The floor that a read had when it was asked.
-    reads: BTreeMap<CallId, u64>,
+    reads: ByCall<u64>,
     witnessed: Ledger,
 }
 

@@ -238,7 +238,7 @@ fn gather(
             return Err(Fault::Damaged);
         }
     }
-    if out[size..].iter().any(|byte| *byte != 0) {
+    if !sector::is_zero(&out[size..]) {
         return Err(Fault::Another);
     }
     out.truncate(size);
