@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::wire::retention::FOREVER;
 
 use crate::disk::Mode;
-use crate::launch::Size;
+use crate::launch::{Size, UNITS_KIB};
 use crate::operator::retention::{Age, Count};
 use crate::signing::PublicKey;
 use crate::texts::{At, Chain, Period};
@@ -129,7 +130,7 @@ pub struct Format {
         value_name = "FILE",
         conflicts_with_all = [
             "size", "retain_messages", "retain_age", "threads", "rooms", "keys", "present", "log_entries", "file_max",
-            "replicas", "replication_quorum"
+            "entry_size", "block_size", "replicas", "replication_quorum"
         ]
     )]
     pub like: Option<PathBuf>,
@@ -192,7 +193,7 @@ pub struct FormatLimits {
     #[arg(long, value_name = "NUMBER")]
     pub present: Option<u32>,
     /// Entries that the log has room for, an even number: half as many at most are executed again after a start. Each takes
-    /// its place on the disk at once, 128 KiB, of `--size dev` 64. The same for all replicas of the shard. Without it 8192, of
+    /// its place on the disk at once: --entry-size. The same for all replicas of the shard. Without it 8192, of
     /// `--size dev` 256.
     #[arg(long, value_name = "NUMBER")]
     pub log_entries: Option<u32>,
@@ -200,6 +201,21 @@ pub struct FormatLimits {
     /// for all replicas of the shard. Without it 1024, of `--size dev` 4.
     #[arg(long, value_name = "GIB")]
     pub file_max: Option<u32>,
+    /// The largest entry of the log, which is one batch of requests: 64, 128, 256 or 512. The same for all replicas of the shard.
+    /// Without it 128, of `--size dev` 64.
+    #[arg(long, value_name = "KIB", value_parser = sectors_of_kib)]
+    pub entry_size: Option<u32>,
+    /// A block of history or tables, which is read and repaired as a whole: 64, 128, 256 or 512, and no more than --entry-size.
+    /// Larger ones make indexes smaller, the cache of 256 blocks larger, and a cold page read more. The same for all replicas of
+    /// the shard. Without it 64.
+    #[arg(long, value_name = "KIB", value_parser = sectors_of_kib)]
+    pub block_size: Option<u32>,
+}
+
+fn sectors_of_kib(text: &str) -> Result<u32, String> {
+    let kib = text.parse().ok().filter(|kib| UNITS_KIB.contains(kib));
+    kib.map(|kib| (kib * 1024 / SECTOR) as u32)
+        .ok_or_else(|| format!("expected one of {UNITS_KIB:?}, found {text}"))
 }
 
 impl FormatLimits {
@@ -212,9 +228,11 @@ impl FormatLimits {
         limits.keys = self.keys.unwrap_or(limits.keys);
         limits.present = self.present.unwrap_or(limits.present);
         layout.wal_slots = self.log_entries.unwrap_or(layout.wal_slots);
-        let blocks = |gib: u32| (u64::from(gib) << 30) / layout.grid().block_bytes() as u64;
-        let blocks = self.file_max.map(|gib| u32::try_from(blocks(gib)).unwrap_or(u32::MAX));
-        layout.blocks_max = blocks.unwrap_or(layout.blocks_max);
+        let of_size = u64::from(layout.blocks_max) * layout.grid().block_bytes() as u64;
+        let file_max = self.file_max.map_or(of_size, |gib| u64::from(gib) << 30);
+        layout.slot_sectors = self.entry_size.unwrap_or(layout.slot_sectors);
+        layout.block_sectors = self.block_size.unwrap_or(layout.block_sectors);
+        layout.blocks_max = u32::try_from(file_max / layout.grid().block_bytes() as u64).unwrap_or(u32::MAX);
     }
 }
 
@@ -264,7 +282,7 @@ pub struct Edge {
     /// A file of lines `USER SHA256`, as `tigerchat token` prints them.
     #[arg(long)]
     pub tokens: PathBuf,
-    /// The size that the replicas were formatted with.
+    /// The --size that the replicas were formatted with: requests are no larger than its entries.
     #[arg(long, value_enum, default_value_t = Size::Standard)]
     pub size: Size,
 }

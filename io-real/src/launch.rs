@@ -9,7 +9,7 @@ use tigerchat_core::chat::{Chat, Limits, shape_is_sane};
 use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, TokenEntry};
 use tigerchat_core::errors::{Entry, ErrorCode};
 use tigerchat_core::io::FileId;
-use tigerchat_core::pool::Pool;
+use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::store::layout::{Layout, SUPERBLOCK_ZONE};
 use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
@@ -32,6 +32,11 @@ pub const SHARD: ShardId = ShardId(1);
 const FILE: FileId = FileId(0);
 /// Frames on their way in and out, of each size.
 const FRAMES: usize = 64 + WAITING_MAX;
+
+/// What entries and blocks may be formatted with. The least holds three of the largest messages.
+pub const UNITS_KIB: [usize; 4] = [64, 128, 256, 512];
+/// Bytes of the largest payload that any shard sends.
+const PAYLOAD_MAX: usize = UNITS_KIB[UNITS_KIB.len() - 1] * 1024;
 
 /// Random bytes from the operating system.
 pub fn entropy<const N: usize>() -> [u8; N] {
@@ -162,11 +167,11 @@ pub fn key_for(
     }
 }
 
-/// Whether a file is one of those that nobody minds to lose, or to show. How large entries are can't be chosen but by
-/// the size.
+/// Whether a file is one of those that nobody minds to lose, or to show. By how many blocks it grows can't be chosen
+/// but by the size.
 pub fn is_dev(config: &ShardConfig) -> bool {
     let dev = shard_config(config.cluster, config.replica, Size::Dev).layout;
-    config.layout.slot_sectors == dev.slot_sectors
+    config.layout.grid_step == dev.grid_step
 }
 
 /// Makes a replica's data file, sealed if there is a key.
@@ -307,7 +312,10 @@ pub fn edge(plan: EdgePlan) -> Result<Reactor, String> {
     let mut limits = EdgeLimits::for_shard(entry_max, window);
     limits.connections = limits.connections.min(sockets::room_for_clients()?);
     let edge = EdgeId(u64::from_le_bytes(entropy()) | 1);
-    let pool = Pool::lazy(&limits.pool_classes(FRAMES));
+    // The shard's entries may be larger than our requests, and so are its answers then.
+    let mut classes = limits.pool_classes(FRAMES);
+    classes.push(Class { size: PAYLOAD_MAX, count: FRAMES });
+    let pool = Pool::lazy(&classes);
     let replicas: Vec<(u16, SocketAddr)> =
         replicas.iter().filter_map(|at| Some((at.id?, at.socket))).collect();
     let known = replicas.iter().map(|(id, socket)| (replica_address(*id), *socket, true)).collect();
@@ -316,7 +324,7 @@ pub fn edge(plan: EdgePlan) -> Result<Reactor, String> {
         me: Address::Edge(edge),
         listener: None,
         known,
-        payload_max: entry_max.max(64 * 1024),
+        payload_max: PAYLOAD_MAX,
         ws: Some(ws),
         line,
         frame_max: limits.frame as usize,

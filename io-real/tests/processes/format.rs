@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use crate::house::process::tigerchat;
+use crate::house::process::{tigerchat, wait_until};
+use crate::house::shard::Shard;
 use serde_json::{Value, json};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
@@ -88,6 +89,8 @@ fn what_format_is_told_of_a_shard_is_kept_in_its_file() {
         &["--log-entries", "14"],
         &["--log-entries", "33"],
         &["--file-max", "0"],
+        &["--entry-size", "100"],
+        &["--block-size", "128"],
     ] {
         let refused = format(wrong);
         let said = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -107,4 +110,33 @@ fn what_format_is_told_of_a_shard_is_kept_in_its_file() {
     assert!(shown.contains("limits: 50 rooms, 600 keys, 70 present, 17 threads"), "{shown}");
     assert!(shown.contains("limits: 5000 messages of each room are kept, for 7776000 s"), "{shown}");
     let _ = std::fs::remove_dir_all(&folder);
+}
+
+/// The edge is told nothing of these sizes. One replica misses all, gets it as blocks, and is needed for a quorum then.
+#[test]
+fn a_shard_serves_with_the_largest_entries_and_blocks() {
+    let mut shard = Shard::formatted("large-units");
+    for replica in 0..3 {
+        std::fs::remove_file(shard.file(replica)).unwrap();
+        shard.format(replica, &["--entry-size", "512", "--block-size", "512", "--log-entries", "16"]);
+    }
+    let layout = superblock(&shard.file(0)).config.layout;
+    assert_eq!((layout.slot_sectors, layout.block_sectors, layout.file_size_max() >> 30), (128, 128, 4));
+    (0..3).for_each(|replica| shard.begin(replica));
+    shard.start_edge();
+    shard.open_room();
+    shard.replicas[2] = None;
+    let body = json!("x".repeat(15_000));
+    (0..40).for_each(|_| shard.publish(&body));
+    shard.begin(2);
+    shard.replicas[0] = None;
+    shard.publish(&body);
+    let mut messages = None;
+    wait_until("a page is served", || {
+        let page = shard.rpc(&json!({"id": 1, "history": {"room": "general", "from": "1", "limit": 30}}));
+        messages = page.and_then(|page| page["history"]["messages"].as_array().cloned());
+        messages.is_some()
+    });
+    let messages = messages.expect("waited for");
+    assert!(!messages.is_empty() && messages.iter().all(|one| one["body"] == body));
 }
