@@ -266,29 +266,68 @@ fn h23_a_voter_on_a_new_disk_gets_no_vote_by_the_word_of_who_is_behind() {
     assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
 }
 
+fn promote_behind_the_back_of_0(cluster: &mut Cluster) {
+    cut(cluster, &[0], &[1, 2, 3, 4]);
+    while cluster.primary() == Some(0) {
+        cluster.pass(Duration::from_millis(1));
+    }
+    assert_eq!(cluster.change(&promote(4)), None);
+    cut(cluster, &[3], &[1, 2, 4]);
+    cluster.register();
+    cluster.publish(50).expect("acknowledged by 1, 2 and 4");
+}
+
+fn join_0_as_a_standby(cluster: &mut Cluster) {
+    cluster.cut.clear();
+    cut(cluster, &[0, 4], &[1, 2, 3]);
+    cluster.start(4);
+    cluster.pass(LONG);
+    assert_eq!(cluster.replica(4).members().voters().count(), 4, "by 0 it is a standby");
+    cluster.cut.clear();
+}
+
 /// 4 was promoted, has acknowledged a message, and has lost its disk since. The new one joins by the word of a primary that is
 /// deposed and does not know it: it is a standby there. When it hears of its vote, it hears of the other disk too.
 #[test]
 fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_ends_when_it_hears_of_its_vote() {
     let mut cluster = with_standbys(4, 1);
-    cut(&mut cluster, &[0], &[1, 2, 3, 4]);
-    while cluster.primary() == Some(0) {
-        cluster.pass(Duration::from_millis(1));
-    }
-    assert_eq!(cluster.change(&promote(4)), None);
-    cut(&mut cluster, &[3], &[1, 2, 4]);
-    cluster.register();
-    cluster.publish(50).expect("acknowledged by 1, 2 and 4");
+    promote_behind_the_back_of_0(&mut cluster);
     cluster.format_to_join(4);
-    cluster.cut.clear();
-    cut(&mut cluster, &[0, 4], &[1, 2, 3]);
-    cluster.start(4);
-    cluster.pass(LONG);
-    assert_eq!(cluster.replica(4).members().voters().count(), 4, "by 0 it is a standby");
-    cluster.cut.clear();
+    join_0_as_a_standby(&mut cluster);
     cluster.pass(LONG);
     assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
     assert!(cluster.primary().is_some());
+}
+
+/// The same, but nobody is left who remembers the other disk: the members themselves say whose the vote is, at each start.
+#[test]
+fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
+    let mut cluster = with_standbys(4, 1);
+    promote_behind_the_back_of_0(&mut cluster);
+    cluster.format_to_join(4);
+    join_0_as_a_standby(&mut cluster);
+    (1..=3).for_each(|at| cluster.crash(at));
+    cluster.start(3);
+    for _ in 0..2 {
+        cluster.pass(LONG);
+        assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+        assert_eq!(cluster.primary(), None, "0, 3 and 4 lack the message");
+        cluster.crash(4);
+        cluster.start(4);
+    }
+}
+
+/// A snapshot of a standby is the disk that was promoted, by its id. What the others heard of the voter tells them apart.
+#[test]
+fn h23_a_snapshot_of_a_standby_ends_when_it_hears_of_its_vote() {
+    let mut cluster = with_standbys(4, 1);
+    let older = cluster.outside[4].disk.clone();
+    promote_behind_the_back_of_0(&mut cluster);
+    cluster.crash(4);
+    cluster.outside[4].disk = older;
+    join_0_as_a_standby(&mut cluster);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
 }
 
 /// One voter less than there were, and both quorums of all that are left: any other change makes them smaller again.

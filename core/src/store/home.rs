@@ -16,6 +16,9 @@ pub struct Home {
 }
 
 impl Home {
+    /// Reads back as none.
+    pub(super) const NOWHERE: Self = Self { inode: 0, made: 0 };
+
     /// Whether a file that lay there lies here now: by what both say.
     #[must_use]
     pub fn is(&self, other: &Self) -> bool {
@@ -31,7 +34,7 @@ impl Home {
         }
     }
 
-    /// What stands behind all else in a superblock: perhaps zeros, perhaps nothing.
+    /// What stands behind the suffix of a superblock: perhaps zeros, perhaps nothing.
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Option<Self>, Malformed> {
         if reader.is_empty() {
             return Ok(None);

@@ -30,7 +30,7 @@ use crate::chat::Limits;
 use crate::errors::ErrorCode;
 use crate::types::{ClusterId, FIRST_RELEASE, ReplicaId, ShardId};
 use crate::vsr::SUFFIX_MAX;
-use crate::vsr::membership::Members;
+use crate::vsr::membership::{DiskId, Members};
 use crate::vsr::release::WrongRelease;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader};
@@ -163,6 +163,8 @@ pub struct Superblock {
     pub suffix: Vec<EntryHeader>,
     /// Where the file lay when a replica was last started on it; none before the first start.
     pub home: Option<Home>,
+    /// Of a file that was made to join, from its first start on.
+    pub disk: Option<DiskId>,
 }
 
 /// Why a data file can't be opened.
@@ -317,6 +319,7 @@ impl Superblock {
             birth: Birth::Born,
             suffix,
             home: None,
+            disk: None,
         }
     }
 
@@ -332,6 +335,14 @@ impl Superblock {
         self.suffix.iter().for_each(|header| bytes.extend_from_slice(header.as_bytes()));
         let Digest(digest) = Digest::of(&bytes);
         u64::from_le_bytes(digest[..8].try_into().expect("8 bytes"))
+    }
+
+    /// Whether the members give this replica a vote that another disk has earned (H23). A file that was restored has no id of its
+    /// own: it is born with the others, and takes the place of whichever disk its backup names.
+    #[must_use]
+    pub fn has_vote_of_another_disk(&self) -> bool {
+        let promoted = self.members.get(self.config.replica).and_then(|member| member.disk);
+        promoted.zip(self.disk).is_some_and(|(promoted, own)| promoted != own)
     }
 
     /// The whole superblock zone, all copies alike: what `format` writes at offset 0.
@@ -419,7 +430,9 @@ impl Superblock {
         let headers = u32::try_from(self.suffix.len()).expect("bounded above");
         out.extend_from_slice(&headers.to_le_bytes());
         self.suffix.iter().for_each(|header| out.extend_from_slice(header.as_bytes()));
-        Home::encode(self.home.as_ref(), &mut out);
+        // What is not there takes no room, unless something follows it.
+        Home::encode(self.home.or(self.disk.and(Some(Home::NOWHERE))).as_ref(), &mut out);
+        out.extend(self.disk.iter().flat_map(|disk| disk.get().to_le_bytes()));
         assert!(out.len() <= COPY_PAYLOAD, "a superblock fits its copy");
         out
     }
@@ -455,6 +468,7 @@ impl Superblock {
             })
             .collect::<Result<_, Malformed>>()?;
         let home = Home::decode(&mut reader)?;
+        let disk = if reader.is_empty() { None } else { DiskId::new(reader.u64()?) };
         let superblock = Self {
             config,
             envelope,
@@ -472,6 +486,7 @@ impl Superblock {
             birth,
             suffix,
             home,
+            disk,
         };
         if superblock.release() == release { Ok(superblock) } else { Err(Malformed) }
     }

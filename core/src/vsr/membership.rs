@@ -5,6 +5,7 @@
 //! of it: the primary of view v is voter v mod n.
 
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 
 use super::quorum::Quorums;
 use crate::errors::ErrorCode;
@@ -31,6 +32,12 @@ pub enum Role {
 /// The highest config number. No shard lives to see so many changes: a higher one is damage, or a lie.
 const NUMBER_MAX: u32 = u32::MAX / 2;
 
+/// Tells a disk that was made to join from every other one that was made so under the same id: drawn at its first start.
+pub type DiskId = NonZeroU64;
+
+/// In the place of a role: a voter, and behind its address the disk that was promoted.
+const VOTER_ON_DISK: u8 = 4;
+
 /// One replica of the shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
@@ -38,6 +45,8 @@ pub struct Member {
     pub role: Role,
     /// Where it is reached; empty when that is told otherwise. Opaque to the protocol.
     pub address: Vec<u8>,
+    /// Of a voter that was promoted: the disk that its vote belongs to (H23).
+    pub disk: Option<DiskId>,
 }
 
 /// One change. What it does to the voters is at most one of them more or less, so that quorums before and after
@@ -71,7 +80,7 @@ impl Members {
     #[must_use]
     pub fn first(replicas: u8, replication_quorum: u8) -> Option<Self> {
         let quorums = Quorums::of(replicas, replication_quorum)?;
-        let voter = |id| Member { id: ReplicaId(id), role: Role::Voter, address: Vec::new() };
+        let voter = |id| Member { id: ReplicaId(id), role: Role::Voter, address: Vec::new(), disk: None };
         let list = (0..u16::from(replicas)).map(voter).collect();
         Some(Self { number: 0, highest: ReplicaId(u16::from(replicas) - 1), quorums, list })
     }
@@ -146,12 +155,17 @@ impl Members {
         Ok(next)
     }
 
+    /// The vote of this voter belongs to that disk.
+    pub(super) fn bind(&mut self, id: ReplicaId, disk: Option<DiskId>) {
+        self.list.iter_mut().filter(|member| member.id == id).for_each(|member| member.disk = disk);
+    }
+
     fn admit(&mut self, id: ReplicaId, role: Role, address: &[u8]) -> Result<(), ErrorCode> {
         if id <= self.highest {
             return Err(ErrorCode::ReplicaIdUsed);
         }
         self.highest = id;
-        self.list.push(Member { id, role, address: address.to_vec() });
+        self.list.push(Member { id, role, address: address.to_vec(), disk: None });
         Ok(())
     }
 
@@ -226,9 +240,10 @@ impl Members {
         out.extend_from_slice(&[self.quorums.replication, self.quorums.view_change, count]);
         for member in &self.list {
             out.extend_from_slice(&member.id.0.to_le_bytes());
-            out.push(member.role as u8);
+            out.push(if member.disk.is_some() { VOTER_ON_DISK } else { member.role as u8 });
             out.push(u8::try_from(member.address.len()).expect("at most ADDRESS_MAX"));
             out.extend_from_slice(&member.address);
+            out.extend(member.disk.iter().flat_map(|disk| disk.get().to_le_bytes()));
         }
     }
 
@@ -257,9 +272,9 @@ impl Members {
 
 impl Member {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (id, role, len) = (ReplicaId(reader.u16()?), reader.u8()?, usize::from(reader.u8()?));
-        let role = match role {
-            1 => Role::Voter,
+        let (id, code, len) = (ReplicaId(reader.u16()?), reader.u8()?, usize::from(reader.u8()?));
+        let role = match code {
+            1 | VOTER_ON_DISK => Role::Voter,
             2 => Role::Standby,
             3 => Role::Successor,
             _ => return Err(Malformed),
@@ -267,7 +282,10 @@ impl Member {
         if len > ADDRESS_MAX {
             return Err(Malformed);
         }
-        Ok(Self { id, role, address: reader.take(len)?.to_vec() })
+        let address = reader.take(len)?.to_vec();
+        let disk =
+            if code == VOTER_ON_DISK { Some(DiskId::new(reader.u64()?).ok_or(Malformed)?) } else { None };
+        Ok(Self { id, role, address, disk })
     }
 }
 
@@ -373,6 +391,7 @@ mod tests {
     fn members_read_back_as_they_were_written_and_nothing_else_is_read() {
         let mut members = Members::first(3, 2).unwrap();
         members.list[1].address = b"127.0.0.1:4001".to_vec();
+        members.bind(ReplicaId(2), DiskId::new(77));
         let mut bytes = Vec::new();
         members.encode(&mut bytes);
         assert_eq!(Members::decode(&mut Reader::new(&bytes)), Ok(members.clone()));

@@ -10,6 +10,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::PIPELINE_MAX;
 use super::machine::Machine;
 use super::marks::Mark;
+use super::membership::DiskId;
 use super::replica::{Ignored, Replica, Status, Timer};
 use super::rotation::{Part, may_write};
 use super::sessions::Session;
@@ -75,6 +76,8 @@ pub(super) struct Acked {
     pub(super) log: Option<(u64, u64)>,
     /// By how much that was behind what was committed then.
     pub(super) lag: u64,
+    /// The disk that acknowledged last, if it was made to join.
+    pub(super) disk: Option<DiskId>,
 }
 
 /// Entries in flight below which a small batch is not held back for company.
@@ -493,7 +496,8 @@ impl<M: Machine> Replica<M> {
         frame.header.op = through.into();
         (frame.header.a, frame.header.b) = halves(&digest);
         self.room_said = self.room();
-        frame.header.nonce = u128::from(self.room_said).into();
+        let disk = self.superblock.durable().disk.map_or(0, DiskId::get);
+        frame.header.nonce = (u128::from(disk) << 64 | u128::from(self.room_said)).into();
         self.send(self.primary_of(self.view), frame, effects);
     }
 
@@ -510,7 +514,8 @@ impl<M: Machine> Replica<M> {
         }
         let now = self.now.mono;
         if let Some(acked) = self.acked.get_mut(from) {
-            (acked.room, acked.room_at) = (u64::try_from(header.nonce.get()).unwrap_or(0), now);
+            (acked.room, acked.room_at) = (header.nonce.get() as u64, now);
+            acked.disk = DiskId::new((header.nonce.get() >> 64) as u64);
         }
         self.note_acked(from, op);
         self.count_quorum();

@@ -13,7 +13,7 @@
 //!
 //! What is remembered was durable at its sender as it was said, so no crash looks like an older file. It is remembered in
 //! memory, and of voters alone: others count for nothing, and may begin anew. So who gets a vote asks once more: as a standby its
-//! disk may have taken the place of one that had this vote already. Questions are the pings of a replica that recalls, and
+//! disk may be an older state of one that had this vote already. Questions are the pings of a replica that recalls, and
 //! answers their pongs. Why so, and what is not caught: `docs/decisions/0014-copies.md`.
 
 use core::time::Duration;
@@ -178,7 +178,7 @@ impl<M: Machine> Replica<M> {
         self.ask_all(true, ours_through);
     }
 
-    /// This replica has a vote from now on, and may be on another disk than the one that earned it.
+    /// This replica has a vote from now on, and its disk may be a snapshot of the time before it first had it.
     pub(super) fn recall_as_voter(&mut self) {
         if self.recovery.is_none() && !self.recalls() {
             self.mark(Mark::RecallAsVoter);

@@ -7,6 +7,7 @@
 //! - Nothing follows a change in the pipeline: later entries are counted by the new members alone.
 //! - Who leaves by a change is not counted for it, nor is it by a later primary that finds the change in its log: so what
 //!   was committed before it is on as many disks of those who stay.
+//! - A promotion names the disk that has caught up. Another one under that id ends when it hears of the vote (H23).
 //! - Votes and acknowledgements count only between replicas of one config number. Whoever is behind is told, and
 //!   takes the new members over once they are in its superblock.
 //! - A view in which a replica may have spoken under other members is left: it never speaks twice for one view.
@@ -120,7 +121,7 @@ impl<M: Machine> Replica<M> {
         if base != u64::from(self.members.number) {
             return Err(ErrorCode::ConfigChanged);
         }
-        let next = self.members.after(change, self.me, self.view)?;
+        let mut next = self.members.after(change, self.me, self.view)?;
         if let Change::Promote { id } = change
             && !self.follows(*id)
         {
@@ -139,6 +140,9 @@ impl<M: Machine> Replica<M> {
             self.mark(Mark::ChangeTooEarly);
             self.enqueue_settling();
             return Err(ErrorCode::PrimaryNotSettled);
+        }
+        if let Change::Promote { id } = change {
+            next.bind(*id, self.acked.get(*id).and_then(|acked| acked.disk));
         }
         let mut body = Vec::new();
         next.encode(&mut body);
@@ -266,6 +270,9 @@ impl<M: Machine> Replica<M> {
     pub(super) fn members_settled(&mut self, effects: &mut Effects) {
         if self.superblock.durable().members.number <= self.members.number {
             return;
+        }
+        if self.superblock.durable().has_vote_of_another_disk() {
+            return self.refuse_birth(effects);
         }
         let before = core::mem::replace(&mut self.members, self.superblock.durable().members.clone());
         if !before.is_unknown() && self.members.get(self.me).is_none() {

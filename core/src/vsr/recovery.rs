@@ -29,13 +29,16 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
+
 use core::ops::RangeInclusive;
+use rand_chacha::rand_core::Rng;
 
 use super::PIPELINE_MAX;
 use super::birth::RollCall;
 use super::journal::{Journal, SlotState, Traces};
 use super::machine::Machine;
 use super::marks::Mark;
+use super::membership::DiskId;
 use super::release::{Releases, WrongRelease};
 use super::replica::{Replica, Start, Status, Timer};
 use super::superblock::Writer;
@@ -471,9 +474,11 @@ impl<M: Machine> Replica<M> {
                 // Not before: of the copies that were read, the newest pair may have been in the page cache
                 // alone, and then the first write would go over the only pair that is durable.
                 let home = recovery.home;
+                let disk = self.members.is_unknown().then(|| DiskId::MIN | self.random.next_u64());
                 self.superblock.change(|superblock| {
                     superblock.incarnation += 1;
                     superblock.home = home.or(superblock.home);
+                    superblock.disk = superblock.disk.or(disk);
                 });
                 Stage::Done
             }
@@ -564,6 +569,9 @@ impl<M: Machine> Replica<M> {
         let ready = self.recovery.as_ref().is_some_and(|recovery| recovery.stage == Stage::Done);
         if !ready || !self.superblock.is_settled() || self.members.is_unknown() {
             return;
+        }
+        if self.superblock.durable().has_vote_of_another_disk() {
+            return self.refuse_birth(effects);
         }
         if self.superblock.durable().birth != Birth::Born {
             return self.call_roll(effects);

@@ -326,7 +326,11 @@ impl Cluster {
         let zone = outside.disk[..SUPERBLOCK_ZONE].to_vec();
         let machine = Chat::new(self.config.limits, &self.config.layout);
         let timeouts = Timeouts { scrub_cycle: SCRUB_CYCLE, ..Timeouts::default() };
-        let seed = [at as u8 + 1 + 16 * self.formats.get(at).unwrap_or(&0); 32];
+        let mut seed = [at as u8 + 1 + 16 * self.formats.get(at).unwrap_or(&0); 32];
+        if at >= self.formats.len() {
+            // Each disk that joins draws an id of its own.
+            seed[..8].copy_from_slice(&now.mono.0.to_le_bytes());
+        }
         let home = self.homes.iter().find(|(of, _)| *of == at).map(|(_, home)| *home);
         let envelope = Superblock::open(&zone)?.envelope;
         let sealing = envelope.map(|envelope| Arc::new(NodeKey::of(&envelope)) as Arc<dyn Sealing>);

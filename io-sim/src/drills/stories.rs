@@ -285,8 +285,8 @@ pub(super) const STORIES: [Story; 32] = [
             Part(&[0], &[1, 2, 3, 4]),
             Until(NewLeader),
             Change(To::Promote(4)),
-            // Everybody has heard of its vote by then: nobody else could tell the new disk (decision 14).
-            Pass(500, 700),
+            // Too soon for all to have heard it as a voter: those who have are gone in the end.
+            Pass(5, 40),
             Note(4),
             Part(&[3], &[1, 2, 4]),
             Until(Committed(3)),
