@@ -14,10 +14,10 @@ use crate::operator::id_of;
 use crate::random::Ppm;
 use crate::world::World;
 
-/// Disks are looked at in so many of the worlds where they are scrubbed within so long: a cycle is as many events as a fifth
-/// of a world.
+/// Disks are looked at in so many of the worlds where they are scrubbed within so long: all that time replicas tell each
+/// other that they are there.
 const AUDITED: Ppm = 400_000;
-pub(crate) const CYCLE_MOST: Duration = Duration::from_secs(15);
+pub(crate) const CYCLE_MOST: Duration = Duration::from_secs(5);
 /// Done to each victim's disk before the cycle begins.
 const HARMS: u32 = 4;
 /// What was found at the end of the cycle is repaired within so long.

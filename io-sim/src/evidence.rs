@@ -492,7 +492,6 @@ fn covered_by(disk: &Disk) -> u64 {
 #[cfg(test)]
 mod tests {
     use std::ops::ControlFlow;
-    use std::time::Duration;
 
     use tigerchat_core::types::Instant;
 
@@ -581,9 +580,9 @@ mod tests {
     fn disks_are_asked_in_every_world_and_read_as_a_whole_in_some() {
         let is_scrubbed = |recipe: &Recipe| {
             let drawn = recipe.drawn();
-            drawn.shape.scrub_cycle == Duration::from_secs(15) && drawn.drill.is_none()
+            drawn.shape.scrub_cycle <= crate::audit::CYCLE_MOST && drawn.drill.is_none()
         };
-        let recipes = (0..).map(|seed| Recipe::of(&Plan::SWARM, seed)).filter(is_scrubbed);
+        let recipes = (0..1_000).map(|seed| Recipe::of(&Plan::SWARM, seed)).filter(is_scrubbed);
         // What is claimed is told when it is new: not in a world that stays in its first view.
         let (mut audited, mut claimed) = (0, 0);
         for recipe in recipes.take(8) {

@@ -7,6 +7,7 @@
 
 mod clocks;
 mod links;
+mod long;
 mod plans;
 mod stalls;
 
@@ -74,6 +75,8 @@ pub struct Plan {
     pub older: Ppm,
     /// Nothing but a hard story happens.
     pub drills: Ppm,
+    /// Worlds live long on tiny logs: `long`.
+    pub long: bool,
 }
 
 impl Plan {
@@ -82,6 +85,7 @@ impl Plan {
     pub fn draw(&self, seed: u64) -> Drawn {
         match drills::draw(self.drills, seed) {
             Some(story) => drills::set_up(Self::CALM.draw(seed), story),
+            None if self.long => long::stretch(self.draw_trouble(seed).without_what_changes_exclude(), seed),
             None => self.draw_trouble(seed).without_what_changes_exclude(),
         }
     }
@@ -239,6 +243,8 @@ pub struct Timing {
     /// Trouble waits a little for the shard to have done something since the last: there it meets one that serves, in the
     /// others one that is about to.
     pub patient: bool,
+    /// For so many ops it waits at most.
+    pub progress: usize,
     /// After the healing one of those that a quorum can do without stays away until the others' logs have gone on without it.
     pub latecomer: bool,
 }
@@ -249,6 +255,7 @@ impl Timing {
         Self {
             troubled_birth: chance("birth", TROUBLED_BIRTH),
             patient: chance("patience", PATIENT),
+            progress: 12,
             latecomer: chance("late", LATECOMER),
         }
     }
@@ -397,7 +404,7 @@ impl Shape {
             wal_slots: 2 * u32::try_from(random.within(pipeline.max(8)..=wal_most / 2)).expect("at most 64"),
             slot_sectors,
             session_lease: ms(500..=1_200, random),
-            scrub_cycle: Duration::from_secs(*random.pick(&[15, 40, 120])),
+            scrub_cycle: Duration::from_secs(*random.pick(&[5, 40, 120])),
             ping: Duration::from_millis(*random.pick(&[150, 300, 450])),
             no_progress: ms(150..=750, random),
             unfit: ms(150..=1_000, random),

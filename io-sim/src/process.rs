@@ -329,7 +329,11 @@ impl Storage for Outside {
 
 impl Clients for Outside {
     fn send(&mut self, to: ConnectionId, bytes: Message) {
-        self.acts.push(Act::Client { to, bytes: bytes.to_vec() });
+        // What follows each other leaves with one write, as it does outside.
+        match self.acts.last_mut() {
+            Some(Act::Client { to: last, bytes: before }) if *last == to => before.extend_from_slice(&bytes),
+            _ => self.acts.push(Act::Client { to, bytes: bytes.to_vec() }),
+        }
     }
     fn close(&mut self, to: ConnectionId, _: CloseCode) {
         self.acts.push(Act::Close { to });

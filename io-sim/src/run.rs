@@ -54,9 +54,6 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
     }
     let healed = world.now;
     let quiet = become_quiet(&mut world, healed);
-    if !quiet {
-        world.tell_what_all_wait_for();
-    }
     if quiet {
         let (frames, disk) = world.effort();
         world.observe(What::Worked { frames, disk });
@@ -168,6 +165,10 @@ fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
 /// Whether everybody got everything within the bound.
 fn become_quiet(world: &mut World<'_>, healed: Instant) -> bool {
     while !world.stopped && world.now <= healed.after(BOUND) {
+        if world.now == healed.after(BOUND) {
+            // Now: where the log still goes on, the next thing that is seen ends the run.
+            world.tell_what_all_wait_for();
+        }
         world.run_until(world.now.after(LOOK));
         if world.users.are_done() && world.has_converged() {
             return true;

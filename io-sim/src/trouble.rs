@@ -110,8 +110,6 @@ const RETURN: (Ppm, RangeInclusive<Duration>) =
 const LATE: Duration = Duration::from_secs(2);
 /// So long trouble waits, where it does.
 const PATIENCE: Duration = Duration::from_millis(600);
-/// So many ops it waits for at most.
-const PROGRESS: usize = 12;
 /// How often a crash looks for somebody whose disk may be harmed: what is wrong there is found, and repaired, at the start.
 const AT_VICTIMS: Ppm = 600_000;
 
@@ -182,7 +180,7 @@ impl World<'_> {
         }
         let (executed, until) = self.calm;
         if self.executed() > executed || self.now >= until {
-            let more = self.random.index(PROGRESS);
+            let more = self.random.index(self.drawn.timing.progress);
             self.calm = (self.executed() + more, self.now.after(PATIENCE));
             return false;
         }

@@ -63,6 +63,7 @@ impl Floors {
             "safety" => Self { crashes: 4, repaired: 3, ..Self::SWARM },
             "liveness" => Self { faults: 300, repaired: 0, ..Self::SWARM },
             "storage" => Self { faults: 50, view_changes: 0, repaired: 3, ..Self::SWARM },
+            "long" => Self { crashes: 10, checkpoints: 48, wraps: 24, ..Self::SWARM },
             "network" => Self { faults: 200, ..calm },
             "drills" => Self { operations: 100, faults: 100, crashes: 1, ..Self::default() },
             "edge" => Self { faults: 80, crashes: 2, ..calm },

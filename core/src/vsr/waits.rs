@@ -49,6 +49,14 @@ impl<M: Machine> Replica<M> {
         if self.waits_for_space() {
             waits.push("for room on the disks of a quorum (edges refuse what is new)".into());
         }
+        let forest = self.machine.forest();
+        if forest.is_full() {
+            let (free, wanted, used) =
+                (forest.free_set().free(), forest.blocks_wanted(0), forest.free_set().used());
+            waits.push(format!(
+                "for room in its grid ({used} blocks in use, {free} free, {wanted} have to be)"
+            ));
+        }
         if self.durable_op < now.op {
             let op = self.durable_op + 1;
             waits.push(format!("for op {op} to be durable here ({})", self.slot_of(op)));

@@ -28,6 +28,7 @@ impl Plan {
         reformats: 100_000,
         older: 100_000,
         drills: 80_000,
+        long: false,
     };
 
     /// Nothing goes wrong.
@@ -54,6 +55,7 @@ impl Plan {
         reformats: 0,
         older: 0,
         drills: 0,
+        long: false,
     };
 
     /// Crashes and disks only: recovery, write-ahead log, checkpoints.
@@ -123,11 +125,15 @@ impl Plan {
     /// Hard stories only, each in a world of its own.
     pub const DRILLS: Self = Self { name: "drills", drills: ALWAYS, ..Self::CALM };
 
-    pub const ALL: [Self; 9] = [
+    /// All the trouble of the swarm, while the log wraps dozens of times.
+    pub const LONG: Self = Self { name: "long", long: true, drills: 0, ..Self::SWARM };
+
+    pub const ALL: [Self; 10] = [
         Self::SWARM,
         Self::SAFETY,
         Self::LIVENESS,
         Self::STORAGE,
+        Self::LONG,
         Self::NETWORK,
         Self::MEMBERS,
         Self::EDGE,
