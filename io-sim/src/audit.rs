@@ -11,12 +11,9 @@ use tigerchat_core::vsr::offline;
 use crate::history::What;
 use crate::network::Place;
 use crate::operator::id_of;
-use crate::random::Ppm;
 use crate::world::World;
 
-/// Disks are looked at in so many of the worlds where they are scrubbed within so long: all that time replicas tell each
-/// other that they are there.
-const AUDITED: Ppm = 400_000;
+/// Disks are looked at where they are scrubbed within so long: all that time replicas tell each other that they are there.
 pub(crate) const CYCLE_MOST: Duration = Duration::from_secs(5);
 /// Done to each victim's disk before the cycle begins.
 const HARMS: u32 = 4;
@@ -27,7 +24,7 @@ impl World<'_> {
     /// All is quiet.
     pub(crate) fn audit_disks(&mut self) {
         let cycle = self.drawn.shape.scrub_cycle;
-        if self.stopped || cycle > CYCLE_MOST || !self.random.chance(AUDITED) {
+        if self.stopped || cycle > CYCLE_MOST {
             return;
         }
         self.harm_what_nobody_reads();

@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::TENANT;
-use crate::audit::CYCLE_MOST;
 use crate::clock::wall;
 use crate::erasing::{Erasure, Known};
 use crate::errand::{Errand, Next};
@@ -35,6 +34,8 @@ const INTERVALS: u64 = 21;
 /// How often he looks, and how long he waits for a shard that does nothing.
 const LOOK: Duration = Duration::from_millis(2);
 const LOOK_AT_REST: Duration = Duration::from_millis(50);
+/// A cycle of scrubbing that is longer is not waited for.
+const CYCLE_MOST: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How long the last of it may take to reach everybody.
 const LAST_NEWS: Duration = Duration::from_secs(5);

@@ -404,7 +404,7 @@ impl Shape {
             wal_slots: 2 * u32::try_from(random.within(pipeline.max(8)..=wal_most / 2)).expect("at most 64"),
             slot_sectors,
             session_lease: ms(500..=1_200, random),
-            scrub_cycle: Duration::from_secs(*random.pick(&[5, 40, 120])),
+            scrub_cycle: Duration::from_secs(*random.pick(&[5, 15, 15, 40, 40, 120, 120, 120])),
             ping: Duration::from_millis(*random.pick(&[150, 300, 450])),
             no_progress: ms(150..=750, random),
             unfit: ms(150..=1_000, random),

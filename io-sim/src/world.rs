@@ -630,7 +630,7 @@ impl<'a> World<'a> {
     }
 
     pub(crate) fn send(&mut self, from: Place, to: Address, command: Command, bytes: Bytes) {
-        debug_assert!(bytes.len() >= FRAME_HEADER);
+        assert!(bytes.len() >= FRAME_HEADER);
         self.drill.hear(from, to, command, &bytes);
         let Some(to) = self.place_of(to).filter(|_| !self.drill.loses(command)) else {
             return self.network.lost(command);
