@@ -52,7 +52,6 @@ struct Buffer {
     /// see itself as the last, and must then still hold the allocation to give it back.
     readers: AtomicU32,
     start: usize,
-    capacity: usize,
     bytes: Vec<u8>,
 }
 
@@ -84,7 +83,7 @@ impl Pool {
         for _ in 0..shelf.class.count.min(64) {
             let mut buffer = shelf.take()?;
             if Arc::get_mut(&mut buffer).is_some() {
-                return Some(Draft { buffer: Some(buffer), len: 0 });
+                return Some(Draft { buffer: Some(buffer), len: 0, capacity: shelf.class.size });
             }
             let _ = shelf.free.push(buffer);
         }
@@ -166,7 +165,7 @@ impl Shelf {
         let bytes = vec![0; size + slack];
         let start = if slack == 0 { 0 } else { bytes.as_ptr().align_offset(ALIGNMENT) };
         let home = Arc::downgrade(self);
-        Some(Arc::new(Buffer { home, readers: AtomicU32::new(0), start, capacity: size, bytes }))
+        Some(Arc::new(Buffer { home, readers: AtomicU32::new(0), start, bytes }))
     }
 
     /// Buffers that nobody holds.
@@ -193,6 +192,7 @@ pub struct Full;
 pub struct Draft {
     buffer: Option<Arc<Buffer>>,
     len: usize,
+    capacity: usize,
 }
 
 impl Draft {
@@ -203,12 +203,19 @@ impl Draft {
     fn room(&mut self) -> &mut [u8] {
         let buffer = self.buffer.as_mut().expect("present until sealed");
         let buffer = Arc::get_mut(buffer).expect("a draft has one owner");
-        &mut buffer.bytes[buffer.start..buffer.start + buffer.capacity]
+        &mut buffer.bytes[buffer.start..buffer.start + self.capacity]
     }
 
     #[must_use]
     pub fn capacity(&self) -> usize {
-        self.buffer().capacity
+        self.capacity
+    }
+
+    /// The same with room for no more than `most` bytes, however large its buffer: for what is filled until it is full.
+    #[must_use]
+    pub fn limited(mut self, most: usize) -> Self {
+        self.capacity = most.clamp(self.len, self.capacity);
+        self
     }
 
     #[must_use]

@@ -90,6 +90,18 @@ fn is_whole(cluster: &Cluster, at: usize, other: usize, block: &BlockRef) -> boo
     cluster.outside[at].disk[offset + 40] == cluster.outside[other].disk[offset + 40]
 }
 
+/// Who gets a longer frame closes the connection, asks again, and gets the same.
+#[test]
+fn a_full_page_is_no_longer_than_an_entry() {
+    let mut cluster = ready(1, 200);
+    let most = cluster.config.layout.entry_max();
+    for from in [1, 10, 60, 100] {
+        ask(&mut cluster, 0, from, 100).expect("answered");
+        let longest = cluster.to_edge.iter().map(|frame| frame.body().len()).max().expect("answered");
+        assert!((most - 256..=most).contains(&longest), "{longest} bytes from {from} on");
+    }
+}
+
 #[test]
 fn pages_of_any_age_are_answered_by_every_replica_also_after_a_restart() {
     let mut cluster = ready(3, 120);

@@ -630,7 +630,9 @@ impl<'a> World<'a> {
     }
 
     pub(crate) fn send(&mut self, from: Place, to: Address, command: Command, bytes: Bytes) {
-        assert!(bytes.len() >= FRAME_HEADER);
+        // Outside, who gets a longer one closes the connection.
+        let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
+        assert!(payload <= most, "{command:?} carries {payload} bytes, and peers take {most}");
         self.drill.hear(from, to, command, &bytes);
         let Some(to) = self.place_of(to).filter(|_| !self.drill.loses(command)) else {
             return self.network.lost(command);

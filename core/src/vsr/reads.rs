@@ -35,6 +35,8 @@ use crate::wire::frame::{Command, Frame};
 pub(super) const READS_MAX: usize = 32;
 /// Queries that wait for blocks at a time; more are for the edge to ask again.
 pub(super) const QUERIES_MAX: usize = 32;
+/// Bytes of an answer, however large entries are: an edge keeps all pages that a client has asked for until it reads them.
+const ANSWER_MAX: usize = 128 * 1024;
 /// Of these so many read at a time: they hold the blocks that they have.
 const QUERIES_READING: usize = 8;
 /// Blocks that a query waits for at a time.
@@ -256,7 +258,9 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) -> Result<(), Unanswered> {
         wants.clear();
-        let Some(mut draft) = self.pool.draft(self.config.layout.entry_max()) else {
+        // Buffers hold a slot with its trailers, which is more than a frame may carry.
+        let most = self.config.layout.entry_max().min(ANSWER_MAX);
+        let Some(mut draft) = self.pool.draft(most).map(|draft| draft.limited(most)) else {
             self.ignore(Ignored::NoRoom);
             return Ok(());
         };
