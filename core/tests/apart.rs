@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use crate::cluster::{Cluster, replica, say};
+use crate::unnoticed::offline::read_from;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Fatal;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::vsr::membership::Change;
+use tigerchat_core::vsr::offline::Stopped;
 use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::frame::{Command, Frame};
 
@@ -315,6 +317,7 @@ fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
         cluster.crash(4);
         cluster.start(4);
     }
+    Stopped::read(&mut read_from(&cluster.outside[4].disk)).expect("an operator can still look into it");
 }
 
 /// A snapshot of a standby is the disk that was promoted, by its id. What the others heard of the voter tells them apart.

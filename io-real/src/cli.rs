@@ -206,8 +206,8 @@ pub struct FormatLimits {
     #[arg(long, value_name = "KIB", value_parser = sectors_of_kib)]
     pub entry_size: Option<u32>,
     /// A block of history or tables, which is read and repaired as a whole: 64, 128, 256 or 512, and no more than --entry-size.
-    /// Larger ones make indexes smaller, the cache of 256 blocks larger, and a cold page read more. The same for all replicas of
-    /// the shard. Without it 64.
+    /// Larger ones make indexes smaller, and a cold page read more; the cache and the steps by which the file grows become larger with
+    /// them. The same for all replicas of the shard. Without it 64.
     #[arg(long, value_name = "KIB", value_parser = sectors_of_kib)]
     pub block_size: Option<u32>,
 }
@@ -257,7 +257,7 @@ pub struct Start {
     #[arg(long)]
     pub hold_release: bool,
     /// Everything in the data file is read again within this time, so that what rots is found while other replicas still
-    /// have it, and repaired: 30s, 15m, 12h, 90d, 8w. At most 64 MiB are read in a second, and a small file is read more often.
+    /// have it, and repaired: 30s, 15m, 12h, 90d, 8w. At most 1,000 blocks are read in a second, and a small file is read more often.
     #[arg(long, value_name = "TIME", default_value = "1d")]
     pub scrub_cycle: Period,
     /// For measurements: while a checkpoint is being made the first byte of this file is 1, else 0.

@@ -21,6 +21,8 @@ const PRESENT: u64 = 326;
 const THREAD: u64 = 180;
 /// Buffers of the size of an entry that are in use at a time, as a rule.
 const BUFFERS: u64 = 256;
+/// Blocks in the cache at most.
+const CACHED: u64 = 256;
 
 /// Bytes of memory that a replica takes when its tables are full; the index of its history comes besides.
 pub fn memory(config: &ShardConfig) -> u64 {
@@ -30,7 +32,8 @@ pub fn memory(config: &ShardConfig) -> u64 {
     let tables: u64 = rows.iter().map(|(count, bytes)| u64::from(*count) * bytes).sum();
     // Messages of two intervals, and where they lie.
     let messages = 3 * config.layout.interval_bytes();
-    tables + messages + BUFFERS * config.layout.entry_max() as u64
+    let cache = CACHED * config.layout.grid().block_bytes() as u64;
+    tables + messages + cache + BUFFERS * config.layout.entry_max() as u64
 }
 
 /// The same, for people.

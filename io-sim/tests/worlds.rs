@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
+use io_sim::history::What;
 use io_sim::recipe::OFF;
 use io_sim::spectator::Sight;
 use io_sim::{Fate, Plan, Recipe, RunReport, run};
@@ -34,6 +35,24 @@ fn every_plan_ends_in_quiet_and_with_all_buffers_home() {
             assert!(report.operations >= least, "plan {}, seed {seed}: {}", plan.name, report.operations);
         }
     }
+}
+
+#[test]
+fn h33_logs_of_long_worlds_wrap_dozens_of_times_before_the_healing() {
+    let mut wraps = [0, 1, 2, 3, 4, 5, 6].map(|seed| {
+        let mut executed = 0;
+        run(&Plan::LONG, seed, &mut |seen| {
+            match seen.what {
+                What::Healed { .. } => return ControlFlow::Break(()),
+                What::Executed { op, .. } => executed = op.max(executed),
+                _ => {}
+            }
+            ControlFlow::Continue(())
+        });
+        executed / u64::from(Plan::LONG.draw(seed).shape.wal_slots)
+    });
+    wraps.sort_unstable();
+    assert!(wraps[3] >= 24, "{wraps:?}");
 }
 
 /// Views change when something is wrong, and nothing is (H17, H18, H19).

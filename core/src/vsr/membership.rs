@@ -395,6 +395,7 @@ mod tests {
         let mut bytes = Vec::new();
         members.encode(&mut bytes);
         assert_eq!(Members::decode(&mut Reader::new(&bytes)), Ok(members.clone()));
+        assert!(bytes.ends_with(&[2, 0, 4, 0, 77, 0, 0, 0, 0, 0, 0, 0]), "as docs/formats.md has it");
         for len in 0..bytes.len() {
             assert_eq!(Members::decode(&mut Reader::new(&bytes[..len])), Err(Malformed));
         }

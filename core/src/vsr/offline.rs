@@ -98,9 +98,9 @@ impl Stopped {
 
     fn read_to(proven: Option<u64>, sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
         let (mut zone, superblock) = open(read)?;
-        if superblock.birth != Birth::Born {
-            // Who only reads waits for nobody.
-            zone = Superblock { birth: Birth::Born, ..superblock.clone() }.zone();
+        if superblock.birth != Birth::Born || superblock.has_vote_of_another_disk() {
+            // Who only reads waits for nobody, and needs no vote.
+            zone = Superblock { birth: Birth::Born, disk: None, ..superblock.clone() }.zone();
         }
         let pool = Pool::lazy(&pool_classes(&superblock.config, 0));
         let mut effects = Effects::new();

@@ -1,6 +1,6 @@
 //! What small mistakes in core did that no test had noticed: `cargo xtask mutants` makes them.
 
 mod checkpoints;
-mod offline;
+pub(crate) mod offline;
 mod recovery;
 mod replica;

@@ -20,7 +20,7 @@ fn ready(messages: u64) -> Cluster {
 }
 
 /// Reads from a file, or from what is left of it.
-fn read_from(disk: &[u8]) -> impl FnMut(u64, &mut [u8]) -> bool + '_ {
+pub(crate) fn read_from(disk: &[u8]) -> impl FnMut(u64, &mut [u8]) -> bool + '_ {
     |offset, into| {
         let from = usize::try_from(offset).unwrap();
         let Some(bytes) = disk.get(from..from + into.len()) else { return false };

@@ -138,5 +138,14 @@ fn a_shard_serves_with_the_largest_entries_and_blocks() {
         messages.is_some()
     });
     let messages = messages.expect("waited for");
-    assert!(!messages.is_empty() && messages.iter().all(|one| one["body"] == body));
+    assert_eq!(messages.len(), 8, "a page has 128 KiB at most");
+    assert!(messages.iter().all(|one| one["body"] == body));
+    for words in [
+        "backup --file replica-2.tigerchat --out backup",
+        "restore --unverified --from backup --cluster new --replica 2 --out restored",
+        "verify restored",
+    ] {
+        let output = tigerchat().current_dir(&shard.folder).args(words.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{words}: {output:?}");
+    }
 }

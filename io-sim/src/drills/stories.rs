@@ -44,7 +44,7 @@ fn of_replicas(drawn: &mut Drawn, replicas: u8, copies: u8) {
 const KILLED_AS_IT_WRITES: &[Step] =
     &[HoldFlush(Zone::Superblock, &[1]), Pass(1, 12), Fall(&[1]), LetGo, Rise(&[1]), Pass(20, 60)];
 
-/// In the order of hazards.
+/// A seed draws its story by its place here.
 pub(super) const STORIES: [Story; 32] = [
     // Who was deposed has made a longer log alone than the next view has, and is needed for the one after (H01).
     Story {
