@@ -354,18 +354,6 @@ impl World<'_> {
         }
     }
 
-    /// Some of the blocks that were written last rot.
-    pub(crate) fn rot_newest_blocks(&mut self, place: usize) {
-        let grid = grid_of(&self.layout());
-        let Some(disk) = &mut self.processes[place].disk else { return };
-        let recent = disk.recent(grid);
-        for _ in 0..self.random.within(1..=12) {
-            if let Some(sector) = pick(&recent, &mut self.random) {
-                disk.rot(sector, self.random.u64());
-            }
-        }
-    }
-
     /// A disk that is full, for a while, refuses every write, or those that would make the file grow.
     pub(crate) fn some_full_disk(&mut self) {
         let Some(knobs) = self.drawn.full_disk.clone() else { return };

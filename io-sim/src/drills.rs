@@ -70,9 +70,7 @@ enum Step {
     LoseEntry(Place, u64),
     /// The same entry rots.
     RotEntry(Place, u64),
-    /// Some blocks rot that were written last.
-    RotBlocks(Place),
-    /// So many that a start finds no state.
+    /// So many blocks rot that a start finds no state.
     RotState(Place),
     /// The last frame of this command from the first to the second is remembered,
     Remember(Command, Place, Place),
@@ -360,7 +358,6 @@ impl World<'_> {
             }
             Step::LoseEntry(place, behind) => self.lose_entry(place, self.drill.noted.op + behind),
             Step::RotEntry(place, behind) => self.rot_entry(place, self.drill.noted.op + behind),
-            Step::RotBlocks(place) => self.rot_newest_blocks(place),
             Step::RotState(place) => self.rot_state(place),
             Step::Remember(command, from, to) => {
                 self.drill.refrain = Some(Refrain { command, from, to, said: None });

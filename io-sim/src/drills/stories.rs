@@ -7,8 +7,8 @@ use tigerchat_core::wire::frame::Command;
 use super::Sight::{Ahead, AtEnd, Beyond, Committed, Head, Knows, Members, NewLeader, Told, Transferring};
 use super::Step::{
     Again, Away, Change, Cut, FailBehind, Fall, Hold, HoldFlush, Join, Lead, LetGo, Lose, LoseEntry, Note,
-    Offer, Often, Part, Pass, PowerCut, Propose, Read, Remember, Replace, Rise, RotBlocks, RotEntry,
-    RotState, Shake, Strange, Until,
+    Offer, Often, Part, Pass, PowerCut, Propose, Read, Remember, Replace, Rise, RotEntry, RotState, Shake,
+    Strange, Until,
 };
 use super::{EDGE, Step, Story, To, with_spares};
 use crate::aim::Zone;
@@ -250,7 +250,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // Of the newest checkpoint, which somebody has begun to take, nobody has all (H20).
+    // Of the newest checkpoint, which somebody has begun to take, nobody who is left has all (H20).
     Story {
         name: "nobody-has-it-whole",
         shape: |drawn| drawn.shape.wal_slots = 16,
@@ -261,12 +261,15 @@ pub(super) const STORIES: [Story; 32] = [
             Until(Committed(30)),
             Hold(Zone::Grid, &[1]),
             Until(Ahead(0, 1)),
+            // It forgets what was committed, and so makes that checkpoint only when there is a quorum again.
+            Fall(&[1]),
+            Lose(&[Command::Commit, Command::Prepare]),
             Rise(&[2]),
             Until(Transferring(2)),
-            Fall(&[0, 1]),
-            RotBlocks(0),
+            Away(0),
+            Lose(&[]),
             LetGo,
-            Rise(&[0, 1]),
+            Rise(&[1]),
             Pass(50, 300),
         ],
     },
