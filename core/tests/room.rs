@@ -243,3 +243,31 @@ fn h49_a_peer_that_dates_entries_as_late_as_numbers_go_stops_nothing() {
     cluster.register();
     assert_eq!(cluster.publish(1).expect("acknowledged").seq, 1);
 }
+
+/// What a merge of many runs reads as it begins is spread over ops, like what it writes.
+#[test]
+fn no_op_waits_for_all_that_a_merge_reads() {
+    const RUNS: u32 = 8;
+    let mut cluster = Cluster::with_slots(1, 512);
+    (cluster.config.layout.blocks_max, cluster.config.limits.fan_out) = (8_192, RUNS);
+    let mut cluster = cluster.formatted_anew().with_room();
+    let (body, mut reads) = ("long ".repeat(100), Vec::new());
+    for number in 1..u64::from(RUNS + 2) * 256 {
+        let mut command = Vec::new();
+        say(cluster.key(number), &body).encode(&mut command).unwrap();
+        cluster.number += 1;
+        cluster.post_request(RequestKind::Commands, &command);
+        cluster.settle_frames();
+        let mut count = 0;
+        while let Some(op) = cluster.outside[0].submitted.first() {
+            count += u32::from(matches!(op, DiskOp::Read { .. }));
+            cluster.complete_one(0);
+        }
+        reads.push(count);
+        cluster.settle();
+        cluster.to_edge.clear();
+    }
+    reads.retain(|count| *count > 0);
+    assert!(reads.iter().sum::<u32>() >= 3 * RUNS && reads.iter().all(|count| *count <= 2), "{reads:?}");
+    assert!(!cluster.replica(0).marks().has(Mark::CheckpointAwaited), "nobody waited");
+}

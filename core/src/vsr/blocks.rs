@@ -199,12 +199,8 @@ impl<M: Machine> Replica<M> {
         self.take_kept(reference, Purpose::Page, effects)
     }
 
-    /// The same of one that nobody will ask for again: it drives nothing out of the cache.
-    pub(super) fn take_once(&mut self, reference: &BlockRef, effects: &mut Effects) -> Option<Vec<u8>> {
-        self.take_here(reference, effects).or_else(|| self.take_kept(reference, Purpose::Work, effects))
-    }
-
-    fn take_kept(
+    /// The same of one that is in the cache, or on its way to the disk.
+    pub(super) fn take_kept(
         &mut self,
         reference: &BlockRef,
         purpose: Purpose,

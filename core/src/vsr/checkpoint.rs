@@ -21,6 +21,7 @@ use core::time::Duration;
 
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::blocks::Purpose;
 use super::discard::Discarding;
 use super::freeing::Freeing;
 use super::interval::Interval;
@@ -46,6 +47,11 @@ const STEPS: u32 = 2;
 const STEPS_PACED: u32 = 8;
 /// The same when commits wait for the work in any case.
 const STEPS_AWAITED: u32 = 16;
+/// While the work keeps pace with ops it reads so many blocks for each that it may make, and one with each op at least. A merge
+/// goes on by asking for three blocks of each of its runs: all at once, they held up commits for 10 ms at each checkpoint.
+const READS_PACED: u64 = 4;
+/// Work that is behind by this part of all reads as fast as it can: entries would soon wait for it (`room.rs`).
+const BEHIND_SHARE: u64 = 8;
 /// Nothing was executed for so long, and nothing is about to be: the work need not make room for it.
 const QUIET: Duration = Duration::from_millis(20);
 /// Nothing was executed for so long, whatever is about to be.
@@ -73,6 +79,8 @@ pub(super) struct Checkpointing {
     /// The op that was executed last, and when that was seen.
     executed: u64,
     executed_at: Instant,
+    /// Blocks that the work may still ask for until the next op, as long as it keeps pace.
+    reads: u64,
     /// Blocks that the forest wants, while they are looked for.
     wanted: Vec<BlockRef>,
 }
@@ -251,8 +259,9 @@ impl<M: Machine> Replica<M> {
         let (mut steps, most) = self.checkpoint_pace(&header);
         // When nothing of it is on its way, no completion would bring the next turn: but ops do.
         while steps > 0 || (most == u64::MAX && self.blocks.is_idle()) {
-            self.give_wanted(effects);
             let made = self.machine.forest_mut().writer().made();
+            let hurries = most.saturating_sub(made) > self.checkpointing.expected / BEHIND_SHARE;
+            self.give_wanted(hurries, effects);
             if made >= most {
                 break;
             }
@@ -292,7 +301,10 @@ impl<M: Machine> Replica<M> {
     fn checkpoint_pace(&mut self, header: &EntryHeader) -> (u32, u64) {
         let (now, executed, expected) = (self.now.mono, self.executed.op.get(), self.interval_expected().0);
         let pace = &mut self.checkpointing;
+        let span = (expected * 3 / 4).max(1);
         if pace.executed != executed {
+            let ops = executed.saturating_sub(pace.executed.max(header.op.get()));
+            pace.reads = (READS_PACED * pace.expected * ops).div_ceil(span);
             (pace.executed, pace.executed_at) = (executed, now);
         }
         if pace.due {
@@ -303,13 +315,12 @@ impl<M: Machine> Replica<M> {
         if now.since(pace.executed_at) >= quiet {
             return (STEPS, u64::MAX);
         }
-        let span = (expected * 3 / 4).max(1);
         (STEPS_PACED, pace.expected * (executed - header.op.get()).max(1) / span + 1)
     }
 
     /// Hands the work the blocks that it waits for and will wait for, from wherever they are; starts reading what is
-    /// nowhere in memory.
-    fn give_wanted(&mut self, effects: &mut Effects) {
+    /// nowhere in memory, a few with each op unless it hurries.
+    fn give_wanted(&mut self, hurries: bool, effects: &mut Effects) {
         let mut wanted = core::mem::take(&mut self.checkpointing.wanted);
         wanted.clear();
         wanted.extend(self.machine.forest().wanted());
@@ -330,7 +341,13 @@ impl<M: Machine> Replica<M> {
                 let from = self.random_peer();
                 self.start_sync(from, effects);
             }
-            if let Some(mut payload) = self.take_once(reference, effects) {
+            let payload = self.take_here(reference, effects).or_else(|| {
+                if !hurries && !self.blocks.is_fetched(reference) {
+                    self.checkpointing.reads = self.checkpointing.reads.checked_sub(1)?;
+                }
+                self.take_kept(reference, Purpose::Work, effects)
+            });
+            if let Some(mut payload) = payload {
                 self.checkpointing.stuck &= number >= needed;
                 let given = self.machine.forest_mut().hand_over(reference, &mut payload);
                 self.blocks.recycle(payload);
