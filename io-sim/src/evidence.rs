@@ -492,6 +492,7 @@ fn covered_by(disk: &Disk) -> u64 {
 #[cfg(test)]
 mod tests {
     use std::ops::ControlFlow;
+    use std::time::Duration;
 
     use tigerchat_core::types::Instant;
 
