@@ -257,13 +257,15 @@ fn no_op_waits_for_all_that_a_merge_reads() {
         say(cluster.key(number), &body).encode(&mut command).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &command);
-        cluster.settle_frames();
+        let (from, to, request) = cluster.wire.pop_back().expect("posted");
+        cluster.deliver(from, to, request);
         let mut count = 0;
         while let Some(op) = cluster.outside[0].submitted.first() {
             count += u32::from(matches!(op, DiskOp::Read { .. }));
             cluster.complete_one(0);
         }
         reads.push(count);
+        cluster.only_time(Duration::from_micros(100));
         cluster.settle();
         cluster.to_edge.clear();
     }
