@@ -265,7 +265,8 @@ fn no_op_waits_for_all_that_a_merge_reads() {
             cluster.complete_one(0);
         }
         reads.push(count);
-        cluster.only_time(Duration::from_micros(100));
+        // Of one millisecond only so many keys are remembered.
+        cluster.now.wall.0 += 100_000;
         cluster.settle();
         cluster.to_edge.clear();
     }
