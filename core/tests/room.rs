@@ -271,6 +271,7 @@ fn no_op_waits_for_all_that_a_merge_reads() {
         cluster.to_edge.clear();
     }
     reads.retain(|count| *count > 0);
-    assert!(reads.iter().sum::<u32>() >= 3 * RUNS && reads.iter().all(|count| *count < RUNS), "{reads:?}");
+    assert!(reads.iter().sum::<u32>() >= 3 * RUNS, "{reads:?}");
+    assert!(reads[0] <= 4 && reads[1..].iter().all(|count| *count <= 2), "{reads:?}");
     assert!(!cluster.replica(0).marks().has(Mark::CheckpointAwaited), "nobody waited");
 }
