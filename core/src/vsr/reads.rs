@@ -33,10 +33,10 @@ use crate::wire::frame::{Command, Frame};
 
 /// Linearizable reads that wait at a time; more are for the edge to ask again.
 pub(super) const READS_MAX: usize = 32;
-/// Queries that wait for blocks at a time; more are for the edge to ask again.
-pub(super) const QUERIES_MAX: usize = 32;
 /// Bytes of an answer, however large entries are: an edge keeps all pages that a client has asked for until it reads them.
 const ANSWER_MAX: usize = 128 * 1024;
+/// Queries that wait for blocks at a time; more are for the edge to ask again.
+pub(super) const QUERIES_MAX: usize = 32;
 /// Of these so many read at a time: they hold the blocks that they have.
 const QUERIES_READING: usize = 8;
 /// Blocks that a query waits for at a time.

@@ -1,5 +1,5 @@
-//! Worlds that live long. In those of the swarm trouble meets a young shard: a checkpoint or two, no block used twice, no run
-//! merged twice. Here it meets an old one.
+//! Worlds that live long. In those of the swarm trouble meets a young shard: the median one commits some 17 ops before the
+//! healing. Here it meets an old one.
 //!
 //! The one law: **the log wraps dozens of times before the healing**, not after it.
 
