@@ -63,6 +63,8 @@ mod stages;
 mod status;
 mod superblock;
 mod sync;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod tokens;
 mod view_change;

@@ -304,7 +304,6 @@ impl<M: Machine> Replica<M> {
             return false;
         }
         draft.resize(ENTRY_HEADER);
-        let mut first_came = self.now.mono;
         let mut upgrade = 0;
         while let Some(pending) = self.queue.front() {
             if draft.len() + pending.size() > max {
@@ -315,7 +314,6 @@ impl<M: Machine> Replica<M> {
                 Pending::Request { client, number, payload, came } => {
                     draft.extend(&payload).expect("measured");
                     self.in_flight.push_back(super::replica::InFlight { op, client, number });
-                    first_came = first_came.min(came);
                     let waited = self.now.mono.since(came).as_nanos();
                     self.stages_mut().batch_wait += u64::try_from(waited).unwrap_or(u64::MAX);
                     self.stages_mut().requests += 1;
