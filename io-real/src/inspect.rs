@@ -134,6 +134,23 @@ fn show_copies(zone: &[u8], json: bool) {
     }
 }
 
+/// Of a file that was made to join: which disk it is, and whether the vote of its replica is this disk's (H23).
+fn show_disk(superblock: &Superblock, json: bool) {
+    let shown = |disk| format!("{disk:016x}");
+    let Some(own) = superblock.disk.map(shown) else { return };
+    let promoted =
+        superblock.members.get(superblock.config.replica).and_then(|member| member.disk).map(shown);
+    if json {
+        return println!("{}", json!({"disk": own, "promoted_disk": promoted}));
+    }
+    let vote = match &promoted {
+        None => "no promotion names it".to_owned(),
+        Some(disk) if *disk == own => "it was promoted".to_owned(),
+        Some(other) => format!("disk {other} was promoted in its place: this one may not vote"),
+    };
+    println!("file: made to join, disk {own}; {vote}");
+}
+
 /// How large the shard may become, as `format` was asked.
 fn show_limits(config: &ShardConfig, json: bool) {
     let Limits { rooms, keys, present, threads, body_max, room_messages, room_age_s, .. } = config.limits;
@@ -160,6 +177,7 @@ fn show_limits(config: &ShardConfig, json: bool) {
 fn show_file(superblock: &Superblock, len: u64, json: bool) {
     let layout = &superblock.config.layout;
     show_limits(&superblock.config, json);
+    show_disk(superblock, json);
     let (checkpoint, transferring) = (&superblock.checkpoint, superblock.transferring);
     let grid = layout.grid();
     let here = len.saturating_sub(grid.offset) / grid.block_bytes() as u64;

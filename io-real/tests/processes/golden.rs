@@ -241,6 +241,19 @@ fn data_files_of_every_format_say_what_they_said_and_serve() {
     }
 }
 
+/// It is one of two voters, so it serves nobody alone.
+#[test]
+fn the_file_of_a_voter_that_was_promoted_says_what_it_said() {
+    let folder = Folder::new("promoted");
+    let file = folder.unpacked("v2-promoted/data");
+    let expected = std::fs::read_to_string(golden().join("v2-promoted/data.json")).unwrap();
+    must_say_again(&expected, &inspected(&file, None));
+    let disk = rows(&expected).iter().find_map(|row| row["promoted_disk"].as_str().map(str::to_owned));
+    let said = done(&["inspect", &file]);
+    assert!(said.contains(&format!("disk {}; it was promoted", disk.unwrap())), "{said}");
+    done(&["verify", &file]);
+}
+
 #[test]
 fn exports_and_backups_of_every_format_are_read() {
     let folder = Folder::new("rest");
@@ -328,14 +341,17 @@ fn keep(name: &str, bytes: &[u8]) {
 
 /// The data file of a tiny shard, as `format` would make it.
 fn tiny(path: &str) -> String {
+    tiny_of(path, ReplicaId(0), Members::first(1, 1).unwrap())
+}
+
+fn tiny_of(path: &str, replica: ReplicaId, members: Members) -> String {
     let layout = Layout { wal_slots: 16, slot_sectors: 2, block_sectors: 2, blocks_max: 1024, grid_step: 16 };
     let limits = Limits { keys: 256, room_messages: 0, ..Limits::tiny() };
     assert!(shape_is_sane(&limits, &layout));
-    let (shard, replica, cluster) =
-        (ShardId(1), ReplicaId(0), ClusterId(0x601d_0000_0000_0000_0000_0000_0000_0001));
+    let (shard, cluster) = (ShardId(1), ClusterId(0x601d_0000_0000_0000_0000_0000_0000_0001));
     let config = ShardConfig { cluster, shard, replica, pipeline: 4, sessions: 4, window: 8, layout, limits };
     let mut bytes = vec![0; usize::try_from(layout.hot_size()).unwrap()];
-    let zone = Superblock::format(config, Members::first(1, 1).unwrap()).zone();
+    let zone = Superblock::format(config, members).zone();
     bytes[..zone.len()].copy_from_slice(&zone);
     std::fs::write(path, bytes).unwrap();
     cluster.to_string()
@@ -458,4 +474,25 @@ fn make_golden_files_of_threads_erasures_and_keys() {
     assert_eq!(bytes[16..20], 4_u32.to_le_bytes(), "it has two node keys");
     keep("v4/data.sparse", &sparse::pack(&bytes));
     keep("v4/data.json", inspected(&sealed, Some(&key)).as_bytes());
+}
+
+/// See `golden/README.md`. Ids of disks, in the superblock and among the members.
+#[test]
+#[ignore = "a tool: makes golden files of the formats of today, and overwrites none"]
+fn make_golden_file_of_a_voter_that_was_promoted() {
+    let folder = Folder::new("made-promoted");
+    let (first, file, address) = (folder.path("first"), folder.path("data"), free_port().to_string());
+    let shard = Shard::start(&folder, &tiny(&first), &first, None);
+    shard.open("general");
+    tiny_of(&file, ReplicaId(1), Members::unknown());
+    let joined = Process(tigerchat(&["start", &file, "--listen", &address]).spawn().unwrap());
+    let of = ["--cluster", &shard.cluster, "--replicas", &shard.replica, "--replica", "1"];
+    done(&[&["standby", "--address", &address][..], &of].concat());
+    done(&[&["promote"][..], &of].concat());
+    for number in 1..=MESSAGES {
+        shard.publish("general", number);
+    }
+    drop((shard, joined));
+    keep("v2-promoted/data.sparse", &sparse::pack(&std::fs::read(&file).unwrap()));
+    keep("v2-promoted/data.json", inspected(&file, None).as_bytes());
 }
