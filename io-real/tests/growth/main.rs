@@ -15,6 +15,7 @@
 
 #[path = "../faults/cluster.rs"]
 mod cluster;
+mod one_core;
 mod plot;
 #[path = "../house/port.rs"]
 mod port;
@@ -33,6 +34,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use cluster::{Cluster, REPLICAS, SCRUB_CYCLE};
+use one_core::on_one_core;
 use traffic::Client;
 
 const HELP: &str = "\
@@ -55,7 +57,7 @@ const PAGES: u64 = 1_000;
 /// So many of them before the last look are said in turn with a new shard; before the others one.
 const PAIRS: u64 = 3;
 /// Said before each look, in so many runs and so many a second: what a checkpoint adds to a commit is seen where the machine
-/// is idle most of the time. Where it is busy, hosts let it wait for its share, which takes up to 20 ms.
+/// is idle most of the time, and on one core (`one_core.rs`).
 const CALM: u64 = 150_000;
 const CALM_RUNS: u64 = 3;
 const CALM_RATE: u64 = 1_000;
@@ -221,7 +223,7 @@ fn tell(plan: &Plan, look: &Value) {
     println!("            a new shard takes {anew:.0} a second: {:+.0} %", 100.0 * (share - 1.0));
     for (when, beside, between) in [
         ("", "beside_checkpoints", "between_checkpoints"),
-        (" at 1,000 a second", "calm_beside_checkpoints", "calm_between_checkpoints"),
+        (" at 1,000 a second, on one core", "calm_beside_checkpoints", "calm_between_checkpoints"),
     ] {
         println!(
             "            p50 / p99 / p99.9{when}: beside checkpoints {}, between them {}",
@@ -300,7 +302,7 @@ impl<'a> Shard<'a> {
         let more = goal - self.messages;
         let few = if self.plan.full { CALM.min(more / 2) } else { more / 5 } / CALM_RUNS * CALM_RUNS;
         let ran = self.say_until(goal - few);
-        let calm = self.calm(few);
+        let calm = on_one_core(&self.cluster.processes(), || self.calm(few));
         let pages = self.bench(&[("--pages", if self.plan.full { PAGES } else { 20 })]);
         assert!(pages["messages"].as_u64().unwrap() > 0, "pages are empty: {pages}");
         let memory: Vec<(u64, u64)> = self.cluster.alive().iter().map(|one| self.memory(*one)).collect();
@@ -332,7 +334,7 @@ impl<'a> Shard<'a> {
             let at = |name: &str| median(runs.iter().map(|run| run[when][name].as_f64().unwrap_or(0.0)));
             json!({
                 "p50_ns": at("p50_ns"), "p99_ns": at("p99_ns"), "p999_ns": at("p999_ns"), "max_ns": at("max_ns"),
-                "count": at("count"),
+                "count": at("count"), "p999_ns_of_runs": runs.iter().map(|run| &run[when]["p999_ns"]).collect::<Vec<_>>(),
             })
         };
         (of("beside_checkpoints"), of("between_checkpoints"))
