@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::io::DiskOp;
-use crate::store::grid::block::BlockRef;
+use crate::store::grid::block::{BLOCK_HEADER, BlockRef};
 use crate::vsr::blocks::Purpose;
 use crate::vsr::normal::OF_THE_VIEW;
 use crate::vsr::tokens::Waits;
@@ -106,5 +106,31 @@ fn h30_nothing_is_scrubbed_without_a_state_or_a_certain_head() {
         let mut one = replica(1);
         (one.state_lost, one.status) = (state_lost, status);
         assert_eq!(!effects_of(|effects| one.on_scrub_timer(effects)).is_empty(), reads, "{status:?}");
+    }
+}
+
+#[test]
+fn h37_a_block_is_held_no_more_from_the_moment_that_it_is_written_over() {
+    let mut one = replica(1);
+    // A header alone, with its size and its address.
+    let mut empty = [0; BLOCK_HEADER];
+    (empty[0], empty[8]) = (BLOCK_HEADER as u8, 3);
+    let [old, new] = [1, 2].map(|content| BlockRef { address: 3, digest: Digest([content; 32]) });
+    one.blocks.held.seen(&old);
+    let waits = |address| Waits::BlockTransferred { address };
+    assert!(one.write_block(&new, &empty, waits, &mut Effects::new()));
+    assert!(!one.blocks.held.has(&old) && !one.blocks.held.has(&new));
+}
+
+#[test]
+fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
+    let mut one = replica(0);
+    for id in &IDS[1..] {
+        let acked = one.acked.get_mut(*id).unwrap();
+        (acked.room, acked.room_at) = (1, one.now.mono);
+    }
+    for (time, room) in [(Duration::from_millis(250), 1), (MOMENT, one.room())] {
+        pass(&mut one, time);
+        assert_eq!(one.room_of_shard(), room);
     }
 }

@@ -3,6 +3,7 @@
 //! In a cluster (`core/tests`) a rule that is broken is often made up for by another, or by the next timer, and some states take a
 //! long story to reach. Here there is no disk, no peer, and no turn that ends.
 
+mod edges;
 mod leading;
 mod log;
 mod peers;

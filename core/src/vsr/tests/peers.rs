@@ -109,3 +109,35 @@ fn changes_of_members_are_written_as_the_format_says() {
     assert_eq!(Change::Remove { id }.encode(), [3, 5, 0, 0, 0, 0]);
     assert_eq!(Change::Replace { lost: IDS[2], id, address: address() }.encode(), [4, 5, 0, 2, 0, 1, b'a']);
 }
+
+#[test]
+fn h60_a_shard_moves_on_only_by_what_its_members_said_of_late() {
+    let patience = replica(0).peer_patience();
+    for (age, expected) in [(patience - MOMENT, true), (patience, false)] {
+        let mut one = replica(0);
+        one.release.binary.newest = one.release() + 1;
+        let said = one.frame(Command::Ping).header;
+        IDS[1..].iter().for_each(|id| one.note_release(*id, &said));
+        pass(&mut one, age);
+        one.consider_upgrade();
+        assert_eq!(one.is_upgrading(), expected);
+    }
+}
+
+/// Who is uncertain of its head believes a start_view with the nonce that it drew, and any but zero may be drawn.
+#[test]
+fn h24_a_start_view_that_nobody_asked_for_has_no_nonce() {
+    let mut one = replica(0);
+    let late = one.frame(Command::DoViewChange);
+    let (to, told) = &frames_of(|effects| one.on_do_view_change(IDS[2], &late, effects))[0];
+    assert_eq!((*to, told.header.command(), told.header.nonce.get()), (2, Command::StartView, 0));
+}
+
+#[test]
+fn only_the_first_entry_waits_for_the_clocks_of_others() {
+    let mut one = replica(0);
+    assert!(!one.time_is_known());
+    let first = EntryHeader { timestamp: 1.into(), ..headers(&one, 1)[1] };
+    one.journal.append(first, first.digest());
+    assert!(one.time_is_known());
+}
