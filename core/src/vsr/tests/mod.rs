@@ -41,9 +41,9 @@ fn replica(me: usize) -> One {
     one.now = Now { mono: Instant(100_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
     one.enter(Status::Normal);
     if me == 0 {
-        one.become_primary(&mut Effects::new())
+        one.become_primary(&mut Effects::new());
     } else {
-        one.become_backup()
+        one.become_backup();
     }
     one
 }
