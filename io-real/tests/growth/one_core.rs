@@ -1,7 +1,7 @@
 //! All of a cluster on one processor, for a while.
 //!
-//! A virtual machine that keeps all its processors awake, and its disk busy besides, uses up the share that its host gives it, and
-//! is stopped until the next tenth of a second. That would be all that a 99.9th percentile shows.
+//! With all its processors in use, a virtual machine was seen to stand still until the next tenth of a second, probably for a quota
+//! of its host (`docs/performance.md`, "Commits beside checkpoints"). What is measured here says nothing of several processors.
 
 use rustix::io::Errno;
 use rustix::process::Pid;
