@@ -1,12 +1,8 @@
-//! What is done for edges: the feed, reads, leases, requests that are passed on.
+//! What is done for edges: the feed, leases, requests that are passed on.
 
 use super::*;
-use crate::store::grid::block::BlockRef;
 use crate::store::superblock::{CHECKPOINT_REF, CheckpointRef};
-use crate::types::EdgeId;
-use crate::vsr::LINEARIZABLE;
 use crate::vsr::blocks::OFFER;
-use crate::vsr::normal::Pending;
 use crate::vsr::relay::PASSED_ON;
 
 #[test]
@@ -78,4 +74,162 @@ fn h18_a_backup_that_executes_nothing_passes_nothing_on() {
         pass(&mut one, time);
         assert_eq!(passes_on(&mut one, 1), expected);
     }
+}
+
+fn follow(one: &mut One, edge: u64, nonce: u128) -> Vec<FrameHeader> {
+    sent_by(|effects| one.on_follow(EdgeId(edge), &frame!(one, Follow, nonce = nonce), effects))
+}
+
+#[test]
+fn h51_an_edge_follows_once_and_for_as_long_as_it_says_so_again() {
+    let mut one = replica(1);
+    assert_eq!(follow(&mut one, 7, 1)[0].b.get(), 0, "the feed begins with a whole op");
+    follow(&mut one, 8, 2);
+    follow(&mut one, 7, 3);
+    let told = sent_by(|effects| one.publish(1, effects));
+    assert_eq!(told.iter().map(|header| header.nonce.get()).collect::<Vec<_>>(), [2, 3]);
+    pass(&mut one, ms(1_000));
+    assert!(follow(&mut one, 7, 3).is_empty());
+    holds_after(&mut one, ms(5_000), |one| sent_by(|effects| one.publish(2, effects)).is_empty());
+}
+
+#[test]
+fn without_a_state_nobody_is_served() {
+    let flaws = [lose_state, |one: &mut One| one.status = Status::Recovering];
+    holds_unless(|| replica(1), |one| follow(one, 7, 1).len() == 1, &flaws);
+    let answers = |one: &mut One| sent_by(|effects| one.on_query(EDGE, &one.frame(Command::Query), effects));
+    holds_unless(|| replica(1), |one| answers(one).len() == 1, &flaws);
+    holds_unless(|| replica(1), |one| passes_on(one, 7), &[lose_state, ask_for_state]);
+}
+
+#[test]
+fn h51_the_pieces_of_an_op_are_numbered_and_all_but_the_last_say_that_more_comes() {
+    let mut one = replica(1);
+    follow(&mut one, 7, 1);
+    one.scratch.feed = [&5_000_u32.to_le_bytes()[..], &[7; 5_000]].concat().repeat(2);
+    let pieces = sent_by(|effects| one.publish(1, effects));
+    assert_eq!(
+        pieces.iter().map(|piece| (piece.b.get(), piece.flags.get())).collect::<Vec<_>>(),
+        [(0, 2), (1, 0)]
+    );
+}
+
+#[test]
+fn h41_the_feed_forgets_what_came_before_an_erasure_and_no_more() {
+    let mut one = Stored::at(3).one;
+    assert!(one.machine.forest_mut().erase(crate::store::history::Key { room: 0, seq: 1 }));
+    for remembered in [1, 2] {
+        execute(&mut one, &[]);
+        assert_eq!(one.feed.holds().1, remembered);
+    }
+}
+
+fn with_two_sessions() -> One {
+    let mut one = serving();
+    one.sessions.register(8, 2);
+    one.restart_leases();
+    one
+}
+
+#[test]
+fn h45_a_ping_renews_the_lease_of_its_edge_alone() {
+    let mut one = with_two_sessions();
+    pass(&mut one, ms(2_500));
+    one.on_ping_client(EDGE, &one.frame(Command::PingClient), &mut vec![]);
+    assert_eq!((one.edges.heard.len(), one.silent_session()), (2, Some((8, 2))));
+}
+
+#[test]
+fn h45_a_reset_leaves_half_of_a_lease_and_its_end_is_proposed_once() {
+    let mut one = with_two_sessions();
+    assert_eq!(timer(&one, Timer::Lease), Some(ms(1_250)));
+    one.on_peer_reset(Address::Edge(EdgeId(8)));
+    let is_ended = |one: &mut One| {
+        one.on_lease_timer();
+        matches!(one.queue.pop_front(), Some(Pending::Expire { client: 8, .. }))
+    };
+    holds_after(&mut one, ms(2_500), is_ended);
+    assert_eq!((is_ended(&mut one), timer(&one, Timer::Lease)), (false, Some(ms(1_250))));
+}
+
+#[test]
+fn h45_a_refusal_names_no_session() {
+    assert_eq!(sent_by(|effects| replica(0).refuse_session(EDGE, None, effects))[0].a.get(), 0);
+}
+
+#[test]
+fn h45_a_ping_is_answered_with_an_eviction_only_when_that_is_decided() {
+    let evicts = |one: &mut One| {
+        says(
+            &effects_of(|effects| one.on_ping_client(EDGE, &frame!(one, PingClient, a = 1), effects)),
+            Command::Eviction,
+        )
+    };
+    let registers = |one: &mut One| {
+        one.in_flight.push_back(crate::vsr::replica::InFlight { op: 1, client: 7, number: 0 })
+    };
+    holds_unless(|| replica(0), evicts, &[|one| one.view_start = 1, registers]);
+}
+
+#[test]
+fn a_pong_says_what_is_executed_and_newer_members_come_before_it() {
+    let mut one = one_of(with_standby(), 1);
+    one.commit_max = 5;
+    let told =
+        sent_by(|effects| one.on_ping_client(EDGE, &frame!(one, PingClient, nonce = 9, config = 0), effects));
+    assert_eq!((told[0].command(), told[1].nonce.get(), told[1].commit.get()), (Command::Members, 9, 0));
+}
+
+#[test]
+fn a_primary_tells_edges_once_in_each_view_that_it_leads_when_it_has_executed_what_was_left() {
+    let mut one = serving();
+    for op in [2, 3] {
+        append(&mut one, &[]);
+        one.become_primary(&mut vec![]);
+        assert!(!says(&turn(&mut one), Command::PongClient));
+        one.commit_max = op;
+        assert_eq!([(); 2].map(|()| says(&turn(&mut one), Command::PongClient)), [true, false]);
+    }
+}
+
+#[test]
+fn h18_an_edge_is_answered_for_a_while_after_its_last_request() {
+    let mut one = replica(1);
+    assert!(passes_on(&mut one, 7) && passes_on(&mut one, 7));
+    assert_eq!(one.edges.relay.holds(), 1);
+    holds_after(&mut one, ms(2_000), |one| !one.answers(7));
+    assert_eq!((passes_on(&mut one, 8), one.edges.relay.holds()), (true, 1));
+}
+
+#[test]
+fn h18_what_is_passed_on_names_its_edge_and_asks_nobody_to_pass_it_on() {
+    let mut one = replica(1);
+    let flags = PASSED_ON | LINEARIZABLE;
+    let register = carrying(&one, &disk::story(1), one.frame(Command::Request));
+    for mut frame in [one.frame(Command::Query), one.frame(Command::PingClient), register] {
+        (frame.header.flags, frame.header.op) = (flags.into(), u64::MAX.into());
+        let passed = frames_of(|effects| one.on_edge_frame(EDGE, &frame, effects))[0].1.header;
+        let expected = (EDGE.0, LINEARIZABLE, crate::wire::frame::NUMBER_MAX);
+        assert_eq!((passed.b.get(), passed.flags.get(), passed.op.get()), expected);
+    }
+}
+
+#[test]
+fn h48_only_what_the_primary_of_our_view_answers_is_passed_back() {
+    for (from, view, commits) in [(0, 0, &[5][..]), (2, 0, &[]), (0, 3, &[])] {
+        let mut one = replica(1);
+        let answer = frame!(one, Answer, view = view, commit = 5, b = EDGE.0);
+        let passed = sent(&receive(&mut one, IDS[from], 1, answer));
+        assert_eq!(passed.iter().map(|header| header.commit.get()).collect::<Vec<_>>(), commits);
+    }
+}
+
+#[test]
+fn h18_execution_stands_still_since_the_same_entry_first_waited() {
+    let mut one = replica(1);
+    one.commit_max = 1;
+    holds_after(&mut one, ms(100), |one| {
+        one.commit_what_can(&mut vec![]);
+        one.execution_stands_still()
+    });
 }

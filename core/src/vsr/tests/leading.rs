@@ -1,10 +1,8 @@
-//! Who leads: abdication, hand-over, patience.
+//! Who leads: abdication and hand-over.
 
 use super::*;
 use crate::vsr::abdication::Abdication;
 use crate::vsr::hand_over::HandOvers;
-use crate::vsr::normal::Pending;
-use crate::vsr::replica::Timer;
 
 fn gives_up(one: &mut One) -> bool {
     one.consider_abdicating(&mut Effects::new());
@@ -148,5 +146,171 @@ fn h17_silence_is_borne_as_configured_and_up_to_half_as_long_again() {
         one.leniency = leniency;
         one.heard_primary();
         assert_eq!(one.deadline(), Some((one.in_a(Duration::from_millis(ms)), Timer::PrimarySilent)));
+    }
+}
+
+#[test]
+fn h18_who_hears_no_quorum_asks_for_the_next_view_and_tells_edges_for_as_long() {
+    let mut one = replica(0);
+    wait(&mut one, ms(1_000));
+    assert!(gives_up(&mut one));
+    assert_eq!((one.view_change.asked(), one.said_to_edges()), (1, 1 | crate::vsr::space::NO_QUORUM));
+    pass(&mut one, MOMENT);
+    assert_eq!((gives_up(&mut one), one.said_to_edges()), (false, 1));
+    lose_state(&mut one);
+    assert_eq!(one.said_to_edges(), 0, "it serves nobody");
+}
+
+#[test]
+fn h18_a_primary_that_is_too_busy_for_heartbeats_looks_at_itself_with_its_pings() {
+    let mut one = replica(0);
+    wait(&mut one, ms(1_000));
+    one.on_ping_timer(&mut vec![]);
+    assert!(one.lacks_quorum());
+    one.become_primary(&mut vec![]);
+    assert!(!one.lacks_quorum(), "that was of the view before");
+}
+
+#[test]
+fn h20_who_has_no_buffer_for_what_waits_gives_up_after_a_while() {
+    let mut one = serving();
+    want_entry(&mut one);
+    leave_buffers(&mut one, 0);
+    holds_after(&mut one, ms(750) + MOMENT, |one| {
+        one.build_entries(&mut vec![]);
+        gives_up(one)
+    });
+    one.queue.clear();
+    assert!(!gives_up(&mut one));
+}
+
+#[test]
+fn h20_an_entry_without_a_quorum_is_borne_from_when_the_first_such_one_was_made() {
+    let mut one = serving();
+    for op in [2, 3] {
+        pass(&mut one, ms(1_000));
+        want_entry(&mut one);
+        one.build_entries(&mut vec![]);
+        one.on_slot_written(op, true);
+    }
+    one.advance_durable(&mut vec![]);
+    holds_after(&mut one, ms(2_000) + MOMENT, gives_up);
+}
+
+#[test]
+fn h57_who_stays_between_members_gives_up_only_if_somebody_waits() {
+    for want in [want_entry, want_read] {
+        let mut one = replica(0);
+        pass(&mut one, ms(9_000));
+        execute(&mut one, &[]);
+        want(&mut one);
+        learn_of_standby(&mut one);
+        holds_after(&mut one, ms(3_000) + MOMENT, gives_up);
+    }
+    for half in [want_entry, want_read, learn_of_standby] {
+        let mut one = replica(0);
+        half(&mut one);
+        pass(&mut one, ms(9_000));
+        assert!(!gives_up(&mut one));
+    }
+}
+
+/// So long a replica has taken to make entries durable.
+fn flushes_in(one: &mut One, id: ReplicaId, time: Duration) {
+    one.detector.note_prepared(9, one.now.mono);
+    (0..4).for_each(|_| one.detector.note_acked(id, 9, one.now.mono.after(time)));
+}
+
+#[test]
+fn h19_a_write_is_slow_after_eight_times_what_the_others_need_and_a_tenth_of_a_second_at_least() {
+    for (theirs, bound) in [(2, 100), (50, 400)] {
+        let mut one = primary_with_a_slow_disk();
+        one.timeouts.unfit = Duration::ZERO;
+        one.detector.note_prepared(1, one.now.mono);
+        flushes_in(&mut one, IDS[1], ms(theirs));
+        flushes_in(&mut one, IDS[2], ms(1));
+        holds_after(&mut one, ms(bound) + MOMENT, gives_up);
+        one.acked.get_mut(IDS[2]).unwrap().op = 0;
+        assert!(!gives_up(&mut one), "without it the others have no quorum");
+    }
+}
+
+#[test]
+fn h19_a_disk_that_was_slow_of_late_is_a_reason_only_while_the_others_go_on() {
+    let (slow, none) = (ms(100) + MOMENT, Duration::ZERO);
+    for (ours, op, age, expected) in [
+        (slow, 1, none, true),
+        (ms(100), 1, none, false),
+        (slow, 0, none, false),
+        (slow, 1, ms(1_000), false),
+    ] {
+        let mut one = replica(0);
+        IDS.into_iter().zip([ours, ms(1), ms(1)]).for_each(|(id, time)| flushes_in(&mut one, id, time));
+        let looks = [(); 2].map(|()| {
+            pass(&mut one, ms(1_000));
+            one.acked.fill(&crate::vsr::normal::Acked {
+                op,
+                at: one.now.mono.before(age),
+                ..Default::default()
+            });
+            gives_up(&mut one)
+        });
+        assert_eq!(looks, [false, expected], "{ours:?} {op} {age:?}");
+    }
+}
+
+#[test]
+fn h19_the_others_are_a_quorum_without_us_or_all_of_them() {
+    assert_eq!([2, 3, 5].map(|many| one_of(voters(many), 0).without_us()), [1, 2, 3]);
+}
+
+#[test]
+fn a_clock_that_is_off_is_borne_for_a_while() {
+    let mut one = replica(0);
+    IDS[1..].iter().for_each(|id| hear_clock(&mut one, *id, ms(2_000)));
+    holds_after(&mut one, ms(1_000), gives_up);
+}
+
+#[test]
+fn h58_the_lead_goes_to_another_voter_that_follows() {
+    let mut one = serving();
+    for target in [IDS[0], NEWCOMER] {
+        assert_eq!(one.hand_over(NOW, Some(target), &mut vec![]), Err(ErrorCode::ReplicaUnknown));
+    }
+    one.acked.get_mut(IDS[2]).unwrap().lag = 9;
+    assert_eq!(said_by(|effects| one.hand_over(NOW, None, effects).unwrap()), [(1, Command::HandOver)]);
+}
+
+#[test]
+fn h58_a_hand_over_waits_for_what_is_in_flight_but_not_for_ever() {
+    let mut one = serving();
+    append(&mut one, &[]);
+    let later = Now { mono: NOW.mono.after(ms(5)), ..NOW };
+    assert_eq!(said_by(|effects| one.hand_over(later, Some(IDS[1]), effects).unwrap()), []);
+    assert_eq!((one.now.mono, timer(&one, Timer::HandOver)), (later.mono, Some(ms(100))));
+    one.commit_max = 2;
+    assert!(says(&turn(&mut one), Command::HandOver));
+    pass(&mut one, ms(40));
+    one.on_hand_over_timer();
+    assert_eq!(timer(&one, Timer::HandOver), Some(ms(60)));
+}
+
+#[test]
+fn h58_only_its_target_declines_a_hand_over_and_only_for_that_view() {
+    for (from, view, goes_on) in [(1, 1, false), (2, 1, true), (1, 4, true)] {
+        let mut one = serving();
+        one.hand_over(NOW, Some(IDS[1]), &mut vec![]).unwrap();
+        one.on_hand_over(IDS[from], &frame!(one, HandOver, op = view, flags = 1), &mut vec![]);
+        assert_eq!(one.is_handing_over(), goes_on);
+    }
+}
+
+#[test]
+fn h58_a_hand_over_ends_when_any_view_begins() {
+    for begin in [One::become_backup, |one: &mut One| one.become_primary(&mut vec![])] {
+        let mut one = serving();
+        one.hand_over(NOW, Some(IDS[1]), &mut vec![]).unwrap();
+        begin(&mut one);
+        assert!(!one.is_handing_over());
     }
 }

@@ -1,27 +1,10 @@
 //! The log and the disk: what is taken in, written, read and asked for.
 
 use super::*;
-use crate::io::DiskOp;
-use crate::store::grid::block::{BLOCK_HEADER, BlockRef};
+use crate::store::grid::block::BLOCK_HEADER;
 use crate::vsr::blocks::Purpose;
-use crate::vsr::normal::OF_THE_VIEW;
-use crate::vsr::tokens::Waits;
-
-/// The primary sends an entry.
-fn prepare(one: &mut One, header: &EntryHeader) -> Effects {
-    let mut frame = one.frame(Command::Prepare);
-    (frame.header.op, frame.header.flags) = (header.op, OF_THE_VIEW.into());
-    frame.payload = Some(message(one, header));
-    effects_of(|effects| one.on_prepare(IDS[0], &frame, effects))
-}
-
-fn written(effects: &Effects) -> Vec<Waits> {
-    let write = |effect: &Effect| match effect {
-        Effect::Disk(DiskOp::Write { token, .. }) => Some(Waits::of(*token)),
-        _ => None,
-    };
-    effects.iter().filter_map(write).collect()
-}
+use crate::vsr::journal::Traces;
+use crate::vsr::normal::ANSWER;
 
 #[test]
 fn an_entry_of_another_cluster_shard_or_view_is_not_taken_though_its_frame_is_ours() {
@@ -52,14 +35,14 @@ fn h36_no_entry_is_taken_while_a_state_is_asked_for() {
 fn an_entry_that_replaces_one_on_its_way_to_the_disk_is_written_after_it() {
     let mut one = replica(1);
     let first = headers(&one, 1)[1];
-    assert_eq!(written(&prepare(&mut one, &first)), [Waits::SlotWritten { slot: 1 }]);
+    assert_eq!(submitted(&prepare(&mut one, &first)), [Waits::SlotWritten { slot: 1 }]);
     let second = EntryHeader { timestamp: 9.into(), ..first };
     one.journal.install(&[second], 0);
-    assert_eq!(written(&prepare(&mut one, &second)), []);
+    assert_eq!(submitted(&prepare(&mut one, &second)), []);
     one.on_slot_written(1, true);
     assert_eq!(one.journal.durable_through(0), 0);
     assert_eq!(
-        written(&effects_of(|effects| one.write_what_waits(effects))),
+        submitted(&effects_of(|effects| one.write_what_waits(effects))),
         [Waits::SlotWritten { slot: 1 }]
     );
 }
@@ -133,4 +116,178 @@ fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
         pass(&mut one, time);
         assert_eq!(one.room_of_shard(), room);
     }
+}
+
+#[test]
+fn h14_an_entry_moves_the_head_only_if_its_sender_is_normal() {
+    let mut one = replica(1);
+    let frame = carrying(&one, headers(&one, 1)[1].as_bytes(), frame!(one, Prepare, op = 1, flags = ANSWER));
+    one.on_prepare(IDS[0], &frame, &mut vec![]);
+    assert_eq!(one.journal.head, 0);
+}
+
+#[test]
+fn an_entry_that_comes_again_is_acknowledged_again_unless_it_was_asked_for() {
+    for (flags, again) in [(0, true), (ANSWER, false)] {
+        let mut one = replica(1);
+        have_log(&mut one, 1);
+        turn(&mut one);
+        let frame =
+            carrying(&one, headers(&one, 1)[1].as_bytes(), frame!(one, Prepare, op = 1, flags = flags));
+        one.on_prepare(IDS[0], &frame, &mut vec![]);
+        assert_eq!(says(&turn(&mut one), Command::PrepareOk), again);
+    }
+}
+
+#[test]
+fn of_entries_that_come_early_the_next_ones_stay_and_the_gap_is_asked_for() {
+    let mut one = replica(1);
+    let log = headers(&one, 9);
+    for op in [9, 5, 4, 3, 2] {
+        prepare(&mut one, &log[op]);
+    }
+    assert_eq!(said_by(|effects| one.repair_turn(effects)), [(0, Command::RequestPrepare)]);
+    prepare(&mut one, &log[1]);
+    assert_eq!(one.journal.head, 5);
+    one.early.push(message(&one, &log[5]));
+    one.accept_early(&mut vec![]);
+    assert!(one.early.is_empty(), "what the log has passed holds no buffer");
+}
+
+#[test]
+fn entries_are_filled_in_up_to_two_pipelines_ahead_of_what_is_done() {
+    for (status, last) in [(Status::Normal, 8), (Status::ViewChange, 11)] {
+        let mut one = replica(1);
+        know_log(&mut one, 12);
+        (one.status, one.durable_op) = (status, 3);
+        for header in &headers(&one, 12)[4..] {
+            prepare(&mut one, header);
+        }
+        assert_eq!(cached(&one), Vec::from_iter(4..=last));
+    }
+}
+
+/// What the disk refused stays until a checkpoint holds what it did.
+#[test]
+fn after_its_write_an_entry_stays_in_memory_if_it_is_near_the_commit_number() {
+    for (written, base, kept) in [(true, 0, 5..=20), (false, 2, 3..=24), (false, 10, 5..=24)] {
+        let mut one = replica(1);
+        know_log(&mut one, 24);
+        skip_to(&mut one, 12);
+        one.journal.base = base;
+        for op in 1..=24 {
+            cache(&mut one, op);
+            one.write_entry(op, &mut vec![]);
+            one.on_slot_written(op as u32, written);
+        }
+        assert_eq!(cached(&one), Vec::from_iter(kept));
+        assert_eq!(one.journal.at(1).traces.sectors, 1, "something of it may lie there in any case");
+    }
+}
+
+#[test]
+fn h35_an_entry_that_the_disk_refused_is_written_again_with_the_next_ping() {
+    let mut stored = Stored::new(replica(1));
+    stored.execute_next();
+    stored.refuse(DiskError::Full);
+    assert!(stored.one.has_no_room());
+    assert_eq!(submitted(&turn(&mut stored.one)), []);
+    stored.act(One::on_ping_timer);
+    assert_eq!(submitted(&turn(&mut stored.one)), [Waits::SlotWritten { slot: 1 }]);
+}
+
+#[test]
+fn h04_what_is_durable_counts_where_the_headers_reach_down_to_it() {
+    for (low, durable) in [(1, 3), (2, 0)] {
+        let mut one = replica(1);
+        have_log(&mut one, 3);
+        (one.durable_op, one.journal.low) = (0, low);
+        one.advance_durable(&mut vec![]);
+        assert_eq!((one.durable_op, one.header(low - 1)), (durable, None));
+    }
+}
+
+#[test]
+fn h07_only_the_primary_has_a_heartbeat() {
+    for (from, commit) in [(0, 1), (2, 0)] {
+        let mut one = replica(1);
+        one.on_commit(IDS[from], &frame!(one, Commit, commit = 1), &mut vec![]);
+        assert_eq!(one.commit_max, commit);
+    }
+}
+
+#[test]
+fn h36_an_op_has_a_place_from_behind_the_checkpoint_to_a_wrap_later() {
+    let mut one = replica(1);
+    one.journal.base = 16;
+    let ops = [16, 17, 48, 49];
+    assert_eq!(ops.map(|op| one.journal.has_place(op)), [false, true, true, false]);
+    assert_eq!(ops.map(|op| one.journal.has_room(op)), [false, true, true, false]);
+}
+
+#[test]
+fn h14_a_header_that_closes_a_gap_brings_back_what_lies_below_if_that_is_the_same_log() {
+    for (timestamp, low) in [(0, 0), (9, 2)] {
+        let mut one = replica(1);
+        let log = headers(&one, 3);
+        let ours = EntryHeader { timestamp: timestamp.into(), ..log[1] };
+        one.journal.append(ours, ours.digest());
+        one.journal.install(&[log[3]], 1);
+        assert!(!one.journal.extend_down(EntryHeader { timestamp: 9.into(), ..log[2] }));
+        assert!(one.journal.extend_down(log[2]));
+        assert_eq!(one.journal.low, low);
+    }
+}
+
+#[test]
+fn h06_a_suffix_keeps_the_entries_that_it_names_or_links_to() {
+    for (ops, kept) in [(&[4][..], &[1, 2, 3][..]), (&[3, 2], &[1, 2, 3]), (&[2], &[1, 2])] {
+        let mut one = replica(1);
+        know_log(&mut one, 3);
+        (1..=3).for_each(|op| cache(&mut one, op));
+        let log = headers(&one, 4);
+        one.journal.install(&ops.iter().map(|op| log[*op]).collect::<Vec<_>>(), 0);
+        assert_eq!((one.journal.low, &cached(&one)[..]), (0, kept));
+    }
+}
+
+#[test]
+fn h06_the_log_reaches_back_a_wrap_at_most_and_never_below_a_checkpoint_that_it_has_no_header_of() {
+    let mut one = replica(1);
+    let log = headers(&one, 32);
+    know_log(&mut one, 31);
+    one.journal.install(&[log[32]], 0);
+    assert_eq!(one.journal.low, 1);
+    let mut one = replica(1);
+    one.journal.base = 16;
+    one.journal.install(&[log[17], log[16], log[15]], 16);
+    assert_eq!((one.journal.low, one.header(16)), (17, None));
+}
+
+#[test]
+fn h36_behind_a_checkpoint_that_was_taken_over_intervals_are_counted_anew() {
+    let mut one = replica(1);
+    let mut log = headers(&one, 9);
+    for op in 1..=9 {
+        log[op].size.set(one.config.layout.interval_bytes() as u32 / 2);
+        log[op].parent = log[op - 1].digest();
+    }
+    one.journal.install(&log[5..].iter().rev().copied().collect::<Vec<_>>(), 0);
+    one.journal.restart_at(&log[4]);
+    assert_eq!(one.journal.wall(), 8, "two entries are an interval, to the byte");
+}
+
+#[test]
+fn entries_that_a_checkpoint_of_a_peer_holds_are_let_go() {
+    let mut one = replica(1);
+    (0..3).for_each(|_| append(&mut one, &[]));
+    one.journal.restart_at(&one.header(2).unwrap());
+    assert_eq!(cached(&one), [3]);
+}
+
+#[test]
+fn h41_blank_slots_hold_nothing_that_was_erased() {
+    let mut one = replica(1);
+    one.journal.at_mut(5).traces = Traces::seen(1, 5);
+    assert_eq!(one.journal.cleared(), 4);
 }

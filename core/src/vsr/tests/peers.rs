@@ -1,7 +1,7 @@
-//! What peers are told and asked: recall, time, changes of members.
+//! What peers are told and asked: what counts, recall, releases, checkpoints.
 
 use super::*;
-use crate::vsr::membership::Change;
+use crate::vsr::recall::RECALLS;
 use crate::vsr::shown::decode_suffix;
 
 /// Starts, and both peers say that it once had the log of view 0 up to this op.
@@ -140,4 +140,231 @@ fn only_the_first_entry_waits_for_the_clocks_of_others() {
     let first = EntryHeader { timestamp: 1.into(), ..headers(&one, 1)[1] };
     one.journal.append(first, first.digest());
     assert!(one.time_is_known());
+}
+
+#[test]
+fn h23_what_is_remembered_is_the_most_that_was_said_and_no_more() {
+    // Incarnation, view, log view, op, checkpoint.
+    for (command, flags, heard) in [
+        (Command::Ping, 1, [1, 5, 5, 9, 3]),
+        (Command::Ping, 0, [1, 5, 0, 0, 3]),
+        (Command::Commit, 0, [1, 5, 5, 0, 3]),
+        (Command::DoViewChange, 0, [1_u64, 5, 3, 0, 2]),
+    ] {
+        let mut one = replica(1);
+        act_by(&mut one, with_fourth_voter());
+        let (mut most, least) =
+            (frame!(one, Ping, view = 5, op = 9, a = 3, b = 2, flags = flags), one.frame(command));
+        most.header.command = least.header.command;
+        receive(&mut one, NEWCOMER, 1, most);
+        receive(&mut one, NEWCOMER, 2, least);
+        assert_eq!(
+            &one.what_was_heard(NEWCOMER).unwrap()[..],
+            heard.map(u64::to_le_bytes).as_bytes(),
+            "{command:?}"
+        );
+        let is_told =
+            |incarnation| one.is_to_be_told(NEWCOMER, &frame!(one, Ping, incarnation = incarnation).header);
+        assert_eq!([0, 1, 2].map(is_told), [true, false, false]);
+    }
+}
+
+/// A peer says which process of ours it heard, in answer to our question or unasked.
+fn hear(one: &mut One, from: ReplicaId, incarnation: u64, answers: bool) -> bool {
+    let pong =
+        carrying(one, [incarnation, 0, 0, 0, 0].map(u64::to_le_bytes).as_bytes(), one.frame(Command::Pong));
+    one.hear_of_us(from, &pong, answers.then_some(one.now.mono), &mut vec![])
+}
+
+fn recalling(members: Members) -> One {
+    let superblock = Superblock { incarnation: 2, ..Superblock::born(config(1), members) };
+    let mut one = normal_on(superblock, Start::with_seed([7; 32]));
+    one.begin_recall(u64::MAX);
+    one
+}
+
+#[test]
+fn h23_a_file_is_older_if_a_later_process_was_heard_or_one_of_its_number_before_it_spoke() {
+    let most = crate::wire::frame::NUMBER_MAX;
+    for (heard, answers, goes_on) in
+        [(1, true, true), (2, false, true), (2, true, false), (most, false, false)]
+    {
+        assert_eq!(hear(&mut recalling(voters(3)), IDS[0], heard, answers), goes_on, "{heard} {answers}");
+    }
+}
+
+#[test]
+fn h23_who_was_refused_takes_part_no_more_whatever_it_hears() {
+    for many in [2, 3] {
+        let mut one = recalling(voters(many));
+        assert!(!hear(&mut one, IDS[0], 3, true) && hear(&mut one, IDS[0], 1, true));
+        assert_eq!(one.recall_waits_for(), usize::from(many) - 1);
+    }
+}
+
+#[test]
+fn h23_answers_are_awaited_of_all_then_of_the_smaller_quorum_then_of_anybody() {
+    let mut one = recalling(Members::first(7, 3).unwrap());
+    assert_eq!(one.recall_waits_for(), 6);
+    for (time, awaited, again) in [(ms(300) - MOMENT, 2, 20), (MOMENT, 1, 100)] {
+        wait(&mut one, time);
+        one.on_recall_timer(&mut vec![]);
+        assert_eq!((one.recall_waits_for(), timer(&one, Timer::Recall)), (awaited, Some(ms(again))));
+    }
+    one.ok_due = false;
+    hear(&mut one, IDS[0], 1, true);
+    assert_eq!((one.recalls(), one.ok_due, timer(&one, Timer::Recall)), (false, true, None));
+}
+
+#[test]
+fn h23_each_process_that_comes_and_has_not_answered_is_asked_back_once() {
+    let mut one = recalling(voters(3));
+    act_by(&mut one, with_fourth_voter());
+    hear(&mut one, IDS[0], 1, true);
+    let pings =
+        [(0, 1, RECALLS), (2, 1, 0), (2, 1, RECALLS), (3, 1, RECALLS), (3, 1, RECALLS), (3, 2, RECALLS)];
+    let asked = pings.map(|(from, incarnation, flags)| {
+        let ping = frame!(one, Ping, incarnation = incarnation, flags = flags).header;
+        sent_by(|effects| one.ask_back(ReplicaId(from), &ping, effects)).len()
+    });
+    assert_eq!(asked, [0, 0, 1, 1, 0, 1]);
+}
+
+#[test]
+fn h23_what_was_had_is_shown_for_a_new_view_and_ends_where_the_chosen_log_is_another() {
+    let mut one = recalled(5);
+    leave_view(&mut one);
+    flush_superblock(&mut one);
+    assert_eq!(sent_by(|effects| one.view_change_settled(effects))[0].nonce.get(), 5);
+    let log = headers(&one, 2);
+    one.give_up_for(1, &[EntryHeader { view: 1.into(), ..log[2] }, log[1]]);
+    assert_eq!((one.recall.had(0), one.recall.had(1)), (1, 0));
+}
+
+#[test]
+fn h23_what_somebody_had_is_waited_for_until_a_nack_quorum_of_its_members_never_did() {
+    for (others, config, is_logged, waits) in
+        [(1, 1, true, true), (2, 1, false, false), (2, 0, true, false), (2, 0, false, true)]
+    {
+        let mut one = one_of(with_standby(), 1);
+        if is_logged {
+            one.load_members(&encoded(&with_standby())).unwrap();
+        }
+        let headers = vec![EntryHeader { config: config.into(), ..one.config.root() }];
+        let never =
+            crate::vsr::shown::DoViewChange { log_view: 0, commit: 0, present: 1, nack: 0, headers, had: 0 };
+        let once = crate::vsr::shown::DoViewChange { had: 1, ..never.clone() };
+        assert_eq!(one.lacks_what_was_had(&never, &[&once, &never, &never][..=others]), waits);
+    }
+}
+
+#[test]
+fn an_earlier_process_counts_again_only_by_answering_a_later_question() {
+    for (command, answers, counts) in
+        [(Command::Pong, true, true), (Command::Pong, false, false), (Command::Ping, true, false)]
+    {
+        let mut one = replica(1);
+        let (mut later, mut earlier) = (one.frame(Command::Commit), one.frame(command));
+        later.seal(one.peer(IDS[0]), one.address(), 2, 1);
+        one.on_frame(one.peer(IDS[0]), later, &mut vec![]);
+        wait(&mut one, ms(1));
+        earlier.header.nonce.set(if answers { one.time_answer(one.time_question()) } else { 0 });
+        receive(&mut one, IDS[0], 1, earlier);
+        assert_eq!(ignored(&one, Ignored::SaidAgain) == 0, counts);
+    }
+}
+
+/// A primary whose binary runs one more release, and so do those of its backups.
+fn about_to_upgrade() -> One {
+    let mut one = serving();
+    one.release.binary.newest = one.release() + 1;
+    let said = one.frame(Command::Ping).header;
+    IDS[1..].iter().for_each(|id| one.note_release(*id, &said));
+    one
+}
+
+#[test]
+fn h60_a_shard_moves_on_when_its_primary_has_nothing_else_under_way() {
+    let upgrades = |one: &mut One| {
+        one.consider_upgrade();
+        assert!(!one.marks().has(Mark::UpgradeWaits), "it waits for no member");
+        one.is_upgrading()
+    };
+    let hand_over = |one: &mut One| one.hand_over(NOW, None, &mut vec![]).unwrap();
+    holds_unless(
+        about_to_upgrade,
+        upgrades,
+        &[leave_view, learn_of_standby, hand_over, |one| one.release.binary.hold = true],
+    );
+}
+
+#[test]
+fn h60_no_upgrade_is_made_if_a_member_went_back_while_it_waited() {
+    let mut one = about_to_upgrade();
+    one.consider_upgrade();
+    one.note_release(IDS[1], &frame!(one, Ping, release = one.release()).header);
+    one.build_entries(&mut vec![]);
+    assert!(!one.is_upgrading() && !one.runs_release(NEWCOMER, 1));
+}
+
+#[test]
+fn h60_of_two_processes_the_one_counts_that_is_let_through_or_else_the_later() {
+    for (hears_once, runs) in [(true, 1), (false, 2)] {
+        let mut one = normal_on(
+            Superblock::born(config(0), voters(3)),
+            Start { hears_once, ..Start::with_seed([7; 32]) },
+        );
+        for process in [2, 1] {
+            one.note_release(
+                IDS[1],
+                &frame!(one, Ping, incarnation = process.into(), release = process).header,
+            );
+        }
+        assert_eq!(one.known_of(IDS[1]).runs, runs);
+    }
+}
+
+#[test]
+fn an_operator_is_told_what_the_running_process_of_a_member_acknowledged_in_this_view() {
+    let mut one = replica(0);
+    assert_eq!(one.known_of(IDS[1]).silent, None);
+    let said = [
+        frame!(one, PrepareOk, op = 5),
+        frame!(one, PrepareOk, op = 4),
+        frame!(one, Ping, op = 9),
+        frame!(one, Ping, incarnation = 1),
+        frame!(one, PrepareOk, incarnation = 1, op = 6),
+        frame!(one, PrepareOk, incarnation = 1, op = 7, view = 3),
+    ];
+    let told = said.map(|frame| {
+        one.note_release(IDS[1], &frame.header);
+        one.known_of(IDS[1]).acknowledged
+    });
+    assert_eq!(told, [5, 5, 5, 0, 6, 0]);
+}
+
+#[test]
+fn h60_an_old_binary_ends_when_the_first_entry_beyond_it_is_committed_in_the_same_view() {
+    let refusing = || {
+        let mut one = replica(1);
+        let log = headers(&one, 3);
+        [2, 1, 3].into_iter().for_each(|op| one.refuse_release(&log[op]));
+        one.commit_max = 1;
+        one
+    };
+    let next_view = |one: &mut One| {
+        leave_view(one);
+        one.status = Status::Normal;
+    };
+    holds_unless(refusing, |one| one.ends_for_release(&mut vec![]), &[|one| one.commit_max = 0, next_view]);
+}
+
+#[test]
+fn h39_the_checkpoint_before_the_newest_is_compared_too_and_new_voters_count() {
+    let mut one = Stored::at(33).one;
+    act_by(&mut one, with_fourth_voter());
+    let other = frame!(one, Checkpoint, op = 16, nonce = 1);
+    let told = [IDS[0], IDS[2], NEWCOMER]
+        .map(|id| ends(&effects_of(|effects| one.on_checkpoint(id, &other, effects))));
+    assert_eq!(told, [None, None, Some(Fatal::StateDiffers)]);
 }

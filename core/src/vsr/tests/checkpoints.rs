@@ -1,0 +1,191 @@
+//! The work of a checkpoint, turn by turn, and what the superblock says of it.
+
+use super::*;
+
+fn made(stored: &mut Stored) -> u64 {
+    stored.one.machine.forest_mut().writer().made()
+}
+
+fn is_read(waits: Waits) -> bool {
+    matches!(waits, Waits::BlockRead { .. })
+}
+
+/// Its work is not held back for ops.
+fn quiet_at(op: u64) -> Stored {
+    let mut stored = Stored::working_at(op);
+    stored.settle();
+    pass(&mut stored.one, ms(20));
+    stored
+}
+
+#[test]
+fn h36_the_work_begins_when_the_next_op_is_known_to_be_committed() {
+    let mut one = Stored::at(16).one;
+    for (commit, begins, wanted) in [(16, false, 16), (17, true, 17)] {
+        one.commit_max = commit;
+        one.work(&mut vec![]);
+        assert_eq!((one.is_checkpointing(), one.checkpoint_wanted_from()), (begins, wanted));
+    }
+}
+
+#[test]
+fn blocks_are_made_in_the_measure_of_ops_so_that_three_quarters_of_the_interval_are_enough() {
+    let mut stored = Stored::working_at(16);
+    let (_, _, expected) = stored.one.work_under_way().unwrap();
+    for ops in 1..=6 {
+        stored.settle();
+        // A step may make two.
+        let share = expected * ops / 12 + 1;
+        assert!((share..=share + 1).contains(&made(&mut stored)), "{share} of {expected}");
+        stored.execute_next();
+    }
+}
+
+#[test]
+fn when_it_is_quiet_a_turn_makes_two_blocks() {
+    let mut stored = Stored::working_at(16);
+    stored.settle();
+    let before = made(&mut stored);
+    holds_after(&mut stored.one, ms(20), |one| !submitted_by(|effects| one.work(effects)).is_empty());
+    assert_eq!((made(&mut stored) - before, stored.one.blocks.writing), (2, 2));
+}
+
+#[test]
+fn h37_no_block_is_made_of_a_state_that_is_lost_or_about_to_be_replaced() {
+    let works = |stored: &mut Stored| !submitted_by(|effects| stored.one.checkpoint_turn(effects)).is_empty();
+    let take_offer = |stored: &mut Stored| transfer::take_offer(stored, &mut Stored::at(33));
+    holds_unless(|| Stored::working_at(16), works, &[|stored| lose_state(&mut stored.one), take_offer]);
+}
+
+#[test]
+fn h35_a_block_that_the_disk_refused_is_written_again_with_the_next_ping() {
+    let mut stored = quiet_at(16);
+    stored.turn();
+    stored.refuse(DiskError::Full);
+    for is_named in [false, true] {
+        stored.settle();
+        assert_eq!(stored.one.journal.base == 16, is_named);
+        stored.act(One::on_ping_timer);
+    }
+}
+
+#[test]
+fn a_merge_reads_ahead_and_no_block_twice() {
+    let mut stored = quiet_at(48);
+    assert!(stored.run_until(is_read));
+    let forest = stored.one.machine.forest();
+    assert!(forest.ahead().count() > 0 && forest.ahead().all(|block| stored.one.blocks.is_fetched(block)));
+    stored.settle();
+    let read: Vec<u64> =
+        stored.done.iter().filter(|done| is_read(**done)).map(|read| read.token().0).collect();
+    assert_eq!(read.iter().collect::<alloc::collections::BTreeSet<_>>().len(), read.len());
+}
+
+#[test]
+fn h34_work_that_lacks_a_block_wants_its_checkpoint_from_a_peer_until_the_block_is_back() {
+    for is_given_up in [false, true] {
+        let mut stored = quiet_at(48);
+        assert!(stored.run_until(is_read));
+        stored.refuse(DiskError::Read);
+        stored.settle();
+        (0..8).for_each(|_| stored.act(One::on_blocks_timer));
+        stored.turn();
+        assert_eq!((stored.one.sync.is_some(), stored.one.checkpoint_wanted_from()), (true, 48));
+        stored.turn();
+        stored.complete_all();
+        if is_given_up {
+            stored.one.forget_checkpoint();
+        }
+        stored.turn();
+        assert_eq!((stored.one.is_checkpointing(), stored.one.checkpoint_wanted_from()), (!is_given_up, 50));
+    }
+}
+
+#[test]
+fn h32_with_a_checkpoint_the_superblock_says_what_is_committed_and_what_is_durable_of_its_log() {
+    let checkpoint = Stored::at(17).one.superblock.durable().checkpoint;
+    for (status, witness) in [(Status::Normal, 19), (Status::ViewChange, 0)] {
+        let mut one = replica(1);
+        (one.status, one.commit_max, one.durable_op) = (status, 18, 19);
+        one.name_checkpoint(checkpoint);
+        let wanted = one.superblock.wanted();
+        assert_eq!((wanted.commit, wanted.witness, wanted.suffix_head()), (18, witness, 16));
+    }
+}
+
+/// None of the entries is ever written.
+#[test]
+fn h35_what_a_checkpoint_holds_is_durable_and_let_go_unless_it_is_among_the_newest() {
+    for (head, kept) in [(20, 13), (30, 17)] {
+        let mut stored = Stored::new(replica(1));
+        (0..head).for_each(|_| drop(execute(&mut stored.one, &[])));
+        stored.rest();
+        assert_eq!((cached(&stored.one), stored.one.durable_op), (Vec::from_iter(kept..=head), 16));
+    }
+}
+
+#[test]
+fn what_is_held_is_forgotten_by_who_follows_within_an_interval() {
+    for (commit, is_held) in [(32, false), (33, true)] {
+        let (mut stored, block) = (Stored::working_at(16), BlockRef { address: 999, digest: Digest::ZERO });
+        stored.one.blocks.held.seen(&block);
+        stored.one.commit_max = commit;
+        stored.rest();
+        assert_eq!(stored.one.blocks.held.has(&block), is_held);
+    }
+}
+
+#[test]
+fn h39_an_interval_begins_with_a_state_that_is_taken_over() {
+    let mut one = Stored::at(15).one;
+    assert_eq!(one.interval_expected(), (16, 16));
+    one.adopt(headers(&one, 32)[32]);
+    assert_eq!(one.interval_expected(), (16, 48));
+}
+
+#[test]
+fn h26_each_superblock_follows_the_one_before_and_is_written_in_the_turn_that_wants_it() {
+    let mut stored = Stored::new(replica(1));
+    let before = stored.one.superblock.durable().clone();
+    leave_view(&mut stored.one);
+    stored.act(One::work);
+    stored.complete_all();
+    let after = Superblock::open(&stored.file).unwrap();
+    assert_eq!((after.parent, after.sequence), (before.digest(), before.sequence + 1));
+    stored.one.superblock.change(|superblock| superblock.view = 1);
+    assert!(stored.one.superblock.is_settled(), "that is no change");
+}
+
+#[test]
+fn h26_a_pair_of_which_one_copy_was_refused_is_not_durable_by_the_other() {
+    let mut stored = Stored::new(replica(1));
+    leave_view(&mut stored.one);
+    stored.turn();
+    stored.refuse(DiskError::Write);
+    assert!(stored.one.superblock.retry());
+    stored.settle();
+    assert_eq!(stored.one.superblock.durable().view, 0);
+}
+
+/// A primary whose grid was found full, by blocks that nothing refers to.
+fn full() -> One {
+    let mut stored = Stored::at(16);
+    let free = &mut stored.one.machine.forest_mut().writer().free;
+    (60..=1_024).for_each(|address| assert!(free.take_at(address)));
+    stored.go_to(17);
+    stored.one.view = 1;
+    stored.one
+}
+
+#[test]
+fn h35_whether_entries_lead_to_room_is_looked_at_once_a_second_until_they_do() {
+    let mut one = full();
+    let makes_entry = |one: &mut One| {
+        one.on_heartbeat(&mut vec![]);
+        one.queue.pop_front().is_some()
+    };
+    assert!(one.machine.forest().is_full() && !makes_entry(&mut one));
+    (60..=1_024).for_each(|address| one.machine.forest_mut().writer().free.release(address));
+    holds_after(&mut one, ms(1_000), makes_entry);
+    assert_eq!((makes_entry(&mut one), timer(&one, Timer::Freeing)), (true, Some(ms(2))));
+}

@@ -1,0 +1,226 @@
+//! A replica with a disk, which does what it is asked for when a test says so.
+
+use super::*;
+use crate::store::layout::SUPERBLOCK_ZONE;
+use crate::store::superblock::OpenError;
+use crate::wire::chat::{Command as ChatCommand, Key, Publish};
+
+pub(super) struct Stored {
+    pub(super) one: One,
+    pub(super) file: Vec<u8>,
+    /// What the disk was asked for and has not done.
+    pub(super) asked: Vec<DiskOp>,
+    /// What it has.
+    pub(super) done: Vec<Waits>,
+    /// All other effects.
+    pub(super) said: Effects,
+}
+
+pub(super) fn waits(op: &DiskOp) -> Waits {
+    let (DiskOp::Read { token, .. }
+    | DiskOp::Write { token, .. }
+    | DiskOp::Sync { token }
+    | DiskOp::Discard { token, .. }) = op;
+    Waits::of(*token)
+}
+
+/// A message of so many bytes for the room `general`, with a key of its own for each op and number.
+pub(super) fn publish(op: u64, number: u8, bytes: usize) -> Vec<u8> {
+    let mut command = Vec::new();
+    let publish = Publish {
+        tenant: TenantId(1),
+        room: "general",
+        user: "ada",
+        key: Key::new(NOW.wall.0 / 1_000_000 + op, [number; 10]),
+        kind: 1,
+        parent: 0,
+        expect_seq: None,
+        salt: [7; 16],
+        content_type: "text/plain",
+        body: &vec![b'x'; bytes],
+    };
+    ChatCommand::Publish(publish).encode(&mut command).unwrap();
+    command
+}
+
+/// The requests of an op in the story that all tests tell: a session, a room, and then three long messages in each.
+pub(super) fn story(op: u64) -> Vec<u8> {
+    let mut commands = Vec::new();
+    let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
+    match op {
+        1 => return request(RequestKind::Register, 0, 0, &[]),
+        2 => open.encode(&mut commands).unwrap(),
+        _ => commands.extend((0..3).flat_map(|number| publish(op, number, 1_000))),
+    }
+    request(RequestKind::Commands, 1, op - 1, &commands)
+}
+
+impl Stored {
+    pub(super) fn new(one: One) -> Self {
+        let file = one.superblock.durable().zone();
+        Self { one, file, asked: Vec::new(), done: Vec::new(), said: Vec::new() }
+    }
+
+    /// Replica 1, when it has executed the story up to an op, and has made all checkpoints before that one.
+    pub(super) fn at(op: u64) -> Self {
+        let mut stored = Self::new(replica(1));
+        stored.go_to(op);
+        stored.done.clear();
+        stored
+    }
+
+    /// The same, and the work of the checkpoint of that op has just begun.
+    pub(super) fn working_at(op: u64) -> Self {
+        let mut stored = Self::at(op);
+        stored.execute_next();
+        stored
+    }
+
+    /// A process begins to read this file.
+    pub(super) fn open(file: Vec<u8>) -> Result<Self, OpenError> {
+        let (config, mut effects) = (config(0), Effects::new());
+        let (chat, pool) = (Chat::new(config.limits, &config.layout), Pool::lazy(&pool_classes(&config, 8)));
+        let start = Start::with_seed([7; 32]);
+        let one = Replica::open(&file[..SUPERBLOCK_ZONE], chat, pool, start, NOW, &mut effects)?;
+        let mut stored = Self { file, ..Self::new(one) };
+        stored.act(|_, all| all.append(&mut effects));
+        Ok(stored)
+    }
+
+    pub(super) fn started(file: Vec<u8>) -> Self {
+        let mut stored = Self::open(file).unwrap();
+        stored.settle();
+        stored
+    }
+
+    pub(super) fn go_to(&mut self, op: u64) {
+        while self.one.journal.head < op {
+            self.execute_next();
+            self.rest();
+        }
+        self.said.clear();
+    }
+
+    pub(super) fn execute_next(&mut self) {
+        let op = self.one.journal.head + 1;
+        execute(&mut self.one, &story(op));
+        self.act(|one, effects| one.write_entry(op, effects));
+    }
+
+    /// No op comes for so long that all work is done.
+    pub(super) fn rest(&mut self) {
+        self.settle();
+        pass(&mut self.one, ms(20));
+        self.settle();
+    }
+
+    pub(super) fn act(&mut self, act: impl FnOnce(&mut One, &mut Effects)) {
+        for effect in effects_of(|effects| act(&mut self.one, effects)) {
+            match effect {
+                Effect::Disk(op) => self.asked.push(op),
+                other => self.said.push(other),
+            }
+        }
+    }
+
+    pub(super) fn waits(&self) -> Vec<Waits> {
+        self.asked.iter().map(waits).collect()
+    }
+
+    pub(super) fn part(&mut self, offset: u64, len: usize) -> &mut [u8] {
+        let end = offset as usize + len;
+        self.file.extend_from_slice(&vec![0; end.saturating_sub(self.file.len())]);
+        &mut self.file[offset as usize..end]
+    }
+
+    pub(super) fn rot(&mut self, offset: u64) {
+        self.part(offset, 1)[0] ^= 1;
+    }
+
+    pub(super) fn rot_block(&mut self, address: u64) {
+        self.rot(self.one.config.layout.grid().offset_of(address));
+    }
+
+    /// The blocks of its checkpoint, by their addresses.
+    pub(super) fn blocks(&self) -> Vec<BlockRef> {
+        let mut blocks: Vec<BlockRef> = self.one.machine.forest().references().copied().collect();
+        blocks.sort_unstable();
+        blocks
+    }
+
+    /// The disk does what it was asked for first. No turn ends.
+    pub(super) fn complete(&mut self) {
+        let op = self.asked.remove(0);
+        let (waits, mut read) = (waits(&op), None);
+        match op {
+            DiskOp::Read { offset, mut into, .. } => {
+                let len = into.len();
+                into.bytes_mut().copy_from_slice(self.part(offset, len));
+                read = Some(into.seal());
+            }
+            DiskOp::Write { offset, data, .. } => self.part(offset, data.len()).copy_from_slice(&data),
+            DiskOp::Discard { offset, len, .. } => self.part(offset, len as usize).fill(0),
+            DiskOp::Sync { .. } => {}
+        }
+        self.done.push(waits);
+        self.tell(waits, Ok(read));
+    }
+
+    /// It refuses that.
+    pub(super) fn refuse(&mut self, why: DiskError) {
+        let waits = waits(&self.asked.remove(0));
+        self.tell(waits, Err(why));
+    }
+
+    fn tell(&mut self, waits: Waits, result: Result<Option<Message>, DiskError>) {
+        self.act(|one, effects| {
+            one.on_event(one.now, Event::Stored { token: waits.token(), result }, effects)
+        });
+    }
+
+    /// It does all, and what follows from that. No turn ends.
+    pub(super) fn complete_all(&mut self) {
+        while !self.asked.is_empty() {
+            self.complete();
+        }
+    }
+
+    pub(super) fn turn(&mut self) {
+        self.act(|one, effects| one.turn_ended(one.now, effects));
+        self.act(One::work);
+    }
+
+    /// One operation in each turn, until there is none, or the next is such a one. Says whether it is.
+    pub(super) fn run_until(&mut self, stops: impl Fn(Waits) -> bool) -> bool {
+        for _ in 0..10_000 {
+            self.turn();
+            match self.asked.first().map(waits) {
+                Some(next) if !stops(next) => self.complete(),
+                next => return next.is_some(),
+            }
+        }
+        panic!("the disk never rests");
+    }
+
+    pub(super) fn settle(&mut self) {
+        self.run_until(|_| false);
+    }
+
+    /// A peer answers what this one has asked of anybody's blocks. Says whether there was a question.
+    pub(super) fn be_served_by(&mut self, peer: &mut Self) -> bool {
+        let frames = |of: &mut Self, command| {
+            let all = frames_of(|effects| effects.append(&mut of.said));
+            all.into_iter().filter(|(_, frame)| frame.header.command() == command).collect::<Vec<_>>()
+        };
+        let questions = frames(self, Command::RequestBlocks);
+        for (to, question) in &questions {
+            peer.act(|one, effects| one.on_request_blocks(self.one.me, question, effects));
+            peer.complete_all();
+            for (_, mut block) in frames(peer, Command::Block) {
+                block.seal(peer.one.address(), self.one.address(), 1, 1);
+                self.act(|one, effects| one.on_block(ReplicaId(*to), &block, effects));
+            }
+        }
+        !questions.is_empty()
+    }
+}

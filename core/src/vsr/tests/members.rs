@@ -1,0 +1,220 @@
+//! Changes of members: who may be proposed, who counts meanwhile, and what follows.
+
+use super::*;
+use crate::vsr::membership::{ADDRESS_MAX, MEMBERS_MAX};
+use crate::wire::codec::Reader;
+
+fn without(id: usize) -> Members {
+    voters(3).after(&Change::Remove { id: IDS[id] }, IDS[0], 0).unwrap()
+}
+
+fn ask(one: &mut One, change: &Change) -> Option<ErrorCode> {
+    let frame =
+        carrying(one, &change.encode(), frame!(one, Reconfigure, op = one.members.number.into(), nonce = 9));
+    let answer = sent_by(|effects| one.on_reconfigure(EDGE, &frame, effects))[0];
+    assert_eq!(answer.nonce.get(), 9);
+    ErrorCode::from_code(answer.a.get() as u32)
+}
+
+/// Replica 0 tells of members, and who leads.
+pub(super) fn tell(one: &mut One, members: &Members, primary: u64) -> Option<Fatal> {
+    let frame = carrying(one, &encoded(members), frame!(one, Members, b = primary));
+    ends(&effects_of(|effects| one.on_members(&frame, effects)))
+}
+
+#[test]
+fn members_at_all_their_limits_are_read() {
+    let change = Change::Standby { id: ReplicaId(7), address: vec![b'a'; ADDRESS_MAX] };
+    let mut most = voters(7).after(&change, IDS[0], 0).unwrap();
+    most.number = u32::MAX / 2;
+    assert_eq!((most.list().len(), Change::decode(&change.encode())), (MEMBERS_MAX, Ok(change)));
+    assert_eq!(Members::decode(&mut Reader::new(&encoded(&most))), Ok(most));
+}
+
+#[test]
+fn h57_a_replica_follows_if_it_is_heard_and_within_a_pipeline() {
+    let following = || {
+        let mut one = replica(0);
+        (one.commit_max, one.acked.get_mut(IDS[1]).unwrap().op) = (9, 5);
+        one.on_ping(IDS[1], &frame!(one, Ping, op = 5), &mut vec![]);
+        one
+    };
+    holds_unless(
+        following,
+        |one| one.follows(IDS[1]),
+        &[
+            |one| wait(one, ms(300)),
+            |one| one.commit_max = 10,
+            |one| one.on_ping(IDS[1], &frame!(one, Ping, op = 4), &mut vec![]),
+            |one| *one = replica(0),
+        ],
+    );
+}
+
+#[test]
+fn h57_no_change_is_made_after_which_those_who_follow_could_not_elect() {
+    let mut one = one_of(Members::first(5, 2).unwrap(), 0);
+    execute(&mut one, &[]);
+    let change = Change::Standby { id: ReplicaId(5), address: Vec::new() };
+    let answers = [1, 2, 3].map(|id| {
+        acknowledge(&mut one, ReplicaId(id), 1);
+        ask(&mut one, &change)
+    });
+    assert_eq!(answers, [Some(ErrorCode::NoHealthyQuorum), Some(ErrorCode::NoHealthyQuorum), None]);
+}
+
+#[test]
+fn h57_who_leaves_does_not_count_for_that() {
+    let mut one = serving();
+    assert_eq!(ask(&mut one, &Change::Remove { id: IDS[2] }), None);
+    assert_eq!(IDS.map(|id| one.reconfiguration.counts(id)), [true, true, false]);
+}
+
+#[test]
+fn h57_nor_does_it_with_a_later_primary_that_finds_the_change_in_its_log() {
+    use RequestKind::{Commands, Reconfigure};
+    for (kind, number, commit, counts) in [
+        (Reconfigure, 1, 0, false),
+        (Commands, 1, 0, true),
+        (Reconfigure, 0, 0, true),
+        (Reconfigure, 1, 8, true),
+    ] {
+        let (mut one, mut next) = (replica(0), without(2));
+        next.number = number;
+        know_log(&mut one, 7);
+        append(&mut one, &request(kind, 0, 0, &encoded(&next)));
+        one.commit_max = commit;
+        one.become_primary(&mut vec![]);
+        IDS[1..].iter().for_each(|id| acknowledge(&mut one, *id, 8));
+        assert_eq!(one.commit_max, commit.max(7), "not before it is read");
+        one.look_for_change(&mut vec![]);
+        assert_eq!(one.reconfiguration.counts(IDS[2]), counts);
+    }
+}
+
+#[test]
+fn h57_what_newer_members_made_is_not_committed_by_older_ones() {
+    let mut one = replica(0);
+    for members in [voters(3), with_standby()] {
+        one.members = members;
+        append(&mut one, &[]);
+    }
+    one.members = voters(3);
+    IDS[1..].iter().for_each(|id| acknowledge(&mut one, *id, 2));
+    assert_eq!(one.commit_max, 1);
+}
+
+#[test]
+fn h57_votes_count_among_the_same_members() {
+    for (config, view) in [(1, 1), (0, 0)] {
+        let mut one = one_of(with_standby(), 1);
+        let vote = frame!(one, StartViewChange, op = 1, config = config);
+        receive(&mut one, IDS[0], 1, vote);
+        assert_eq!(one.view, view);
+    }
+}
+
+#[test]
+fn h57_whoever_has_newer_members_is_asked_for_them_unless_it_tells_them() {
+    let mut one = replica(1);
+    let frames = [frame!(one, Headers, config = 1), frame!(one, Members, config = 1)]
+        .map(|frame| carrying(&one, &[0], frame));
+    assert_eq!(
+        frames.map(|frame| says(&receive(&mut one, IDS[0], 1, frame), Command::Members)),
+        [true, false]
+    );
+}
+
+#[test]
+fn h57_a_checkpoint_brings_its_members_or_that_they_are_those_of_format() {
+    let mut one = replica(1);
+    for (bytes, logged) in [(encoded(&with_standby()), 1), (encoded(&without(2)), 1), (Vec::new(), 0)] {
+        one.load_members(&bytes).unwrap();
+        assert_eq!(
+            (one.reconfiguration.logged_number(), &one.superblock.wanted().members),
+            (logged, &with_standby())
+        );
+    }
+}
+
+#[test]
+fn h57_changes_and_upgrades_that_waited_were_for_other_members() {
+    let mut one = replica(0);
+    one.enqueue_settling();
+    one.enqueue(Pending::Upgrade);
+    want_entry(&mut one);
+    act_by(&mut one, with_standby());
+    assert!(matches!(one.queue.make_contiguous(), [Pending::Expire { .. }]));
+}
+
+#[test]
+fn h57_a_view_that_was_asked_for_is_asked_for_again_among_the_new_members() {
+    let mut one = replica(1);
+    one.on_primary_silent(&mut vec![]);
+    assert!(says(&act_by(&mut one, with_standby()), Command::StartViewChange));
+}
+
+#[test]
+fn h57_who_is_removed_tells_the_others_and_as_their_primary_what_is_committed() {
+    for me in [0, 1] {
+        let last = act_by(&mut replica(me), without(me.into()));
+        assert_eq!((says(&last, Command::Members), says(&last, Command::Commit)), (true, me == 0));
+        assert_eq!(ends(&last), Some(Fatal::Removed));
+    }
+}
+
+#[test]
+fn h57_a_primary_that_loses_its_view_by_a_change_says_what_is_committed() {
+    let turned = voters(3).after(&Change::Remove { id: IDS[2] }, IDS[1], 0).unwrap();
+    assert_eq!(
+        [0, 1].map(|me| says(&act_by(&mut replica(me), turned.clone()), Command::Commit)),
+        [true, false]
+    );
+}
+
+#[test]
+fn h57_who_finds_that_it_was_removed_says_so_ten_times_beginning_at_once() {
+    let mut one = one_of(without(2), 2);
+    one.take_leave();
+    assert_eq!(timer(&one, Timer::Ping), Some(Duration::ZERO));
+    assert_eq!((1..20).find(|_| ends(&effects_of(|effects| one.on_ping_timer(effects))).is_some()), Some(10));
+}
+
+#[test]
+fn h57_who_gets_a_vote_between_views_does_not_wait_for_ever() {
+    let mut one = one_of(with_standby(), 3);
+    leave_view(&mut one);
+    one.timers.clear(Timer::ViewChange);
+    act_by(&mut one, with_fourth_voter());
+    assert_eq!((one.view, timer(&one, Timer::ViewChange).is_some()), (1, true));
+    assert_eq!(one.members_frame(false).unwrap().header.b.get(), 1, "it says who is to lead");
+}
+
+#[test]
+fn h23_who_joins_believes_a_primary_that_names_it_as_a_standby() {
+    let joining = Stored::started(Superblock::born(config(3), Members::unknown()).zone());
+    let mut one = joining.one;
+    for (members, primary, end, learned) in [
+        (without(2), 0, None, 0),
+        (with_standby(), 1, None, 0),
+        (with_fourth_voter(), 0, Some(Fatal::FormattedAnew), 0),
+        (with_standby(), 0, None, 1),
+    ] {
+        assert!(one.waits_for_members());
+        assert_eq!(
+            (tell(&mut one, &members, primary), one.superblock.wanted().members.number),
+            (end, learned)
+        );
+    }
+    assert!(!one.waits_for_members());
+}
+
+#[test]
+fn h23_the_only_voter_ends_for_members_that_it_never_made_once_it_has_executed_all() {
+    let ends = |one: &mut One| tell(one, &with_standby(), 0).is_some();
+    holds_unless(
+        || one_of(voters(1), 0),
+        ends,
+        &[|one| one.view_start = 1, |one| one.commit_max = 1, leave_view],
+    );
+}

@@ -1,0 +1,146 @@
+//! Reads: those that wait for a quorum, and those that wait for blocks.
+
+use super::*;
+use crate::vsr::reads::{QUERIES_MAX, READS_MAX};
+use crate::wire::chat::Query;
+
+/// The nonce of the round that is begun now, if one is.
+fn round(one: &mut One) -> Option<u128> {
+    frames_of(|effects| one.reads_turn(effects)).first().map(|(_, ping)| ping.header.nonce.get())
+}
+
+fn confirm(one: &mut One, from: ReplicaId, nonce: u128) {
+    one.confirm_round(from, &frame!(one, Pong, nonce = nonce, flags = 1));
+}
+
+fn is_answered(one: &mut One) -> bool {
+    says(&effects_of(|effects| one.reads_turn(effects)), Command::Answer)
+}
+
+#[test]
+fn h48_a_round_is_confirmed_by_who_is_normal_in_our_view() {
+    for (view, flags, expected) in [(0, 1, true), (1, 1, false), (0, 0, false)] {
+        let mut one = replica(0);
+        want_read(&mut one);
+        let nonce = round(&mut one).unwrap();
+        one.confirm_round(IDS[1], &frame!(one, Pong, nonce = nonce, view = view, flags = flags));
+        assert_eq!(is_answered(&mut one), expected);
+    }
+}
+
+#[test]
+fn h48_who_is_alone_answers_in_the_same_turn() {
+    let mut one = one_of(voters(1), 0);
+    want_read(&mut one);
+    assert!(is_answered(&mut one));
+}
+
+#[test]
+fn h48_among_other_members_a_read_has_a_round_of_its_own() {
+    let mut one = replica(0);
+    want_read(&mut one);
+    let before = round(&mut one).unwrap();
+    act_by(&mut one, with_fourth_voter());
+    let after = round(&mut one).unwrap();
+    for (nonce, expected) in [(before, false), (after, true)] {
+        confirm(&mut one, NEWCOMER, nonce);
+        assert_eq!(is_answered(&mut one), expected);
+    }
+}
+
+#[test]
+fn h48_a_round_is_asked_for_again_after_a_heartbeat_while_somebody_waits_for_it() {
+    let mut one = replica(0);
+    want_read(&mut one);
+    round(&mut one);
+    let asks_again = |one: &mut One| !sent_by(|effects| one.ask_round_again(effects)).is_empty();
+    holds_after(&mut one, ms(20), asks_again);
+    one.reads.clear();
+    pass(&mut one, ms(20));
+    assert!(!asks_again(&mut one));
+}
+
+#[test]
+fn h48_a_read_that_waits_for_its_op_to_be_executed_needs_no_further_round() {
+    let mut one = replica(0);
+    one.commit_max = 1;
+    want_read(&mut one);
+    let nonce = round(&mut one).unwrap();
+    confirm(&mut one, IDS[1], nonce);
+    assert_eq!((round(&mut one), one.reads.holds()), (None, 1));
+}
+
+#[test]
+fn an_answer_shows_what_is_executed_and_says_so_if_that_is_below_the_floor() {
+    let (mut one, mut behind) = (replica(1), Vec::new());
+    crate::wire::chat::AnswerHead::bare(Some(ErrorCode::Behind)).encode(&mut behind).unwrap();
+    one.commit_max = 5;
+    let told = effects_of(|effects| one.on_query(EDGE, &frame!(one, Query, op = 1), effects));
+    assert!(
+        matches!(&told[..], [Effect::Send { frame, .. }] if frame.body() == behind && frame.header.commit == 0)
+    );
+}
+
+fn history(one: &One, nonce: u128, from: u64, limit: u32) -> Frame {
+    let mut query = Vec::new();
+    Query::History { tenant: TenantId(1), room: "general", from, limit }.encode(&mut query).unwrap();
+    carrying(one, &query, frame!(one, Query, nonce = nonce))
+}
+
+fn ask(stored: &mut Stored, nonce: u128, from: u64, limit: u32) {
+    stored.act(|one, effects| one.on_query(EDGE, &history(one, nonce, from, limit), effects));
+}
+
+#[test]
+fn so_many_reads_wait_and_each_of_them_once() {
+    for (mut one, flags, most) in
+        [(replica(0), LINEARIZABLE, READS_MAX), (Stored::at(33).one, 0, QUERIES_MAX)]
+    {
+        let mut waiting = |(edge, nonce)| {
+            let mut query = history(&one, nonce, 1, 1);
+            query.header.flags.set(flags);
+            one.on_query(EdgeId(edge), &query, &mut vec![]);
+            one.reads.holds() + one.queries.len()
+        };
+        assert_eq!([(7, 1), (7, 1), (8, 1), (7, 2)].map(&mut waiting), [1, 1, 2, 3]);
+        assert_eq!((0..99).map(|nonce| waiting((9, nonce))).max(), Some(most));
+    }
+}
+
+#[test]
+fn eight_queries_read_at_a_time_and_what_one_has_read_the_next_finds_in_memory() {
+    let mut stored = Stored::at(33);
+    (0..10).for_each(|nonce| ask(&mut stored, nonce, 1, 1));
+    stored.act(One::queries_turn);
+    stored.complete();
+    for left in [2, 0] {
+        stored.act(One::queries_turn);
+        assert_eq!((stored.one.queries.len(), stored.asked.len()), (left, 0));
+    }
+}
+
+#[test]
+fn h34_a_query_that_has_waited_through_a_merge_reads_nothing_by_its_old_name() {
+    let mut stored = Stored::at(33);
+    ask(&mut stored, 1, 1, 1);
+    let waiting = core::mem::take(&mut stored.one.queries);
+    stored.go_to(161);
+    stored.one.queries = waiting;
+    stored.settle();
+    assert!(says(&stored.said, Command::Answer) && !says(&stored.said, Command::RequestBlocks));
+}
+
+#[test]
+fn a_query_is_dropped_when_nobody_has_one_of_its_blocks() {
+    let mut stored = Stored::at(33);
+    ask(&mut stored, 1, 5, 5);
+    stored.turn();
+    stored.complete();
+    stored.turn();
+    stored.refuse(DiskError::Read);
+    stored.settle();
+    assert_eq!(stored.one.queries.len(), 1);
+    (0..8).for_each(|_| stored.act(One::on_blocks_timer));
+    stored.turn();
+    assert!(stored.one.queries.is_empty() && !says(&stored.said, Command::Answer));
+}

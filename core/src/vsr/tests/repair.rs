@@ -1,0 +1,253 @@
+//! What is missing of the log is asked for, and what others miss is served.
+
+use super::*;
+
+/// The ops whose entries are asked for, or from which on headers are.
+fn ops_of(act: impl FnOnce(&mut Effects)) -> Vec<u64> {
+    sent_by(act).iter().map(|header| header.op.get()).collect()
+}
+
+fn lacking(head: u64) -> One {
+    let mut one = replica(1);
+    know_log(&mut one, head);
+    one
+}
+
+#[test]
+fn h33_entries_are_asked_for_by_a_budget_as_far_as_they_have_room_and_again_only_with_the_timer() {
+    for (pipeline, last) in [(2, 4), (8, 8)] {
+        let mut one = lacking(20);
+        (one.config.pipeline, one.journal.low) = (pipeline, 1);
+        assert_eq!(ops_of(|effects| one.repair_turn(effects)), Vec::from_iter(1..=last));
+        assert!(ops_of(|effects| one.repair_turn(effects)).is_empty());
+        assert_eq!(ops_of(|effects| one.on_repair_timer(effects)), Vec::from_iter(1..=last));
+    }
+}
+
+#[test]
+fn h14_nothing_is_asked_for_of_a_log_that_may_not_be_the_next_one() {
+    let asks = |one: &mut One| !ops_of(|effects| one.repair_turn(effects)).is_empty();
+    holds_unless(|| lacking(1), asks, &[leave_view]);
+}
+
+#[test]
+fn h33_the_primary_is_asked_first_and_every_other_time() {
+    let mut one = lacking(8);
+    let is_primary = |said: Vec<(u16, Command)>| said.iter().all(|(to, _)| *to == 0);
+    let have_all = |one: &mut One| {
+        one.journal.head = 0;
+        one.on_repair_timer(&mut vec![]);
+        one.on_repair_timer(&mut vec![]);
+        one.journal.head = 8;
+    };
+    for begin_anew in [|_: &mut One| (), |one: &mut One| one.repair.restart(), have_all] {
+        begin_anew(&mut one);
+        assert!(is_primary(said_by(|effects| one.repair_turn(effects))));
+        assert_eq!(
+            [(); 3].map(|()| is_primary(said_by(|effects| one.on_repair_timer(effects)))),
+            [false, true, false]
+        );
+    }
+    let mut of_two = one_of(voters(2), 1);
+    assert!((0..20).all(|_| of_two.random_peer() == IDS[0]));
+}
+
+fn hear_headers(one: &mut One, ops: &[usize]) -> Vec<u64> {
+    let log = headers(one, 9);
+    let told: Vec<EntryHeader> = ops.iter().map(|op| log[*op]).collect();
+    ops_of(|effects| one.on_headers(&carrying(one, told.as_bytes(), one.frame(Command::Headers)), effects))
+}
+
+fn lacking_headers() -> One {
+    let mut one = replica(1);
+    one.journal.install(&headers(&one, 9)[9..], 0);
+    one
+}
+
+#[test]
+fn h14_the_next_headers_are_asked_for_as_soon_as_some_have_come() {
+    let mut one = lacking_headers();
+    assert_eq!([(); 2].map(|()| ops_of(|effects| one.repair_turn(effects)).len()), [1, 0]);
+    assert!(hear_headers(&mut one, &[3]).is_empty());
+    assert_eq!((hear_headers(&mut one, &[8, 7]), one.unwritten), (vec![6], true));
+}
+
+#[test]
+fn who_lacks_what_is_asked_for_says_where_it_stands() {
+    let mut one = lacking(2);
+    let told = sent_by(|effects| {
+        one.on_request_headers(IDS[2], &frame!(one, RequestHeaders, op = 2), effects);
+        one.on_request_headers(IDS[2], &frame!(one, RequestHeaders, op = 3), effects);
+        one.on_request_prepare(IDS[2], &frame!(one, RequestPrepare, op = 1, a = 1), effects);
+    });
+    let told: Vec<_> =
+        told.iter().map(|header| (header.command(), header.op.get(), header.nonce.get())).collect();
+    assert_eq!(told, [(Command::Headers, 2, 0), (Command::Pong, 0, 0), (Command::Pong, 0, 0)]);
+}
+
+#[test]
+fn h34_no_peer_takes_all_reads_and_peers_together_leave_some() {
+    let mut one = one_of(voters(5), 0);
+    have_log(&mut one, 30);
+    let reads = [(1, 1, 3), (1, 4, 8), (2, 9, 99), (3, 17, 1)].map(|(peer, op, many)| {
+        let asked = frame!(one, RequestPrepare, op = op, flags = many);
+        submitted_by(|effects| one.on_request_prepare(ReplicaId(peer), &asked, effects)).len()
+    });
+    assert_eq!(reads, [3, 5, 8, 0]);
+    assert_eq!(submitted_by(|effects| (17..=30).for_each(|op| one.read_own(op, effects))).len(), 8);
+}
+
+#[test]
+fn an_entry_that_was_read_stays_in_memory_if_it_is_executed_soon() {
+    let mut stored = Stored::new(replica(1));
+    for op in 1..=14 {
+        append(&mut stored.one, &[]);
+        stored.act(|one, effects| one.write_entry(op, effects));
+    }
+    stored.complete_all();
+    stored.one.journal.let_go_below(15);
+    skip_to(&mut stored.one, 2);
+    (1..=14).for_each(|op| stored.act(|one, effects| one.read_own(op, effects)));
+    stored.complete_all();
+    assert_eq!(cached(&stored.one), Vec::from_iter(3..=10));
+}
+
+#[test]
+fn while_committed_entries_are_being_read_a_turn_executes_two() {
+    for (commit, reads, executed) in [(5, 1, 2), (4, 0, 4)] {
+        let mut one = replica(1);
+        have_log(&mut one, 9);
+        (1..=4).for_each(|op| cache(&mut one, op));
+        one.commit_max = commit;
+        assert_eq!(
+            (submitted_by(|effects| one.commit_what_can(effects)).len(), one.commit_min()),
+            (reads, executed)
+        );
+        assert!(!one.read_ahead(5, &mut vec![]), "nothing behind it is being read");
+    }
+}
+
+#[test]
+fn h30_a_rotten_entry_is_asked_for_until_it_is_back_unless_a_checkpoint_holds_it() {
+    for (base, at_once, later) in [(2, 0, 1), (3, 1, 0)] {
+        let mut one = replica(1);
+        have_log(&mut one, 3);
+        skip_to(&mut one, 3);
+        one.journal.base = base;
+        one.read_own(3, &mut vec![]);
+        assert_eq!(ops_of(|effects| one.on_slot_read(3, None, effects)).len(), at_once);
+        assert_eq!([(); 2].map(|()| ops_of(|effects| one.on_repair_timer(effects)).len()), [later; 2]);
+        one.journal.base = 3;
+        assert_eq!(one.first_to_write(), 4);
+    }
+}
+
+#[test]
+fn h30_who_is_alone_ends_for_a_rotten_entry_only_if_it_is_still_to_be_executed() {
+    for (op, end) in [(1, None), (2, Some(Fatal::LogLost))] {
+        let mut one = one_of(voters(1), 0);
+        have_log(&mut one, 2);
+        skip_to(&mut one, 1);
+        one.read_own(op, &mut vec![]);
+        assert_eq!(
+            ends(&effects_of(|effects| (0..2).for_each(|_| one.on_slot_read(op as u32, None, effects)))),
+            end
+        );
+    }
+}
+
+#[test]
+fn what_is_missing_first_is_neither_in_memory_nor_on_the_disk() {
+    let mut one = lacking(2);
+    one.journal.low = 1;
+    assert_eq!(one.first_missing(), 1);
+    cache(&mut one, 1);
+    assert_eq!(one.first_missing(), 2);
+    make_durable(&mut one, 2);
+    assert_eq!(one.first_missing(), 3);
+}
+
+/// A peer says from where to where its log reaches, and which checkpoint it has.
+fn hear(one: &mut One, from: usize, (low, durable): (u64, u64), checkpoint: u64) {
+    one.on_ping(IDS[from], &frame!(one, Ping, b = low, op = durable, a = checkpoint, flags = 1), &mut vec![]);
+}
+
+#[test]
+fn h34_a_state_is_asked_for_when_nobody_who_is_there_has_the_entry_and_a_checkpoint_has() {
+    for (other, is_there, low, checkpoint, expected) in [
+        (2, true, 2, 1, true),
+        (2, true, 2, 0, false),
+        (1, true, 2, 1, false),
+        (1, false, 2, 1, true),
+        (2, false, 1, 1, false),
+    ] {
+        let mut one = replica(1);
+        if is_there {
+            pass(&mut one, MOMENT);
+        }
+        hear(&mut one, 2, (other, 9), 0);
+        hear(&mut one, 0, (low, 9), checkpoint);
+        assert_eq!(one.sync.is_some(), expected, "{other} {is_there} {low} {checkpoint}");
+    }
+}
+
+#[test]
+fn h34_a_state_is_asked_for_when_the_same_entry_was_nine_times_in_vain() {
+    let get_on: [fn(&mut One); 3] = [
+        |one| one.repair.restart(),
+        |one| assert_eq!(hear_headers(one, &[8]), [7]),
+        |one| one.adopt(headers(one, 1)[1]),
+    ];
+    for get_on in get_on {
+        let mut one = lacking_headers();
+        (0..20).for_each(|_| one.on_repair_timer(&mut vec![]));
+        get_on(&mut one);
+        for in_vain in 0..=9 {
+            hear(&mut one, 0, (1, 20), 16);
+            assert_eq!(one.sync.is_some(), in_vain == 9);
+            one.on_repair_timer(&mut vec![]);
+        }
+    }
+}
+
+#[test]
+fn h34_who_has_not_said_what_its_log_has_is_waited_for_until_something_was_in_vain() {
+    let mut one = lacking_headers();
+    one.repair.restart();
+    hear(&mut one, 0, (5, 20), 16);
+    hear_headers(&mut one, &[8]);
+    for expected in [false, true] {
+        hear(&mut one, 0, (5, 20), 16);
+        assert_eq!(one.sync.is_some(), expected);
+        one.on_repair_timer(&mut vec![]);
+    }
+}
+
+#[test]
+fn h20_a_primary_that_lacks_what_no_log_has_asks_for_another_one_once() {
+    let mut one = replica(0);
+    hear(&mut one, 2, (5, 20), 0);
+    let ping = frame!(one, Ping, b = 5, a = 16, flags = 1);
+    let asks = [(); 2]
+        .map(|()| says(&effects_of(|effects| one.on_ping(IDS[1], &ping, effects)), Command::StartViewChange));
+    assert_eq!(asks, [true, false]);
+}
+
+#[test]
+fn a_ping_tells_of_entries_of_our_view_and_of_views_that_began_without_us() {
+    use Command::{RequestPrepare, RequestStartView};
+    for (status, view, asked) in [
+        (Status::Normal, 0, &[][..]),
+        (Status::Normal, 3, &[RequestPrepare]),
+        (Status::Normal, 6, &[RequestStartView]),
+        (Status::ViewChange, 3, &[RequestStartView]),
+    ] {
+        let mut one = replica(1);
+        (one.view, one.status) = (3, status);
+        let said = sent_by(|effects| {
+            one.on_ping(IDS[0], &frame!(one, Ping, view = view, op = 1, flags = 1), effects);
+            one.repair_turn(effects);
+        });
+        assert_eq!(said[1..].iter().map(FrameHeader::command).collect::<Vec<_>>(), asked);
+    }
+}

@@ -1,0 +1,234 @@
+//! From a request to its entry, its quorum and its execution.
+
+use zerocopy::FromBytes as _;
+
+use super::*;
+use crate::vsr::normal::well_formed;
+use crate::vsr::replica::{InFlight, Stages};
+use crate::vsr::sessions::Sessions;
+use crate::wire::chat::{Command as ChatCommand, OUTCOME};
+use crate::wire::entry::{REQUEST_HEADER, Requests};
+
+fn ask(one: &mut One, request: &[u8]) -> Effects {
+    let frame = carrying(one, request, one.frame(Command::Request));
+    effects_of(|effects| one.on_request(EDGE, &frame, effects))
+}
+
+/// A request of so many bytes waits.
+fn enqueue(one: &mut One, bytes: usize) {
+    let payload = message(one, &request(RequestKind::Commands, 9, 1, &vec![0; bytes - REQUEST_HEADER])[..]);
+    one.enqueue(Pending::Request { client: 1, number: 1, payload, came: one.now.mono });
+}
+
+/// The sizes of the entries that are made now.
+fn build(one: &mut One) -> Vec<usize> {
+    let first = one.journal.head + 1;
+    one.build_entries(&mut vec![]);
+    (first..=one.journal.head).map(|op| one.header(op).unwrap().size.get() as usize).collect()
+}
+
+#[test]
+fn h49_each_field_of_a_request_is_looked_at() {
+    holds_unless(
+        || RequestHeader::read_from_prefix(&request(RequestKind::Commands, 1, 1, b"x")).unwrap().0,
+        |header| well_formed(&[header.as_bytes(), b"x"].concat(), EDGE).is_some(),
+        &[
+            |header: &mut RequestHeader| header.number.set(0),
+            |header| header.session.set(0),
+            |header| header.client.set(8),
+            |header| header.size.set(2),
+            |header| header.digest.set(1),
+        ],
+    );
+    assert!(well_formed(&request(RequestKind::Register, 0, 1, &[]), EDGE).is_none());
+    assert!(well_formed(&request(RequestKind::Register, 0, 0, b"x"), EDGE).is_none());
+}
+
+#[test]
+fn a_request_may_be_as_large_as_its_edge_was_told() {
+    let told = effects_of(|effects| serving().send_registered(EDGE.0, 1, effects));
+    let Effect::Send { frame, .. } = &told[0] else { panic!("{told:?}") };
+    let most = u32::from_le_bytes(*frame.body().first_chunk().unwrap()) as usize;
+    for (bytes, admitted) in [(most, 1), (most + 1, 0)] {
+        let (mut one, mut commands) = (serving(), disk::publish(2, 0, 1_000).repeat(7));
+        let left = bytes - REQUEST_HEADER - commands.len() - disk::publish(2, 0, 0).len();
+        commands.extend(disk::publish(2, 0, left));
+        ask(&mut one, &request(RequestKind::Commands, 1, 1, &commands));
+        assert_eq!(build(&mut one).len(), admitted);
+    }
+}
+
+#[test]
+fn a_request_has_no_more_commands_than_a_reply_has_room_for() {
+    let mut command = Vec::new();
+    ChatCommand::Leave { tenant: TenantId(1), room: "a", user: "b" }.encode(&mut command).unwrap();
+    for (more, admitted) in [(0, 1), (1, 0)] {
+        let mut one = serving();
+        // Outcomes fill such a slot to the byte.
+        one.config.layout.slot_sectors = 5;
+        let many = one.config.layout.entry_max() / OUTCOME + more;
+        ask(&mut one, &request(RequestKind::Commands, 1, 1, &command.repeat(many)));
+        assert_eq!(one.queue.len(), admitted);
+    }
+}
+
+#[test]
+fn a_backup_answers_a_request_with_who_leads() {
+    assert!(says(&ask(&mut replica(1), &disk::story(1)), Command::PongClient));
+}
+
+#[test]
+fn h45_a_session_is_said_to_be_unknown_unless_its_registration_is_under_way() {
+    let mut one = replica(0);
+    let told = sent(&ask(&mut one, &disk::story(2)))[0];
+    assert_eq!((told.command(), told.a.get(), told.flags.get()), (Command::Eviction, 1, 1));
+    ask(&mut one, &disk::story(1));
+    assert!(ask(&mut one, &disk::story(2)).is_empty());
+}
+
+#[test]
+fn requests_in_flight_take_room_from_requests_alone() {
+    let mut one = replica(0);
+    one.in_flight.extend((0..15).map(|number| InFlight { op: 1, client: 1, number }));
+    (0..2).for_each(|_| enqueue(&mut one, 100));
+    assert_eq!(one.queue.len(), 1);
+    (0..20).for_each(|_| want_entry(&mut one));
+    assert_eq!(one.queue.len(), 16);
+}
+
+#[test]
+fn an_entry_is_filled_to_the_byte_and_no_further() {
+    let (max, change) = (config(0).layout.entry_max(), REQUEST_HEADER + 10);
+    for (more, sizes) in [(0, &[max][..]), (1, &[max + 1 - change, ENTRY_HEADER + change])] {
+        let mut one = serving();
+        enqueue(&mut one, max - ENTRY_HEADER - change + more);
+        one.enqueue(Pending::Reconfigure { body: vec![0; 10] });
+        assert_eq!(build(&mut one), sizes);
+        assert!(one.is_between_members(), "nothing follows a change");
+    }
+}
+
+#[test]
+fn behind_two_entries_in_flight_one_waits_until_it_is_half_full() {
+    let max = config(0).layout.entry_max();
+    for (flying, size, made) in [(1, 400, 1), (2, max / 2 - 1, 0), (2, max / 2, 1), (3, max, 1), (4, max, 0)]
+    {
+        let mut one = serving();
+        (0..flying).for_each(|_| append(&mut one, &[]));
+        [100, size - ENTRY_HEADER - 100].into_iter().for_each(|bytes| enqueue(&mut one, bytes));
+        assert_eq!(build(&mut one).len(), made, "{flying} {size}");
+    }
+}
+
+#[test]
+fn h20_an_entry_takes_two_buffers_and_who_made_one_has_not_starved() {
+    for (buffers, made, since) in [(1, 0, Instant(1)), (2, 1, NOW.mono)] {
+        let mut one = serving();
+        (0..2).for_each(|_| enqueue(&mut one, 5_000));
+        one.fitness.starved = Some(Instant(1));
+        one.pool = Pool::lazy(&[Class { size: 1_024, count: 9 }, Class { size: 2 * SECTOR, count: buffers }]);
+        assert_eq!((build(&mut one).len(), one.fitness.starved), (made, Some(since)));
+    }
+}
+
+#[test]
+fn h60_an_entry_has_the_view_and_the_release_of_its_making_and_own_requests_are_nobodys() {
+    let mut one = serving();
+    one.view = 3;
+    one.release.binary.newest = one.release() + 1;
+    let said = one.frame(Command::Ping).header;
+    IDS[1..].iter().for_each(|id| one.note_release(*id, &said));
+    one.on_ping_timer(&mut vec![]);
+    one.enqueue_settling();
+    build(&mut one);
+    let (header, prepare) = (one.header(2).unwrap(), one.prepare_frame(2, false).unwrap());
+    assert_eq!((header.view.get(), header.release.get()), (3, one.release() + 1));
+    assert!(one.is_upgrading());
+    assert_eq!(prepare.header.payload_digest, header.digest(), "it is not worked out for each peer");
+    let whose = Requests::new(&prepare.body()[ENTRY_HEADER..])
+        .map(|(request, _)| [request.client, request.session, request.number].map(|field| field.get()));
+    assert_eq!(whose.collect::<Vec<_>>(), [[0; 3]; 2]);
+}
+
+#[test]
+fn the_time_of_a_request_is_told_stage_by_stage() {
+    let mut one = serving();
+    (0..2).for_each(|_| enqueue(&mut one, 100));
+    wait(&mut one, MOMENT * 5);
+    build(&mut one);
+    wait(&mut one, MOMENT * 30);
+    IDS[1..].iter().for_each(|id| acknowledge(&mut one, *id, 2));
+    wait(&mut one, MOMENT * 7);
+    acknowledge(&mut one, IDS[1], 2);
+    one.commit_what_can(&mut vec![]);
+    assert_eq!(one.stages(), Stages { entries: 1, requests: 2, batch_wait: 10, quorum: 30, commit: 7 });
+    assert_eq!(one.now.mono.since(one.progress), MOMENT * 7, "what is said again is no progress");
+}
+
+#[test]
+fn h08_a_backup_counts_no_acknowledgements() {
+    let mut one = replica(1);
+    know_log(&mut one, 1);
+    [IDS[0], IDS[2]].into_iter().for_each(|id| acknowledge(&mut one, id, 1));
+    assert_eq!(one.commit_max, 0);
+}
+
+#[test]
+fn a_primary_sends_again_what_is_neither_acknowledged_nor_committed() {
+    for (me, expected) in [(0, &[(1, 3), (2, 2), (2, 3)][..]), (1, &[])] {
+        let mut one = replica(me);
+        (0..3).for_each(|_| append(&mut one, &[]));
+        (one.commit_max, one.acked.get_mut(IDS[1]).unwrap().op) = (1, 2);
+        let again = frames_of(|effects| one.on_resend(effects));
+        assert_eq!(
+            again.iter().map(|(to, frame)| (*to, frame.header.op.get())).collect::<Vec<_>>(),
+            expected
+        );
+    }
+}
+
+#[test]
+fn h15_an_entry_is_executed_on_the_state_of_the_one_before_and_on_no_other() {
+    let executes = |one: &mut One| {
+        execute(one, &[]);
+        one.commit_min() == 1
+    };
+    holds_unless(
+        || replica(1),
+        executes,
+        &[lose_state, ask_for_state, |one| one.executed_digest = Digest::ZERO],
+    );
+    let mut one = replica(1);
+    append(&mut one, &[]);
+    (one.journal.low, one.commit_max) = (1, 1);
+    one.commit_what_can(&mut vec![]);
+    assert_eq!(one.commit_min(), 1, "the header of the state itself is not needed");
+}
+
+#[test]
+fn h43_only_the_next_request_of_the_session_itself_is_executed() {
+    for (session, number, executed) in [(1, 1, 1), (2, 1, 0), (1, 2, 0)] {
+        let mut one = serving();
+        execute(&mut one, &request(RequestKind::Commands, session, number, &[]));
+        assert_eq!(one.sessions.of_client(EDGE.0).unwrap().number, executed);
+    }
+}
+
+#[test]
+fn h45_who_loses_its_session_is_told_once_and_others_keep_their_leases() {
+    let mut one = serving();
+    one.edges.heard.push((8, NOW.mono));
+    execute(&mut one, &disk::story(1));
+    assert_eq!(one.edges.heard.len(), 2, "who registers again has one lease");
+    for told in [true, false] {
+        let effects = execute(&mut one, &request(RequestKind::Expire, 1, 0, &[]));
+        assert_eq!((says(&effects, Command::Eviction), &one.edges.heard[..]), (told, &[(8, NOW.mono)][..]));
+    }
+}
+
+#[test]
+fn there_may_be_one_session_with_a_window_of_one() {
+    let mut sessions = Sessions::new(1, 1);
+    sessions.register(7, 1);
+    assert_eq!((sessions.is_full(), sessions.window()), (true, 1));
+}

@@ -1,0 +1,158 @@
+//! What time it is, and how long is too long.
+
+use super::*;
+
+#[test]
+fn h17_patience_stays_within_its_bounds_whatever_is_measured() {
+    for (measured, expected) in
+        [(None, [40, 200, 300, 150]), (Some(1), [20, 150, 301, 100]), (Some(2_000), [200, 1_000, 1_200, 600])]
+    {
+        let mut one = replica(1);
+        for time in [measured; 100].into_iter().flatten().map(ms) {
+            one.detector.note_trip(IDS[0], NOW.mono, NOW.mono.after(time));
+            one.detector.note_heartbeat(time);
+        }
+        let all = [one.resend_after(), one.view_change_patience(), one.peer_patience(), one.silence_borne()];
+        assert_eq!(all.map(|time| time.as_millis()), expected);
+    }
+}
+
+#[test]
+fn h17_the_round_trip_that_counts_is_the_last_one_of_a_quorum() {
+    let mut one = replica(0);
+    act_by(&mut one, with_fourth_voter());
+    for (id, trip) in [(IDS[1], 90), (IDS[2], 10), (NEWCOMER, 30)].repeat(100) {
+        let pong = frame!(one, Pong, nonce = one.time_answer(one.time_question()));
+        wait(&mut one, ms(trip));
+        one.on_pong(id, &pong, &mut vec![]);
+    }
+    assert_eq!(one.resend_after().as_millis(), 60);
+}
+
+#[test]
+fn h17_silence_is_borne_for_three_heartbeats_and_what_comes_oftener_is_none() {
+    for (gap, borne) in [(ms(10) - MOMENT, 150), (ms(10), 100), (ms(70), 210)] {
+        let mut one = replica(1);
+        for _ in 0..100 {
+            wait(&mut one, gap);
+            one.heard_primary();
+        }
+        assert_eq!(one.silence_borne().as_millis(), borne);
+    }
+}
+
+#[test]
+fn h18_a_late_answer_does_not_show_that_the_way_is_open() {
+    for (trip, answered) in [(ms(300) - MOMENT, 1), (ms(300), 0)] {
+        let mut one = replica(0);
+        let pong = frame!(one, Pong, nonce = one.time_answer(one.time_question()));
+        wait(&mut one, trip);
+        one.on_pong(IDS[1], &pong, &mut vec![]);
+        assert_eq!(one.voters_answered(ms(1)), answered);
+    }
+}
+
+#[test]
+fn h19_an_acknowledgement_is_timed_once_and_is_an_answer() {
+    let mut one = serving();
+    act_by(&mut one, with_standby());
+    for op in 2..=5 {
+        want_entry(&mut one);
+        one.build_entries(&mut vec![]);
+        for answered in [true, false] {
+            wait(&mut one, ms(8));
+            acknowledge(&mut one, NEWCOMER, op);
+            assert_eq!(one.detector.answered(NEWCOMER) == Some(one.now.mono), answered);
+        }
+        one.commit_max = op;
+    }
+    assert_eq!(one.detector.ack_mean(NEWCOMER), Some(ms(8)));
+    one.become_primary(&mut vec![]);
+    assert_eq!(one.detector.sent_at(5), None, "an op of a later view may be another entry");
+}
+
+#[test]
+fn h17_jitter_adds_up_to_a_half() {
+    let mut one = replica(1);
+    for base in [MOMENT, ms(100)].repeat(50) {
+        assert!((base..=base * 3 / 2).contains(&one.jittered(base)));
+    }
+}
+
+#[test]
+fn time_is_known_by_as_many_as_commit_and_agreed_on_by_a_majority() {
+    let mut one = one_of(Members::first(5, 2).unwrap(), 0);
+    for (id, agree) in [(IDS[1], false), (IDS[2], true)] {
+        hear_clock(&mut one, id, Duration::ZERO);
+        assert_eq!((one.time_is_known(), one.clocks_agree()), (true, agree));
+    }
+}
+
+#[test]
+fn the_clock_of_a_new_voter_counts() {
+    let mut one = replica(0);
+    act_by(&mut one, with_fourth_voter());
+    [IDS[1], NEWCOMER].into_iter().for_each(|id| hear_clock(&mut one, id, Duration::ZERO));
+    assert!(one.clocks_agree());
+}
+
+/// Half a second apart, and a millisecond for each second that has begun since.
+#[test]
+fn clocks_agree_within_the_tolerance_and_what_they_may_have_drifted() {
+    for (age, apart) in [(ms(0), ms(501)), (ms(10_000), ms(511))] {
+        for (ahead, agree) in [(apart, true), (apart + MOMENT, false)] {
+            let mut one = replica(0);
+            hear_clock(&mut one, IDS[1], ahead);
+            wait(&mut one, age);
+            assert_eq!(one.clocks_agree(), agree, "{age:?} {ahead:?}");
+        }
+    }
+}
+
+#[test]
+fn a_slow_answer_does_not_blur_what_a_quick_one_said() {
+    let mut one = replica(0);
+    hear_clock(&mut one, IDS[1], ms(900));
+    let pong = frame!(one, Pong, nonce = u128::from(NOW.wall.0 + 900_000_000) << 64 | one.time_question());
+    wait(&mut one, ms(800));
+    assert!(one.note_answer(IDS[1], &pong).is_some() && !one.clocks_agree());
+}
+
+#[test]
+fn without_an_agreed_time_it_goes_on_from_the_last_entry_whoever_made_it() {
+    let mut one = replica(1);
+    let first = EntryHeader { timestamp: 5.into(), ..headers(&one, 1)[1] };
+    prepare(&mut one, &first);
+    for (earliest, expected) in [(0, 1_000_005), (9_000_000, 9_000_000), (0, 10_000_000)] {
+        wait(&mut one, ms(1));
+        assert_eq!(one.timestamp(earliest), expected);
+    }
+}
+
+#[test]
+fn only_a_question_for_the_time_is_answered_with_it() {
+    let one = replica(1);
+    assert_eq!(one.time_answer(1), u128::from(NOW.wall.0) << 64 | 1);
+    for other in [0, 1 << 64 | 1, 1 << 127 | 1] {
+        assert_eq!(one.time_answer(other), other);
+    }
+}
+
+/// Also after more days than a question has bits for.
+#[test]
+fn only_the_answer_to_a_question_of_this_process_tells_the_time() {
+    let mut one = replica(1);
+    one.now.mono = Instant(1 << 48 | 1);
+    let (question, answer) = (one.time_question(), one.time_answer(one.time_question()));
+    let nonces = [answer, question, answer | 1 << 127, answer ^ 1 << 48];
+    let asked = nonces.map(|nonce| one.asked_at(&frame!(one, Pong, nonce = nonce)));
+    assert_eq!(asked, [Some(one.now.mono), None, None, None]);
+}
+
+#[test]
+fn a_turn_ends_at_its_own_time() {
+    let (mut one, later) = (serving(), NOW.mono.after(ms(3)));
+    want_entry(&mut one);
+    one.turn_ended(Now { mono: later, ..NOW }, &mut vec![]);
+    assert_eq!(one.detector.sent_at(2), Some(later));
+}

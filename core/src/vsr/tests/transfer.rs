@@ -1,0 +1,205 @@
+//! State transfer, step by step.
+
+use super::*;
+use crate::vsr::blocks::{GONE, OFFER, PARTS_MAX, Purpose};
+use crate::vsr::sync::Sync;
+
+pub(super) fn take_offer(stored: &mut Stored, peer: &mut Stored) {
+    stored.act(|one, effects| one.start_sync(IDS[0], effects));
+    stored.be_served_by(peer);
+}
+
+/// Goes on until all is done, or the disk is asked for such a thing.
+pub(super) fn take_until(stored: &mut Stored, peer: &mut Stored, stops: fn(Waits) -> bool) {
+    while !stored.run_until(stops) && stored.be_served_by(peer) {}
+}
+
+/// One with nothing, which has asked its peer for the first block of the checkpoint of op 32.
+fn opening() -> (Stored, Stored) {
+    let (mut stored, mut peer) = (Stored::at(0), Stored::at(33));
+    take_offer(&mut stored, &mut peer);
+    stored.turn();
+    stored.complete_all();
+    assert!(says(&stored.said, Command::RequestBlocks), "none of that waits for a turn");
+    (stored, peer)
+}
+
+/// None: there is no transfer.
+fn has_offer(one: &One) -> Option<bool> {
+    one.sync.as_ref().map(Sync::stops_work)
+}
+
+fn offer_of(peer: &mut One) -> Frame {
+    frames_of(|effects| peer.on_request_blocks(IDS[2], &frame!(peer, RequestBlocks, flags = OFFER), effects))
+        .remove(0)
+        .1
+}
+
+#[test]
+fn h36_an_offer_is_taken_from_who_was_asked_if_it_is_beyond_our_state() {
+    let offer = offer_of(&mut Stored::at(17).one);
+    for (from, executed, is_lost, expected) in [
+        (0, 15, false, Some(true)),
+        (2, 15, false, Some(false)),
+        (0, 16, false, None),
+        (0, 17, true, Some(false)),
+    ] {
+        let mut one = replica(1);
+        one.adopt(headers(&one, 17)[executed]);
+        one.state_lost = is_lost;
+        ask_for_state(&mut one);
+        assert!(timer(&one, Timer::Repair).is_some());
+        one.on_block(IDS[from], &offer, &mut vec![]);
+        assert_eq!(has_offer(&one), expected);
+    }
+}
+
+#[test]
+fn h34_who_has_no_state_asks_one_after_the_other_without_end() {
+    let mut one = replica(1);
+    lose_state(&mut one);
+    ask_for_state(&mut one);
+    let asked = said_by(|effects| (0..30).for_each(|_| one.on_repair_timer(effects)));
+    assert!(asked.len() == 30 && asked.contains(&(2, Command::RequestBlocks)));
+}
+
+#[test]
+fn who_turns_to_the_log_again_forgets_how_far_it_was_said_to_reach() {
+    let mut one = replica(1);
+    one.repair.behind(9);
+    ask_for_state(&mut one);
+    (0..8).for_each(|_| one.sync_timed_out(&mut vec![]));
+    assert_eq!(said_by(|effects| one.repair_turn(effects)), []);
+}
+
+#[test]
+fn h37_a_transfer_waits_for_blocks_on_their_way_and_for_a_checkpoint_that_is_being_named() {
+    let stops: [fn(Waits) -> bool; 2] =
+        [|next| matches!(next, Waits::BlockWritten { .. }), |next| next == Waits::CheckpointFlushed];
+    for stops in stops {
+        let (mut stored, mut peer) = (Stored::working_at(16), Stored::at(33));
+        stored.settle();
+        pass(&mut stored.one, ms(20));
+        assert!(stored.run_until(stops));
+        take_offer(&mut stored, &mut peer);
+        assert!(!stored.one.superblock.wanted().transferring);
+        stored.complete_all();
+        take_until(&mut stored, &mut peer, |_| false);
+        assert_eq!(stored.one.commit_min(), 32);
+    }
+}
+
+#[test]
+fn h37_a_state_is_given_up_if_it_has_blocks() {
+    let mut peer = Stored::at(33);
+    for (mut stored, expected) in [
+        (Stored::at(16), (false, 16, 0)),
+        (Stored::working_at(16), (true, 0, 17)),
+        (Stored::at(20), (true, 16, 20)),
+    ] {
+        stored.one.fetch(peer.blocks()[0], Purpose::Page, &mut vec![]);
+        stored.one.on_block_read(peer.blocks()[0].address as u32, None, &mut vec![]);
+        take_offer(&mut stored, &mut peer);
+        stored.settle();
+        let one = &stored.one;
+        assert_eq!((one.state_lost, one.commit_min(), one.view_start), expected);
+        assert!(!one.is_checkpointing() && one.blocks.is_idle());
+        take_until(&mut stored, &mut peer, |_| false);
+        assert_eq!(
+            (stored.one.checkpoint_wanted_from(), stored.one.cleared()),
+            (33, 0),
+            "none is due any more"
+        );
+        assert!(timer(&stored.one, Timer::Wiping).is_some());
+    }
+}
+
+#[test]
+fn h34_a_checkpoint_is_given_up_after_eight_questions_in_a_row_that_brought_nothing() {
+    let (mut stored, mut peer) = opening();
+    for _ in 0..2 {
+        stored.be_served_by(&mut peer);
+        stored.settle();
+        stored.said.clear();
+        (0..7).for_each(|_| stored.act(One::on_repair_timer));
+        assert_eq!((has_offer(&stored.one), stored.said.len() >= 7), (Some(true), true));
+    }
+    stored.act(One::on_repair_timer);
+    assert_eq!(has_offer(&stored.one), Some(false));
+}
+
+#[test]
+fn a_block_that_is_gone_means_another_checkpoint_only_if_the_peer_has_a_newer_one() {
+    let mut one = opening().0.one;
+    for (op, goes_on) in [(16, true), (32, true), (48, false)] {
+        let asked =
+            sent_by(|effects| one.on_block(IDS[0], &frame!(one, Block, flags = GONE, op = op), effects));
+        assert_eq!((has_offer(&one), asked.is_empty()), (Some(goes_on), goes_on));
+    }
+}
+
+#[test]
+fn h40_nothing_is_written_but_the_block_that_is_missing() {
+    let (mut stored, mut peer) = opening();
+    let root = peer.one.superblock.durable().checkpoint.root;
+    let mut forged = carrying(&stored.one, &[0; 64], frame!(stored.one, Block, a = root.address));
+    forged.header.payload_digest = root.digest;
+    stored.act(|one, effects| one.on_block(IDS[0], &forged, effects));
+    stored.act(|one, effects| one.request_blocks(IDS[0], &[root, peer.blocks()[0]], effects));
+    assert_eq!(stored.one.last_block(), 0);
+    stored.be_served_by(&mut peer);
+    assert_eq!(stored.waits(), [Waits::BlockTransferred { address: root.address as u32 }]);
+    assert_eq!(stored.one.last_block(), root.address, "so far the file is wiped, whatever becomes of this");
+}
+
+#[test]
+fn h40_a_checkpoint_of_another_entry_than_was_offered_is_not_taken() {
+    let (mut stored, mut peer) = (Stored::at(0), Stored::at(17));
+    peer.one.superblock.change(|superblock| superblock.checkpoint.header.timestamp += 1);
+    flush_superblock(&mut peer.one);
+    take_offer(&mut stored, &mut peer);
+    stored.settle();
+    while stored.be_served_by(&mut peer) {
+        stored.one.timers.clear(Timer::Repair);
+        stored.settle();
+    }
+    assert_eq!((has_offer(&stored.one), timer(&stored.one, Timer::Repair).is_some()), (Some(false), true));
+}
+
+#[test]
+fn h35_a_block_that_the_disk_refused_is_taken_again_before_the_checkpoint_is_named() {
+    let (mut stored, mut peer) = opening();
+    take_until(&mut stored, &mut peer, |next| next == Waits::BlockTransferred { address: 2 });
+    stored.refuse(DiskError::Full);
+    for is_named in [false, true] {
+        take_until(&mut stored, &mut peer, |_| false);
+        assert_eq!(stored.one.journal.base == 32, is_named);
+        stored.act(One::on_ping_timer);
+    }
+    assert!(peer.blocks().iter().all(|block| stored.one.blocks.held.has(block)));
+}
+
+#[test]
+fn what_is_here_already_is_read_some_at_a_time_and_held_from_then_on() {
+    let (mut stored, mut peer) = (Stored::at(0), Stored::at(65));
+    stored.file.clone_from(&peer.file);
+    take_offer(&mut stored, &mut peer);
+    stored.turn();
+    let mut most = 0;
+    while !stored.asked.is_empty() {
+        most = most.max(stored.asked.len());
+        stored.complete();
+    }
+    assert!(most == PARTS_MAX && peer.blocks().iter().all(|block| stored.one.blocks.held.has(block)));
+}
+
+#[test]
+fn h07_with_the_state_of_a_newer_view_that_view_is_entered_and_its_log_asked_for() {
+    let (mut stored, mut peer) = (Stored::at(0), Stored::at(17));
+    peer.one.enter_view_change(3);
+    flush_superblock(&mut peer.one);
+    take_offer(&mut stored, &mut peer);
+    take_until(&mut stored, &mut peer, |next| next == Waits::TransferFlushed);
+    stored.settle();
+    assert_eq!((stored.one.view, says(&stored.said, Command::RequestStartView)), (3, true));
+}

@@ -1,0 +1,408 @@
+//! From one view to the next: votes, the choice of a log, its beginning.
+
+use super::*;
+use crate::vsr::hand_over::PLANNED;
+use crate::vsr::shown::{DoViewChange, decode_suffix};
+
+fn vote(one: &mut One, from: usize, view: u64) {
+    one.on_start_view_change(IDS[from], &frame!(one, StartViewChange, op = view), &mut vec![]);
+}
+
+fn doubt_head(one: &mut One) {
+    one.status = Status::RecoveringHead;
+}
+
+/// The superblock becomes durable, and what waited for it goes on.
+fn settle(one: &mut One) -> Effects {
+    flush_superblock(one);
+    effects_of(|effects| one.view_change_settled(effects))
+}
+
+/// A frame with these headers (ascending), all of them present or all of them nacked.
+fn showing(one: &One, log: &[EntryHeader], present: bool, mut frame: Frame) -> Frame {
+    let bits = if present { [u128::MAX, 0] } else { [0, u128::MAX] };
+    let descending: Vec<EntryHeader> = log.iter().rev().copied().collect();
+    frame.header.op = descending[0].op;
+    carrying(one, &[bits.as_bytes(), descending.as_bytes()].concat(), frame)
+}
+
+/// Replica 1 is to lead view 4, and has said what it has.
+fn choosing(durable: u64) -> One {
+    let mut one = replica(1);
+    have_log(&mut one, durable);
+    one.enter_view_change(4);
+    settle(&mut one);
+    one
+}
+
+/// Replica 2 shows the last headers of a log of view 1.
+fn hear_log(one: &mut One, head: u64, commit: u64, present: bool) {
+    let log = &headers(one, head)[(head as usize).saturating_sub(4)..];
+    let frame = showing(one, log, present, frame!(one, DoViewChange, a = 1, commit = commit));
+    one.on_do_view_change(IDS[2], &frame, &mut vec![]);
+}
+
+fn start_view(one: &One, view: u64, head: u64) -> Frame {
+    showing(one, &headers(one, head)[head as usize..], true, frame!(one, StartView, view = view))
+}
+
+#[test]
+fn h24_only_a_voter_that_knows_its_log_asks_for_a_view() {
+    let asks = |one: &mut One| !sent_by(|effects| one.ask_view_change(1, effects)).is_empty();
+    holds_unless(|| replica(1), asks, &[doubt_head, |one| *one = one_of(with_standby(), 3)]);
+}
+
+#[test]
+fn h18_who_hears_its_primary_again_asks_no_more() {
+    let mut one = replica(1);
+    one.on_primary_silent(&mut vec![]);
+    one.heard_primary();
+    vote(&mut one, 2, 1);
+    assert_eq!(one.view, 0);
+}
+
+#[test]
+fn h17_who_asks_for_a_view_joins_a_higher_one() {
+    let mut one = replica(1);
+    one.on_primary_silent(&mut vec![]);
+    vote(&mut one, 2, 5);
+    assert_eq!(one.view, 5);
+}
+
+#[test]
+fn h18_a_vote_lasts_a_second_from_when_it_was_last_heard() {
+    for (age, view) in [(ms(1_000) - MOMENT, 1), (ms(1_000), 0)] {
+        let mut one = replica(1);
+        for _ in 0..2 {
+            vote(&mut one, 2, 1);
+            wait(&mut one, age);
+        }
+        one.on_primary_silent(&mut vec![]);
+        assert_eq!(one.view, view);
+    }
+}
+
+#[test]
+fn h58_a_plan_is_joined_if_its_target_tells_of_it_in_our_view() {
+    for (flags, wanted, of, view) in
+        [(PLANNED, 5, 3, 5), (0, 5, 3, 3), (PLANNED, 4, 3, 3), (PLANNED, 5, 0, 3)]
+    {
+        let mut one = replica(1);
+        one.view = 3;
+        one.on_start_view_change(
+            IDS[2],
+            &frame!(one, StartViewChange, flags = flags, op = wanted, view = of),
+            &mut vec![],
+        );
+        assert_eq!(one.view, view);
+    }
+}
+
+#[test]
+fn who_is_of_an_older_view_is_told_ours_once_it_has_begun() {
+    for (status, pongs) in [(Status::Normal, 2), (Status::ViewChange, 0)] {
+        let mut one = replica(1);
+        (one.view, one.status) = (3, status);
+        let told = sent_by(|effects| {
+            one.check_view(IDS[2], 2, effects);
+            one.on_start_view_change(IDS[2], &frame!(one, StartViewChange, op = 3), effects);
+        });
+        assert_eq!(
+            told.iter().filter(|pong| pong.command() == Command::Pong && pong.nonce == 0).count(),
+            pongs
+        );
+    }
+}
+
+#[test]
+fn only_a_reset_of_the_primary_shortens_the_wait_for_it() {
+    let mut one = replica(1);
+    for (peer, is_short) in [(2, false), (0, true)] {
+        one.on_peer_reset(one.peer(IDS[peer]));
+        assert_eq!(timer(&one, Timer::PrimarySilent).unwrap() == ms(5), is_short);
+    }
+}
+
+#[test]
+fn h17_patience_doubles_with_each_view_that_comes_to_nothing_until_one_begins() {
+    for begin in [One::become_backup, |one: &mut One| one.become_primary(&mut vec![])] {
+        let mut one = replica(1);
+        for (first, all) in
+            [(100, [100, 200, 400, 800, 1_600, 1_600]), (800, [800, 1_600, 3_200, 3_200, 3_200, 3_200])]
+        {
+            one.timeouts.view_change.first = ms(first);
+            for least in all.map(ms) {
+                leave_view(&mut one);
+                assert!(
+                    (least..least * 3 / 2).contains(&timer(&one, Timer::ViewChange).unwrap()),
+                    "{least:?}"
+                );
+            }
+            begin(&mut one);
+        }
+    }
+}
+
+#[test]
+fn a_view_that_does_not_come_is_asked_about_and_the_next_one_asked_for() {
+    use Command::{RequestStartView, StartViewChange};
+    for (status, log_view, expected) in [
+        (Status::ViewChange, 0, &[(RequestStartView, 3), (StartViewChange, 4)][..]),
+        (Status::RecoveringHead, 0, &[(StartViewChange, 4), (RequestStartView, 3)]),
+        (Status::RecoveringHead, 3, &[(RequestStartView, 3)]),
+    ] {
+        let mut one = replica(1);
+        (one.view, one.log_view, one.status) = (3, log_view, status);
+        let said = sent_by(|effects| one.on_view_change_timer(effects));
+        let mut said: Vec<_> = said.iter().map(|header| (header.command(), header.op.get())).collect();
+        said.dedup();
+        assert_eq!(said, expected);
+    }
+}
+
+#[test]
+fn h24_a_view_is_asked_about_at_a_pace_and_of_others_than_its_primary_only_by_who_knows_its_head() {
+    for status in [Status::Normal, Status::RecoveringHead] {
+        let mut one = replica(1);
+        one.status = status;
+        let mut asked = said_by(|effects| one.heard_of_view(3, effects));
+        for before in 1..20 {
+            holds_after(&mut one, ms(10), |one| {
+                asked.extend(said_by(|effects| one.heard_of_view(3, effects)));
+                asked.len() > before
+            });
+        }
+        assert!(asked.iter().step_by(2).all(|(to, _)| *to == 0));
+        assert_eq!(asked.iter().any(|(to, _)| *to == 2), status == Status::Normal);
+    }
+}
+
+#[test]
+fn nothing_of_a_view_is_kept_for_the_next() {
+    let mut one = serving();
+    let payload = message(&one, &disk::story(2)[..]);
+    one.early.push(payload.clone());
+    one.enqueue(Pending::Request { client: 7, number: 1, payload, came: NOW.mono });
+    one.enqueue(Pending::Reconfigure { body: encoded(&with_standby()) });
+    one.build_entries(&mut vec![]);
+    want_entry(&mut one);
+    want_read(&mut one);
+    one.journal.get_mut(2).unwrap().entry = None;
+    one.repair_turn(&mut vec![]);
+    one.ask_view_change(5, &mut vec![]);
+    let holding =
+        |one: &One| Vec::from_iter(one.loads().iter().filter(|load| load.holds > 0).map(|load| load.what));
+    assert_eq!(holding(&one).len(), 9);
+    leave_view(&mut one);
+    assert_eq!(holding(&one), ["sessions", "frames that the feed remembers"]);
+    assert_eq!((one.is_changing(), one.view_change.asked()), (false, 0));
+}
+
+#[test]
+fn h27_a_log_is_shown_with_what_is_here_what_never_was_and_neither_of_what_is_damaged() {
+    let mut one = replica(2);
+    know_log(&mut one, 3);
+    make_durable(&mut one, 2);
+    one.journal.at_mut(3).faulty = true;
+    leave_view(&mut one);
+    let shown = frames_of(|effects| effects.extend(settle(&mut one)));
+    let (present, nack, _) = decode_suffix(&shown[0].1).unwrap();
+    assert_eq!((present, nack), (0b1010, 0b0100));
+}
+
+#[test]
+fn h27_beyond_its_headers_a_log_nacks_only_what_it_never_had() {
+    let log = headers(&replica(1), 4);
+    let shown = DoViewChange { log_view: 0, commit: 0, present: 1, nack: 0, headers: vec![log[2]], had: 3 };
+    let asked = [log[1], log[3], log[4], EntryHeader { view: 1.into(), ..log[3] }];
+    assert_eq!(asked.map(|header| shown.says(&header, header.digest()).1), [false, false, true, true]);
+}
+
+#[test]
+fn a_suffix_is_a_chain_of_our_shard_and_nothing_else() {
+    let one = replica(1);
+    let lower = EntryHeader { view: 1.into(), ..one.config.root() };
+    let upper = EntryHeader { op: 1.into(), parent: lower.digest(), ..lower };
+    let of = |upper| showing(&one, &[lower, upper], true, one.frame(Command::StartView));
+    holds_unless(
+        || upper,
+        |upper| decode_suffix(&of(*upper)).is_some(),
+        &[
+            |upper: &mut EntryHeader| upper.op += 1,
+            |upper| upper.parent = Digest::ZERO,
+            |upper| upper.view -= 1,
+            |upper| upper.release += 2,
+            |upper| upper.shard += 1,
+        ],
+    );
+    let whole = of(upper);
+    assert!(decode_suffix(&carrying(&one, &[whole.body(), &[0]].concat(), whole.clone())).is_none());
+    assert!(decode_suffix(&carrying(&one, whole.body(), frame!(one, StartView, op = 2))).is_none());
+}
+
+#[test]
+fn h09_a_log_counts_for_the_view_that_it_is_shown_for_if_we_are_to_lead_it() {
+    for (view, log_view, counts) in [(4, 3, true), (1, 0, false), (5, 0, false), (4, 4, false)] {
+        let mut one = choosing(0);
+        let frame =
+            showing(&one, &headers(&one, 0), true, frame!(one, DoViewChange, view = view, a = log_view));
+        one.on_do_view_change(IDS[2], &frame, &mut vec![]);
+        assert_eq!(one.view_change.has_voted(IDS[2]), counts);
+        one.enter_view_change(7);
+        assert!(!one.view_change.has_voted(IDS[2]));
+    }
+}
+
+/// A swarm fails if one of the marks is never reached: so they have to be true.
+#[test]
+fn h01_the_log_of_the_newest_view_is_chosen_and_loses_only_what_is_neither_committed_nor_anywhere() {
+    use Mark::{ChoseHigherLogView, ChoseOther, KeptUncommitted, Truncated};
+    for (theirs, commit, present, head, marks) in [
+        (2, 2, true, 2, &[][..]),
+        (1, 1, true, 1, &[ChoseHigherLogView]),
+        (3, 2, true, 3, &[ChoseOther, KeptUncommitted]),
+        (3, 1, false, 2, &[ChoseOther, KeptUncommitted, Truncated]),
+        (3, 3, false, 3, &[ChoseOther]),
+    ] {
+        let mut one = choosing(2);
+        hear_log(&mut one, theirs, commit, present);
+        let mut met = vec![ChoseHigherLogView, ChoseOther, KeptUncommitted, Truncated];
+        met.retain(|mark| one.marks().has(*mark));
+        assert_eq!((one.journal.head, one.commit_max, &met[..]), (head, commit, marks));
+    }
+}
+
+#[test]
+fn h20_who_can_neither_hold_nor_execute_the_chosen_log_asks_for_the_next_view() {
+    let sound: fn(&mut One) = |_| ();
+    for (flaw, head, asked) in [(sound, 32, 0), (sound, 33, 5), (lose_state, 1, 5), (ask_for_state, 1, 5)] {
+        let mut one = choosing(0);
+        flaw(&mut one);
+        hear_log(&mut one, head, 0, true);
+        assert_eq!((one.view_change.asked(), one.view_change.is_repairing()), (asked, asked == 0));
+    }
+}
+
+#[test]
+fn h12_no_log_is_chosen_of_which_no_header_would_be_left() {
+    let mut one = choosing(0);
+    hear_log(&mut one, 9, 0, false);
+    assert!(!one.view_change.is_repairing());
+}
+
+#[test]
+fn h60_who_is_to_lead_a_log_that_it_cannot_run_ends() {
+    let mut one = choosing(0);
+    let mut log = headers(&one, 1);
+    log[1].release += 1;
+    one.release.binary.newest = one.release();
+    one.on_do_view_change(IDS[2], &showing(&one, &log, true, one.frame(Command::DoViewChange)), &mut vec![]);
+    assert!(
+        matches!(ends(&turn(&mut one)), Some(Fatal::Release(wrong)) if wrong.needed == log[1].release.get())
+    );
+}
+
+#[test]
+fn h10_a_view_begins_when_its_log_is_durable_and_the_superblock_names_it() {
+    let mut one = choosing(0);
+    one.acked.get_mut(IDS[0]).unwrap().op = 4;
+    hear_log(&mut one, 4, 1, true);
+    assert!(one.unwritten, "what is in memory of it is written");
+    one.journal.low = 1;
+    let asked = said_by(|effects| one.continue_view_change(effects));
+    assert_eq!(asked, [(2, Command::RequestPrepare); 4], "of who has shown its log");
+    (1..=4).for_each(|op| make_durable(&mut one, op));
+    one.continue_view_change(&mut vec![]);
+    assert!(says(&settle(&mut one), Command::StartView));
+    let named = one.superblock.durable();
+    assert_eq!((named.suffix_head(), named.witness, named.commit, one.log_view), (4, 4, 1, 4));
+    assert_eq!(IDS.map(|id| one.acked.get(id).unwrap().op), [0, 4, 0], "nothing of an older view counts");
+    assert!(one.reconfiguration.is_unread(4) && timer(&one, Timer::Resend).is_some());
+}
+
+#[test]
+fn h14_no_view_begins_while_a_header_of_its_log_is_missing() {
+    for durable in [0, 2] {
+        let mut one = choosing(2);
+        hear_log(&mut one, 2, 0, true);
+        (one.journal.low, one.durable_op) = (2, durable);
+        one.continue_view_change(&mut vec![]);
+        assert_eq!((one.view_change.is_repairing(), one.durable_op), (true, durable));
+    }
+}
+
+#[test]
+fn h25_a_start_view_is_taken_once_if_it_is_not_old_and_holds_all_that_was_executed() {
+    let takes = |one: &mut One| {
+        one.on_start_view(IDS[2], &start_view(one, 3, 2), &mut vec![]);
+        one.journal.head == 2
+    };
+    fn install(one: &mut One) {
+        one.on_start_view(IDS[0], &start_view(one, 3, 1), &mut vec![]);
+    }
+    holds_unless(
+        || replica(1),
+        takes,
+        &[
+            ask_for_state,
+            install,
+            |one| one.view = 3,
+            |one| one.enter_view_change(5),
+            |one| (one.view, one.log_view, one.status) = (3, 3, Status::ViewChange),
+            |one| one.adopt(headers(one, 3)[3]),
+            |one| one.adopt(EntryHeader { timestamp: 9.into(), ..headers(one, 2)[2] }),
+        ],
+    );
+}
+
+#[test]
+fn h36_who_has_no_room_for_the_log_of_a_view_enters_it_and_asks_for_a_state() {
+    for (head, asks) in [(32, false), (33, true)] {
+        let mut one = replica(1);
+        one.on_start_view(IDS[0], &start_view(&one, 3, head), &mut vec![]);
+        assert_eq!((one.view, one.sync.is_some()), (3, asks));
+    }
+}
+
+#[test]
+fn h07_a_backup_begins_a_view_with_what_is_committed_of_its_log_and_acknowledges_anew() {
+    for (commit, known) in [(1, 1), (9, 2)] {
+        let mut one = replica(1);
+        have_log(&mut one, 3);
+        turn(&mut one);
+        one.enter_view_change(3);
+        one.timers.clear(Timer::ViewChange);
+        let mut start = start_view(&one, 3, 2);
+        start.header.commit.set(commit);
+        one.on_start_view(IDS[0], &start, &mut vec![]);
+        assert!(timer(&one, Timer::ViewChange).is_some(), "its superblock may never be written");
+        settle(&mut one);
+        assert_eq!((one.commit_max, one.acknowledged, one.ok_due), (known, 0, true));
+        assert!(timer(&one, Timer::PrimarySilent).is_some());
+    }
+}
+
+#[test]
+fn h24_where_an_uncertain_log_ends_only_the_answer_of_its_primary_says() {
+    let mut one = replica(1);
+    doubt_head(&mut one);
+    let told = |one: &mut One, from: usize, nonce| {
+        let mut start = start_view(one, 0, 0);
+        start.header.nonce.set(nonce);
+        one.on_start_view(IDS[from], &start, &mut vec![]);
+        one.status
+    };
+    assert_eq!(told(&mut one, 0, 0), Status::RecoveringHead);
+    let nonce = sent_by(|effects| one.look_for_primary(effects))[0].nonce.get();
+    assert_eq!([told(&mut one, 0, nonce + 1), told(&mut one, 2, nonce)], [Status::RecoveringHead; 2]);
+    assert_eq!(told(&mut one, 0, nonce), Status::Normal, "at once: its superblock says the same");
+    assert!(one.marks().has(Mark::HeadTold));
+}
+
+#[test]
+fn h24_the_state_of_a_newer_view_does_not_make_a_head_certain() {
+    let mut one = replica(1);
+    doubt_head(&mut one);
+    one.follow_to(3);
+    assert_eq!((one.status, one.view, one.superblock.wanted().view), (Status::RecoveringHead, 3, 3));
+}
