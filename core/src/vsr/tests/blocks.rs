@@ -93,3 +93,14 @@ fn h37_only_a_checkpoint_that_is_here_is_offered() {
     };
     holds_unless(|| Stored::at(17).one, offers, &[lose_state, |one| *one = replica(1)]);
 }
+
+#[test]
+fn a_start_scrubbing_and_a_merge_keep_the_buffers_that_they_read_into() {
+    let has_spare =
+        |stored: &mut Stored| (0..99).filter(|_| stored.one.blocks.buffer().capacity() > 0).count() > 0;
+    assert!(has_spare(&mut Stored::at(113)));
+    let mut stored = Stored::started(Stored::at(17).file);
+    assert!(has_spare(&mut stored));
+    upkeep::scrub_until(&mut stored, |counts| counts.blocks > 0);
+    assert!(has_spare(&mut stored));
+}

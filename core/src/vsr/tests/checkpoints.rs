@@ -189,3 +189,45 @@ fn h35_whether_entries_lead_to_room_is_looked_at_once_a_second_until_they_do() {
     holds_after(&mut one, ms(1_000), makes_entry);
     assert_eq!((makes_entry(&mut one), timer(&one, Timer::Freeing)), (true, Some(ms(2))));
 }
+
+#[test]
+fn while_ops_go_on_a_merge_reads_its_share_with_each() {
+    let mut config = config(1);
+    (config.layout.wal_slots, config.layout.blocks_max, config.limits.fan_out) = (256, 4_096, 4);
+    let mut stored = Stored::new(normal_on(Superblock::born(config, voters(3)), Start::with_seed([7; 32])));
+    let mut reads = Vec::new();
+    for op in 1..6 * 128 {
+        // Messages in the first ops of each interval alone: there is less work than there are ops.
+        let number = stored.one.sessions.of_client(EDGE.0).map_or(0, |session| session.number) + 1;
+        let said = request(RequestKind::Commands, 1, number, &disk::publish(op, 0, 1_000));
+        let requests = if op <= 2 {
+            disk::story(op)
+        } else if op % 128 < 24 {
+            said
+        } else {
+            Vec::new()
+        };
+        execute(&mut stored.one, &requests);
+        stored.act(|one, effects| one.write_entry(op, effects));
+        stored.settle();
+        let read = stored.done.drain(..).filter(|done| is_read(*done)).count() as u64;
+        let share = stored.one.work_under_way().map(|(_, _, expected)| (4 * expected).div_ceil(96));
+        reads.extend(share.filter(|_| read > 0).map(|share| (read, share)));
+    }
+    assert!(reads.len() > 3 && reads[..3].iter().all(|(read, share)| read == share), "{reads:?}");
+    assert!(reads.iter().all(|(read, share)| read <= share), "{reads:?}");
+}
+
+#[test]
+fn h35_each_pair_of_copies_is_tried_a_hundred_times() {
+    let mut stored = Stored::new(replica(1));
+    leave_view(&mut stored.one);
+    stored.run_until(|next| next == Waits::SuperblockWritten { copy: 2 });
+    let given_up = (1..200).find(|_| {
+        stored.turn();
+        stored.refuse(DiskError::Write);
+        stored.complete();
+        !stored.one.superblock.retry()
+    });
+    assert_eq!(given_up, Some(100));
+}

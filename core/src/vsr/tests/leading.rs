@@ -132,24 +132,6 @@ fn h17_who_begins_to_lead_asks_for_no_further_view() {
 }
 
 #[test]
-fn h17_patience_follows_round_trips() {
-    let (mut one, trip) = (replica(1), Duration::from_millis(50));
-    (0..100).for_each(|_| one.detector.note_trip(IDS[0], one.now.mono, one.now.mono.after(trip)));
-    let measured = [one.resend_after(), one.view_change_patience(), one.peer_patience()];
-    assert_eq!(measured.map(|time| time.as_millis()), [100, 400, 350]);
-}
-
-#[test]
-fn h17_silence_is_borne_as_configured_and_up_to_half_as_long_again() {
-    for (leniency, ms) in [(0, 150), (512, 225)] {
-        let mut one = replica(1);
-        one.leniency = leniency;
-        one.heard_primary();
-        assert_eq!(one.deadline(), Some((one.in_a(Duration::from_millis(ms)), Timer::PrimarySilent)));
-    }
-}
-
-#[test]
 fn h18_who_hears_no_quorum_asks_for_the_next_view_and_tells_edges_for_as_long() {
     let mut one = replica(0);
     wait(&mut one, ms(1_000));

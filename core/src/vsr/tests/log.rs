@@ -47,29 +47,6 @@ fn an_entry_that_replaces_one_on_its_way_to_the_disk_is_written_after_it() {
     );
 }
 
-#[test]
-fn h14_headers_are_asked_for_from_right_below_those_that_are_known() {
-    let mut one = replica(1);
-    let log = headers(&one, 9);
-    one.journal.install(&[log[9], log[8]], 0);
-    let asked = frames_of(|effects| one.repair_turn(effects))[0].1.header;
-    assert_eq!((asked.command(), asked.op.get(), asked.a.get()), (Command::RequestHeaders, 7, 1));
-}
-
-#[test]
-fn who_is_offered_no_state_between_views_looks_for_its_primary_again() {
-    for is_between in [false, true] {
-        let mut one = replica(2);
-        if is_between {
-            one.enter_view_change(1);
-        }
-        one.start_sync(IDS[0], &mut Effects::new());
-        let said = said_by(|effects| (0..8).for_each(|_| one.sync_timed_out(effects)));
-        assert!(one.sync.is_none());
-        assert_eq!(said.iter().any(|(_, command)| *command == Command::RequestStartView), is_between);
-    }
-}
-
 /// What comes back names the address and nothing else.
 #[test]
 fn one_address_is_read_once_at_a_time() {
@@ -79,17 +56,6 @@ fn one_address_is_read_once_at_a_time() {
         effects_of(|effects| one.fetch(block, Purpose::Page, effects)).len()
     });
     assert_eq!(reads, [1, 0, 1]);
-}
-
-#[test]
-fn h30_nothing_is_scrubbed_without_a_state_or_a_certain_head() {
-    for (state_lost, status, reads) in
-        [(false, Status::Normal, true), (true, Status::Normal, false), (false, Status::RecoveringHead, false)]
-    {
-        let mut one = replica(1);
-        (one.state_lost, one.status) = (state_lost, status);
-        assert_eq!(!effects_of(|effects| one.on_scrub_timer(effects)).is_empty(), reads, "{status:?}");
-    }
 }
 
 #[test]
@@ -103,19 +69,6 @@ fn h37_a_block_is_held_no_more_from_the_moment_that_it_is_written_over() {
     let waits = |address| Waits::BlockTransferred { address };
     assert!(one.write_block(&new, &empty, waits, &mut Effects::new()));
     assert!(!one.blocks.held.has(&old) && !one.blocks.held.has(&new));
-}
-
-#[test]
-fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
-    let mut one = replica(0);
-    for id in &IDS[1..] {
-        let acked = one.acked.get_mut(*id).unwrap();
-        (acked.room, acked.room_at) = (1, one.now.mono);
-    }
-    for (time, room) in [(Duration::from_millis(250), 1), (MOMENT, one.room())] {
-        pass(&mut one, time);
-        assert_eq!(one.room_of_shard(), room);
-    }
 }
 
 #[test]
@@ -290,4 +243,27 @@ fn h41_blank_slots_hold_nothing_that_was_erased() {
     let mut one = replica(1);
     one.journal.at_mut(5).traces = Traces::seen(1, 5);
     assert_eq!(one.journal.cleared(), 4);
+}
+
+#[test]
+fn h06_an_entry_that_a_suffix_cuts_off_or_replaces_leaves_memory_wherever_it_lay() {
+    let mut one = replica(1);
+    (0..3).for_each(|_| append(&mut one, &[]));
+    let other = headers(&one, 9);
+    one.journal.install(&[other[9]], 3);
+    one.journal.install(&[other[3], other[2]], 1);
+    assert_eq!(cached(&one), [1]);
+}
+
+#[test]
+fn h36_ends_before_our_checkpoint_stay_known_for_peers_that_have_an_older_one() {
+    let mut one = replica(0);
+    let mut log = headers(&one, 9);
+    for op in 1..=9 {
+        log[op].size.set(one.config.layout.interval_bytes() as u32 / 2);
+        log[op].parent = log[op - 1].digest();
+        one.journal.base = (op as u64 - 1) / 2 * 2;
+        one.journal.append(log[op], log[op].digest());
+    }
+    assert_eq!([0, 2, 4].map(|checkpoint| one.journal.wall_after(checkpoint)), [4, 6, 8]);
 }

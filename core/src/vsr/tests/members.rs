@@ -218,3 +218,24 @@ fn h23_the_only_voter_ends_for_members_that_it_never_made_once_it_has_executed_a
         &[|one| one.view_start = 1, |one| one.commit_max = 1, leave_view],
     );
 }
+
+#[test]
+fn h57_a_voter_that_learns_of_other_members_between_views_goes_on_to_the_next_view() {
+    let mut one = replica(2);
+    one.enter_view_change(1);
+    let change = Change::Standby { id: ReplicaId(3), address: Vec::new() };
+    let members = one.members.after(&change, IDS[0], 0).unwrap();
+    one.superblock.change(|superblock| superblock.members = members);
+    flush_superblock(&mut one);
+    one.members_settled(&mut Effects::new());
+    assert_eq!((one.status, one.view), (Status::ViewChange, 2));
+}
+
+#[test]
+fn changes_of_members_are_written_as_the_format_says() {
+    let (id, address) = (ReplicaId(5), || b"a".to_vec());
+    assert_eq!(Change::Standby { id, address: address() }.encode(), [1, 5, 0, 0, 0, 1, b'a']);
+    assert_eq!(Change::Promote { id }.encode(), [2, 5, 0, 0, 0, 0]);
+    assert_eq!(Change::Remove { id }.encode(), [3, 5, 0, 0, 0, 0]);
+    assert_eq!(Change::Replace { lost: IDS[2], id, address: address() }.encode(), [4, 5, 0, 2, 0, 1, b'a']);
+}

@@ -183,3 +183,13 @@ fn h23_only_newer_members_tell_a_new_disk_of_a_history_and_operators_hear_that_i
     let told = [voters(3), with_standby()].map(|members| members::tell(&mut one, &members, 0));
     assert_eq!(told, [None, Some(Fatal::FormattedAnew)]);
 }
+
+#[test]
+fn h25_an_entry_that_the_suffix_replaced_is_no_witness() {
+    let mut stored = Stored::at(3);
+    let suffix = headers(&stored.one, 3)[1..].iter().rev().copied().collect();
+    stored.one.superblock.change(|superblock| superblock.suffix = suffix);
+    stored.settle();
+    let one = Stored::started(stored.file).one;
+    assert_eq!([1, 2, 3].map(|slot| one.journal.at(slot).faulty), [false; 3]);
+}

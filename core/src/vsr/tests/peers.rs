@@ -76,41 +76,6 @@ fn h23_of_what_is_said_again_only_a_ping_is_answered() {
 }
 
 #[test]
-fn an_answer_of_any_clock_says_when_it_was_asked_for_until_it_is_stale() {
-    for wall in [1, u64::MAX] {
-        let (mut one, mut peer) = (replica(1), replica(2));
-        peer.now.wall = UnixNanos(wall);
-        let (asked, mut pong) = (one.now.mono, peer.frame(Command::Pong));
-        pong.header.nonce = peer.time_answer(one.time_question()).into();
-        for (time, expected) in [(Duration::from_secs(10), Some(asked)), (MOMENT, None)] {
-            pass(&mut one, time);
-            assert_eq!(one.asked_at(&pong), expected);
-        }
-    }
-}
-
-#[test]
-fn h57_a_voter_that_learns_of_other_members_between_views_goes_on_to_the_next_view() {
-    let mut one = replica(2);
-    one.enter_view_change(1);
-    let change = Change::Standby { id: ReplicaId(3), address: Vec::new() };
-    let members = one.members.after(&change, IDS[0], 0).unwrap();
-    one.superblock.change(|superblock| superblock.members = members);
-    flush_superblock(&mut one);
-    one.members_settled(&mut Effects::new());
-    assert_eq!((one.status, one.view), (Status::ViewChange, 2));
-}
-
-#[test]
-fn changes_of_members_are_written_as_the_format_says() {
-    let (id, address) = (ReplicaId(5), || b"a".to_vec());
-    assert_eq!(Change::Standby { id, address: address() }.encode(), [1, 5, 0, 0, 0, 1, b'a']);
-    assert_eq!(Change::Promote { id }.encode(), [2, 5, 0, 0, 0, 0]);
-    assert_eq!(Change::Remove { id }.encode(), [3, 5, 0, 0, 0, 0]);
-    assert_eq!(Change::Replace { lost: IDS[2], id, address: address() }.encode(), [4, 5, 0, 2, 0, 1, b'a']);
-}
-
-#[test]
 fn h60_a_shard_moves_on_only_by_what_its_members_said_of_late() {
     let patience = replica(0).peer_patience();
     for (age, expected) in [(patience - MOMENT, true), (patience, false)] {
@@ -122,24 +87,6 @@ fn h60_a_shard_moves_on_only_by_what_its_members_said_of_late() {
         one.consider_upgrade();
         assert_eq!(one.is_upgrading(), expected);
     }
-}
-
-/// Who is uncertain of its head believes a start_view with the nonce that it drew, and any but zero may be drawn.
-#[test]
-fn h24_a_start_view_that_nobody_asked_for_has_no_nonce() {
-    let mut one = replica(0);
-    let late = one.frame(Command::DoViewChange);
-    let (to, told) = &frames_of(|effects| one.on_do_view_change(IDS[2], &late, effects))[0];
-    assert_eq!((*to, told.header.command(), told.header.nonce.get()), (2, Command::StartView, 0));
-}
-
-#[test]
-fn only_the_first_entry_waits_for_the_clocks_of_others() {
-    let mut one = replica(0);
-    assert!(!one.time_is_known());
-    let first = EntryHeader { timestamp: 1.into(), ..headers(&one, 1)[1] };
-    one.journal.append(first, first.digest());
-    assert!(one.time_is_known());
 }
 
 #[test]
@@ -367,4 +314,12 @@ fn h39_the_checkpoint_before_the_newest_is_compared_too_and_new_voters_count() {
     let told = [IDS[0], IDS[2], NEWCOMER]
         .map(|id| ends(&effects_of(|effects| one.on_checkpoint(id, &other, effects))));
     assert_eq!(told, [None, None, Some(Fatal::StateDiffers)]);
+}
+
+#[test]
+fn h60_a_release_rises_with_an_upgrade_alone() {
+    let before = config(0).root();
+    let after = EntryHeader { release: before.release + 1, ..before };
+    let bodies = [RequestKind::Upgrade, RequestKind::Expire].map(|kind| request(kind, 0, 0, &[]));
+    assert_eq!(bodies.map(|body| One::follows_release(&before, &after, &body)), [true, false]);
 }

@@ -251,3 +251,33 @@ fn a_ping_tells_of_entries_of_our_view_and_of_views_that_began_without_us() {
         assert_eq!(said[1..].iter().map(FrameHeader::command).collect::<Vec<_>>(), asked);
     }
 }
+
+#[test]
+fn a_peer_is_not_sent_the_entry_that_its_slot_was_being_read_for_before() {
+    let mut one = replica(1);
+    have_log(&mut one, 32);
+    one.read_own(1, &mut vec![]);
+    one.journal.base = 16;
+    let next = headers(&one, 33)[33];
+    one.journal.append(next, next.digest());
+    make_durable(&mut one, 33);
+    one.on_request_prepare(IDS[2], &frame!(one, RequestPrepare, op = 33, flags = 1), &mut vec![]);
+    assert_eq!((one.repair.holds().1, ignored(&one, Ignored::NoRoom)), (1, 1));
+}
+
+#[test]
+fn h34_between_views_a_lost_state_is_asked_for_though_nobody_has_shown_a_log() {
+    let mut one = replica(2);
+    leave_view(&mut one);
+    lose_state(&mut one);
+    assert_eq!(said_by(|effects| one.repair_turn(effects)), [(1, Command::RequestBlocks)]);
+}
+
+#[test]
+fn h14_headers_are_asked_for_from_right_below_those_that_are_known() {
+    let mut one = replica(1);
+    let log = headers(&one, 9);
+    one.journal.install(&[log[9], log[8]], 0);
+    let asked = frames_of(|effects| one.repair_turn(effects))[0].1.header;
+    assert_eq!((asked.command(), asked.op.get(), asked.a.get()), (Command::RequestHeaders, 7, 1));
+}

@@ -232,3 +232,12 @@ fn there_may_be_one_session_with_a_window_of_one() {
     sessions.register(7, 1);
     assert_eq!((sessions.is_full(), sessions.window()), (true, 1));
 }
+
+#[test]
+fn h45_who_was_present_through_a_session_leaves_with_it() {
+    let (mut one, mut enter) = (Stored::at(2).one, Vec::new());
+    ChatCommand::Enter { tenant: TenantId(1), room: "general", user: "ada" }.encode(&mut enter).unwrap();
+    execute(&mut one, &request(RequestKind::Commands, 1, 2, &enter));
+    execute(&mut one, &request(RequestKind::Expire, 1, 0, &[]));
+    assert!(!one.scratch.feed.is_empty());
+}

@@ -131,3 +131,16 @@ fn limits_are_no_higher_than_what_may_be_held() {
     assert_eq!((limit("entries asked for"), limit("senders whose frames count once")), (9, 8 + 4 + 64));
     assert_eq!(one.keeps_at_rest(), 11, "nine entries, a piece of the feed, a do_view_change");
 }
+
+#[test]
+fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
+    let mut one = replica(0);
+    for id in &IDS[1..] {
+        let acked = one.acked.get_mut(*id).unwrap();
+        (acked.room, acked.room_at) = (1, one.now.mono);
+    }
+    for (time, room) in [(Duration::from_millis(250), 1), (MOMENT, one.room())] {
+        pass(&mut one, time);
+        assert_eq!(one.room_of_shard(), room);
+    }
+}

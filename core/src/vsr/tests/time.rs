@@ -156,3 +156,53 @@ fn a_turn_ends_at_its_own_time() {
     one.turn_ended(Now { mono: later, ..NOW }, &mut vec![]);
     assert_eq!(one.detector.sent_at(2), Some(later));
 }
+
+#[test]
+fn a_clock_that_was_never_set_tells_no_time() {
+    for (wall, is_known) in [(0, false), (1, true)] {
+        let mut one = replica(0);
+        one.note_answer(IDS[1], &frame!(one, Pong, nonce = wall << 64 | one.time_question()));
+        assert_eq!(one.time_is_known(), is_known);
+    }
+}
+
+#[test]
+fn h17_patience_follows_round_trips() {
+    let (mut one, trip) = (replica(1), Duration::from_millis(50));
+    (0..100).for_each(|_| one.detector.note_trip(IDS[0], one.now.mono, one.now.mono.after(trip)));
+    let measured = [one.resend_after(), one.view_change_patience(), one.peer_patience()];
+    assert_eq!(measured.map(|time| time.as_millis()), [100, 400, 350]);
+}
+
+#[test]
+fn h17_silence_is_borne_as_configured_and_up_to_half_as_long_again() {
+    for (leniency, ms) in [(0, 150), (512, 225)] {
+        let mut one = replica(1);
+        one.leniency = leniency;
+        one.heard_primary();
+        assert_eq!(one.deadline(), Some((one.in_a(Duration::from_millis(ms)), Timer::PrimarySilent)));
+    }
+}
+
+#[test]
+fn an_answer_of_any_clock_says_when_it_was_asked_for_until_it_is_stale() {
+    for wall in [1, u64::MAX] {
+        let (mut one, mut peer) = (replica(1), replica(2));
+        peer.now.wall = UnixNanos(wall);
+        let (asked, mut pong) = (one.now.mono, peer.frame(Command::Pong));
+        pong.header.nonce = peer.time_answer(one.time_question()).into();
+        for (time, expected) in [(Duration::from_secs(10), Some(asked)), (MOMENT, None)] {
+            pass(&mut one, time);
+            assert_eq!(one.asked_at(&pong), expected);
+        }
+    }
+}
+
+#[test]
+fn only_the_first_entry_waits_for_the_clocks_of_others() {
+    let mut one = replica(0);
+    assert!(!one.time_is_known());
+    let first = EntryHeader { timestamp: 1.into(), ..headers(&one, 1)[1] };
+    one.journal.append(first, first.digest());
+    assert!(one.time_is_known());
+}

@@ -203,3 +203,17 @@ fn h07_with_the_state_of_a_newer_view_that_view_is_entered_and_its_log_asked_for
     stored.settle();
     assert_eq!((stored.one.view, says(&stored.said, Command::RequestStartView)), (3, true));
 }
+
+#[test]
+fn who_is_offered_no_state_between_views_looks_for_its_primary_again() {
+    for is_between in [false, true] {
+        let mut one = replica(2);
+        if is_between {
+            one.enter_view_change(1);
+        }
+        one.start_sync(IDS[0], &mut Effects::new());
+        let said = said_by(|effects| (0..8).for_each(|_| one.sync_timed_out(effects)));
+        assert!(one.sync.is_none());
+        assert_eq!(said.iter().any(|(_, command)| *command == Command::RequestStartView), is_between);
+    }
+}

@@ -20,7 +20,7 @@ fn fire(stored: &mut Stored, timer: fn(&mut One, &mut Effects)) -> Vec<Waits> {
     stored.done.clone()
 }
 
-fn scrub_until(stored: &mut Stored, is_enough: fn(Scrubbed) -> bool) {
+pub(super) fn scrub_until(stored: &mut Stored, is_enough: fn(Scrubbed) -> bool) {
     let enough = (0..200).any(|_| {
         fire(stored, One::on_scrub_timer);
         is_enough(stored.one.scrubbed())
@@ -399,4 +399,27 @@ fn h41_the_old_key_goes_after_a_look_at_all_of_the_file_that_found_nothing() {
         is_gone,
         &[|stored| lose_state(&mut stored.one), |stored| ask_for_state(&mut stored.one), transfer],
     );
+}
+
+#[test]
+fn h41_wiping_begins_with_the_first_block_and_writes_all_of_it() {
+    let mut stored = with_holes([1]);
+    stored.go_to(33);
+    let free = &mut stored.one.machine.forest_mut().writer().free;
+    free.release(1);
+    free.begin();
+    stored.act(One::on_wiping_timer);
+    assert_eq!(stored.waits(), [Waits::BlockWiped { address: 1 }]);
+    assert!(matches!(&stored.asked[0], DiskOp::Write { data, .. } if data.len() == 2 * SECTOR));
+}
+
+#[test]
+fn h30_nothing_is_scrubbed_without_a_state_or_a_certain_head() {
+    for (state_lost, status, reads) in
+        [(false, Status::Normal, true), (true, Status::Normal, false), (false, Status::RecoveringHead, false)]
+    {
+        let mut one = replica(1);
+        (one.state_lost, one.status) = (state_lost, status);
+        assert_eq!(!effects_of(|effects| one.on_scrub_timer(effects)).is_empty(), reads, "{status:?}");
+    }
 }

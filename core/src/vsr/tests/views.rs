@@ -406,3 +406,12 @@ fn h24_the_state_of_a_newer_view_does_not_make_a_head_certain() {
     one.follow_to(3);
     assert_eq!((one.status, one.view, one.superblock.wanted().view), (Status::RecoveringHead, 3, 3));
 }
+
+/// Who is uncertain of its head believes a start_view with the nonce that it drew, and any but zero may be drawn.
+#[test]
+fn h24_a_start_view_that_nobody_asked_for_has_no_nonce() {
+    let mut one = replica(0);
+    let late = one.frame(Command::DoViewChange);
+    let (to, told) = &frames_of(|effects| one.on_do_view_change(IDS[2], &late, effects))[0];
+    assert_eq!((*to, told.header.command(), told.header.nonce.get()), (2, Command::StartView, 0));
+}
