@@ -174,7 +174,7 @@ impl Stored {
 
     fn tell(&mut self, waits: Waits, result: Result<Option<Message>, DiskError>) {
         self.act(|one, effects| {
-            one.on_event(one.now, Event::Stored { token: waits.token(), result }, effects)
+            one.on_event(one.now, Event::Stored { token: waits.token(), result }, effects);
         });
     }
 

@@ -166,7 +166,7 @@ fn h45_a_ping_is_answered_with_an_eviction_only_when_that_is_decided() {
         )
     };
     let registers = |one: &mut One| {
-        one.in_flight.push_back(crate::vsr::replica::InFlight { op: 1, client: 7, number: 0 })
+        one.in_flight.push_back(crate::vsr::replica::InFlight { op: 1, client: 7, number: 0 });
     };
     holds_unless(|| replica(0), evicts, &[|one| one.view_start = 1, registers]);
 }

@@ -345,7 +345,7 @@ fn h41_a_part_is_read_by_who_has_its_state_when_nobody_reads_or_writes_there() {
         (0..32).for_each(|at| {
             assert!(
                 may_write(&mut one.rotation, Part::Slot(at)) && may_write(&mut one.rotation, Part::Block(at))
-            )
+            );
         });
     }
     let reads = |one: &mut One| !submitted_by(|effects| one.on_rotation_timer(effects)).is_empty();
