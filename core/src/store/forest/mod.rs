@@ -403,7 +403,9 @@ impl Forest {
             let (before, first) = (self.cuts.first[room as usize], self.first(room));
             self.cuts.first[room as usize] = first;
             // The message before the cut stays as its anchor, in the place of the anchor before.
-            self.tree.dead += first.max(2) - before.max(2);
+            let dead = first.max(2) - before.max(2);
+            // Cuts follow from rows of a checkpoint, and those may hold any number.
+            self.tree.dead = self.tree.dead.saturating_add(dead);
             self.tree.cut = self.number;
         }
         self.cuts.moved = moved;

@@ -219,7 +219,7 @@ impl Tree {
     }
 
     fn is_worth_a_sweep(&self, is_scarce: bool) -> bool {
-        self.dead * if is_scarce { DEAD_SCARCE } else { DEAD } > self.records()
+        self.dead.saturating_mul(if is_scarce { DEAD_SCARCE } else { DEAD }) > self.records()
     }
 
     fn sweeps(&self) -> bool {
