@@ -217,14 +217,20 @@ fn h06_the_log_reaches_back_a_wrap_at_most_and_never_below_a_checkpoint_that_it_
     assert_eq!((one.journal.low, one.header(16)), (17, None));
 }
 
-#[test]
-fn h36_behind_a_checkpoint_that_was_taken_over_intervals_are_counted_anew() {
-    let mut one = replica(1);
-    let mut log = headers(&one, 9);
+/// Ops 0 to 9, of which two fill an interval.
+fn large_headers(one: &One) -> Vec<EntryHeader> {
+    let mut log = headers(one, 9);
     for op in 1..=9 {
         log[op].size.set(one.config.layout.interval_bytes() as u32 / 2);
         log[op].parent = log[op - 1].digest();
     }
+    log
+}
+
+#[test]
+fn h36_behind_a_checkpoint_that_was_taken_over_intervals_are_counted_anew() {
+    let mut one = replica(1);
+    let log = large_headers(&one);
     one.journal.install(&log[5..].iter().rev().copied().collect::<Vec<_>>(), 0);
     one.journal.restart_at(&log[4]);
     assert_eq!(one.journal.wall(), 8, "two entries are an interval, to the byte");
@@ -258,12 +264,9 @@ fn h06_an_entry_that_a_suffix_cuts_off_or_replaces_leaves_memory_wherever_it_lay
 #[test]
 fn h36_ends_before_our_checkpoint_stay_known_for_peers_that_have_an_older_one() {
     let mut one = replica(0);
-    let mut log = headers(&one, 9);
-    for op in 1..=9 {
-        log[op].size.set(one.config.layout.interval_bytes() as u32 / 2);
-        log[op].parent = log[op - 1].digest();
-        one.journal.base = (op as u64 - 1) / 2 * 2;
-        one.journal.append(log[op], log[op].digest());
+    for header in &large_headers(&one)[1..] {
+        one.journal.base = one.journal.head / 2 * 2;
+        one.journal.append(*header, header.digest());
     }
     assert_eq!([0, 2, 4].map(|checkpoint| one.journal.wall_after(checkpoint)), [4, 6, 8]);
 }

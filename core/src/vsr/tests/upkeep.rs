@@ -402,7 +402,7 @@ fn h41_the_old_key_goes_after_a_look_at_all_of_the_file_that_found_nothing() {
 }
 
 #[test]
-fn h41_wiping_begins_with_the_first_block_and_writes_all_of_it() {
+fn h41_wiping_begins_with_the_first_block() {
     let mut stored = with_holes([1]);
     stored.go_to(33);
     let free = &mut stored.one.machine.forest_mut().writer().free;
@@ -410,6 +410,9 @@ fn h41_wiping_begins_with_the_first_block_and_writes_all_of_it() {
     free.begin();
     stored.act(One::on_wiping_timer);
     assert_eq!(stored.waits(), [Waits::BlockWiped { address: 1 }]);
+    assert!(
+        matches!(&stored.asked[0], DiskOp::Write { offset, .. } if *offset == config(1).layout.hot_size())
+    );
     assert!(matches!(&stored.asked[0], DiskOp::Write { data, .. } if data.len() == 2 * SECTOR));
 }
 
