@@ -25,7 +25,22 @@ pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
     restore_retention(chat)?;
     restore_keys(chat)?;
     restore_presence(chat)?;
-    restore_threads(chat, &oldest)
+    restore_threads(chat, &oldest)?;
+    require(claimed(chat)? <= chat.forest.alive_at_most())
+}
+
+/// Records that history has to hold by the rows of rooms and threads, which were checked one by one. No index says where a room
+/// ends, so a head that is too high shows in this sum alone.
+fn claimed(chat: &Chat) -> Result<u64, Malformed> {
+    // With the anchor of the cut.
+    let up_to = |last: u64, room: u32| last + 2 - chat.forest.first(room).max(2);
+    let rooms = (0..chat.rooms.len()).map(|id| up_to(tables::room(&chat.forest, id).head, id));
+    let mut sum = rooms.fold(0, u64::saturating_add);
+    for slot in 0..chat.limits.threads {
+        let Some(thread) = tables::thread(&chat.forest, slot)? else { continue };
+        sum = sum.saturating_add(up_to(thread.base.get() + thread.count.get(), chat.threads.lane(slot)));
+    }
+    Ok(sum)
 }
 
 /// Rooms have no gap, and history has what they say it has: `oldest` says from where on.

@@ -548,6 +548,25 @@ fn releases_and_horizons_are_part_of_the_state() {
     assert_eq!(empty.restore(Forest::new(other)), Err(Malformed));
 }
 
+/// Retention would cut there, and count as dead what never lived. (Found by the fuzzer: `chat_state/a-cut-beyond-all-history`.)
+#[test]
+fn a_checkpoint_whose_room_goes_beyond_its_history_is_refused() {
+    for room_messages in [0, 3] {
+        for (head, expected) in [(6, Ok(())), (7, Err(Malformed)), (1 << 61, Err(Malformed))] {
+            let mut world = World::new(Limits { room_messages, ..Limits::tiny() });
+            world.open("r");
+            for number in 0..6 {
+                world.one(publish(message(key(0, number), b"hi")));
+                world.restart();
+            }
+            let mut forest = world.disk.pass_through(&mut world.chat, world.op + 1);
+            let chain = tables::room(&forest, 0).chain;
+            tables::put_head(&mut forest, 0, head, &chain);
+            assert_eq!(world.chat.restore(forest), expected, "head {head}, {room_messages} kept");
+        }
+    }
+}
+
 /// Blocks that are counted, the first so many of which are here.
 struct Counted<'a> {
     disk: &'a mut Disk,

@@ -364,6 +364,12 @@ impl Forest {
         self.tree.oldest(self.shape.rooms)
     }
 
+    /// Records on disk that no cut has removed; during a merge some of them count twice.
+    #[must_use]
+    pub fn alive_at_most(&self) -> u64 {
+        self.tree.records().saturating_sub(self.tree.dead)
+    }
+
     /// History as readers see it. What a [page](super::history::reader::Page) is given as its first and last sequence
     /// are [`Self::first`] and the room's head.
     #[must_use]
@@ -404,7 +410,7 @@ impl Forest {
             self.cuts.first[room as usize] = first;
             // The message before the cut stays as its anchor, in the place of the anchor before.
             let dead = first.max(2) - before.max(2);
-            // Cuts follow from rows of a checkpoint, and those may hold any number.
+            // Cuts are bounded by the sums of a manifest, and those may hold any number.
             self.tree.dead = self.tree.dead.saturating_add(dead);
             self.tree.cut = self.number;
         }
