@@ -6,6 +6,7 @@ use std::path::Path;
 
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::vsr::CACHED_MAX;
 use tigerchat_core::vsr::machine::Machine as _;
 
 use crate::launch::must_fit;
@@ -21,8 +22,6 @@ const PRESENT: u64 = 326;
 const THREAD: u64 = 180;
 /// Buffers of the size of an entry that are in use at a time, as a rule.
 const BUFFERS: u64 = 256;
-/// Blocks in the cache at most.
-const CACHED: u64 = 256;
 
 /// Bytes of memory that a replica takes when its tables are full; the index of its history comes besides.
 pub fn memory(config: &ShardConfig) -> u64 {
@@ -32,7 +31,7 @@ pub fn memory(config: &ShardConfig) -> u64 {
     let tables: u64 = rows.iter().map(|(count, bytes)| u64::from(*count) * bytes).sum();
     // Messages of two intervals, and where they lie.
     let messages = 3 * config.layout.interval_bytes();
-    let cache = CACHED * config.layout.grid().block_bytes() as u64;
+    let cache = (CACHED_MAX * config.layout.grid().block_bytes()) as u64;
     tables + messages + cache + BUFFERS * config.layout.entry_max() as u64
 }
 

@@ -47,6 +47,8 @@ pub(super) const PARTS_MAX: usize = 2 * ASKED_MAX;
 pub(super) const SERVED_MAX: usize = 24;
 /// Peers that were asked in a row for a block and did not have it, after which whoever wants it has to do without.
 const IN_VAIN_MAX: u32 = 8;
+/// Blocks in the cache at most.
+pub const CACHED_MAX: usize = 256;
 
 /// In a `block`: the payload is not a block but the names of some that are not here.
 pub(super) const GONE: u16 = 1;
@@ -115,7 +117,7 @@ impl Fetch {
 
 impl Blocks {
     pub(super) fn new(layout: &Layout, file_size: u64) -> Self {
-        let blocks = (layout.blocks_max as usize / 16).clamp(8, 256);
+        let blocks = (layout.blocks_max as usize / 16).clamp(8, CACHED_MAX);
         Self {
             cache: Cache::new(blocks, layout.grid().payload_max()),
             fetches: Vec::new(),

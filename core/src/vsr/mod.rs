@@ -45,6 +45,7 @@ mod normal;
 pub mod offline;
 pub mod quorum;
 pub(crate) mod reads;
+pub use self::blocks::CACHED_MAX;
 pub use self::reads::LINEARIZABLE;
 mod recall;
 mod reconfigure;

@@ -41,7 +41,6 @@ pub(super) const QUERIES_MAX: usize = 32;
 const QUERIES_READING: usize = 8;
 /// Blocks that a query waits for at a time.
 const WANTED_MAX: usize = 24;
-/// In a query's flags.
 /// The flag of a query whose answer is to show all that anybody had seen.
 pub const LINEARIZABLE: u16 = 1;
 /// Tells the nonce of a round from that of a ping.
