@@ -78,6 +78,8 @@ impl Nest {
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new("cargo");
         cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target);
+        // What is built here runs too briefly to win back the time of linking.
+        cargo.env("CARGO_PROFILE_DEV_LTO", "false");
         cargo
     }
 }
