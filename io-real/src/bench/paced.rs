@@ -42,6 +42,8 @@ pub fn run(mut prepared: Prepared, messages: u64, rate: u32) -> Result<Run, Stri
                 sleep(pace.due(number).saturating_duration_since(Instant::now()));
                 let is_full = || number - answered.load(Ordering::Relaxed) >= WINDOW.into();
                 while is_full() && !is_over.load(Ordering::Relaxed) {
+                    // Nobody answers what has not left.
+                    writer.flush()?;
                     sleep(SOON);
                 }
                 if is_over.load(Ordering::Relaxed) {
