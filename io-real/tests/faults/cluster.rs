@@ -258,12 +258,6 @@ impl Cluster {
         self.replicas[replica].as_ref().expect("it runs").id()
     }
 
-    /// Of all replicas and edges that run.
-    #[allow(dead_code, reason = "for the test of growth, which shares this file")]
-    pub fn processes(&self) -> Vec<Pid> {
-        self.replicas.iter().flatten().chain(&self.edge_processes).map(Process::id).collect()
-    }
-
     pub fn freeze(&self, replica: usize) {
         kill_process(self.running(replica), Signal::STOP).expect("our own child");
     }

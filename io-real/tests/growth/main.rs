@@ -15,7 +15,6 @@
 
 #[path = "../faults/cluster.rs"]
 mod cluster;
-mod one_core;
 mod plot;
 #[path = "../house/port.rs"]
 mod port;
@@ -34,7 +33,6 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use cluster::{Cluster, REPLICAS, SCRUB_CYCLE};
-use one_core::on_one_core;
 use traffic::Client;
 
 const HELP: &str = "\
@@ -57,10 +55,13 @@ const PAGES: u64 = 1_000;
 /// So many of them before the last look are said in turn with a new shard; before the others one.
 const PAIRS: u64 = 3;
 /// Said before each look, in so many runs and so many a second: what a checkpoint adds to a commit is seen where the machine
-/// is idle most of the time, and on one core (`one_core.rs`).
-const CALM: u64 = 150_000;
-const CALM_RUNS: u64 = 3;
-const CALM_RATE: u64 = 1_000;
+/// is idle most of the time. At twice the rate the host of a virtual machine was seen to stop it ten times a second
+/// (`docs/performance.md`, "Commits beside checkpoints").
+const CALM: u64 = 100_000;
+const CALM_RUNS: u64 = 5;
+const CALM_RATE: u64 = 500;
+/// Before these: a disk is slow for a while after the gigabytes of the new shard were written and removed.
+const REST: Duration = Duration::from_secs(30);
 /// Bytes of disk for a message and replica that have to be free at the beginning.
 const BYTES_EACH: u64 = 320;
 /// However large the shard: after that it is not coming back.
@@ -139,6 +140,8 @@ fn main() -> ExitCode {
     }
     if !plan.full {
         plot::must_be_drawn(&plot::svg(&looks), looks.len());
+        // An open loop that falls behind by more than its window comes to its end all the same.
+        shard.bench(&[("--messages", 3_000), ("--rate", 1_000_000), ("--runs", 1)]);
     }
     ExitCode::SUCCESS
 }
@@ -223,7 +226,7 @@ fn tell(plan: &Plan, look: &Value) {
     println!("            a new shard takes {anew:.0} a second: {:+.0} %", 100.0 * (share - 1.0));
     for (when, beside, between) in [
         ("", "beside_checkpoints", "between_checkpoints"),
-        (" at 1,000 a second, on one core", "calm_beside_checkpoints", "calm_between_checkpoints"),
+        (&format!(" at {CALM_RATE} a second"), "calm_beside_checkpoints", "calm_between_checkpoints"),
     ] {
         println!(
             "            p50 / p99 / p99.9{when}: beside checkpoints {}, between them {}",
@@ -302,7 +305,7 @@ impl<'a> Shard<'a> {
         let more = goal - self.messages;
         let few = if self.plan.full { CALM.min(more / 2) } else { more / 5 } / CALM_RUNS * CALM_RUNS;
         let ran = self.say_until(goal - few);
-        let calm = on_one_core(&self.cluster.processes(), || self.calm(few));
+        let calm = self.calm(few);
         let pages = self.bench(&[("--pages", if self.plan.full { PAGES } else { 20 })]);
         assert!(pages["messages"].as_u64().unwrap() > 0, "pages are empty: {pages}");
         let memory: Vec<(u64, u64)> = self.cluster.alive().iter().map(|one| self.memory(*one)).collect();
@@ -325,6 +328,9 @@ impl<'a> Shard<'a> {
 
     /// Says so many messages at a slow pace: of the latencies beside checkpoints and between them the medians of several runs.
     fn calm(&mut self, messages: u64) -> (Value, Value) {
+        if self.plan.full {
+            sleep(REST);
+        }
         let each = messages / CALM_RUNS;
         let runs: Vec<Value> = (0..CALM_RUNS)
             .map(|_| self.bench(&[("--messages", each), ("--rate", CALM_RATE), ("--runs", 1)]))
