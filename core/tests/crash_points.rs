@@ -127,7 +127,7 @@ fn must_have_states(cluster: &Cluster, context: &str) {
 /// Lets time pass step by step until `done`, and ends processes on the way. Returns the steps there were before.
 fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Cluster) -> bool) -> Steps {
     let context = format!("{crash:?}");
-    let mut steps = Steps::new();
+    let (mut steps, is_orderly) = (Steps::new(), crash.is_none());
     for _ in 0..4_000 {
         if done(cluster) {
             break;
@@ -149,6 +149,7 @@ fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Clu
             cluster.turn(at, None);
         }
     }
+    assert!(!is_orderly || done(cluster), "the story does not come to its end even without a crash");
     steps
 }
 

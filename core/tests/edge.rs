@@ -349,7 +349,7 @@ fn a_join_that_is_refused_does_not_stand_in_the_way_of_the_next() {
 }
 
 #[test]
-fn presence_follows_connections_and_an_edge_that_dies_leaves_no_ghosts() {
+fn h60_presence_follows_connections_and_an_edge_that_dies_leaves_no_ghosts() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     world.pass(5);
@@ -424,7 +424,7 @@ fn who_found_no_room_among_those_present_is_shown_once_there_is_some() {
 }
 
 #[test]
-fn an_evicted_session_is_replaced_and_nothing_is_lost_or_doubled() {
+fn h60_an_evicted_session_is_replaced_and_nothing_is_lost_or_doubled() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     // The edge falls silent for longer than its lease, with publishes on their way.

@@ -24,6 +24,7 @@ mod hazards;
 mod intervals;
 mod links;
 mod membership;
+mod overtaking;
 mod promises;
 mod promises_lead;
 mod promises_load;

@@ -215,3 +215,10 @@ fn h41_nothing_is_written_where_a_part_is_being_sealed_anew() {
     cluster.pass(Duration::from_millis(600));
     assert!(cluster.state(0) == state);
 }
+
+#[test]
+fn h42_all_that_a_replica_writes_behind_its_superblock_is_under_its_key() {
+    let cluster = ready(1, 40);
+    assert!(cluster.view(0).checkpoint > 0);
+    assert_eq!(count(&seen(&cluster, 0, &Key::new(1)), |found| *found == Found::Corrupt), 0);
+}

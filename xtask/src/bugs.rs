@@ -39,7 +39,7 @@ hunted in this tree: with assertions, without them, by tests.
   --seeds N     seeds before a bug counts as a survivor [default: 2000]
   --deep        hunt only the deep ones, all at once, in 20,000 seeds unless --seeds says otherwise
   --unasserted  compile the assertions of core out, also of the tree without a bug: the checkers stand alone
-  --tests       no swarm: which tests of core that are named by the bug's hazard (h14_…) fail under each of all bugs
+  --tests       no swarm: which tests of core that are named by the bug's hazard (h14_…) fail under each bug of core
   --list        only list the bugs and their hazards";
 
 /// What was asked for.
@@ -55,7 +55,10 @@ struct Options {
 
 impl Options {
     fn asks_for(&self, bug: &Bug) -> bool {
-        bug.deep.is_some() == self.deep || self.tests || !self.only.is_empty()
+        if self.tests {
+            return bug.diff.contains("+++ b/core/");
+        }
+        bug.deep.is_some() == self.deep || !self.only.is_empty()
     }
 }
 
@@ -166,6 +169,9 @@ fn hunt_all(options: &Options) -> Outcome<bool> {
     }
     for (bug, why) in others.iter().filter_map(|bug| Some((bug, bug.deep.as_ref()?))) {
         println!("{:<34} {:<10}      -  deep, not hunted: {why}", bug.name, bug.hazard);
+    }
+    for bug in others.iter().filter(|_| options.tests) {
+        println!("{:<34} {:<10}      -  not in core, not tested: the swarm hunts it", bug.name, bug.hazard);
     }
     println!("\n{}", report.table.markdown(&hunted));
     to_see_one.iter().for_each(|how| println!("{how}"));

@@ -144,7 +144,7 @@ impl World {
     }
 
     pub(crate) fn settle(&mut self) {
-        loop {
+        for _ in 0..100_000 {
             for edge in 0..self.edges.len() {
                 let sent = std::mem::take(&mut self.edges[edge].2.sent);
                 self.cluster.wire.extend(sent);
@@ -161,6 +161,7 @@ impl World {
                 }
             }
         }
+        panic!("edges and replicas answer each other for ever, and no time passes");
     }
 
     pub(crate) fn pass(&mut self, millis: u64) {

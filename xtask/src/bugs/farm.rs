@@ -18,6 +18,8 @@ use crate::nest::Nest;
 use crate::repository::{self, Outcome};
 
 const PLANTED: &str = "core/src/planted.rs";
+/// Of the processor, for the tests of one hazard: one that never ends under a bug must not hold up the night.
+const TESTS_SECONDS: u32 = 300;
 
 /// See the module.
 #[derive(Debug)]
@@ -265,7 +267,10 @@ impl<'a> Farm<'a> {
             let ended = self.run(program, switch, &[&hazard])?;
             let failed = failed_tests(&ended.0);
             if failed.is_empty() && !ended.1 {
-                return Ok(Hunt::Broken(format!("a program of tests ended without a verdict:\n{}", ended.0)));
+                return Ok(Hunt::Broken(format!(
+                    "a program of tests ended without a verdict, or used up {TESTS_SECONDS} s:\n{}",
+                    ended.0
+                )));
             }
             if failed.is_empty() {
                 continue;
@@ -282,7 +287,8 @@ impl<'a> Farm<'a> {
 
     /// What a program of tests says, and whether all passed.
     fn run(&self, program: &Path, switch: Option<&str>, arguments: &[&str]) -> Outcome<(String, bool)> {
-        let mut command = choose(program, switch);
+        let mut command = choose(Path::new("sh"), switch);
+        command.args(["-c", &format!("ulimit -t {TESTS_SECONDS} && exec \"$0\" \"$@\"")]).arg(program);
         command.args(arguments).current_dir(self.nest.tree.join("core"));
         command.env("RUST_TEST_THREADS", self.jobs.to_string());
         // Property tests draw the same cases for each bug and keep none: what one fails, the next would be blamed for.

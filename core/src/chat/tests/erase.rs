@@ -49,7 +49,7 @@ fn served(world: &mut World) -> Vec<(u64, u8, Vec<u8>, bool)> {
 }
 
 #[test]
-fn what_is_erased_is_served_no_more_and_the_room_says_so() {
+fn h48_what_is_erased_is_served_no_more_and_the_room_says_so() {
     let mut world = three();
     let done = world.one(Command::Erase(erase(key(0, 50), 2)));
     assert_eq!((done.error, done.seq, done.duplicate), (None, 4, false));

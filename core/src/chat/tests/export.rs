@@ -119,7 +119,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn no_byte_changes_unseen_and_the_line_is_named() {
+fn h28_no_byte_changes_unseen_and_the_line_is_named() {
     let (text, _) = text_of(&mut world(), 2);
     let last = lines(&text).len() as u64;
     let mut line = 1;

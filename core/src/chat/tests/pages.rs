@@ -346,7 +346,7 @@ fn a_page_of_a_room_takes_one_block_more_than_it_fills_for_each_part_and_three_f
 }
 
 #[test]
-fn replies_are_numbered_and_threads_that_are_gone_make_room() {
+fn h48_replies_are_numbered_and_threads_that_are_gone_make_room() {
     let mut world = World::new(Limits { room_messages: 6, threads: 2, ..Limits::tiny() });
     world.open("r");
     let mut number = 0;

@@ -269,7 +269,7 @@ proptest! {
 
     /// The shard's clock is the time of the last command that did something, so ages are those of that command.
     #[test]
-    fn nothing_is_gone_too_early_or_stays_too_long(
+    fn h48_nothing_is_gone_too_early_or_stays_too_long(
         steps in prop::collection::vec((0u64..30, step()), 1..200),
         room_age_s in prop_oneof![Just(0u32), 1u32..100],
     ) {

@@ -270,3 +270,26 @@ fn h36_ends_before_our_checkpoint_stay_known_for_peers_that_have_an_older_one() 
     }
     assert_eq!([0, 2, 4].map(|checkpoint| one.journal.wall_after(checkpoint)), [4, 6, 8]);
 }
+
+#[test]
+fn h16_an_entry_is_committed_by_the_last_of_its_quorum_and_by_none_before() {
+    for many in [3, 5, 7] {
+        let mut one = one_of(voters(many), 0);
+        have_log(&mut one, 1);
+        one.advance_durable(&mut vec![]);
+        for backup in 1..=many / 2 {
+            assert_eq!(one.commit_max, 0, "{backup} of {many} have it");
+            acknowledge(&mut one, ReplicaId(backup.into()), 1);
+        }
+        assert_eq!(one.commit_max, 1, "of {many}");
+    }
+}
+
+#[test]
+fn h36_what_is_durable_is_not_acknowledged_while_the_state_is_lost_or_being_replaced() {
+    let acknowledges = |one: &mut One| {
+        have_log(one, 1);
+        says(&effects_of(|effects| one.advance_durable(effects)), Command::PrepareOk)
+    };
+    holds_unless(|| replica(1), acknowledges, &[lose_state, ask_for_state]);
+}

@@ -193,3 +193,10 @@ fn h25_an_entry_that_the_suffix_replaced_is_no_witness() {
     let one = Stored::started(stored.file).one;
     assert_eq!([1, 2, 3].map(|slot| one.journal.at(slot).faulty), [false; 3]);
 }
+
+#[test]
+fn h02_a_start_keeps_the_view_by_which_its_log_is_called() {
+    let stored = Stored::started(Superblock { view: 5, log_view: 3, ..used_before(1) }.zone());
+    let written = Superblock::open(&stored.file).unwrap();
+    assert_eq!((written.incarnation > 1, written.log_view), (true, 3));
+}

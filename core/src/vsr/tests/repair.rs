@@ -281,3 +281,12 @@ fn h14_headers_are_asked_for_from_right_below_those_that_are_known() {
     let asked = frames_of(|effects| one.repair_turn(effects))[0].1.header;
     assert_eq!((asked.command(), asked.op.get(), asked.a.get()), (Command::RequestHeaders, 7, 1));
 }
+
+#[test]
+fn h26_a_rotten_entry_ends_nobody_who_has_peers() {
+    let mut one = replica(1);
+    have_log(&mut one, 2);
+    one.read_own(2, &mut vec![]);
+    let effects = effects_of(|effects| (0..2).for_each(|_| one.on_slot_read(2, None, effects)));
+    assert_eq!((one.marks().has(Mark::EntryRotten), ends(&effects)), (true, None));
+}

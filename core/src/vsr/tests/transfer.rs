@@ -11,7 +11,8 @@ pub(super) fn take_offer(stored: &mut Stored, peer: &mut Stored) {
 
 /// Goes on until all is done, or the disk is asked for such a thing.
 pub(super) fn take_until(stored: &mut Stored, peer: &mut Stored, stops: fn(Waits) -> bool) {
-    while !stored.run_until(stops) && stored.be_served_by(peer) {}
+    let ends = (0..1_000).any(|_| stored.run_until(stops) || !stored.be_served_by(peer));
+    assert!(ends, "it asks for blocks for ever");
 }
 
 /// One with nothing, which has asked its peer for the first block of the checkpoint of op 32.
@@ -115,7 +116,7 @@ fn h37_a_state_is_given_up_if_it_has_blocks() {
 }
 
 #[test]
-fn h34_a_checkpoint_is_given_up_after_eight_questions_in_a_row_that_brought_nothing() {
+fn h20_a_checkpoint_is_given_up_after_eight_questions_in_a_row_that_brought_nothing() {
     let (mut stored, mut peer) = opening();
     for _ in 0..2 {
         stored.be_served_by(&mut peer);

@@ -144,7 +144,7 @@ fn h17_patience_doubles_with_each_view_that_comes_to_nothing_until_one_begins() 
 }
 
 #[test]
-fn a_view_that_does_not_come_is_asked_about_and_the_next_one_asked_for() {
+fn h17_a_view_that_does_not_come_is_asked_about_and_the_next_one_asked_for() {
     use Command::{RequestStartView, StartViewChange};
     for (status, log_view, expected) in [
         (Status::ViewChange, 0, &[(RequestStartView, 3), (StartViewChange, 4)][..]),
