@@ -192,16 +192,16 @@ fn must_serve(cluster: &mut Cluster, acknowledged: u64, context: &str) {
     let up: Vec<usize> = up(cluster).collect();
     cluster.settle();
     cluster.pass(Duration::from_millis(1_500));
+    let waits = |cluster: &Cluster| up.iter().map(|at| cluster.replica(*at).waits_for()).collect::<Vec<_>>();
+    assert!(cluster.primary().is_some(), "{context}: nobody leads: {:#?}", waits(cluster));
     cluster.register();
     // Requests that died with their primary are forgotten; the client goes on after the last that was executed.
     if let Some(primary) = cluster.primary() {
         let sessions = cluster.replica(primary).sessions();
         cluster.number = sessions.iter().map(|session| session.number).max().unwrap_or(0);
     }
-    let seq = cluster.publish(9_999).unwrap_or_else(|| {
-        let waits: Vec<String> = up.iter().map(|at| cluster.replica(*at).waits_for()).collect();
-        panic!("{context}: no service: {waits:#?}")
-    });
+    let seq =
+        cluster.publish(9_999).unwrap_or_else(|| panic!("{context}: no service: {:#?}", waits(cluster)));
     assert!(seq.seq > acknowledged, "{context}: {} after {acknowledged}", seq.seq);
     cluster.pass(Duration::from_millis(500));
     let statuses: Vec<Status> = up.iter().map(|at| cluster.view(*at).status).collect();

@@ -8,10 +8,12 @@
 //! goes on. Each `cargo test` tries some of all these orders, evenly spread; `SCHEDULES=all`, as the night has it, tries all.
 
 use std::collections::BTreeMap;
+use std::thread;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
 use crate::crash_points::{must_be_whole, post, ready, step, without_its_primary};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::vsr::membership::Change;
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::entry::Digest;
@@ -97,6 +99,7 @@ fn play(cluster: &mut Cluster, schedule: &Schedule, done: impl Fn(&Cluster) -> b
         cluster.now.wall.0 += 1_000_000;
         (0..cluster.nodes.len()).for_each(|at| cluster.turn(at, None));
     }
+    assert!(!schedule.is_empty() || done(cluster), "the orderly story does not come to its end");
     steps
 }
 
@@ -112,7 +115,7 @@ fn must_agree(cluster: &Cluster, committed: &mut BTreeMap<u64, Digest>, schedule
 }
 
 /// Plays a story in all its orders. Says how many that were.
-fn enumerate(story: impl Fn(&Schedule) -> usize) -> usize {
+fn enumerate(story: impl Fn(&Schedule) -> usize + Sync) -> usize {
     let steps = story(&[]);
     assert!(steps > 10, "a story with something in it: {steps}");
     let singles: Vec<_> = (0..steps).flat_map(|at| DEVIATIONS.map(|deviation| (at, deviation))).collect();
@@ -124,9 +127,19 @@ fn enumerate(story: impl Fn(&Schedule) -> usize) -> usize {
     let pairs = singles.iter().flat_map(later);
     let orders: Vec<Vec<_>> = singles.iter().map(|one| vec![*one]).chain(pairs).collect();
     let all = std::env::var("SCHEDULES").is_ok_and(|which| which == "all");
-    let apart = if all { 1 } else { orders.len() / ORDERS };
-    let tried = orders.iter().step_by(apart);
-    tried.map(|order| story(order)).filter(|steps| *steps > 0).count()
+    println!("{steps} steps, {} orders", orders.len());
+    let try_some = |first: usize, apart: usize| {
+        orders[first..].iter().step_by(apart).filter(|order| story(order) > 0).count()
+    };
+    if !all {
+        return try_some(0, orders.len() / ORDERS);
+    }
+    // One story takes longer than the others together.
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        let shares: Vec<_> = (0..cores).map(|core| scope.spawn(move || try_some(core, cores))).collect();
+        shares.into_iter().map(|share| share.join().expect("all its orders passed")).sum()
+    })
 }
 
 #[test]
@@ -170,6 +183,8 @@ fn h57_a_promotion_in_every_order() {
         let id = cluster.join();
         assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
         cluster.pass(Duration::from_millis(100));
+        // First an entry of these members has to be committed.
+        assert_eq!(cluster.change_once(&Change::Promote { id }), Some(ErrorCode::PrimaryNotSettled));
         cluster.post_change(&Change::Promote { id });
         post(&mut cluster, 4);
         post(&mut cluster, 5);

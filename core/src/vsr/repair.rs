@@ -468,6 +468,7 @@ impl<M: Machine> Replica<M> {
             return self.call_roll_again(effects);
         }
         self.discard_next(effects);
+        self.repeat_for_view(effects);
         self.peers().for_each(|peer| self.ping(peer, effects));
         if self.is_primary() {
             // While there is work, no heartbeat is due.

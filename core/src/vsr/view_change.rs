@@ -422,6 +422,24 @@ impl<M: Machine> Replica<M> {
         }
     }
 
+    /// With each round of pings, while our view has not begun: the vote for it, and what we have. Either may be lost, or have
+    /// come before its receiver acted by our members, and that must not cost the view and all the patience for it.
+    /// (Found by `h57_a_promotion_in_every_order`.)
+    pub(super) fn repeat_for_view(&mut self, effects: &mut Effects) {
+        if self.view_change.stage != Stage::Choosing {
+            return;
+        }
+        // A vote for a later view is repeated by itself, and counts for this one too.
+        if self.view_change.asked <= self.view {
+            let mut vote = self.frame(Command::StartViewChange);
+            vote.header.op = self.view.into();
+            self.broadcast(&vote, effects);
+        }
+        if let Some(log) = self.view_change.sent.clone() {
+            self.send(self.primary_of(self.view), log, effects);
+        }
+    }
+
     fn my_log(&mut self) -> DoViewChange {
         // As after a restart: a log that was installed is that of its view, though this replica was never normal there.
         let log_view = self.superblock.durable().log_view;

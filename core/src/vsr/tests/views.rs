@@ -415,3 +415,22 @@ fn h24_a_start_view_that_nobody_asked_for_has_no_nonce() {
     let (to, told) = &frames_of(|effects| one.on_do_view_change(IDS[2], &late, effects))[0];
     assert_eq!((*to, told.header.command(), told.header.nonce.get()), (2, Command::StartView, 0));
 }
+
+#[test]
+fn h17_vote_and_log_are_repeated_with_each_round_of_pings_while_their_view_is_awaited() {
+    use Command::{DoViewChange, Ping, StartViewChange};
+    let repeated = |one: &mut One| {
+        let frames = frames_of(|effects| one.on_ping_timer(effects));
+        let said = frames.iter().map(|(to, frame)| (*to, frame.header.command(), frame.header.op.get()));
+        said.filter(|(_, command, _)| *command != Ping).collect::<Vec<_>>()
+    };
+    let mut one = replica(1);
+    assert_eq!(repeated(&mut one), []);
+    one.enter_view_change(2);
+    assert_eq!(repeated(&mut one), [], "the view is not durable");
+    flush_superblock(&mut one);
+    one.view_change_settled(&mut vec![]);
+    assert_eq!(repeated(&mut one), [(0, StartViewChange, 2), (2, StartViewChange, 2), (2, DoViewChange, 0)]);
+    one.ask_view_change(3, &mut vec![]);
+    assert_eq!(repeated(&mut one), [(2, DoViewChange, 0)]);
+}
