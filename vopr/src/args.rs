@@ -89,11 +89,6 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["seed", "scenario", "json", "shrink"])]
     pub digests: bool,
 
-    /// Fail if the median seed did too little, even where chance explains it: for a gate, whose seeds are always the same.
-    /// Swarms of 1,000 seeds and more always do
-    #[arg(long)]
-    pub strict: bool,
-
     /// Start no further world after the first failure
     #[arg(long)]
     pub stop_at_first: bool,

@@ -12,7 +12,7 @@ use crate::boundaries::Boundaries;
 use crate::coverage::Coverage;
 use crate::distribution::Distribution;
 use crate::marks::Reached;
-use crate::stats::{Floors, Stats, Work, by_chance};
+use crate::stats::{Floors, Stats, Work};
 use crate::stories::Stories;
 use crate::swarm::{Failure, Harvest};
 
@@ -20,8 +20,6 @@ use crate::swarm::{Failure, Harvest};
 const TOLD: usize = 10;
 /// Seeds are judged by their median from this many on: one seed may well draw a calm world.
 const JUDGED_FROM: usize = 20;
-/// With fewer, a median that is too low counts only where chance does not explain it.
-const STRICT_FROM: usize = 1_000;
 
 /// Everything to tell.
 #[derive(Clone, Debug, Serialize)]
@@ -74,8 +72,7 @@ impl Report {
     pub fn new(args: &Args, harvest: &Harvest, floors: Floors, elapsed: Duration) -> Self {
         let seeds = harvest.runs.len();
         let work = Work::of(&harvest.runs);
-        let is_strict = args.strict || seeds >= STRICT_FROM;
-        let below = floors.missed(&harvest.runs, if is_strict { 0 } else { by_chance(seeds) });
+        let below = work.below(floors);
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
         // Other plans draw only a part of all trouble.
@@ -299,23 +296,6 @@ mod tests {
         let report = report(&[], Stats { view_changes: 1, ..BUSY });
         assert!(!report.passed());
         assert!(report.to_string().contains("TOO LITTLE: the median seed has 1 view changes, not 2"));
-    }
-
-    #[test]
-    fn chance_excuses_a_small_swarm_unless_it_is_strict() {
-        let is_enough = |args: &[&str], seeds: usize, idle: usize| {
-            let mut runs = vec![BUSY; seeds];
-            runs[..idle].fill(Stats { wraps: 1, ..BUSY });
-            let harvest = Harvest { runs, ..Harvest::default() };
-            Report::new(&Args::parse_from(args), &harvest, Floors::SWARM, Duration::from_secs(2))
-                .below
-                .is_empty()
-        };
-        let (plain, strict) = (&["vopr"][..], &["vopr", "--strict"][..]);
-        for (args, seeds, most) in [(plain, 20, 16), (plain, 100, 64), (strict, 100, 49), (plain, 1_000, 499)]
-        {
-            assert!(is_enough(args, seeds, most) && !is_enough(args, seeds, most + 1), "{args:?}, {seeds}");
-        }
     }
 
     #[test]

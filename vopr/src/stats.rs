@@ -70,35 +70,6 @@ impl Floors {
             _ => calm,
         }
     }
-
-    /// What the median seed did too little of, each in one sentence. `excused`: so many more than half of the seeds may be below a
-    /// floor.
-    #[must_use]
-    pub fn missed(self, runs: &[Stats], excused: usize) -> Vec<String> {
-        let judge = |what: &str, floor: u64, number: fn(&Stats) -> u64| {
-            let below = runs.iter().filter(|run| number(run) < floor).count();
-            let median = Spread::of(runs.iter().map(number)).median;
-            (below >= runs.len().div_ceil(2) + excused)
-                .then(|| format!("the median seed has {median} {what}, not {floor}"))
-        };
-        let verdicts = [
-            judge("operations", self.operations, |run| run.operations),
-            judge("faults", self.faults, |run| run.faults),
-            judge("crashes", self.crashes, |run| run.crashes),
-            judge("view changes", self.view_changes, |run| run.view_changes),
-            judge("repaired sectors", self.repaired, |run| run.repaired),
-            judge("checkpoints", self.checkpoints, |run| run.checkpoints),
-            judge("log wraps", self.wraps, |run| run.wraps),
-        ];
-        verdicts.into_iter().flatten().collect()
-    }
-}
-
-/// By how many seeds chance alone moves the half of so many that is below the median of all worlds: three standard deviations
-/// (a sign test).
-#[must_use]
-pub fn by_chance(seeds: usize) -> usize {
-    (9 * seeds).isqrt().div_ceil(2)
 }
 
 /// How a number is distributed over the seeds.
@@ -156,6 +127,24 @@ impl Work {
             events: spread(|run| run.events),
         }
     }
+
+    /// What the median seed did too little of, each in one sentence.
+    #[must_use]
+    pub fn below(&self, floors: Floors) -> Vec<String> {
+        let medians = [
+            ("operations", self.operations.median, floors.operations),
+            ("faults", self.faults.median, floors.faults),
+            ("crashes", self.crashes.median, floors.crashes),
+            ("view changes", self.view_changes.median, floors.view_changes),
+            ("repaired sectors", self.repaired.median, floors.repaired),
+            ("checkpoints", self.checkpoints.median, floors.checkpoints),
+            ("log wraps", self.wraps.median, floors.wraps),
+        ];
+        let below = medians.iter().filter(|(_, median, floor)| median < floor);
+        below
+            .map(|(what, median, floor)| format!("the median seed has {median} {what}, not {floor}"))
+            .collect()
+    }
 }
 
 #[cfg(test)]
@@ -181,9 +170,9 @@ mod tests {
             wraps: 2,
             ..Stats::default()
         };
-        assert_eq!(Floors::SWARM.missed(&[enough], 0), [""; 0]);
+        assert_eq!(Work::of(&[enough]).below(Floors::SWARM), [""; 0]);
         let idle = Stats { operations: 499, crashes: 1, ..enough };
-        let complaints = Floors::SWARM.missed(&[idle, idle, enough], 0);
+        let complaints = Work::of(&[idle, idle, enough]).below(Floors::SWARM);
         let expected =
             ["the median seed has 499 operations, not 500", "the median seed has 1 crashes, not 2"];
         assert_eq!(complaints, expected);
