@@ -16,6 +16,7 @@ pub mod job;
 pub mod memtable;
 pub mod reader;
 pub mod record;
+pub mod rest;
 pub mod run;
 pub mod tree;
 

@@ -11,6 +11,7 @@ use core::ops::Range;
 
 use super::Key;
 use super::record::{RECORD_HEAD, Record};
+use super::rest::Rest;
 use crate::store::grid::block::{BLOCK_HEADER, BLOCK_REF, BlockRef, Kind};
 use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
@@ -43,11 +44,11 @@ pub struct IndexRef {
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Run {
-    pub entries: Vec<Entry>,
+    pub entries: Rest<Entry>,
     pub index: Vec<IndexRef>,
     /// Rooms of this run, ascending, and of each its first sequence here.
-    rooms: Vec<u32>,
-    firsts: Vec<u64>,
+    rooms: Rest<u32>,
+    firsts: Rest<u64>,
     pub totals: Totals,
 }
 
@@ -71,7 +72,7 @@ impl Run {
 
     /// Its rooms, ascending, and of each its first sequence here.
     pub(super) fn firsts(&self) -> impl Iterator<Item = Key> {
-        self.rooms.iter().zip(&self.firsts).map(|(room, seq)| Key { room: *room, seq: *seq })
+        self.rooms.iter().zip(self.firsts.iter()).map(|(room, seq)| Key { room: *room, seq: *seq })
     }
 
     /// The block that holds this key if the run does.
@@ -135,12 +136,12 @@ impl Run {
             gone(&index.reference);
         }
         self.index.drain(..blocks);
-        self.entries.drain(..entries);
+        self.entries.forget(entries);
         if entries > 0 {
             let first = self.entries.first().map_or(Key::END, |entry| entry.first);
             let rooms = self.rooms.partition_point(|room| *room < first.room);
-            self.rooms.drain(..rooms);
-            self.firsts.drain(..rooms);
+            self.rooms.forget(rooms);
+            self.firsts.forget(rooms);
             self.begin_with_first_entry();
         }
         entries
@@ -152,8 +153,8 @@ impl Run {
         if self.rooms.first() == Some(&first.room) {
             self.firsts[0] = first.seq;
         } else {
-            self.rooms.insert(0, first.room);
-            self.firsts.insert(0, first.seq);
+            self.rooms.replace(0..0, [first.room]);
+            self.firsts.replace(0..0, [first.seq]);
         }
     }
 
@@ -238,7 +239,7 @@ impl Run {
         writer.release(old);
         writer.release(&self.index[group].reference);
         let end = start + self.index[group].entries as usize + bodies.len() - 1;
-        self.entries.splice(at..=at, entries);
+        self.entries.replace(at..at + 1, entries);
         let mut index = Vec::new();
         while start < end {
             let mut sizes = (start..end).map(|at| ENTRY + START * self.starts_in(at, Key::END).len());
@@ -530,7 +531,7 @@ mod tests {
             let run = read_back(&builder.run, &disk);
             prop_assert_eq!(run.totals.records as usize, keys.len());
             let mut found = Vec::new();
-            for entry in &run.entries {
+            for entry in run.entries.iter() {
                 let block = block::check(&SHAPE, &entry.reference, &disk[&entry.reference.address]).unwrap();
                 let records: Vec<_> = Records::new(block.body).map(|record| record.key()).collect();
                 prop_assert_eq!(records.len(), entry.records as usize);
