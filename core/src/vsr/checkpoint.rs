@@ -17,7 +17,6 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -27,8 +26,8 @@ use super::freeing::Freeing;
 use super::interval::Interval;
 use super::machine::Machine;
 use super::marks::Mark;
+use super::pace::{Gait, Pace};
 use super::replica::{Replica, Status};
-use super::room::Progress;
 use super::rotation::{Part, may_write};
 use super::tokens::Waits;
 use super::wiping::Wiping;
@@ -37,25 +36,8 @@ use crate::store::forest::{Forest, Standing};
 use crate::store::grid::block::{self, BlockRef};
 use crate::store::sector::Zone;
 use crate::store::superblock::CheckpointRef;
-use crate::types::Instant;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
-
-/// Steps of the work in a turn that make a block or two, when nothing else is to be done.
-const STEPS: u32 = 2;
-/// The same at most when the work keeps pace with ops: what a commit may have to wait for.
-const STEPS_PACED: u32 = 8;
-/// The same when commits wait for the work in any case.
-const STEPS_AWAITED: u32 = 16;
-/// While the work keeps pace with ops it reads so many blocks for each that it may make, and one with each op at least. A merge
-/// goes on by asking for three blocks of each of its runs: all at once, they held up commits for 10 ms at each checkpoint.
-const READS_PACED: u64 = 4;
-/// Work that is behind by this part of all reads as fast as it can: entries would soon wait for it (`room.rs`).
-const BEHIND_SHARE: u64 = 8;
-/// Nothing was executed for so long, and nothing is about to be: the work need not make room for it.
-const QUIET: Duration = Duration::from_millis(20);
-/// Nothing was executed for so long, whatever is about to be.
-const STILL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Checkpointing {
@@ -70,17 +52,10 @@ pub(super) struct Checkpointing {
     /// See [`Replica::cleared`]: of the grid, as of the checkpoint that is named.
     cleared: u64,
     tail: Vec<u8>,
-    /// Blocks that the work is expected to make, so that it is paced by ops.
-    expected: u64,
-    progress: Progress,
+    pace: Pace,
     pub(super) freeing: Freeing,
     pub(super) wiping: Wiping,
     pub(super) discarding: Discarding,
-    /// The op that was executed last, and when that was seen.
-    executed: u64,
-    executed_at: Instant,
-    /// Blocks that the work may still ask for until the next op, as long as it keeps pace.
-    reads: u64,
     /// Blocks that the forest wants, while they are looked for.
     wanted: Vec<BlockRef>,
 }
@@ -130,7 +105,9 @@ impl Checkpointing {
 impl<M: Machine> Replica<M> {
     /// The newest entry was executed: an interval may end with it.
     pub(super) fn checkpoint_due(&mut self) {
-        self.checkpointing.due |= self.checkpointing.interval.ends_with(&self.executed, &self.config.layout);
+        let Checkpointing { due, interval, pace, .. } = &mut self.checkpointing;
+        *due |= interval.ends_with(&self.executed, &self.config.layout);
+        pace.earn(interval, &self.config.layout, self.now.mono);
     }
 
     /// The state is that of a checkpoint: an interval begins.
@@ -138,12 +115,12 @@ impl<M: Machine> Replica<M> {
         self.checkpointing.interval = Interval::default();
     }
 
-    /// Ops that the interval is expected to have, by the entries of late, and the op that it is then expected to end with:
-    /// one that is not executed yet, as it goes on.
-    pub(super) fn interval_expected(&self) -> (u64, u64) {
-        let interval = &self.checkpointing.interval;
-        let expected = interval.expected(&self.config.layout);
-        (expected, self.commit_min() + expected.saturating_sub(interval.ops()).max(1))
+    /// The op with which a point is expected to be reached. Given the length of an interval, `point` says how far it lies
+    /// behind the checkpoint that is worked at, or else behind the last end.
+    pub(super) fn op_expected_at(&self, point: impl Fn(u64) -> u64) -> u64 {
+        let is_late = self.checkpointing.due && self.is_making_blocks();
+        let since_end = |whole| point(whole).saturating_sub(if is_late { whole } else { 0 });
+        self.commit_min() + self.checkpointing.interval.ops_until(&self.config.layout, since_end)
     }
 
     /// Freezes the state that is due, unless the one before is still being written; says whether execution may go on.
@@ -177,11 +154,11 @@ impl<M: Machine> Replica<M> {
             forest.leave_work();
             return true;
         }
-        self.checkpointing.expected = forest.work_expected();
+        self.checkpointing.pace =
+            Pace::begin(forest.work_expected() + forest.reads_expected(), self.now.mono);
         if is_full != was_full {
             self.mark(if is_full { Mark::GridFull } else { Mark::GridFreed });
         }
-        self.checkpointing.progress = Progress::begin(self.now.mono);
         self.checkpointing.enter(Stage::Working { header: self.executed });
         true
     }
@@ -256,15 +233,15 @@ impl<M: Machine> Replica<M> {
         if self.state_lost || self.sync.as_ref().is_some_and(super::sync::Sync::stops_work) {
             return;
         }
-        let (mut steps, most) = self.checkpoint_pace(&header);
-        // When nothing of it is on its way, no completion would bring the next turn: but ops do.
-        while steps > 0 || (most == u64::MAX && self.blocks.is_idle()) {
-            let made = self.machine.forest_mut().writer().made();
-            let hurries = most.saturating_sub(made) > self.checkpointing.expected / BEHIND_SHARE;
-            self.give_wanted(hurries, effects);
-            if made >= most {
+        let gait = self.gait();
+        let mut steps = gait.steps();
+        // When nothing of it is on its way, no completion would bring the next turn; and ops may wait for it (`room.rs`).
+        while steps > 0 || self.blocks.is_idle() {
+            self.give_wanted(gait, effects);
+            if !self.checkpointing.pace.allows(gait) {
                 break;
             }
+            let before = self.machine.forest_mut().writer().made();
             match self.machine.forest_mut().advance(1) {
                 Ok(Standing::More) => {}
                 Ok(Standing::Reads | Standing::Writes) => break,
@@ -274,53 +251,30 @@ impl<M: Machine> Replica<M> {
                     return effects.push(Effect::Stop(Fatal::of_work(why)));
                 }
             }
+            let made = self.machine.forest_mut().writer().made() - before;
+            self.checkpointing.pace.spend(made, self.now.mono);
             // What makes no block costs next to nothing, and brings no completion either.
-            steps = steps.saturating_sub(u32::from(self.machine.forest_mut().writer().made() > made));
+            steps = steps.saturating_sub(u32::from(made > 0));
             self.write_blocks(effects);
         }
         self.write_blocks(effects);
-        let made = self.machine.forest_mut().writer().made();
-        self.checkpointing.progress.note(made, self.now.mono);
     }
 
-    /// The op of the checkpoint that is worked at, how the work gets on, and the blocks that it is expected to make.
-    pub(super) fn work_under_way(&self) -> Option<(u64, Progress, u64)> {
-        let Checkpointing { stage, progress, expected, .. } = &self.checkpointing;
-        match stage {
-            Stage::Working { header } => Some((header.op.get(), *progress, *expected)),
-            _ => None,
-        }
+    /// How the work of a checkpoint gets on, if there is one.
+    pub(super) fn work_under_way(&self) -> Option<&Pace> {
+        self.is_making_blocks().then_some(&self.checkpointing.pace)
     }
 
-    /// How many steps the work may take in this turn, and how many blocks it may have made then.
-    ///
-    /// While ops go on, blocks are made in the measure of ops: after three quarters of the interval all should be. So no
-    /// commit waits for more than its share, however many messages an op brings, and when the next checkpoint is due
-    /// nothing is left over for which everybody would have to wait. (Measured: two blocks a turn were too few where
-    /// turns were long, and commits stood still for seconds at the end of each interval.)
-    fn checkpoint_pace(&mut self, header: &EntryHeader) -> (u32, u64) {
-        let (now, executed, expected) = (self.now.mono, self.executed.op.get(), self.interval_expected().0);
-        let pace = &mut self.checkpointing;
-        let span = (expected * 3 / 4).max(1);
-        if pace.executed != executed {
-            let ops = executed.saturating_sub(pace.executed.max(header.op.get()));
-            pace.reads = (READS_PACED * pace.expected * ops).div_ceil(span);
-            (pace.executed, pace.executed_at) = (executed, now);
+    fn gait(&self) -> Gait {
+        if self.checkpointing.due {
+            return Gait::Awaited;
         }
-        if pace.due {
-            return (STEPS_AWAITED, u64::MAX);
-        }
-        // On a machine that is busy an op takes longer than a moment: while one is under way nothing is quiet.
-        let quiet = if self.journal.head > executed { STILL } else { QUIET };
-        if now.since(pace.executed_at) >= quiet {
-            return (STEPS, u64::MAX);
-        }
-        (STEPS_PACED, pace.expected * (executed - header.op.get()).max(1) / span + 1)
+        self.checkpointing.pace.gait(self.journal.head > self.commit_min(), self.now.mono)
     }
 
     /// Hands the work the blocks that it waits for and will wait for, from wherever they are; starts reading what is
-    /// nowhere in memory, a few with each op unless it hurries.
-    fn give_wanted(&mut self, hurries: bool, effects: &mut Effects) {
+    /// nowhere in memory, as far as the pace allows.
+    fn give_wanted(&mut self, gait: Gait, effects: &mut Effects) {
         let mut wanted = core::mem::take(&mut self.checkpointing.wanted);
         wanted.clear();
         wanted.extend(self.machine.forest().wanted());
@@ -341,12 +295,8 @@ impl<M: Machine> Replica<M> {
                 let from = self.random_peer();
                 self.start_sync(from, effects);
             }
-            let payload = self.take_here(reference, effects).or_else(|| {
-                if !hurries && !self.blocks.is_fetched(reference) {
-                    self.checkpointing.reads = self.checkpointing.reads.checked_sub(1)?;
-                }
-                self.take_kept(reference, Purpose::Work, effects)
-            });
+            let payload =
+                self.take_here(reference, effects).or_else(|| self.take_paced(reference, gait, effects));
             if let Some(mut payload) = payload {
                 self.checkpointing.stuck &= number >= needed;
                 let given = self.machine.forest_mut().hand_over(reference, &mut payload);
@@ -357,6 +307,18 @@ impl<M: Machine> Replica<M> {
             }
         }
         self.checkpointing.wanted = wanted;
+    }
+
+    /// A block from memory; or it is read, if the pace allows.
+    fn take_paced(&mut self, reference: &BlockRef, gait: Gait, effects: &mut Effects) -> Option<Vec<u8>> {
+        let is_new = !self.blocks.is_fetched(reference);
+        if is_new && !self.checkpointing.pace.allows(gait) {
+            return None;
+        }
+        let payload = self.take_kept(reference, Purpose::Work, effects);
+        let is_read = is_new && self.blocks.is_fetched(reference);
+        self.checkpointing.pace.spend(u64::from(is_read), self.now.mono);
+        payload
     }
 
     /// Blocks that were made go to the disk.

@@ -40,17 +40,17 @@ impl Interval {
         ends
     }
 
-    /// Ops that there are since the last end.
-    pub(super) fn ops(&self) -> u64 {
-        self.now.ops
+    /// As much of `whole` as has passed of the interval: by ops or by bytes, whichever is further.
+    pub(super) fn passed(&self, layout: &Layout, whole: u64) -> u64 {
+        (whole * self.now.ops / layout.interval()).max(whole * self.now.bytes / layout.interval_bytes())
     }
 
-    /// Ops that this interval will have if entries go on like those of late: a hint. When a quiet shard becomes a busy one, that
-    /// has to be known after some entries: at the end of an interval commits wait for the work that was put off.
-    pub(super) fn expected(&self, layout: &Layout) -> u64 {
-        let bytes = layout.interval_bytes().saturating_sub(self.now.bytes);
-        let left = bytes.div_ceil(self.late.max(1));
-        self.now.ops.saturating_add(left).clamp(1, layout.interval())
+    /// Ops until a point is reached, if entries go on like those of late: a hint. `point` says how far from the last end it
+    /// lies, given the length of an interval.
+    pub(super) fn ops_until(&self, layout: &Layout, point: impl Fn(u64) -> u64) -> u64 {
+        let ops = point(layout.interval()).saturating_sub(self.now.ops);
+        let bytes = point(layout.interval_bytes()).saturating_sub(self.now.bytes);
+        ops.min(bytes.div_ceil(self.late.max(1)))
     }
 }
 
@@ -116,11 +116,11 @@ mod tests {
             }
         };
         say(&mut interval, 500, 5_000);
-        assert_eq!(interval.expected(&layout), layout.interval(), "it will end by its ops");
-        let (before, size) = (interval.ops(), 100_000);
+        let left = |interval: &Interval| interval.ops_until(&layout, |whole| whole);
+        assert_eq!(left(&interval), 2 * layout.interval() - 5_000, "it will end by its ops");
+        let size = 100_000;
         say(&mut interval, size, 24);
-        let by_bytes = before + layout.interval_bytes() / u64::from(size);
-        let expected = interval.expected(&layout);
+        let (by_bytes, expected) = (layout.interval_bytes() / u64::from(size), 24 + left(&interval));
         assert!((by_bytes..by_bytes * 5 / 4).contains(&expected), "{expected}, not {by_bytes}");
     }
 }

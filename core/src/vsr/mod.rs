@@ -14,9 +14,9 @@
 //! | who was away | `recovery` (opening), `recall` (what the others heard), `repair` (of the log), `sync` (state transfer) |
 //! | the shard | `birth`, `reconfigure` (members), `release` (by whose rules) |
 //!
-//! Leaves without a replica: `shown` (of a log, for a new view), `journal`, `interval`, `membership`, `quorum`, `sessions`,
-//! `timers`, `superblock` (the writer). `load` tells how full the queues are, `marks` tells the swarm which rare branches were
-//! reached, `waits` tells a person what a replica waits for.
+//! Leaves without a replica: `shown` (of a log, for a new view), `journal`, `interval`, `pace` (of a checkpoint's work),
+//! `membership`, `quorum`, `sessions`, `timers`, `superblock` (the writer). `load` tells how full the queues are, `marks` tells
+//! the swarm which rare branches were reached, `waits` tells a person what a replica waits for.
 
 pub mod abdication;
 mod birth;
@@ -43,6 +43,7 @@ pub mod marks;
 pub mod membership;
 mod normal;
 pub mod offline;
+mod pace;
 pub mod quorum;
 pub(crate) mod reads;
 pub use self::blocks::CACHED_MAX;

@@ -17,55 +17,20 @@
 //! that is dealt with as ever (repair, transfer). A primary that stands there alone gives up the lead; where a quorum does,
 //! requests wait until one of them has room.
 
-use core::time::Duration;
-
 use super::machine::Machine;
 use super::normal::Acked;
+use super::pace::STILL;
 use super::replica::Replica;
-use crate::types::Instant;
-
-/// Without a block for so long, the work stands still.
-const STANDS_STILL: Duration = Duration::from_millis(250);
-
-/// How the work of a checkpoint gets on.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Progress {
-    made: u64,
-    at: Instant,
-}
-
-impl Progress {
-    pub(super) fn note(&mut self, made: u64, now: Instant) {
-        if self.made != made {
-            *self = Self { made, at: now };
-        }
-    }
-
-    pub(super) fn begin(now: Instant) -> Self {
-        Self { made: 0, at: now }
-    }
-
-    /// How much of an interval so many expected blocks allow for: all of it when all are made.
-    fn share(&self, interval: u64, expected: u64) -> u64 {
-        let expected = expected.max(1);
-        interval * self.made.min(expected) / expected
-    }
-}
 
 impl<M: Machine> Replica<M> {
     /// Up to which op this replica would have the log go on now.
     pub(super) fn room(&self) -> u64 {
-        let wall = self.journal.wall();
-        let (interval, next) = self.interval_expected();
-        let ahead = (interval / 4).max(1);
-        let Some((checkpoint, progress, expected)) = self.work_under_way() else {
-            // The next work has not begun.
-            return wall.min(next + ahead);
-        };
-        if self.now.mono.since(progress.at) > STANDS_STILL {
+        let (wall, work) = (self.journal.wall(), self.work_under_way());
+        if work.is_some_and(|work| work.stands_still(self.now.mono)) {
             return wall;
         }
-        wall.min(checkpoint + ahead + progress.share(interval, expected))
+        let done = |whole| work.map_or(whole, |work| work.done(whole));
+        wall.min(self.op_expected_at(|whole| whole.div_ceil(4) + done(whole)))
     }
 
     /// Primary: up to which op a quorum, and it itself, would have the log go on. Who has not said anything of late has room
@@ -77,7 +42,7 @@ impl<M: Machine> Replica<M> {
         let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
         let said = counted.map(|id| match self.acked.get(id) {
             _ if id == self.me => own,
-            Some(said) if said.room > 0 && self.now.mono.since(said.room_at) <= STANDS_STILL => said.room,
+            Some(said) if said.room > 0 && self.now.mono.since(said.room_at) <= STILL => said.room,
             Some(said) => said.checkpoint.map_or(u64::MAX, |checkpoint| self.journal.wall_after(checkpoint)),
             None => u64::MAX,
         });

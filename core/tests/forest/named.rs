@@ -205,6 +205,7 @@ fn as_many_erasures_wait_as_there_may_be() {
 #[test]
 fn the_work_that_is_expected_is_about_what_comes() {
     let mut world = World::new(shape(), 3, 0, false);
+    world.reads_ahead = true;
     let mut wipes = 0;
     for round in 0..100_u32 {
         (0..round % 7 * 12).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
@@ -219,8 +220,10 @@ fn the_work_that_is_expected_is_about_what_comes() {
         world.step(Do::End).unwrap();
         world.forest.begin();
         let (expected, is_wiping) = (world.forest.work_expected(), world.forest.is_wiping());
+        let reads = world.forest.reads_expected();
         world.finish().unwrap();
-        let made = world.forest.writer().made();
+        let (made, read) = (world.forest.writer().made(), world.given.len() as u64);
+        assert!(read <= reads + read / 8 + 2, "round {round}: {read} blocks read, and {reads} were expected");
         // Merges go by the blocks that the interval brought, which are not all full.
         assert!(
             made <= expected + made / 8 + 2,
@@ -228,6 +231,7 @@ fn the_work_that_is_expected_is_about_what_comes() {
         );
         // What a merge will drop nobody knows before.
         assert!(round >= 50 || expected <= made + 8, "round {round}: {made} blocks of {expected}");
+        assert!(round >= 50 || reads <= read + 8, "round {round}: {read} blocks read of {reads}");
         wipes += u32::from(is_wiping);
     }
     assert!(wipes > 10, "{wipes} works wiped");

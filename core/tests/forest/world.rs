@@ -126,6 +126,8 @@ pub(crate) struct World {
     pub(crate) reads_ahead: bool,
     /// Times that the work could not go on without a block.
     pub(crate) waits: usize,
+    /// Blocks that the work under way, or the last one, was given.
+    pub(crate) given: Vec<BlockRef>,
 }
 
 /// The power went.
@@ -148,6 +150,7 @@ impl World {
             submitted: Vec::new(),
             reads_ahead: false,
             waits: 0,
+            given: Vec::new(),
         }
     }
 
@@ -178,6 +181,7 @@ impl World {
             Do::End => {
                 self.finish()?;
                 self.name();
+                self.given.clear();
                 self.forest.freeze(self.model.op, &self.model.op.to_le_bytes());
                 self.frozen = self.model.clone();
             }
@@ -273,6 +277,9 @@ impl World {
             ahead.iter().rev().copied().chain(wanted.iter().skip(first)).chain(ahead.first().copied())
         {
             let payload = self.payload(reference);
+            if !self.given.contains(reference) {
+                self.given.push(*reference);
+            }
             self.forest.give(reference, &payload).expect("it is one of ours");
         }
     }
@@ -318,6 +325,7 @@ impl World {
             None => (Forest::new(shape), Model::default()),
         };
         Self {
+            given: Vec::new(),
             forest,
             disk,
             cache,

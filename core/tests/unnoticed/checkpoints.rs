@@ -92,7 +92,7 @@ fn who_names_a_checkpoint_says_what_is_committed_above_it() {
 }
 
 /// A checkpoint is made in small pieces, also one of many blocks: between any two of them commits go on. While ops come
-/// a turn makes no more than an op's share, if all is to be made in three quarters of the interval; while none come, a few.
+/// a turn makes no more than an op's share, if all is to be made in seven eighths of the interval; while none come, a few.
 #[test]
 fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
     let mut cluster = ready(1, 20);
@@ -100,7 +100,7 @@ fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
     // Such entries end an interval by their bytes.
     let interval = cluster.config.layout.interval_bytes() / (BATCH * (body.len() as u64 + 100));
     assert!(interval < cluster.config.layout.interval());
-    let ops = usize::try_from(interval * 3 / 4).unwrap();
+    let ops = usize::try_from(interval * 7 / 8).unwrap();
     let (mut paced, mut quiet) = (0, 0);
     let (mut checkpoint, mut expected) = (0, 0);
     for number in 0..80 {
@@ -117,7 +117,8 @@ fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
         loop {
             let forest = cluster.replica(0).machine().forest();
             let begun = forest.newest().map_or(0, |newest| newest.number);
-            expected = if begun == checkpoint { expected } else { 0 }.max(forest.work_expected());
+            expected = if begun == checkpoint { expected } else { 0 }
+                .max(forest.work_expected() + forest.reads_expected());
             checkpoint = begun;
             let now = blocks_on_their_way(&cluster, 0);
             let made = now.saturating_sub(before);

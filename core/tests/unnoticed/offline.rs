@@ -114,7 +114,8 @@ fn what_can_not_be_read_is_not_there_and_everything_else_is() {
 /// One bit of any entry above the checkpoint, or all of it, whatever lies behind it.
 #[test]
 fn h30_a_damaged_entry_is_named_wherever_in_the_log_it_lies_and_what_never_was_whole_is_no_damage() {
-    let cluster = ready(124);
+    // The last entry comes after the checkpoint was named.
+    let cluster = ready(126);
     let whole = &cluster.outside[0].disk;
     let stopped = Stopped::read(&mut read_from(whole)).expect("a whole file");
     let layout = &stopped.superblock.config.layout;

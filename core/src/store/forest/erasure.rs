@@ -173,6 +173,11 @@ impl Forest {
         (end / share).max(least)
     }
 
+    /// Erasures that the work which has just begun goes after.
+    pub(super) fn erasures_expected(&self) -> u64 {
+        (self.erasures.pending.len() as u64).min(self.shape.erasures_per_work.into())
+    }
+
     /// Blocks that the work which has just begun will wipe, more or less.
     pub(super) fn wipe_expected(&self) -> u64 {
         let end = self.high_water;

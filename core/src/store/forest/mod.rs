@@ -33,6 +33,7 @@ use super::grid::block::BlockRef;
 use super::grid::free_set::FreeSet;
 use super::grid::writer::Writer;
 use super::history::Key;
+use super::history::job::Job;
 use super::history::memtable::Memtable;
 use super::history::reader::View;
 use super::history::record::Record;
@@ -561,14 +562,26 @@ impl Forest {
     #[must_use]
     pub fn work_expected(&self) -> u64 {
         let body = self.shape.grid.body_max();
-        let brought = self.frozen.bytes().div_ceil(body);
+        let merged: usize = self.quotas().map(|(_, quota)| quota).sum();
+        let blocks = (self.frozen.bytes().div_ceil(body) + merged + self.log.left()) as u64;
+        // A block of the index for twenty of messages, where rooms are many; and one for each that an erasure writes anew.
+        let erased = 2 * self.erasures_expected();
+        blocks + blocks / 16 + erased + self.wipe_expected() + (self.tail.len() / body) as u64 + 8
+    }
+
+    /// Blocks that it will read, more or less.
+    #[must_use]
+    pub fn reads_expected(&self) -> u64 {
+        self.quotas().map(|(job, quota)| job.reads(quota) as u64).sum::<u64>() + self.erasures_expected()
+    }
+
+    /// Its jobs, and how many blocks each is expected to consume.
+    fn quotas(&self) -> impl Iterator<Item = (&Job, usize)> {
+        let brought = self.frozen.bytes().div_ceil(self.shape.grid.body_max());
         let hurried = self.work.as_ref().and_then(|work| work.hurried);
         let jobs =
             self.tree.levels.iter().enumerate().filter_map(|(at, level)| Some((at, level.job.as_ref()?)));
-        let merged: usize = jobs.map(|(at, job)| self.quota(job, hurried == Some(at), brought)).sum();
-        let blocks = (brought + merged + self.log.left()) as u64;
-        // A block of the index for twenty of messages, where rooms are many.
-        blocks + blocks / 16 + self.wipe_expected() + 8
+        jobs.map(move |(at, job)| (job, self.quota(job, hurried == Some(at), brought)))
     }
 
     /// What this interval may bring: as it began it was sure that its checkpoint would find room for that. Follows from the

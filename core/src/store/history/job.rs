@@ -71,6 +71,12 @@ impl Job {
         self.remaining().div_ceil(usize::try_from(steps).unwrap_or(usize::MAX))
     }
 
+    /// Blocks that a step reads which consumes so many: it ends in the midst of one of each input, and has read ahead.
+    #[must_use]
+    pub fn reads(&self, quota: usize) -> usize {
+        (quota + self.inputs.len() * (1 + AHEAD)).min(self.remaining())
+    }
+
     /// After a checkpoint's work: the index forgets what was consumed.
     pub(super) fn prune(&mut self, mut gone: impl FnMut(&BlockRef)) {
         for input in &mut self.inputs {

@@ -29,13 +29,13 @@ fn h36_the_work_begins_when_the_next_op_is_known_to_be_committed() {
 }
 
 #[test]
-fn blocks_are_made_in_the_measure_of_ops_so_that_three_quarters_of_the_interval_are_enough() {
+fn blocks_are_made_in_the_measure_of_ops_so_that_seven_eighths_of_the_interval_are_enough() {
     let mut stored = Stored::working_at(16);
-    let (_, _, expected) = stored.one.work_under_way().unwrap();
+    let expected = stored.one.work_under_way().unwrap().expected;
     for ops in 1..=6 {
         stored.settle();
         // A step may make two.
-        let share = expected * ops / 12 + 1;
+        let share = expected * ops / 14 + 1;
         assert!((share..=share + 1).contains(&made(&mut stored)), "{share} of {expected}");
         stored.execute_next();
     }
@@ -138,9 +138,9 @@ fn what_is_held_is_forgotten_by_who_follows_within_an_interval() {
 #[test]
 fn h39_an_interval_begins_with_a_state_that_is_taken_over() {
     let mut one = Stored::at(15).one;
-    assert_eq!(one.interval_expected(), (16, 16));
+    assert_eq!(one.op_expected_at(|whole| whole), 16);
     one.adopt(headers(&one, 32)[32]);
-    assert_eq!(one.interval_expected(), (16, 48));
+    assert_eq!(one.op_expected_at(|whole| whole), 48);
 }
 
 #[test]
@@ -190,32 +190,51 @@ fn h35_whether_entries_lead_to_room_is_looked_at_once_a_second_until_they_do() {
     assert_eq!((makes_entry(&mut one), timer(&one, Timer::Freeing)), (true, Some(ms(2))));
 }
 
-#[test]
-fn while_ops_go_on_a_merge_reads_its_share_with_each() {
+/// Executes six intervals of 128 ops, each op with so many long messages. Of those beside a checkpoint: the blocks that were
+/// read and written with it, and the effort that was expected of all the work.
+fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
     let mut config = config(1);
     (config.layout.wal_slots, config.layout.blocks_max, config.limits.fan_out) = (256, 4_096, 4);
     let mut stored = Stored::new(normal_on(Superblock::born(config, voters(3)), Start::with_seed([7; 32])));
-    let mut reads = Vec::new();
+    let mut efforts = Vec::new();
     for op in 1..6 * 128 {
-        // Messages in the first ops of each interval alone: there is less work than there are ops.
         let number = stored.one.sessions.of_client(EDGE.0).map_or(0, |session| session.number) + 1;
-        let said = request(RequestKind::Commands, 1, number, &disk::publish(op, 0, 1_000));
-        let requests = if op <= 2 {
-            disk::story(op)
-        } else if op % 128 < 24 {
-            said
-        } else {
-            Vec::new()
+        let said: Vec<u8> = (0..messages(op % 128)).flat_map(|nth| disk::publish(op, nth, 1_000)).collect();
+        let requests = match op {
+            1 | 2 => disk::story(op),
+            _ if said.is_empty() => said,
+            _ => request(RequestKind::Commands, 1, number, &said),
         };
         execute(&mut stored.one, &requests);
         stored.act(|one, effects| one.write_entry(op, effects));
+        let expected = stored.one.work_under_way().map(|work| work.expected);
         stored.settle();
-        let read = stored.done.drain(..).filter(|done| is_read(*done)).count() as u64;
-        let share = stored.one.work_under_way().map(|(_, _, expected)| (4 * expected).div_ceil(96));
-        reads.extend(share.filter(|_| read > 0).map(|share| (read, share)));
+        assert!(stored.one.room() > op, "work that keeps pace holds nothing back: {op}");
+        assert!(op % 128 != 127 || !stored.one.is_checkpointing(), "nothing is left over: {op}");
+        let done = core::mem::take(&mut stored.done);
+        let read = done.iter().filter(|done| is_read(**done)).count() as u64;
+        let written = done.iter().filter(|done| matches!(done, Waits::BlockWritten { .. })).count() as u64;
+        efforts.extend(expected.map(|expected| (read, written, expected)));
     }
-    assert!(reads.len() > 3 && reads[..3].iter().all(|(read, share)| read == share), "{reads:?}");
-    assert!(reads.iter().all(|(read, share)| read <= share), "{reads:?}");
+    efforts
+}
+
+#[test]
+fn while_ops_go_on_a_merge_reads_its_share_with_each() {
+    // Messages in the first ops of each interval alone: there is less work than there are ops.
+    let efforts = efforts(|op| u8::from(op < 24));
+    let reads: Vec<_> = efforts.iter().filter(|(read, ..)| *read > 0).collect();
+    assert!(reads.len() > 3, "{reads:?}");
+    assert!(reads.iter().all(|(read, written, _)| (*read, *written) == (1, 0)), "{reads:?}");
+}
+
+/// As when commits were late, and requests have gathered.
+#[test]
+fn entries_that_grow_in_the_midst_of_an_interval_bring_no_more_than_their_share() {
+    for (read, written, expected) in efforts(|op| if (40..56).contains(&op) { 6 } else { 0 }) {
+        // The step that gets there may make two more.
+        assert!(read + written <= expected.div_ceil(112) + 2, "{read} and {written} of {expected}");
+    }
 }
 
 #[test]

@@ -33,10 +33,17 @@ fn room_grows_with_the_work_and_reaches_the_wall_when_that_stands_still() {
     let mut stored = Stored::working_at(16);
     assert_eq!(stored.one.room(), 20, "a quarter of an interval");
     stored.settle();
-    let (_, _, expected) = stored.one.work_under_way().unwrap();
+    let expected = stored.one.work_under_way().unwrap().expected;
     let made = stored.one.machine.forest_mut().writer().made();
     assert_eq!(stored.one.room(), 20 + 16 * made / expected);
     holds_after(&mut stored.one, ms(250) + MOMENT, |one| one.room() == 32);
+}
+
+#[test]
+fn room_counts_from_the_checkpoint_that_is_worked_at_also_when_the_next_is_due() {
+    let mut stored = Stored::working_at(16);
+    (18..=32).for_each(|_| stored.execute_next());
+    assert_eq!([8, 16, 20].map(|ops| stored.one.op_expected_at(|whole| whole * ops / 16)), [32, 32, 36]);
 }
 
 #[test]
