@@ -6,8 +6,8 @@
 //! ([`crate::workers`]), so that a commit waits neither for a checkpoint's blocks nor for a reader's. A `Sync` covers
 //! whatever was submitted before it. Completions come back together, with one wake-up for all that were not taken yet.
 //!
-//! The grid of a file grows by whole steps, before the write that needs them. They are allocated then, so that a disk
-//! that is full refuses that write, and not one that comes later.
+//! The grid of a file grows by whole steps, before the write that needs them. They are allocated then if that is quick
+//! ([`allocate`]). A disk that is full refuses that write, or else one that comes later.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
@@ -18,12 +18,11 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
 use mio::Waker;
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
+use rustix::fs::{Advice, FallocateFlags, FsWord, fadvise, fallocate, fstatfs};
 use rustix::io::{Errno, retry_on_intr};
 use tigerchat_core::io::{DiskError, DiskOp, Token};
 use tigerchat_core::pool::Message;
 use tigerchat_core::store::grid::GridShape;
-use tigerchat_core::store::layout::SECTOR;
 
 use crate::workers::{Done, Span, Workers};
 
@@ -122,12 +121,11 @@ pub fn format(path: &Path, superblock_zone: &[u8], hot_size: u64) -> Result<(), 
 /// Writes what a file has from the beginning; or says what can't be done, and why.
 fn fill(file: &File, superblock_zone: &[u8], hot_size: u64) -> Result<(), (String, io::Error)> {
     let fail = |what: &str, error: io::Error| (what.to_owned(), error);
-    allocate(file, 0, hot_size).map_err(|error| match refusal(&error) {
+    let filled = allocate(file, 0, hot_size).and_then(|()| write_zeros(file, hot_size));
+    filled.map_err(|error| match refusal(&error) {
         DiskError::Full => fail(&format!("no room for its {hot_size} bytes"), error),
-        _ => fail(&format!("its {hot_size} bytes can't be allocated"), error),
+        _ => fail(&format!("its {hot_size} bytes can't be filled"), error),
     })?;
-    write_zeros(file, superblock_zone.len() as u64, hot_size)
-        .map_err(|error| fail("can't be filled", error))?;
     file.write_all_at(superblock_zone, 0).map_err(|error| fail("can't be written", error))?;
     file.sync_all().map_err(|error| fail("can't be flushed", error))
 }
@@ -138,35 +136,40 @@ pub fn flush_folder_of(path: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Takes the room from one offset to another on the disk.
+/// Makes a file reach from one offset to another, and takes that room on the disk where this is mere bookkeeping. In memory
+/// it is a page after the other, for which commits would wait: there each write takes its own.
 pub fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
-    or_by_writing(retry_on_intr(|| fallocate(file, FallocateFlags::empty(), from, to - from)), file, to)
-}
-
-/// Not every file system can allocate (NFS before 4.2, for one): there zeros behind the end of the file take the room. If there is
-/// not enough, the file is as long as before.
-fn or_by_writing(allocated: rustix::io::Result<()>, file: &File, to: u64) -> io::Result<()> {
-    if !matches!(allocated, Err(Errno::OPNOTSUPP | Errno::NOSYS)) {
-        return allocated.map_err(io::Error::from);
+    if is_in_memory(file) {
+        return lengthen(file, to);
     }
-    let len = file.metadata()?.len();
-    let written = write_zeros(file, len.next_multiple_of(SECTOR as u64), to);
-    written.inspect_err(|_| {
-        let _ = file.set_len(len);
-    })
+    or_lengthen(retry_on_intr(|| fallocate(file, FallocateFlags::empty(), from, to - from)), file, to)
 }
 
-/// Writes zeros from one offset to another, also past the page cache if both are those of sectors.
-fn write_zeros(file: &File, mut from: u64, to: u64) -> io::Result<()> {
+fn is_in_memory(file: &File) -> bool {
+    const TMPFS: FsWord = 0x0102_1994;
+    fstatfs(file).is_ok_and(|system| system.f_type == TMPFS)
+}
+
+/// Not every file system can allocate (NFS before 4.2, for one), and commits would wait for a step of zeros.
+fn or_lengthen(allocated: rustix::io::Result<()>, file: &File, to: u64) -> io::Result<()> {
+    match allocated {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => lengthen(file, to),
+        other => other.map_err(io::Error::from),
+    }
+}
+
+fn lengthen(file: &File, to: u64) -> io::Result<()> {
+    file.set_len(file.metadata()?.len().max(to))
+}
+
+/// Writes zeros from the beginning up to an offset.
+fn write_zeros(file: &File, to: u64) -> io::Result<()> {
     const PIECE: usize = 1 << 20;
-    let zeros = vec![0; PIECE + SECTOR];
-    let zeros = &zeros[zeros.as_ptr().align_offset(SECTOR)..][..PIECE];
-    while from < to {
+    let zeros = vec![0; PIECE];
+    (0..to).step_by(PIECE).try_for_each(|from| {
         let len = usize::try_from(to - from).unwrap_or(PIECE).min(PIECE);
-        file.write_all_at(&zeros[..len], from)?;
-        from += len as u64;
-    }
-    Ok(())
+        file.write_all_at(&zeros[..len], from)
+    })
 }
 
 /// Gives room in the midst of a file back: it reads as zeros, and the file is as long as before.
@@ -180,7 +183,6 @@ pub fn discard(file: &File, offset: u64, len: u64) -> io::Result<()> {
 struct Growing {
     file: File,
     grid: GridShape,
-    /// Up to here it is allocated.
     len: u64,
 }
 
@@ -336,7 +338,7 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    use rustix::fs::fstatfs;
+    use rustix::fs::{MemfdFlags, memfd_create};
     use rustix::process::{Resource, Rlimit, setrlimit};
     use tigerchat_core::pool::{Class, Pool};
 
@@ -344,8 +346,6 @@ mod tests {
     const FIXED: u64 = 4 * 4096;
     const GRID: GridShape = GridShape { offset: FIXED, block_sectors: 2, blocks_max: 10, step: 4 };
     const BLOCK: usize = 2 * 4096;
-    /// The type of a file system that has no disk.
-    const TMPFS: i64 = 0x0102_1994;
 
     /// A file in a folder of its own, and what works on it.
     struct Bench {
@@ -474,7 +474,7 @@ mod tests {
             let mut bench = Bench::new("cached", mode);
             drop(bench.disk.take());
             let file = File::open(&bench.path).unwrap();
-            if fstatfs(&file).unwrap().f_type == TMPFS {
+            if is_in_memory(&file) {
                 return;
             }
             file.read_exact_at(&mut [0; 512], 0).unwrap();
@@ -495,7 +495,8 @@ mod tests {
             assert_eq!(bench.len(), GRID.file_size(1));
             assert_eq!(bench.read(GRID.offset_of(4)), Ok(vec![0; BLOCK]), "the step is there");
             let allocated = std::fs::metadata(&bench.path).unwrap().blocks() * 512;
-            assert!(allocated >= bench.len(), "{allocated} bytes of {} are allocated", bench.len());
+            let is_on_disk = !is_in_memory(&File::open(&bench.path).unwrap());
+            assert_eq!(allocated >= bench.len(), is_on_disk, "{allocated} bytes of {}", bench.len());
             assert_eq!(bench.write(GRID.offset_of(3), 3, true), Ok(()));
             assert_eq!(bench.len(), GRID.file_size(4), "it had that already");
             assert_eq!(bench.write(GRID.offset_of(9), 9, false), Ok(()));
@@ -511,25 +512,36 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_can_be_allocated_a_file_takes_its_room_by_being_written() {
+    fn where_nothing_can_be_allocated_a_file_grows_and_nothing_is_written() {
         for (mode, refused) in [(Mode::Buffered, Errno::OPNOTSUPP), (Mode::Auto, Errno::NOSYS)] {
             let mut bench = Bench::new("unsupported", mode);
             drop(bench.disk.take());
             let (file, _) = open(&bench.path, mode).unwrap();
             let before = std::fs::read(&bench.path).unwrap();
-            let full = or_by_writing(Err(Errno::NOSPC), &file, GRID.file_size(4)).unwrap_err();
+            let full = or_lengthen(Err(Errno::NOSPC), &file, GRID.file_size(4)).unwrap_err();
             assert_eq!((refusal(&full), bench.len()), (DiskError::Full, FIXED));
-            or_by_writing(Err(refused), &file, GRID.file_size(4)).unwrap();
+            or_lengthen(Err(refused), &file, GRID.file_size(4)).unwrap();
             let after = std::fs::read(&bench.path).unwrap();
             assert_eq!(after.len() as u64, GRID.file_size(4));
             assert!(after.starts_with(&before), "what was there is there");
             assert!(after[before.len()..].iter().all(|byte| *byte == 0));
             let allocated = file.metadata().unwrap().blocks() * 512;
-            assert!(allocated >= bench.len(), "{allocated} bytes of {} are allocated", bench.len());
+            assert!(allocated < bench.len(), "{allocated} bytes of {} are allocated", bench.len());
             // It has that already.
-            or_by_writing(Err(refused), &file, FIXED).unwrap();
+            or_lengthen(Err(refused), &file, FIXED).unwrap();
             assert_eq!(std::fs::read(&bench.path).unwrap(), after);
         }
+    }
+
+    #[test]
+    fn a_file_in_memory_takes_room_only_for_what_is_written() {
+        let file = File::from(memfd_create("grid", MemfdFlags::CLOEXEC).unwrap());
+        let grid = GridShape { blocks_max: 8192, step: 4096, ..GRID };
+        let mut growing = Growing { file, grid, len: 0 };
+        assert_eq!(growing.write(grid.offset_of(1), &[1; BLOCK]), Ok(()));
+        let data = growing.file.metadata().unwrap();
+        assert_eq!(data.len(), grid.file_size(4096));
+        assert!(data.blocks() * 512 < data.len() / 4, "{} sectors", data.blocks());
     }
 
     #[test]
@@ -615,7 +627,7 @@ mod tests {
         assert_eq!(bench.write(GRID.offset_of(2), 2, true), Ok(()), "that is there already");
         assert_eq!(bench.write(4096, 3, true), Ok(()));
         let (file, to) = (File::options().write(true).open(&bench.path).unwrap(), GRID.file_size(5));
-        let full = or_by_writing(Err(Errno::OPNOTSUPP), &file, to).unwrap_err();
+        let full = or_lengthen(Err(Errno::OPNOTSUPP), &file, to).unwrap_err();
         assert_eq!((refusal(&full), bench.len()), (DiskError::Full, GRID.file_size(4)));
         limit(None);
         assert_eq!(bench.write(GRID.offset_of(5), 5, true), Ok(()), "there is room again");
