@@ -42,7 +42,7 @@ struct Run {
     acknowledged: u64,
     seconds: f64,
     latencies: Histogram<u64>,
-    /// Of these, those that ended while a replica made a checkpoint.
+    /// Of these, those that were under way while a replica made a checkpoint.
     beside: Histogram<u64>,
 }
 
@@ -194,24 +194,38 @@ impl Prepared {
 struct Measured {
     latencies: Histogram<u64>,
     beside: Histogram<u64>,
+    /// Whether a replica made a checkpoint at the last look, and until when one may have.
+    is_working: bool,
+    worked_until: Option<Instant>,
 }
 
 impl Measured {
     fn new() -> Self {
         let latencies = Histogram::new(3).expect("three digits");
-        Self { beside: latencies.clone(), latencies }
+        Self { beside: latencies.clone(), latencies, is_working: false, worked_until: None }
     }
 
-    fn note(&mut self, waited: Duration, is_beside: bool) {
-        let nanos = u64::try_from(waited.as_nanos()).unwrap_or(u64::MAX);
+    /// Acknowledgements came. Says when.
+    fn look(&mut self, listener: &Listener) -> Instant {
+        let now = Instant::now();
+        let was_working = std::mem::replace(&mut self.is_working, listener.is_any_working());
+        if was_working || self.is_working {
+            self.worked_until = Some(now);
+        }
+        now
+    }
+
+    /// Who waited for the end of a checkpoint counts as beside it, though it is over by now.
+    fn note(&mut self, sent: Instant, now: Instant) {
+        let nanos = u64::try_from(now.saturating_duration_since(sent).as_nanos()).unwrap_or(u64::MAX);
         self.latencies.record(nanos).expect("it grows by itself");
-        if is_beside {
+        if self.worked_until >= Some(sent) {
             self.beside.record(nanos).expect("it grows by itself");
         }
     }
 
     fn into_run(self, window: u32, time: Duration) -> Run {
-        let Self { latencies, beside } = self;
+        let Self { latencies, beside, .. } = self;
         Run { window, acknowledged: latencies.len(), seconds: time.as_secs_f64(), latencies, beside }
     }
 }
@@ -245,16 +259,15 @@ fn closed_loop(args: &Bench, prepared: Prepared, window: u32) -> Result<Run, Str
     let mut sent_at = vec![Instant::now(); window as usize];
     loop {
         let slots = client.acknowledgements()?;
-        let now = Instant::now();
+        let now = measured.look(&listener);
         let counts = now >= warm;
         if counts && acknowledged == 0 && args.messages.is_none() {
             started = now;
         }
         let done = counts && now.duration_since(started) >= time;
-        let is_beside = listener.is_any_working();
         for slot in slots {
             if counts {
-                measured.note(now.duration_since(sent_at[slot as usize]), is_beside);
+                measured.note(sent_at[slot as usize], now);
                 acknowledged += 1;
             }
             if args.messages.is_none_or(|most| number < most) {

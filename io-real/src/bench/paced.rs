@@ -58,10 +58,12 @@ pub fn run(mut prepared: Prepared, messages: u64, rate: u32) -> Result<Run, Stri
             }
             Ok(())
         });
-        let read = read(client, messages, |slot, now| {
-            answered.fetch_add(1, Ordering::Relaxed);
-            let waited = now.saturating_duration_since(pace.due(slot.into()));
-            measured.note(waited, listener.is_any_working());
+        let read = read(client, messages, |slots| {
+            answered.fetch_add(slots.len() as u64, Ordering::Relaxed);
+            let now = measured.look(listener);
+            for slot in slots {
+                measured.note(pace.due(slot.into()), now);
+            }
         });
         is_over.store(true, Ordering::Relaxed);
         // Who sends may have ended because who reads did.
@@ -71,13 +73,12 @@ pub fn run(mut prepared: Prepared, messages: u64, rate: u32) -> Result<Run, Stri
 }
 
 /// Takes so many acknowledgements.
-fn read(client: &mut Client, messages: u64, mut take: impl FnMut(u32, Instant)) -> Result<(), String> {
+fn read(client: &mut Client, messages: u64, mut take: impl FnMut(Vec<u32>)) -> Result<(), String> {
     let mut left = messages;
     while left > 0 {
         let slots = client.acknowledgements()?;
-        let now = Instant::now();
         left = left.saturating_sub(slots.len() as u64);
-        slots.into_iter().for_each(|slot| take(slot, now));
+        take(slots);
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! How cost grows with history: three replicas and an edge as processes on loopback, many rooms, message after message,
-//! and a look at certain numbers of them, after which a backup is restarted, and then all are. At the end one is rebuilt
-//! from nothing while the others serve, and most of the history goes by a rule of retention.
+//! and a look at certain numbers of them, after which a backup is restarted, and then all are. At the end messages come
+//! at several rates, a replica is rebuilt from nothing while the others serve, and most of the history goes by a rule of retention.
 //!
 //! Before each look a new shard takes its first messages in turn with this one, before the last one three times: hosts do not stay
 //! as fast as they are, and what came within the same minute can be compared.
@@ -20,6 +20,7 @@ mod plot;
 mod port;
 #[path = "../faults/proxy.rs"]
 mod proxy;
+mod rates;
 #[path = "../faults/traffic.rs"]
 mod traffic;
 
@@ -36,11 +37,12 @@ use cluster::{Cluster, REPLICAS, SCRUB_CYCLE};
 use traffic::Client;
 
 const HELP: &str = "\
-cargo xtask growth [--json] [--plot] [--messages N] [--rooms N] [--window N]
+cargo xtask growth [--json] [--plot] [--rates] [--messages N] [--rooms N] [--window N]
 
   --messages  so many in all [default: 20000000]; looked at are 1, 5, 10, 20, 50 million and the last
   --rooms     in so many rooms [default: 100000]
   --window    so many in flight [default: 1024]
+  --rates     nothing but what checkpoints add to commits at several rates, once the messages are there
   --json      one object for scripts, on standard output
   --plot      write docs/growth.json (the same object, after each look) and docs/growth.svg (curves)
 
@@ -70,6 +72,7 @@ const PATIENCE: Duration = Duration::from_secs(900);
 struct Plan {
     full: bool,
     json: bool,
+    rates_alone: bool,
     /// Where figures and curves are written.
     plot: Option<PathBuf>,
     messages: u64,
@@ -78,7 +81,15 @@ struct Plan {
 }
 
 fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String> {
-    let mut plan = Plan { full: false, json: false, plot: None, messages: 4_000, rooms: 50, window: 256 };
+    let mut plan = Plan {
+        full: false,
+        json: false,
+        rates_alone: false,
+        plot: None,
+        messages: 4_000,
+        rooms: 50,
+        window: 256,
+    };
     while let Some(argument) = given.next() {
         if argument == "--plot" {
             plan.plot = Some(given.next().ok_or("expected a folder after --plot")?.into());
@@ -92,6 +103,7 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String
             "--full" => {
                 plan = Plan { full: true, messages: 20_000_000, rooms: 100_000, window: 1024, ..plan }
             }
+            "--rates" => plan.rates_alone = true,
             "--json" => plan.json = true,
             "--messages" => plan.messages = number("--messages")?,
             "--rooms" => plan.rooms = number("--rooms")?,
@@ -121,6 +133,14 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let mut shard = Shard::start(&plan, "growth");
+    if plan.rates_alone {
+        shard.bench(&[("--messages", plan.messages), ("--windows", plan.window), ("--runs", 1)]);
+        match shard.rates() {
+            rows if plan.json => println!("{}", json!({"rates": rows})),
+            rows => rates::tell(&rows),
+        }
+        return ExitCode::SUCCESS;
+    }
     let mut looks = Vec::new();
     // Between two looks there is something to say.
     let goals = LOOKS.into_iter().filter(|goal| *goal + PAGES <= plan.messages).chain([plan.messages]);
@@ -129,14 +149,16 @@ fn main() -> ExitCode {
         tell(&plan, looks.last().expect("just pushed"));
         keep(&plan, &looks, &[]);
     }
-    let mut ends = vec![shard.rebuild()];
-    keep(&plan, &looks, &ends);
-    ends.push(shard.shrink());
-    keep(&plan, &looks, &ends);
+    let mut ends = Vec::new();
+    for end in [Shard::rates, Shard::rebuild, Shard::shrink] {
+        ends.push(end(&mut shard));
+        keep(&plan, &looks, &ends);
+    }
     if plan.json {
         println!("{}", figures(&plan, &looks, &ends));
     } else {
-        ends.iter().for_each(|end| println!("{end}"));
+        rates::tell(&ends[0]);
+        ends[1..].iter().for_each(|end| println!("{end}"));
     }
     if !plan.full {
         plot::must_be_drawn(&plot::svg(&looks), looks.len());
@@ -146,11 +168,11 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// `ends`: the rebuild, and what a rule of retention gave back, as far as they are known.
+/// `ends`: open loops, the rebuild, and what a rule of retention gave back, as far as they are known.
 fn figures(plan: &Plan, looks: &[Value], ends: &[Value]) -> Value {
     json!({
         "messages": plan.messages, "rooms": plan.rooms, "window": plan.window, "looks": looks,
-        "rebuild": ends.first(), "retention": ends.get(1),
+        "rates": ends.first(), "rebuild": ends.get(1), "retention": ends.get(2),
     })
 }
 
@@ -175,7 +197,8 @@ fn make_room(plan: &Plan) -> Result<(), String> {
         }
     }
     let disk = rustix::fs::statvfs(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let (free, needed) = (disk.f_bavail * disk.f_frsize, plan.messages * BYTES_EACH * REPLICAS as u64);
+    let messages = plan.messages + if plan.full { rates::messages() } else { 0 };
+    let (free, needed) = (disk.f_bavail * disk.f_frsize, messages * BYTES_EACH * REPLICAS as u64);
     if free < needed {
         let mib = |bytes: u64| bytes >> 20;
         let why = format!("expected {} MiB free, found {}: set TMPDIR, or say less", mib(needed), mib(free));
@@ -336,14 +359,7 @@ impl<'a> Shard<'a> {
             .map(|_| self.bench(&[("--messages", each), ("--rate", CALM_RATE), ("--runs", 1)]))
             .collect();
         self.messages += each * CALM_RUNS;
-        let of = |when: &str| {
-            let at = |name: &str| median(runs.iter().map(|run| run[when][name].as_f64().unwrap_or(0.0)));
-            json!({
-                "p50_ns": at("p50_ns"), "p99_ns": at("p99_ns"), "p999_ns": at("p999_ns"), "max_ns": at("max_ns"),
-                "count": at("count"), "p999_ns_of_runs": runs.iter().map(|run| &run[when]["p999_ns"]).collect::<Vec<_>>(),
-            })
-        };
-        (of("beside_checkpoints"), of("between_checkpoints"))
+        rates::medians(&runs)
     }
 
     /// Messages a second of a new shard that takes its first ones, while this one rests.

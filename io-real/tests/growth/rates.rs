@@ -1,0 +1,65 @@
+//! What checkpoints add to commits, in open loops from light load to the most that the machine takes.
+
+use std::thread::sleep;
+
+use serde_json::{Value, json};
+
+use crate::{CALM_RUNS, REST, Shard, median};
+
+/// Messages a second.
+const RATES: [u64; 5] = [2_000, 10_000, 20_000, 30_000, 45_000];
+/// Of a run: three intervals or more.
+const SECONDS: u64 = 15;
+/// In all runs together.
+pub fn messages() -> u64 {
+    RATES.iter().sum::<u64>() * SECONDS * CALM_RUNS
+}
+
+impl Shard<'_> {
+    /// A row for each rate. They take turns, because hosts drift.
+    pub fn rates(&mut self) -> Value {
+        let (rates, rounds) = if self.plan.full { (&RATES[..], CALM_RUNS) } else { (&RATES[..1], 1) };
+        if self.plan.full {
+            sleep(REST);
+        }
+        let mut runs = vec![Vec::new(); rates.len()];
+        for round in 1..=rounds {
+            eprintln!("open loops, round {round} of {rounds}");
+            for (rate, runs) in rates.iter().zip(&mut runs) {
+                let messages = if self.plan.full { rate * SECONDS } else { 100 };
+                runs.push(self.bench(&[("--messages", messages), ("--rate", *rate), ("--runs", 1)]));
+                self.messages += messages;
+            }
+        }
+        let row = |(rate, runs): (&u64, &Vec<Value>)| {
+            let (beside, between) = medians(runs);
+            json!({"rate": rate, "beside_checkpoints": beside, "between_checkpoints": between})
+        };
+        rates.iter().zip(&runs).map(row).collect()
+    }
+}
+
+/// Of the latencies beside checkpoints, and of those between them.
+pub fn medians(runs: &[Value]) -> (Value, Value) {
+    let of = |when: &str| {
+        let at = |name: &str| median(runs.iter().map(|run| run[when][name].as_f64().unwrap_or(0.0)));
+        json!({
+            "p50_ns": at("p50_ns"), "p99_ns": at("p99_ns"), "p999_ns": at("p999_ns"), "max_ns": at("max_ns"),
+            "count": at("count"), "p999_ns_of_runs": runs.iter().map(|run| &run[when]["p999_ns"]).collect::<Vec<_>>(),
+        })
+    };
+    (of("beside_checkpoints"), of("between_checkpoints"))
+}
+
+pub fn tell(rows: &Value) {
+    println!("   a second   p50 / p99 / p99.9 ms beside checkpoints, between them   added at p99.9");
+    for row in rows.as_array().expect("one for each rate") {
+        let ms = |when: &str| {
+            ["p50_ns", "p99_ns", "p999_ns"].map(|at| row[when][at].as_f64().expect("a time") / 1e6)
+        };
+        let (beside, between) = (ms("beside_checkpoints"), ms("between_checkpoints"));
+        let shown = |times: [f64; 3]| times.map(|time| format!("{time:5.1}")).join(" / ");
+        let (rate, added) = (row["rate"].to_string(), beside[2] - between[2]);
+        println!("{rate:>11} {:>29} {:>25} {added:>+16.1}", shown(beside), shown(between));
+    }
+}
