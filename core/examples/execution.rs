@@ -1,4 +1,4 @@
-//! What a replica's state machine costs, alone: messages executed in a second, how long a freeze takes and a step of a
+//! What a replica's state machine costs, alone: a message, an entry, a freeze, the entry behind it, and a step of a
 //! checkpoint's work. One thread, no replication, no disk: blocks stay in memory.
 //!
 //! `cargo run --release -p tigerchat-core --example execution -- [--rooms 100000] [--messages 1000000] [--entry 250]`
@@ -33,7 +33,7 @@ fn main() {
     let mut chat = Chat::with_seed(Limits::default(), &layout, 7);
     let mut blocks: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
     let (mut commands, mut reply, mut feed) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut executing, mut steps, mut freezes) = (0, Vec::new(), Vec::new());
+    let [mut entries, mut behind, mut steps, mut freezes] = [const { Vec::new() }; 4];
     let (mut dice, mut said, mut op) = (1_u64, 0, 0);
     let names: Vec<String> = (0..rooms).map(|room| format!("room-{room}")).collect();
     while said < messages + rooms {
@@ -52,7 +52,10 @@ fn main() {
         feed.clear();
         let begun = Instant::now();
         chat.apply(At { op, index: 0, time: op * 1_000_000 }, 1, &commands, &mut reply, &mut feed);
-        executing += if said > rooms { begun.elapsed().as_nanos() } else { 0 };
+        let took = begun.elapsed().as_nanos() as u64;
+        entries.extend((said > rooms).then_some(took));
+        // Each page that it changes is still to be written.
+        behind.extend((op > INTERVAL && op % INTERVAL == 1).then_some(took));
         if op.is_multiple_of(INTERVAL) {
             while !chat.forest().is_complete() {
                 steps.push(work(&mut chat, &mut blocks));
@@ -66,8 +69,12 @@ fn main() {
             (0..3).for_each(|_| steps.push(work(&mut chat, &mut blocks)));
         }
     }
-    println!("{:.0} ns for each message", executing as f64 / messages as f64);
-    println!("freeze, ms: {}; step: {}", pauses(&mut freezes), pauses(&mut steps));
+    println!("{} ns for each message", entries.iter().sum::<u64>() / messages);
+    for (what, mut nanos) in
+        [("entry", entries), ("freeze", freezes), ("entry behind", behind), ("step", steps)]
+    {
+        println!("{what:>12}, ms: {}", pauses(&mut nanos));
+    }
 }
 
 /// A message of 100 bytes under a key of its own.

@@ -17,6 +17,9 @@ use crate::wire::codec::Reader;
 pub const AHEAD: usize = 16;
 const LINES: usize = 4;
 
+/// Rooms in a line of the cache. With more messages than these lines, all rooms are cleared sooner than those that were spoken in.
+const ROOMS_OF_LINE: usize = 8;
+
 /// No place.
 const NONE: u32 = u32::MAX;
 
@@ -76,12 +79,15 @@ impl Memtable {
         self.arena.len()
     }
 
-    /// Forgets all.
+    /// Forgets all. Commits wait for it, at each freeze.
     pub fn clear(&mut self) {
-        self.arena.clear();
-        for place in self.places.drain(..) {
-            self.rooms[place.key.room as usize] = (NONE, NONE);
+        if self.places.len() > self.rooms.len() / ROOMS_OF_LINE {
+            self.rooms.fill((NONE, NONE));
+        } else {
+            self.places.iter().for_each(|place| self.rooms[place.key.room as usize] = (NONE, NONE));
         }
+        self.arena.clear();
+        self.places.clear();
         self.index.clear();
     }
 
@@ -214,8 +220,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_table_is_a_sorted_map(rooms in prop::collection::vec(0u32..6, 0..200)) {
-            let mut table = Memtable::new(6, 4, 10);
+        fn a_table_is_a_sorted_map(rooms in prop::collection::vec(0u32..6, 0..200), silent in 0u32..1_600) {
+            let mut table = Memtable::new(6 + silent, 4, 10);
             for round in 0..2 {
                 let (mut model, mut heads) = (BTreeMap::new(), [round * 7_u64; 6]);
                 for (time, room) in rooms.iter().enumerate() {
@@ -241,7 +247,7 @@ mod tests {
                 let nobody = Key { room: 0, seq: 999 };
                 prop_assert!(table.get(nobody).is_none());
                 table.clear();
-                prop_assert!(table.is_empty() && table.first(0).is_none());
+                prop_assert!(table.is_empty() && table.rooms.iter().all(|room| *room == (NONE, NONE)));
             }
         }
     }
