@@ -15,8 +15,10 @@ use crate::wire::entry::{Digest, EntryHeader};
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Interval {
     now: Extent,
-    /// Bytes that an entry has of late; zero: there was none.
-    late: u64,
+    /// Bytes of the last entry, and running means of the last 8 and the last 64; zero: there was none.
+    last: u64,
+    recent: u64,
+    usual: u64,
 }
 
 /// Entries, and all their bytes.
@@ -30,7 +32,8 @@ impl Interval {
     /// The next entry belongs to it; says whether it is the last one.
     pub(super) fn ends_with(&mut self, entry: &EntryHeader, layout: &Layout) -> bool {
         let size = u64::from(entry.size.get());
-        self.late = if self.late == 0 { size } else { (7 * self.late + size) / 8 };
+        let mean = |mean: u64, of: u64| if mean == 0 { size } else { ((of - 1) * mean + size).div_ceil(of) };
+        (self.last, self.recent, self.usual) = (size, mean(self.recent, 8), mean(self.usual, 64));
         self.now.ops += 1;
         self.now.bytes += size;
         let ends = self.now.ops >= layout.interval() || self.now.bytes >= layout.interval_bytes();
@@ -38,6 +41,11 @@ impl Interval {
             self.now = Extent::default();
         }
         ends
+    }
+
+    /// Whether the last entry is larger by half than usual: requests have gathered, as they do when commits are late.
+    pub(super) fn is_crowded(&self) -> bool {
+        2 * self.last > 3 * self.usual
     }
 
     /// As much of `whole` as has passed of the interval: by ops or by bytes, whichever is further.
@@ -50,7 +58,7 @@ impl Interval {
     pub(super) fn ops_until(&self, layout: &Layout, point: impl Fn(u64) -> u64) -> u64 {
         let ops = point(layout.interval()).saturating_sub(self.now.ops);
         let bytes = point(layout.interval_bytes()).saturating_sub(self.now.bytes);
-        ops.min(bytes.div_ceil(self.late.max(1)))
+        ops.min(bytes.div_ceil(self.recent.max(1)))
     }
 }
 

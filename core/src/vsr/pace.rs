@@ -1,10 +1,11 @@
 //! The pace of a checkpoint's work: how much of it a turn may do. It changes nothing but time (I34).
 //!
-//! The one law: **an entry brings its own share of the work, and no more**: as much as it takes of seven eighths of the
-//! interval. So no commit waits for much, and when the next checkpoint is due nothing is left for which all would wait.
+//! The one law: **an entry brings its own share of the work**: as much as it takes of seven eighths of the interval. So no
+//! commit waits for much, and when the next checkpoint is due nothing is left for which all would wait.
 //!
-//! What has passed of the interval counts, never a forecast of its length. Entries grow when commits are late; work that
-//! hurried because of that would make them later still (`docs/performance.md`, "Commits beside checkpoints").
+//! Entries grow when commits are late, and work would make them later still. So what has passed of the interval counts, never a
+//! forecast of its length; and the share of a crowded entry is *put off* until usual ones come, each of which makes up for as much
+//! as it brings (`docs/performance.md`, "Commits beside checkpoints").
 
 use core::time::Duration;
 
@@ -14,6 +15,10 @@ use crate::types::Instant;
 
 /// Of an interval. The rest is for work beyond what was expected, for the superblock, and for what is done between checkpoints.
 const EIGHTHS: u64 = 7;
+/// At most this part of the work is put off, so that it still ends within the interval.
+const PUT_OFF_SHARE: u64 = 16;
+/// Shares are counted in so many parts of a block: that of a small entry is less than one.
+const PARTS: u64 = 16;
 /// Nothing was executed for so long, and nothing is about to be: the work need not make room for it.
 const QUIET: Duration = Duration::from_millis(20);
 /// Nothing was executed for so long, whatever is about to be; or the work did nothing.
@@ -47,9 +52,11 @@ impl Gait {
 pub(super) struct Pace {
     /// The effort that it is expected to take.
     pub(super) expected: u64,
-    /// What the entries so far have brought of that, and when the last of them was executed.
+    /// What the entries so far have brought of that, in [`PARTS`], and when the last of them was executed.
     earned: u64,
     earned_at: Instant,
+    /// Of these parts, those that wait for a better moment.
+    put_off: u64,
     /// What it has taken, and when the last of that.
     spent: u64,
     spent_at: Instant,
@@ -57,12 +64,19 @@ pub(super) struct Pace {
 
 impl Pace {
     pub(super) fn begin(expected: u64, now: Instant) -> Self {
-        Self { expected, earned: 0, earned_at: now, spent: 0, spent_at: now }
+        Self { expected, earned: 0, earned_at: now, put_off: 0, spent: 0, spent_at: now }
     }
 
     /// An entry was executed, and `interval` has counted it.
     pub(super) fn earn(&mut self, interval: &Interval, layout: &Layout, now: Instant) {
-        (self.earned, self.earned_at) = (interval.passed(layout, self.expected * 8) / EIGHTHS, now);
+        let whole = self.expected * PARTS;
+        let share = (interval.passed(layout, whole * 8) / EIGHTHS).saturating_sub(self.earned);
+        self.put_off = if interval.is_crowded() {
+            (self.put_off + share).min(whole / PUT_OFF_SHARE)
+        } else {
+            self.put_off.saturating_sub(share)
+        };
+        (self.earned, self.earned_at) = (self.earned + share, now);
     }
 
     /// So many blocks were made or asked for.
@@ -81,16 +95,17 @@ impl Pace {
 
     /// Whether another block may be made or asked for.
     pub(super) fn allows(&self, gait: Gait) -> bool {
-        gait != Gait::Paced || self.spent <= self.earned
+        gait != Gait::Paced || self.spent * PARTS + self.put_off <= self.earned
     }
 
     pub(super) fn stands_still(&self, now: Instant) -> bool {
         now.since(self.spent_at) > STILL
     }
 
-    /// As much of `whole` as is done of the work.
+    /// As much of `whole` as is done of the work, or put off: no entry is to wait for what waits for entries (`room.rs`).
     pub(super) fn done(&self, whole: u64) -> u64 {
-        whole * self.spent.min(self.expected) / self.expected.max(1)
+        let all = self.expected * PARTS;
+        whole * (self.spent * PARTS + self.put_off).min(all) / all.max(1)
     }
 }
 
@@ -123,6 +138,7 @@ mod tests {
             while pace.allows(Gait::Paced) {
                 pace.spend(1, now);
             }
+            assert!(pace.done(EXPECTED) >= (pace.earned / PARTS).min(EXPECTED), "nothing is held back");
             pace.spent - before
         };
         entries.iter().flat_map(|(many, size)| core::iter::repeat_n(*size, *many)).map(share).collect()
@@ -136,8 +152,23 @@ mod tests {
 
     /// Commits were late, and requests have gathered.
     #[test]
-    fn a_few_large_entries_do_not_make_the_work_hurry() {
-        assert_eq!(shares(&[(500, 3_000), (20, 100_000), (100, 3_000)]), [1; 620]);
+    fn the_shares_of_crowded_entries_are_made_up_for_by_those_that_follow() {
+        let shares = shares(&[(500, 3_000), (20, 100_000), (100, 3_000)]);
+        assert_eq!(shares, [&[1; 500][..], &[0; 20], &[2; 20], &[1; 80]].concat());
+    }
+
+    #[test]
+    fn an_entry_is_crowded_if_it_is_larger_by_half_than_usual() {
+        let last = |size| shares(&[(100, 4_000), (1, size)])[100];
+        assert_eq!([last(6_000), last(6_100)], [1, 0]);
+    }
+
+    /// Each entry is crowded here, by those before it.
+    #[test]
+    fn no_more_than_a_sixteenth_is_put_off() {
+        let growing: Vec<_> = (0..300).map(|nth| (1, (100.0 * 1.02_f64.powi(nth)) as u32)).collect();
+        let shares = shares(&[&[(100, 60)], &growing[..]].concat());
+        assert_eq!(shares, [&[1; 100][..], &[0; EXPECTED as usize / 16], &[1; 76]].concat());
     }
 
     #[test]

@@ -34,8 +34,8 @@ fn blocks_are_made_in_the_measure_of_ops_so_that_seven_eighths_of_the_interval_a
     let expected = stored.one.work_under_way().unwrap().expected;
     for ops in 1..=6 {
         stored.settle();
-        // A step may make two.
-        let share = expected * ops / 14 + 1;
+        // These entries are crowded by the small ones that the story begins with: a sixteenth is put off. A step may make two.
+        let share = (expected * 16 * ops / 14 - expected) / 16 + 1;
         assert!((share..=share + 1).contains(&made(&mut stored)), "{share} of {expected}");
         stored.execute_next();
     }
