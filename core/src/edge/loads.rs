@@ -31,8 +31,8 @@ impl Edge {
             subscriptions = subscriptions.max(client.subscriptions.len());
             queued = queued.max(client.queued);
         }
-        let (waiting, sent) = self.session.holds();
-        let (waiting_max, sent_max) = self.session.limits();
+        let (held, sent) = self.session.holds();
+        let (held_max, sent_max) = self.session.limits();
         let (heard, senders) = self.windows.holds();
         let load = |what, holds, limit| Load { what, holds, limit };
         [
@@ -40,7 +40,7 @@ impl Edge {
             load("commands in flight of a connection", in_flight, limits.inflight as usize),
             load("subscriptions of a connection", subscriptions, limits.subscriptions as usize),
             load("bytes that wait for a connection", queued, limits.unread()),
-            load("requests that wait for the window", waiting, waiting_max),
+            load("requests that are not answered", held, held_max),
             load("requests in flight to the shard", sent, sent_max),
             load("questions to the shard", self.reads.holds(), READS_MAX),
             load("replicas whose frames count once", heard, senders),

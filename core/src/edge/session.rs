@@ -108,6 +108,8 @@ pub(super) struct Session {
     pub(super) replicas: Vec<ReplicaId>,
     members: u32,
     window: usize,
+    /// Requests that are held at most, wherever they are: those that were sent wait again after an eviction.
+    held_max: usize,
     request_max: usize,
     /// Commands of one request: its outcomes must fit a reply.
     commands_max: usize,
@@ -159,6 +161,8 @@ pub(super) enum Answered {
 impl Session {
     pub(super) fn new(config: &super::EdgeConfig) -> Self {
         let window = usize::from(config.limits.window.max(1));
+        // Those in flight, those that wait, and one that is being filled.
+        let held_max = (1 + WAITING_WINDOWS) * window + 1;
         Self {
             cluster: config.cluster,
             shard: config.shard,
@@ -166,6 +170,7 @@ impl Session {
             replicas: config.replicas.clone(),
             members: 0,
             window,
+            held_max,
             request_max: config.limits.request as usize,
             commands_max: COMMANDS_MAX.min(config.limits.request as usize / OUTCOME),
             primary: ReplicaId(0),
@@ -183,7 +188,7 @@ impl Session {
             in_vain: 0,
             next_number: 1,
             filling: None,
-            waiting: VecDeque::with_capacity(WAITING_WINDOWS * window + 1),
+            waiting: VecDeque::with_capacity(held_max),
             sent: VecDeque::with_capacity(window),
             spare: Vec::new(),
         }
@@ -233,14 +238,14 @@ impl Session {
         self.sent.len()
     }
 
-    /// Requests that wait for the window, and those in flight.
+    /// Requests that are not answered, and of these those in flight.
     pub(super) fn holds(&self) -> (usize, usize) {
-        (self.waiting.len(), self.sent.len())
+        (usize::from(self.filling.is_some()) + self.waiting.len() + self.sent.len(), self.sent.len())
     }
 
-    /// The most of both. One more may wait: the one that was being filled.
+    /// The most of both.
     pub(super) fn limits(&self) -> (usize, usize) {
-        (WAITING_WINDOWS * self.window + 1, self.window)
+        (self.held_max, self.window)
     }
 
     /// Appends a command to the request that is being filled; false when there is no room for it anywhere.
@@ -262,6 +267,10 @@ impl Session {
             self.close_filling(None);
         }
         if self.filling.is_none() {
+            // Each registration closes the one that is being filled, however many wait.
+            if self.waiting.len() > WAITING_WINDOWS * self.window {
+                return false;
+            }
             let Some(mut draft) = pool.draft(self.request_max) else { return false };
             draft.resize(REQUEST_HEADER);
             let waiters = self.spare.pop().unwrap_or_default();
@@ -617,5 +626,46 @@ impl Session {
             self.begin_search(now);
             self.ping(now, effects);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::super::{EdgeConfig, EdgeLimits};
+    use super::*;
+    use crate::types::TenantId;
+
+    /// More edges than sessions, and a shard in trouble: each takes the other's place before anything is answered.
+    #[test]
+    fn who_is_evicted_again_and_again_holds_no_more_requests_for_it() {
+        let limits = EdgeLimits::for_shard(4096, 2);
+        let (pool, now) = (Pool::lazy(&limits.pool_classes(0)), Instant::default());
+        let mut session = Session::new(&EdgeConfig {
+            cluster: ClusterId(1),
+            edge: EdgeId(1),
+            shard: ShardId(1),
+            replicas: vec![ReplicaId(0)],
+            tokens: Vec::new(),
+            demo: false,
+            limits,
+            hears_once: false,
+        });
+        let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
+        let waiter = Waiter { connection: ConnectionId(1), id: 1, what: Waiting::RoomOpen };
+        let (mut taken, mut effects) = (Vec::new(), EdgeEffects::new());
+        for op in 1..=12_u64 {
+            taken.push(session.push(&open, waiter, now, &pool));
+            session.on_deadline(now, &pool, &mut effects);
+            let (mut registered, mut evicted) =
+                (session.frame(Command::Reply), session.frame(Command::Eviction));
+            (registered.header.b, evicted.header.a) = (op.into(), op.into());
+            assert!(matches!(session.on_reply(&registered, now), Answered::Registered { .. }));
+            session.turn_ended(now, &pool, &mut effects);
+            session.on_eviction(&evicted, now);
+        }
+        assert_eq!(taken, [&[true; 5][..], &[false; 7]].concat(), "two windows wait, and one more");
+        assert_eq!((session.holds(), session.limits()), ((5, 0), (7, 2)));
     }
 }
