@@ -245,6 +245,8 @@ pub struct Timing {
     pub patient: bool,
     /// For so many ops it waits at most.
     pub progress: usize,
+    /// The healing waits until the log has wrapped so often.
+    pub wraps: u32,
     /// After the healing one of those that a quorum can do without stays away until the others' logs have gone on without it.
     pub latecomer: bool,
 }
@@ -256,6 +258,7 @@ impl Timing {
             troubled_birth: chance("birth", TROUBLED_BIRTH),
             patient: chance("patience", PATIENT),
             progress: 12,
+            wraps: 0,
             latecomer: chance("late", LATECOMER),
         }
     }

@@ -65,7 +65,7 @@ macro_rules! switches {
 }
 
 /// Groups come before their parts: what is turned off as a whole need not be tried in parts.
-pub const OFF: [Switch; 65] = switches! {
+pub const OFF: [Switch; 66] = switches! {
     "frames" |drawn| drawn.frames = None;
     "partitions" |drawn| drawn.partitions = None;
     "edges-apart" |drawn| drawn.apart = None;
@@ -94,6 +94,7 @@ pub const OFF: [Switch; 65] = switches! {
     "outsider" |drawn| drawn.outsider = None;
     "troubled-birth" |drawn| drawn.timing.troubled_birth = false;
     "patient" |drawn| drawn.timing.patient = false;
+    "wraps" |drawn| drawn.timing.wraps = 0;
     "hears-once" |drawn| drawn.hears_once = false;
     "clocks" |drawn| drawn.clocks = None;
     "breaks" |drawn| drawn.breaks = None;

@@ -21,6 +21,12 @@ const LAST_NEWS: Duration = Duration::from_secs(5);
 const SETTLED: Duration = Duration::from_millis(600);
 /// How often the run looks whether its users are done.
 const LOOK: Duration = Duration::from_millis(50);
+/// A world whose log has yet to wrap often enough is in trouble for so many times as long as was drawn, at most.
+const OVERTIME: u32 = 10;
+/// Not if nothing was executed for so long: too many are gone, and only the healing brings them back.
+const STANDSTILL: Duration = Duration::from_secs(6);
+/// Calls that its users have left meanwhile, at each look.
+const CALLS_LEFT: u32 = 64;
 
 /// Runs one seed of a plan. A panic in the system under test unwinds through here; nothing is shared with other
 /// runs, so that catching it is sound.
@@ -31,7 +37,7 @@ pub fn run(plan: &Plan, seed: u64, observer: &mut Observer<'_>) -> RunReport {
 /// Runs the world of a recipe; perhaps somebody watches.
 pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Option<Tell<'a>>) -> RunReport {
     let drawn = recipe.drawn();
-    let (faulty_for, lease) = (drawn.faulty_for, drawn.shape.session_lease);
+    let lease = drawn.shape.session_lease;
     // A replayed ping of an edge that is gone renews its lease: the last of them must be through.
     let echo = drawn.frames.as_ref().map_or(Duration::ZERO, |frames| *frames.replay_after.end());
     let mut world = World::new(drawn, recipe.dice, observer);
@@ -41,14 +47,7 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
     }
     world.begin_users();
     world.begin_trouble_in_time();
-    let end = world.now.after(faulty_for);
-    while !world.stopped
-        && !world.healed
-        && world.now < end
-        && (!world.users.are_done() || world.is_drilling())
-    {
-        world.run_until(world.now.after(LOOK).min(end));
-    }
+    world.live_in_trouble();
     if !world.healed {
         world.heal();
     }
@@ -109,6 +108,32 @@ impl World<'_> {
             self.run_until(self.now.after(Duration::from_millis(2)));
         }
         self.begin_trouble();
+    }
+
+    /// Until the time is over or users are done; but they go on, and trouble with them, until the log has wrapped as often as it is to.
+    fn live_in_trouble(&mut self) {
+        let faulty_for = self.drawn.faulty_for;
+        let (end, latest) = (self.now.after(faulty_for), self.now.after(faulty_for * OVERTIME));
+        let ops = (self.drawn.timing.wraps * self.drawn.shape.wal_slots) as usize;
+        let (mut executed, mut executed_at) = (0, self.now);
+        while !self.stopped && !self.healed {
+            if self.executed() > executed {
+                (executed, executed_at) = (self.executed(), self.now);
+            }
+            if executed < ops && self.now < latest.min(executed_at.after(STANDSTILL)) {
+                let left = self.users.left.max(CALLS_LEFT);
+                self.users.left = left;
+                self.run_until(self.now.after(LOOK));
+                if self.now > end {
+                    // What was left when the time was over is for the healed shard, as in every other world.
+                    self.users.left = left;
+                }
+            } else if self.now < end && (!self.users.are_done() || self.is_drilling()) {
+                self.run_until(self.now.after(LOOK).min(end));
+            } else {
+                break;
+            }
+        }
     }
 
     /// The sessions of edges that the primary has.

@@ -110,6 +110,8 @@ const RETURN: (Ppm, RangeInclusive<Duration>) =
 const LATE: Duration = Duration::from_secs(2);
 /// So long trouble waits, where it does.
 const PATIENCE: Duration = Duration::from_millis(600);
+/// The same where the time is over and the log has yet to wrap (`run.rs`): that much trouble has let it go on too slowly.
+const OVERTIME_PATIENCE: Duration = Duration::from_secs(5);
 /// How often a crash looks for somebody whose disk may be harmed: what is wrong there is found, and repaired, at the start.
 const AT_VICTIMS: Ppm = 600_000;
 
@@ -181,7 +183,10 @@ impl World<'_> {
         let (executed, until) = self.calm;
         if self.executed() > executed || self.now >= until {
             let more = self.random.index(self.drawn.timing.progress);
-            self.calm = (self.executed() + more, self.now.after(PATIENCE));
+            let is_overtime =
+                self.drawn.timing.wraps > 0 && self.now > Instant(0).after(self.drawn.faulty_for);
+            let patience = if is_overtime { OVERTIME_PATIENCE } else { PATIENCE };
+            self.calm = (self.executed() + more, self.now.after(patience));
             return false;
         }
         let later = self.soon(PATIENCE / 30);

@@ -39,7 +39,7 @@ fn every_plan_ends_in_quiet_and_with_all_buffers_home() {
 
 #[test]
 fn h33_logs_of_long_worlds_wrap_dozens_of_times_before_the_healing() {
-    let mut wraps = [0, 1, 2, 3, 4, 5, 6].map(|seed| {
+    let wraps = [0, 1, 2, 3, 4, 5, 6].map(|seed| {
         let mut executed = 0;
         run(&Plan::LONG, seed, &mut |seen| {
             match seen.what {
@@ -51,8 +51,7 @@ fn h33_logs_of_long_worlds_wrap_dozens_of_times_before_the_healing() {
         });
         executed / u64::from(Plan::LONG.draw(seed).shape.wal_slots)
     });
-    wraps.sort_unstable();
-    assert!(wraps[3] >= 24, "{wraps:?}");
+    assert!(wraps.iter().all(|wraps| *wraps >= 24), "{wraps:?}");
 }
 
 /// Views change when something is wrong, and nothing is (H17, H18, H19).

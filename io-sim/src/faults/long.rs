@@ -9,6 +9,8 @@ use crate::random::Random;
 /// Blocks that no retention frees in an old shard: its table of keys is full, and its history has more levels. A small grid
 /// without these stays full for ever; `format` makes none that is so small.
 const GROWN: u32 = 60;
+/// Two dozen, in each world.
+const WRAPS: u32 = 24;
 
 /// The same world with a tiny log, users who say more and one thing at a time, and trouble that lasts until they are done.
 pub(super) fn stretch(mut drawn: Drawn, seed: u64) -> Drawn {
@@ -24,5 +26,6 @@ pub(super) fn stretch(mut drawn: Drawn, seed: u64) -> Drawn {
     drawn.work.think = ms(4..=12, &mut random) * drawn.work.users.into();
     drawn.faulty_for *= 15;
     (drawn.timing.patient, drawn.timing.progress) = (true, 6 * usize::from(interval));
+    drawn.timing.wraps = WRAPS;
     drawn
 }
