@@ -1,4 +1,4 @@
-//! What checkpoints add to commits, in open loops from light load to the most that the machine takes.
+//! What checkpoints add to commits, in open loops at several rates and at full load.
 
 use std::thread::sleep;
 
@@ -10,32 +10,41 @@ use crate::{CALM_RUNS, REST, Shard, median};
 const RATES: [u64; 5] = [2_000, 10_000, 20_000, 30_000, 45_000];
 /// Of a run: three intervals or more.
 const SECONDS: u64 = 15;
+/// Messages of a run at full load: about as long.
+const FULL: u64 = 1_200_000;
+
 /// In all runs together.
 pub fn messages() -> u64 {
-    RATES.iter().sum::<u64>() * SECONDS * CALM_RUNS
+    (RATES.iter().sum::<u64>() * SECONDS + FULL) * CALM_RUNS
 }
 
 impl Shard<'_> {
-    /// A row for each rate. They take turns, because hosts drift.
+    /// A row for each rate, and one for a closed loop. They take turns, because hosts drift.
     pub fn rates(&mut self) -> Value {
         let (rates, rounds) = if self.plan.full { (&RATES[..], CALM_RUNS) } else { (&RATES[..1], 1) };
-        if self.plan.full {
-            sleep(REST);
-        }
-        let mut runs = vec![Vec::new(); rates.len()];
+        let open = rates.iter().map(|rate| (("--rate", *rate), rate * SECONDS));
+        let loads: Vec<_> = open.chain([(("--windows", self.plan.window), FULL)]).collect();
+        let mut runs = vec![Vec::new(); loads.len()];
         for round in 1..=rounds {
-            eprintln!("open loops, round {round} of {rounds}");
-            for (rate, runs) in rates.iter().zip(&mut runs) {
-                let messages = if self.plan.full { rate * SECONDS } else { 100 };
-                runs.push(self.bench(&[("--messages", messages), ("--rate", *rate), ("--runs", 1)]));
+            eprintln!("commits beside checkpoints, round {round} of {rounds}");
+            if self.plan.full {
+                sleep(REST);
+            }
+            for ((load, messages), runs) in loads.iter().zip(&mut runs) {
+                let messages = if self.plan.full { *messages } else { 100 };
+                runs.push(self.bench(&[("--messages", messages), *load, ("--runs", 1)]));
                 self.messages += messages;
             }
         }
-        let row = |(rate, runs): (&u64, &Vec<Value>)| {
+        let row = |(nth, runs): (usize, &Vec<Value>)| {
             let (beside, between) = medians(runs);
-            json!({"rate": rate, "beside_checkpoints": beside, "between_checkpoints": between})
+            let acks = median(runs.iter().map(|run| run["acks_per_second"].as_f64().expect("a rate")));
+            json!({
+                "rate": rates.get(nth), "acks_per_second": acks,
+                "beside_checkpoints": beside, "between_checkpoints": between,
+            })
         };
-        rates.iter().zip(&runs).map(row).collect()
+        runs.iter().enumerate().map(row).collect()
     }
 }
 
@@ -59,7 +68,8 @@ pub fn tell(rows: &Value) {
         };
         let (beside, between) = (ms("beside_checkpoints"), ms("between_checkpoints"));
         let shown = |times: [f64; 3]| times.map(|time| format!("{time:5.1}")).join(" / ");
-        let (rate, added) = (row["rate"].to_string(), beside[2] - between[2]);
+        let rate = row["rate"].as_u64().map_or("full load".into(), |rate| rate.to_string());
+        let added = beside[2] - between[2];
         println!("{rate:>11} {:>29} {:>25} {added:>+16.1}", shown(beside), shown(between));
     }
 }
