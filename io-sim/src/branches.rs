@@ -118,7 +118,8 @@ impl World<'_> {
     }
 
     pub(crate) fn strike_at_branch(&mut self, place: Place, whom: Whom, how: How) {
-        let last = self.now > Instant(0).after(self.drawn.faulty_for / 3) && self.random.chance(LAST);
+        let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.is_young();
+        let last = may_end && self.random.chance(LAST);
         // Mostly what was decided there is left to itself.
         if !last || self.random.chance(400_000) {
             self.strike(place, whom, how);

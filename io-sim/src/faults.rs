@@ -314,7 +314,8 @@ impl Drawn {
     /// Whether processes end by themselves, and so come back by themselves; otherwise a script does both.
     #[must_use]
     pub fn somebody_falls(&self) -> bool {
-        self.crashes.is_some() || !self.aims.is_empty() || self.depositions.is_some()
+        // Who ends in a stall or of a failed flush is away until the healing: but a log that is to wrap can't wait for that.
+        self.crashes.is_some() || !self.aims.is_empty() || self.depositions.is_some() || self.timing.wraps > 0
     }
 }
 

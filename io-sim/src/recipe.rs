@@ -371,7 +371,8 @@ mod tests {
 
     #[test]
     fn every_switch_turns_something_off_and_nothing_grows() {
-        let seeds = || (0..300).map(|seed| Recipe::of(&Plan::SWARM, seed));
+        let seeds =
+            || (0..300).map(|seed| Recipe::of(&Plan::SWARM, seed)).chain([Recipe::of(&Plan::LONG, 0)]);
         for (at, switch) in OFF.iter().enumerate() {
             let turned = seeds().any(|whole| {
                 let less = Recipe { off: [at].into(), ..whole.clone() };

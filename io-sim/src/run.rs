@@ -114,13 +114,12 @@ impl World<'_> {
     fn live_in_trouble(&mut self) {
         let faulty_for = self.drawn.faulty_for;
         let (end, latest) = (self.now.after(faulty_for), self.now.after(faulty_for * OVERTIME));
-        let ops = (self.drawn.timing.wraps * self.drawn.shape.wal_slots) as usize;
         let (mut executed, mut executed_at) = (0, self.now);
         while !self.stopped && !self.healed {
             if self.executed() > executed {
                 (executed, executed_at) = (self.executed(), self.now);
             }
-            if executed < ops && self.now < latest.min(executed_at.after(STANDSTILL)) {
+            if self.is_young() && self.now < latest.min(executed_at.after(STANDSTILL)) {
                 let left = self.users.left.max(CALLS_LEFT);
                 self.users.left = left;
                 self.run_until(self.now.after(LOOK));
@@ -134,6 +133,11 @@ impl World<'_> {
                 break;
             }
         }
+    }
+
+    /// Whether the log has yet to wrap as often as it is to before the healing.
+    pub(crate) fn is_young(&self) -> bool {
+        self.executed() < (self.drawn.timing.wraps * self.drawn.shape.wal_slots) as usize
     }
 
     /// The sessions of edges that the primary has.

@@ -183,8 +183,7 @@ impl World<'_> {
         let (executed, until) = self.calm;
         if self.executed() > executed || self.now >= until {
             let more = self.random.index(self.drawn.timing.progress);
-            let is_overtime =
-                self.drawn.timing.wraps > 0 && self.now > Instant(0).after(self.drawn.faulty_for);
+            let is_overtime = self.is_young() && self.now > Instant(0).after(self.drawn.faulty_for);
             let patience = if is_overtime { OVERTIME_PATIENCE } else { PATIENCE };
             self.calm = (self.executed() + more, self.now.after(patience));
             return false;
