@@ -93,6 +93,12 @@ impl Repair {
         self.in_vain = (missing, if op == missing { times + 1 } else { 1 });
         self.attempts += 1;
     }
+
+    /// Whether this op was asked for in vain so often that a checkpoint past it has to do.
+    fn has_given_up(&self, missing: u64) -> bool {
+        let (sought, times) = self.in_vain;
+        sought == missing && times > ATTEMPTS
+    }
 }
 
 impl<M: Machine> Replica<M> {
@@ -553,6 +559,7 @@ impl<M: Machine> Replica<M> {
             acked.log = Some((header.b.get(), header.op.get()));
             acked.lag = self.commit_max.saturating_sub(header.op.get());
         }
+        self.yield_to_checkpoint(header.a.get(), effects);
         if header.flags.get() & 1 == 0 {
             return;
         }
@@ -568,8 +575,7 @@ impl<M: Machine> Replica<M> {
         }
         let missing = self.first_missing();
         // Nobody's log holds it any more; or whoever's does can't read it, and the state past it will do.
-        let (sought, times) = self.repair.in_vain;
-        let given_up = sought == missing && times > ATTEMPTS;
+        let given_up = self.repair.has_given_up(missing);
         let nowhere = header.b.get() > missing && !self.may_be_had(missing);
         let lost = (nowhere || given_up) && header.a.get() >= missing;
         if header.view.get() != self.view || !lost {
@@ -581,6 +587,19 @@ impl<M: Machine> Replica<M> {
         } else if self.is_primary() && self.view_change.asked() <= self.view {
             // Who can't execute what is committed can't lead (H20, H34).
             self.abdicate(Abdication::Behind, effects);
+        }
+    }
+
+    /// Primary to be: nobody gives what is missing, and a peer has a checkpoint past it. That one can lead, and nobody is to wait
+    /// out all the patience for this view (H20). (Found by the simulator: seed 21225015774.)
+    fn yield_to_checkpoint(&mut self, checkpoint: u64, effects: &mut Effects) {
+        if !self.view_change.is_repairing() || self.view_change.asked() > self.view {
+            return;
+        }
+        let missing = self.first_missing();
+        if checkpoint >= missing && self.repair.has_given_up(missing) {
+            self.mark(Mark::CantLead);
+            self.ask_view_change(self.view + 1, effects);
         }
     }
 

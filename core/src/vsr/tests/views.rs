@@ -284,6 +284,17 @@ fn h20_who_can_neither_hold_nor_execute_the_chosen_log_asks_for_the_next_view() 
 }
 
 #[test]
+fn h20_who_lacks_what_only_a_checkpoint_has_asks_for_the_next_view() {
+    for (in_vain, checkpoint, asked) in [(9, 1, 5), (8, 1, 0), (9, 0, 0)] {
+        let mut one = choosing(0);
+        hear_log(&mut one, 9, 9, true);
+        (0..in_vain).for_each(|_| one.on_repair_timer(&mut vec![]));
+        one.on_ping(IDS[2], &frame!(one, Ping, a = checkpoint), &mut vec![]);
+        assert_eq!(one.view_change.asked(), asked, "{in_vain} times, checkpoint {checkpoint}");
+    }
+}
+
+#[test]
 fn h12_no_log_is_chosen_of_which_no_header_would_be_left() {
     let mut one = choosing(0);
     hear_log(&mut one, 9, 0, false);
