@@ -390,7 +390,7 @@ impl Shape {
 
     fn draw(random: &mut Random, seed: u64) -> Self {
         let pipeline = random.within(1..=8);
-        let wal_most = *random.pick(&[16, 32, 64, 64]);
+        let wal_most = *random.pick(&[16, 16, 32, 64]);
         let replicas = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7]);
         let majority = replicas / 2 + 1;
         // Two copies at least, and of most shapes the majority.
