@@ -23,7 +23,7 @@ Plans:
   safety    crashes, aimed faults, power cuts and damaged disks in every world; all is healed at the end
   liveness  partitions, bad links and pauses in every world; a minority stays broken at the end
   storage   crashes, power cuts, slow and damaged disks; the network is sound
-  long      the trouble of the swarm, while tiny logs wrap dozens of times; a seed costs six times as much
+  long      the trouble of the swarm, while tiny logs wrap dozens of times; a seed costs eight times as much
   network   frames, partitions, links, pauses; no process ends
   members   an operator changes the members in every world, while primaries are cut off
   edge      edges end, connections of users break, some users send garbage

@@ -1,4 +1,4 @@
-//! Three replica processes and two edges on loopback, and what an operator or a bad day does to them.
+//! Replica processes, three as a rule, and two edges on loopback, and what an operator or a bad day does to them.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -55,10 +55,10 @@ pub struct Links {
 impl Links {
     fn new(peers: &[SocketAddr]) -> Self {
         let dial = |from: usize| {
-            (0..REPLICAS).map(|to| (from < to).then(|| Proxy::to(peers[to]))).collect::<Vec<_>>()
+            (0..peers.len()).map(|to| (from < to).then(|| Proxy::to(peers[to]))).collect::<Vec<_>>()
         };
         Self {
-            replicas: (0..REPLICAS).map(dial).collect(),
+            replicas: (0..peers.len()).map(dial).collect(),
             edges: (0..EDGES).map(|_| peers.iter().map(|peer| Proxy::to(*peer)).collect()).collect(),
         }
     }
@@ -114,6 +114,8 @@ pub struct Member {
 
 pub struct Cluster {
     pub folder: PathBuf,
+    /// How many replicas it began with.
+    founders: usize,
     /// What `format` and `edge` take for `--size`.
     size: &'static str,
     /// Within what time replicas read all of their files again, as `start` takes it.
@@ -146,10 +148,10 @@ fn list(addresses: impl IntoIterator<Item = SocketAddr>) -> String {
 
 impl Cluster {
     /// `proxied`: all links go through proxies, which costs time, so only where links are at fault.
-    pub fn start(name: &str, proxied: bool, size: &'static str, scrub_cycle: &'static str) -> Self {
+    pub fn start(name: &str, founders: usize, proxied: bool, size: &'static str, scrub_cycle: &'static str) -> Self {
         let folder = std::env::temp_dir().join(format!("tigerchat-faults-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
-        let addresses: Vec<SocketAddr> = (0..REPLICAS).map(|_| free_port()).collect();
+        let addresses: Vec<SocketAddr> = (0..founders).map(|_| free_port()).collect();
         let printed = tigerchat().args(["token", "tester"]).output().unwrap().stdout;
         let printed = String::from_utf8(printed).unwrap();
         let after =
@@ -159,6 +161,7 @@ impl Cluster {
             links: proxied.then(|| Links::new(&addresses)),
             key: sealed_with(size, &folder),
             folder,
+            founders,
             size,
             scrub_cycle,
             addresses,
@@ -167,8 +170,8 @@ impl Cluster {
             edge_processes: Vec::new(),
             token: after("token"),
         };
-        for replica in 0..REPLICAS {
-            this.format(replica, &[]);
+        for replica in 0..founders {
+            this.format(replica, &["--replicas", &founders.to_string()]);
             this.replicas.push(None);
             this.start_replica(replica);
         }
@@ -203,9 +206,9 @@ impl Cluster {
     }
 
     pub fn start_replica(&mut self, replica: usize) {
-        let peers = list((0..REPLICAS).map(|to| {
+        let peers = list((0..self.founders).map(|to| {
             match &self.links {
-                Some(links) => links.replicas[replica.min(REPLICAS - 1)][to]
+                Some(links) => links.replicas[replica.min(self.founders - 1)][to]
                     .as_ref()
                     .map_or(self.addresses[to], Proxy::address),
                 None => self.addresses[to],
@@ -219,7 +222,7 @@ impl Cluster {
         File::create(self.checkpoints_of(replica)).unwrap();
         shell.arg("--tell-checkpoints").arg(self.checkpoints_of(replica));
         shell.args(["--scrub-cycle", self.scrub_cycle]);
-        if replica < REPLICAS {
+        if replica < self.founders {
             shell.args(["--peers", &peers]);
         } else {
             shell.args(["--listen", &self.addresses[replica].to_string()]);

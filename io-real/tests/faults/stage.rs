@@ -44,7 +44,7 @@ pub struct Outcome {
 
 impl Stage {
     fn start(row: &Row) -> Self {
-        let cluster = Cluster::start(row.name, row.proxied, "dev", row.scrub_cycle);
+        let cluster = Cluster::start(row.name, REPLICAS, row.proxied, "dev", row.scrub_cycle);
         let traffic = Traffic::start(&cluster);
         let (standing, measured) = (Standing::default(), Measured::default());
         Self { cluster, traffic, standing, in_flight: Vec::new(), measured }

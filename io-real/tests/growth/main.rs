@@ -37,12 +37,13 @@ use cluster::{Cluster, REPLICAS, SCRUB_CYCLE};
 use traffic::Client;
 
 const HELP: &str = "\
-cargo xtask growth [--json] [--plot] [--rates] [--messages N] [--rooms N] [--window N]
+cargo xtask growth [--json] [--plot] [--rates [--alone]] [--messages N] [--rooms N] [--window N]
 
   --messages  so many in all [default: 20000000]; looked at are 1, 5, 10, 20, 50 million and the last
   --rooms     in so many rooms [default: 100000]
   --window    so many in flight [default: 1024]
   --rates     nothing but what checkpoints add to commits at several rates, once the messages are there
+  --alone     these on a shard of one replica: no other takes its core, and no quorum hides its pauses
   --json      one object for scripts, on standard output
   --plot      write docs/growth.json (the same object, after each look) and docs/growth.svg (curves)
 
@@ -72,7 +73,8 @@ const PATIENCE: Duration = Duration::from_secs(900);
 struct Plan {
     full: bool,
     json: bool,
-    rates_alone: bool,
+    only_rates: bool,
+    replicas: usize,
     /// Where figures and curves are written.
     plot: Option<PathBuf>,
     messages: u64,
@@ -84,7 +86,8 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String
     let mut plan = Plan {
         full: false,
         json: false,
-        rates_alone: false,
+        only_rates: false,
+        replicas: REPLICAS,
         plot: None,
         messages: 4_000,
         rooms: 50,
@@ -103,7 +106,8 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String
             "--full" => {
                 plan = Plan { full: true, messages: 20_000_000, rooms: 100_000, window: 1024, ..plan }
             }
-            "--rates" => plan.rates_alone = true,
+            "--rates" => plan.only_rates = true,
+            "--alone" => plan.replicas = 1,
             "--json" => plan.json = true,
             "--messages" => plan.messages = number("--messages")?,
             "--rooms" => plan.rooms = number("--rooms")?,
@@ -112,6 +116,9 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String
             other if plan.full => return Err(format!("unknown option {other}\n\n{HELP}")),
             _ => {}
         }
+    }
+    if plan.replicas < REPLICAS && !plan.only_rates {
+        return Err("expected --rates beside --alone: all else needs a backup".into());
     }
     Ok(Some(plan))
 }
@@ -133,7 +140,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let mut shard = Shard::start(&plan, "growth");
-    if plan.rates_alone {
+    if plan.only_rates {
         shard.bench(&[("--messages", plan.messages), ("--windows", plan.window), ("--runs", 1)]);
         match shard.rates() {
             rows if plan.json => println!("{}", json!({"rates": rows})),
@@ -198,7 +205,7 @@ fn make_room(plan: &Plan) -> Result<(), String> {
     }
     let disk = rustix::fs::statvfs(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let messages = plan.messages + if plan.full { rates::messages() } else { 0 };
-    let (free, needed) = (disk.f_bavail * disk.f_frsize, messages * BYTES_EACH * REPLICAS as u64);
+    let (free, needed) = (disk.f_bavail * disk.f_frsize, messages * BYTES_EACH * plan.replicas as u64);
     if free < needed {
         let mib = |bytes: u64| bytes >> 20;
         let why = format!("expected {} MiB free, found {}: set TMPDIR, or say less", mib(needed), mib(free));
@@ -271,7 +278,7 @@ struct Shard<'a> {
 impl<'a> Shard<'a> {
     fn start(plan: &'a Plan, name: &str) -> Self {
         let size = if plan.full { "standard" } else { "dev" };
-        let cluster = Cluster::start(name, false, size, SCRUB_CYCLE);
+        let cluster = Cluster::start(name, plan.replicas, false, size, SCRUB_CYCLE);
         std::fs::write(cluster.folder.join("token"), &cluster.token).unwrap();
         let empty = taken(&cluster.file(0));
         // There is service when a client is answered.
