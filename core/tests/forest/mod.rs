@@ -5,6 +5,7 @@ mod filling;
 mod levels;
 mod named;
 mod pinned;
+mod seldom;
 mod sought;
 mod world;
 

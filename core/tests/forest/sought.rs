@@ -64,16 +64,15 @@ fn what_is_erased_at_the_border_of_an_index_is_gone_and_nothing_else() {
         }
     }
     assert!(borders.len() >= 10, "{borders:?}");
-    for part in borders.chunks(8) {
-        for Key { room, seq } in part {
-            world.step(Do::Erase { room: *room, back: world.model.head(*room) - seq }).unwrap();
-        }
+    // Each by itself: the next one would have the same part written anew, and mend what this one left wrong.
+    for Key { room, seq } in borders {
+        world.step(Do::Erase { room, back: world.model.head(room) - seq }).unwrap();
         let checkpoint = world.checkpoint().unwrap();
         world.check_blocks();
         assert!(open(&world.disk, shape(), checkpoint).tree() == world.forest.tree());
-        for room in 0..2 {
-            world.check_page(room, 0, Direction::Up, u32::MAX);
-        }
+    }
+    for room in 0..2 {
+        world.check_page(room, 0, Direction::Up, u32::MAX);
     }
 }
 

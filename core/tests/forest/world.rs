@@ -18,6 +18,8 @@ use super::disk::{Dice, Disk};
 
 pub(crate) const ROOMS: u32 = 6;
 pub(crate) const SLOTS: u32 = 200;
+/// No work takes so many, in however small parts it is done.
+const TURNS_MAX: usize = 50_000;
 
 /// Blocks of one sector, levels of two runs: everything happens within a few hundred messages.
 pub(crate) fn shape() -> ForestShape {
@@ -128,6 +130,8 @@ pub(crate) struct World {
     pub(crate) waits: usize,
     /// Blocks that the work under way, or the last one, was given.
     pub(crate) given: Vec<BlockRef>,
+    /// Blocks that the last work which was [completed](Self::complete) was expected to make, and to read.
+    pub(crate) expected: [u64; 2],
 }
 
 /// The power went.
@@ -150,6 +154,7 @@ impl World {
             submitted: Vec::new(),
             reads_ahead: false,
             waits: 0,
+            expected: [0; 2],
             given: Vec::new(),
         }
     }
@@ -216,10 +221,13 @@ impl World {
 
     /// Works until the checkpoint that was begun is durable.
     pub(crate) fn finish(&mut self) -> Result<(), PowerCut> {
-        while !self.forest.is_complete() && !self.forest.is_due() {
+        for _ in 0..TURNS_MAX {
+            if self.forest.is_complete() || self.forest.is_due() {
+                return Ok(());
+            }
             self.turn()?;
         }
-        Ok(())
+        panic!("the work of checkpoint {} does not end", self.forest.number());
     }
 
     /// Ends the interval and works until its checkpoint is durable.
@@ -231,6 +239,7 @@ impl World {
     /// Works until the checkpoint that is due is durable.
     pub(crate) fn complete(&mut self) -> Result<Checkpoint, PowerCut> {
         self.forest.begin();
+        self.expected = [self.forest.work_expected(), self.forest.reads_expected()];
         self.finish()?;
         self.name();
         Ok(self.forest.newest().expect("it was made"))
@@ -326,6 +335,7 @@ impl World {
         };
         Self {
             given: Vec::new(),
+            expected: [0; 2],
             forest,
             disk,
             cache,

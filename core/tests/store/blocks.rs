@@ -204,6 +204,18 @@ fn as_many_neighbours_stay_in_a_cache_as_it_was_made_for() {
     }
 }
 
+/// Nothing is forgotten while a set has an empty frame, whichever set it is; then the oldest goes.
+#[test]
+fn each_set_of_a_cache_has_its_own_hand() {
+    let reference = |address| BlockRef { address, digest: Digest::ZERO };
+    let mut cache = Cache::new(24, SECTOR);
+    (0..27).for_each(|address| cache.put(reference(address), &address.to_le_bytes()));
+    for address in 0..27 {
+        let found = cache.get(&reference(address)).map(<[u8]>::to_vec);
+        assert_eq!(found, (address >= 3).then(|| address.to_le_bytes().to_vec()), "{address}");
+    }
+}
+
 /// The hand goes round: of what nobody asked for again since, each block goes in its turn.
 #[test]
 fn a_cache_forgets_what_was_not_asked_for_in_the_order_in_which_it_came() {

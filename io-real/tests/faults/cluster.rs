@@ -148,7 +148,13 @@ fn list(addresses: impl IntoIterator<Item = SocketAddr>) -> String {
 
 impl Cluster {
     /// `proxied`: all links go through proxies, which costs time, so only where links are at fault.
-    pub fn start(name: &str, founders: usize, proxied: bool, size: &'static str, scrub_cycle: &'static str) -> Self {
+    pub fn start(
+        name: &str,
+        founders: usize,
+        proxied: bool,
+        size: &'static str,
+        scrub_cycle: &'static str,
+    ) -> Self {
         let folder = std::env::temp_dir().join(format!("tigerchat-faults-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let addresses: Vec<SocketAddr> = (0..founders).map(|_| free_port()).collect();

@@ -30,10 +30,6 @@ pub(super) struct Root {
 }
 
 impl Root {
-    pub(super) fn size(&self) -> usize {
-        4 + 4 * 8 + 2 * 4 + (self.manifest.len() + self.free_set.len()) * BLOCK_REF
-    }
-
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&VERSION.to_le_bytes());
         for number in [self.number, self.op, self.manifest_size, self.free_set_size] {

@@ -368,10 +368,12 @@ impl Forest {
             free_set_size: work.stream.len() as u64,
             free_set: core::mem::take(&mut work.free_set),
         };
-        if root.size() > self.shape.grid.body_max() {
+        work.stream.clear();
+        root.encode(&mut work.stream);
+        if work.stream.len() > self.shape.grid.body_max() {
             return Err(WorkError::Full);
         }
-        let reference = self.writer.make(Kind::Root, |out| root.encode(out))?;
+        let reference = self.writer.make(Kind::Root, |out| out.extend_from_slice(&work.stream))?;
         (work.manifest, work.free_set) = (root.manifest, root.free_set);
         work.stage = Stage::Finish { root: reference };
         Ok(())

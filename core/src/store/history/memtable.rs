@@ -251,4 +251,24 @@ mod tests {
             }
         }
     }
+
+    /// Nobody else would notice if these looked at nothing: it would only be slower.
+    #[test]
+    fn what_is_looked_at_beforehand_is_what_will_be_needed() {
+        let mut table = Memtable::new(3, 4, 10);
+        for at in 0..40_u8 {
+            let content: Vec<u8> = (0..200_u8).map(|byte| byte.wrapping_mul(at) ^ at).collect();
+            table.append(&record(u32::from(at % 2), 6 + u64::from(at / 2), 0, &content));
+        }
+        let (mut cursor, mut seen) = (Cursor::default(), 0);
+        for _ in 0..AHEAD {
+            let mut bytes = Vec::new();
+            table.next(&mut cursor).unwrap().encode(&mut bytes);
+            seen = bytes.iter().step_by(64).take(LINES).fold(seen, |seen, byte| seen ^ byte);
+        }
+        assert_eq!(table.look_ahead(Cursor::default()), seen);
+        while table.next(&mut cursor).is_some() {}
+        assert_eq!(table.look_ahead(cursor), 0);
+        assert_eq!(table.glance(Key { room: 1, seq: 25 }), 25 ^ 1);
+    }
 }

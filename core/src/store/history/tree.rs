@@ -207,7 +207,7 @@ impl Tree {
                 let merged = of_run.saturating_mul(fan_out as u64);
                 let behind = newer.saturating_add(of_run.saturating_mul(level.runs.len() as u64));
                 // Where room was scarce more may wait than there should: then a level gets shorter with each merge.
-                let least = (merged - merged / 4).max(1);
+                let least = merged - merged / 4;
                 let due =
                     number.saturating_add(merged.saturating_mul(BEHIND).saturating_sub(behind).max(least));
                 level.job = Some(Job::new(Purpose::Merge, due, inputs, number));
