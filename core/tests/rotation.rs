@@ -69,11 +69,14 @@ fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_ke
         let before = seen(&cluster, at, &Key::new(1));
         assert!(count(&before, is_valid) > 40 && !is_rotating(&cluster, at));
         begin(&mut cluster, at);
-        let mut passed = Duration::ZERO;
+        // Until it serves: behind a request that was lost no other is answered.
+        let mut passed = Duration::from_millis(200);
+        cluster.pass(passed);
         while is_rotating(&cluster, at) {
             // Ops go on, and with them checkpoints.
             if passed.as_millis().is_multiple_of(200) {
-                cluster.publish(121 + passed.as_millis() as u64 / 200);
+                cluster.ping();
+                cluster.publish(121 + passed.as_millis() as u64 / 200).expect("acknowledged");
             }
             cluster.pass(Duration::from_millis(20));
             passed += Duration::from_millis(20);
@@ -87,6 +90,9 @@ fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_ke
         assert_eq!(count(&after, |found| *found == Found::Corrupt), 0);
         let blank = |found: &(&Found, &Found)| *found.1 == Found::Blank && *found.0 != Found::Blank;
         assert_eq!(before.iter().zip(&after).filter(blank).count(), 0, "blank is never written");
+        // Under the new key alone.
+        cluster.publish(9_000).expect("acknowledged");
+        cluster.pass(Duration::from_millis(600));
         let state = cluster.state(at);
         cluster.crash(at);
         cluster.start(at);

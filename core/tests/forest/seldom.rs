@@ -3,9 +3,10 @@
 use tigerchat_core::store::forest::{Forest, ForestShape, Standing, WorkError};
 use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::grid::block::{self, BlockRef, Kind};
-use tigerchat_core::store::history::job::{Input, Step, Verdict};
+use tigerchat_core::store::history::job::{Input, Job, Purpose, Step, Verdict};
 use tigerchat_core::store::history::run::Run;
 use tigerchat_core::store::history::tree::{Level, Tree};
+use tigerchat_core::store::pages::PageLog;
 
 use super::world::{Do, ROOMS, World, shape};
 
@@ -53,13 +54,41 @@ fn two_runs() -> World {
     world
 }
 
+/// Two runs, filtered for checkpoints 1 and 2.
+#[test]
+fn a_sweep_takes_the_runs_that_are_older_than_the_last_cut_until_they_hold_all_that_is_dead() {
+    let tree = two_runs().forest.tree().clone();
+    let records = tree.records() / 2;
+    let swept = |dead, cut| {
+        let mut tree = Tree { dead, cut, ..tree.clone() };
+        assert_eq!(tree.plan(3, 4, false, 100), None);
+        tree.levels[0].job.as_ref().map_or(0, |job| job.inputs.len())
+    };
+    assert_eq!([1, 2, 3].map(|cut| swept(records + 1, cut)), [0, 1, 2]);
+    assert_eq!([records / 2, records / 2 + 1, records].map(|dead| swept(dead, 3)), [0, 1, 1]);
+    // Where they are being merged, that merge does it.
+    let hurried = |cut| Tree { dead: records, cut, ..tree.clone() }.plan(3, 2, false, 100);
+    assert_eq!([1, 2].map(hurried), [None, Some(0)]);
+}
+
+/// Two runs that are to become one for checkpoint 3 and those that follow.
+fn merge_of(world: &World) -> Job {
+    let mut tree = world.forest.tree().clone();
+    tree.plan(3, 2, false, 1);
+    tree.levels[0].job.take().expect("two runs are merged")
+}
+
+#[test]
+fn h60_a_sweep_of_an_earlier_build_that_was_due_at_once_is_not_done_at_once() {
+    let job = Job { purpose: Purpose::Sweep { place: 0 }, due: 3, ..merge_of(&two_runs()) };
+    assert_eq!((job.quota(4), Job { due: 4, ..job.clone() }.quota(4)), (1, job.remaining()));
+}
+
 /// A bug of some replica, which its peers take over with its blocks.
 #[test]
 fn h38_a_merge_of_runs_that_have_the_same_message_ends_with_an_error() {
     let mut world = two_runs();
-    let mut tree = world.forest.tree().clone();
-    tree.plan(3, 2, false, 1);
-    let mut job = tree.levels[0].job.take().expect("two runs are merged");
+    let mut job = merge_of(&world);
     job.inputs[1] = Input { run: job.inputs[0].run.clone(), consumed: 0 };
     let (mut step, first) = (Step::new(&job, 9, 0), job.inputs[0].run.entries[0].reference);
     for _ in &job.inputs {
@@ -95,4 +124,31 @@ fn an_index_takes_72_bytes_of_memory_for_a_block_and_12_for_a_room() {
         );
     }
     assert_eq!(world.forest.index_memory(), world.forest.tree().runs().map(Run::memory).sum::<usize>());
+}
+
+/// A block of pages has their count, and of each its number and its bytes.
+#[test]
+fn a_block_holds_as_many_pages_as_fit_and_no_more() {
+    let grid = shape().grid;
+    for page in 8..=grid.body_max() / 2 {
+        let (pages, bytes) = (PageLog::capacity(&grid, page), |pages| 4 + pages * (4 + page));
+        assert!((bytes(pages)..bytes(pages + 1)).contains(&grid.body_max()), "pages of {page} bytes");
+    }
+}
+
+/// A work that makes nothing else leaves the very first block to its wipe.
+#[test]
+fn h48_a_wipe_leaves_out_no_free_block() {
+    for quiet in 0..4 {
+        let mut world = World::new(shape(), 1, 8, false);
+        world.step(Do::Say { room: 0, size: 900 }).unwrap();
+        (0..=quiet).for_each(|_| _ = world.checkpoint().unwrap());
+        world.step(Do::Erase { room: 0, back: 0 }).unwrap();
+        world.checkpoint().unwrap();
+        world.step(Do::End).unwrap();
+        world.forest.begin();
+        let free = world.forest.high_water() - world.forest.free_set().used();
+        world.finish().unwrap();
+        assert_eq!(world.forest.writer().counts().blocks[Kind::Wiped as usize - 1], free);
+    }
 }

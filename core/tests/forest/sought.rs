@@ -38,6 +38,9 @@ fn a_time_is_found_wherever_it_falls() {
                     Ok(Sought::Seq(expected.max(first))),
                     "room {room} since {time} from {first}"
                 );
+                // Who has seen less of the room is told of no more.
+                let found = Seek::new(room, time, first, first).look(&world.forest.view(), &mut blocks);
+                assert_eq!(found, Ok(Sought::Seq(expected.clamp(first, first + 1))));
             }
         }
     }
@@ -76,6 +79,24 @@ fn what_is_erased_at_the_border_of_an_index_is_gone_and_nothing_else() {
     }
 }
 
+/// Opens a checkpoint of which the manifest has other bytes at some place, under digests that fit.
+fn open_changed(world: &World, checkpoint: Checkpoint, at: usize, bytes: &[u8]) -> Option<Forest> {
+    let (shape, mut payloads) = (world.forest.shape(), Vec::new());
+    let mut opening = Opening::new(shape.clone(), checkpoint);
+    while let Some(reference) = opening.wanted().first().copied() {
+        payloads.push((reference, world.disk.read(&reference).unwrap()));
+        opening.give(&payloads.last().unwrap().1).unwrap();
+    }
+    payloads[1].1[32 + at..][..bytes.len()].copy_from_slice(bytes);
+    let root = make_fit(&mut payloads, 1);
+    let mut opening = Opening::new(shape.clone(), Checkpoint { root, ..checkpoint });
+    while let Some(reference) = opening.wanted().first().copied() {
+        let (_, payload) = payloads.iter().find(|(known, _)| *known == reference)?;
+        opening.give(payload).ok()?;
+    }
+    opening.done()
+}
+
 /// Erasures that wait, a wipe that is to follow, a grid that is full: a restart knows of all. What can't be is refused.
 #[test]
 fn h38_a_manifest_says_what_can_be_and_is_believed_nothing_else() {
@@ -83,25 +104,9 @@ fn h38_a_manifest_says_what_can_be_and_is_believed_nothing_else() {
     let mut world = World::new(shape.clone(), 3, 8, false);
     (0..5).for_each(|_| world.step(Do::Say { room: ROOMS - 1, size: 100 }).unwrap());
     let empty = world.checkpoint().unwrap();
-    let mut payloads = Vec::new();
-    let mut opening = Opening::new(shape.clone(), empty);
-    while let Some(reference) = opening.wanted().first().copied() {
-        payloads.push((reference, world.disk.read(&reference).unwrap()));
-        opening.give(&payloads.last().unwrap().1).unwrap();
-    }
     // Behind a version and two empty lists lie: where a wipe is u64, whether another follows, what the next interval may
     // bring, and the highest block that was ever in use u64.
-    let changed = |at: usize, value: u64, bytes: usize| -> Option<Forest> {
-        let mut lying = payloads.clone();
-        lying[1].1[32 + at..32 + at + bytes].copy_from_slice(&value.to_le_bytes()[..bytes]);
-        let root = make_fit(&mut lying, 1);
-        let mut opening = Opening::new(shape.clone(), Checkpoint { root, ..empty });
-        while let Some(reference) = opening.wanted().first().copied() {
-            let (_, payload) = lying.iter().find(|(known, _)| *known == reference)?;
-            opening.give(payload).ok()?;
-        }
-        opening.done()
-    };
+    let changed = |at, value: u64, bytes| open_changed(&world, empty, at, &value.to_le_bytes()[..bytes]);
     assert!(changed(0, 1, 4).is_some() && changed(0, 2, 4).is_none(), "of another version");
     let [no, yes, neither] = [0, 1, 2].map(|flag| changed(20, flag, 1).map(|forest| forest.is_wiping()));
     assert_eq!((no, yes, neither), (Some(false), Some(true), None));
@@ -114,4 +119,6 @@ fn h38_a_manifest_says_what_can_be_and_is_believed_nothing_else() {
     let forest = open(&world.disk, shape, checkpoint);
     let waiting: Vec<u64> = forest.view().erased[0].iter().map(|key| key.seq).collect();
     assert_eq!(waiting, [3, 4, 5]);
+    let in_room = |room: u32| open_changed(&world, checkpoint, 8, &room.to_le_bytes()).is_some();
+    assert!(in_room(0) && !in_room(ROOMS), "of a room that there is not");
 }

@@ -438,6 +438,10 @@ impl World {
         let body = self.forest.shape().grid.body_max();
         let bound = 2 * self.forest.tree().runs().count() + bytes / (body * 3 / 4);
         assert!(page.blocks as usize <= bound, "{} blocks for {bytes} bytes", page.blocks);
+        let is_on_disk = |seq: &u64| {
+            self.forest.view().memory.iter().all(|table| table.get(Key { room, seq: *seq }).is_none())
+        };
+        assert!(page.blocks > 0 || !seqs.iter().any(is_on_disk), "blocks are counted");
         page.blocks
     }
 

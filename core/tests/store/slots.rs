@@ -142,3 +142,15 @@ fn a_sector_has_the_bytes_that_its_format_says() {
         assert!(sector == [&payload[..], &Digest::of(&covered).0[..16], &trailer].concat(), "{size} bytes");
     }
 }
+
+/// Two entries of one slot may end in the same bytes. Nothing of the newer one was acknowledged before all of it was written.
+#[test]
+fn h24_a_sector_of_another_write_tears_an_entry_though_it_says_the_same() {
+    let body = [3; PAYLOAD];
+    let header = header(&body);
+    for other in [Stamp { op: 5, ..STAMP }, Stamp { view: 1, ..STAMP }] {
+        let mut mixed = slot(other, &header, &body);
+        mixed[..SECTOR].copy_from_slice(&slot(STAMP, &header, &body)[..SECTOR]);
+        assert_eq!(look(&mixed).0, SlotFound::Torn { op: STAMP.op, view: STAMP.view }, "{other:?}");
+    }
+}

@@ -235,3 +235,10 @@ fn h23_a_new_file_says_that_nothing_was_done_yet() {
         assert_eq!(found, Found::Valid(stamp));
     }
 }
+
+/// Replicas of many builds compare these before they begin together.
+#[test]
+fn h39_sizes_and_beginning_are_told_as_other_builds_tell_them() {
+    let file = superblock(1, 0);
+    assert_eq!((file.config.sizes(), file.beginning()), (5_878, 7_918_299_969_963_853_158));
+}

@@ -231,7 +231,6 @@ impl Forest {
             }
             Stage::Root => self.make_root(work)?,
             Stage::Finish { root } => {
-                self.trailer.clear();
                 self.trailer.extend(work.manifest.iter().chain(&work.free_set).chain([&root]));
                 self.newest = Some(Checkpoint { number: self.number, op: self.op, root });
                 return Ok(Standing::Complete);
@@ -338,7 +337,6 @@ impl Forest {
             self.writer.release(&reference);
         }
         self.high_water = self.high_water.max(self.writer.free.highest());
-        work.stream.clear();
         self.encode_manifest(&mut work.stream);
         work.manifest_size = work.stream.len() as u64;
         work.stage = Stage::Manifest;

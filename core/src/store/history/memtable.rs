@@ -257,7 +257,7 @@ mod tests {
     fn what_is_looked_at_beforehand_is_what_will_be_needed() {
         let mut table = Memtable::new(3, 4, 10);
         for at in 0..40_u8 {
-            let content: Vec<u8> = (0..200_u8).map(|byte| byte.wrapping_mul(at) ^ at).collect();
+            let content = Digest::of(&[at]).0[..31].repeat(7);
             table.append(&record(u32::from(at % 2), 6 + u64::from(at / 2), 0, &content));
         }
         let (mut cursor, mut seen) = (Cursor::default(), 0);
@@ -266,6 +266,7 @@ mod tests {
             table.next(&mut cursor).unwrap().encode(&mut bytes);
             seen = bytes.iter().step_by(64).take(LINES).fold(seen, |seen, byte| seen ^ byte);
         }
+        assert!(seen > 1 && table.len() == 40);
         assert_eq!(table.look_ahead(Cursor::default()), seen);
         while table.next(&mut cursor).is_some() {}
         assert_eq!(table.look_ahead(cursor), 0);
