@@ -204,7 +204,7 @@ fn make_room(plan: &Plan) -> Result<(), String> {
         }
     }
     let disk = rustix::fs::statvfs(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let messages = plan.messages + if plan.full { rates::messages() } else { 0 };
+    let messages = plan.messages + if plan.full { rates::messages(plan) } else { 0 };
     let (free, needed) = (disk.f_bavail * disk.f_frsize, messages * BYTES_EACH * plan.replicas as u64);
     if free < needed {
         let mib = |bytes: u64| bytes >> 20;

@@ -4,7 +4,7 @@ use std::thread::sleep;
 
 use serde_json::{Value, json};
 
-use crate::{CALM_RUNS, REST, Shard, median};
+use crate::{CALM_RUNS, Plan, REST, Shard, median};
 
 /// Messages a second.
 const RATES: [u64; 5] = [2_000, 10_000, 20_000, 30_000, 45_000];
@@ -12,10 +12,16 @@ const RATES: [u64; 5] = [2_000, 10_000, 20_000, 30_000, 45_000];
 const SECONDS: u64 = 15;
 /// Messages of a run at full load: about as long.
 const FULL: u64 = 1_200_000;
+/// The same where nothing else is measured. All 1,024 in flight are late together, so of fewer p99.9 is the one longest stall.
+const FULL_LONG: u64 = 6_000_000;
+
+fn at_full_load(plan: &Plan) -> u64 {
+    if plan.only_rates { FULL_LONG } else { FULL }
+}
 
 /// In all runs together.
-pub fn messages() -> u64 {
-    (RATES.iter().sum::<u64>() * SECONDS + FULL) * CALM_RUNS
+pub fn messages(plan: &Plan) -> u64 {
+    (RATES.iter().sum::<u64>() * SECONDS + at_full_load(plan)) * CALM_RUNS
 }
 
 impl Shard<'_> {
@@ -23,7 +29,8 @@ impl Shard<'_> {
     pub fn rates(&mut self) -> Value {
         let (rates, rounds) = if self.plan.full { (&RATES[..], CALM_RUNS) } else { (&RATES[..1], 1) };
         let open = rates.iter().map(|rate| (("--rate", *rate), rate * SECONDS));
-        let loads: Vec<_> = open.chain([(("--windows", self.plan.window), FULL)]).collect();
+        let loads: Vec<_> =
+            open.chain([(("--windows", self.plan.window), at_full_load(self.plan))]).collect();
         let mut runs = vec![Vec::new(); loads.len()];
         for round in 1..=rounds {
             eprintln!("commits beside checkpoints, round {round} of {rounds}");
