@@ -152,3 +152,22 @@ fn h48_a_wipe_leaves_out_no_free_block() {
         assert_eq!(world.forest.writer().counts().blocks[Kind::Wiped as usize - 1], free);
     }
 }
+
+/// A digest is longer than a short content: a full block becomes two, and the full block of the index that names them too.
+#[test]
+fn h48_an_erasure_may_make_two_of_a_block_of_the_index() {
+    let mut world = World::new(shape(), 1, 8, false);
+    (0..3_200).for_each(|_| world.step(Do::Say { room: 0, size: 9 }).unwrap());
+    world.checkpoint().unwrap();
+    let blocks = |world: &World| {
+        let run = world.forest.tree().runs().next().expect("that of the interval");
+        (run.entries.len(), run.index.len())
+    };
+    let (entries, index) = blocks(&world);
+    (3_190..3_199).for_each(|back| world.step(Do::Erase { room: 0, back }).unwrap());
+    world.checkpoint().unwrap();
+    assert_eq!(blocks(&world), (entries + 1, index + 1));
+    let mut world = world.restart();
+    world.check_blocks();
+    world.check_reads(5);
+}

@@ -121,4 +121,5 @@ fn h38_a_manifest_says_what_can_be_and_is_believed_nothing_else() {
     assert_eq!(waiting, [3, 4, 5]);
     let in_room = |room: u32| open_changed(&world, checkpoint, 8, &room.to_le_bytes()).is_some();
     assert!(in_room(0) && !in_room(ROOMS), "of a room that there is not");
+    assert!(open_changed(&world, checkpoint, 24, &3_u64.to_le_bytes()).is_none(), "the first one twice");
 }
