@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::{CLUSTER, Cluster, EDGE, SCRUB_CYCLE, SHARD, replica, say};
+use crate::grid::taken;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{Address, TenantId};
 use tigerchat_core::vsr::machine::Machine as _;
@@ -399,11 +400,6 @@ fn h41_a_replica_that_restarts_says_again_that_it_is_clean_once_it_has_looked() 
 #[test]
 fn a_wipe_passes_over_what_was_given_back_to_the_file_system() {
     let (mut cluster, _, _, _) = with_secret(1);
-    let taken = |cluster: &Cluster| {
-        let begins = usize::try_from(cluster.config.layout.hot_size()).unwrap();
-        let blocks = cluster.outside[0].disk[begins..].chunks(cluster.config.layout.grid().block_bytes());
-        blocks.filter(|block| block.iter().any(|byte| *byte != 0)).count()
-    };
     let say_all = |cluster: &mut Cluster, numbers: std::ops::Range<u64>| {
         for number in numbers {
             cluster.ping();
@@ -413,17 +409,16 @@ fn a_wipe_passes_over_what_was_given_back_to_the_file_system() {
         }
     };
     say_all(&mut cluster, 3_000..3_600);
-    let most = taken(&cluster);
+    let most = taken(&cluster, 0);
     let retain = Retain { tenant: TenantId(1), room: "", user: "operator", messages: Some(5), age_s: None };
     insist(&mut cluster, &[ChatCommand::Retain(retain)]);
     say_all(&mut cluster, 4_000..4_150);
-    let left = taken(&cluster);
+    let left = taken(&cluster, 0);
     assert!(left * 2 < most, "{left} of {most} blocks are left");
     let (of, key) = (cluster.key(5_000), cluster.key(5_001));
     let said = insist(&mut cluster, &[say(of, "regretted")])[0];
     let done = insist(&mut cluster, &[erase(key, of, said.epoch, said.seq, true)])[0];
     assert_eq!(done.error, None);
-
     until_clean(&mut cluster, done.op, 200);
-    assert!(taken(&cluster) * 2 < most, "{} blocks after the wipe, {left} before", taken(&cluster));
+    assert!(taken(&cluster, 0) * 2 < most, "{} blocks after the wipe, {left} before", taken(&cluster, 0));
 }

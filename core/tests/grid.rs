@@ -714,6 +714,13 @@ fn h34_a_checkpoint_that_can_not_be_made_is_taken_over_though_more_was_executed_
     assert_eq!(cluster.state(1), cluster.state(0));
 }
 
+/// Blocks of a replica's grid that take room on its disk.
+pub(crate) fn taken(cluster: &Cluster, at: usize) -> usize {
+    let begins = usize::try_from(cluster.config.layout.hot_size()).unwrap();
+    let blocks = cluster.outside[at].disk[begins..].chunks(cluster.config.layout.grid().block_bytes());
+    blocks.filter(|block| block.iter().any(|byte| *byte != 0)).count()
+}
+
 /// What a shard needed once and does not need any more is the file system's again, until the shard grows.
 #[test]
 fn room_that_retention_has_made_goes_back_to_the_file_system() {
@@ -735,11 +742,6 @@ fn room_that_retention_has_made_goes_back_to_the_file_system() {
         let (tenant, messages) = (TenantId(1), Some(messages));
         let retain = Retain { tenant, room: "", user: "operator", messages, age_s: None };
         assert_eq!(cluster.request(&[ChatCommand::Retain(retain)]).expect("answered")[0].error, None);
-    };
-    let taken = |cluster: &Cluster, at: usize| {
-        let begins = usize::try_from(cluster.config.layout.hot_size()).unwrap();
-        let blocks = cluster.outside[at].disk[begins..].chunks(cluster.config.layout.grid().block_bytes());
-        blocks.filter(|block| block.iter().any(|byte| *byte != 0)).count()
     };
     say_many(&mut cluster, 900);
     let most = taken(&cluster, 0);

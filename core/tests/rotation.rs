@@ -69,7 +69,7 @@ fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_ke
         let before = seen(&cluster, at, &Key::new(1));
         assert!(count(&before, is_valid) > 40 && !is_rotating(&cluster, at));
         begin(&mut cluster, at);
-        // Until it serves: behind a request that was lost no other is answered.
+        // Until it serves again.
         let mut passed = Duration::from_millis(200);
         cluster.pass(passed);
         while is_rotating(&cluster, at) {

@@ -10,7 +10,7 @@ use tigerchat_core::store::pages::PageLog;
 
 use super::world::{Do, ROOMS, World, shape};
 
-/// Of a file of standard sizes that is so from 32 GiB on. Here blocks are held back, so that few lie as far apart.
+/// A file of standard sizes may have one from 32 GiB on, if its free blocks are scattered. Here blocks are held back, so that few lie as far apart.
 #[test]
 fn h38_a_free_set_of_several_blocks_is_written_and_opened_whole() {
     let grid = GridShape { blocks_max: 40_000, ..shape().grid };
