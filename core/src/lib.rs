@@ -18,6 +18,7 @@ pub mod errors;
 pub mod io;
 pub mod node;
 pub mod pool;
+mod prefetch;
 mod replay;
 pub mod sha256;
 pub mod store;

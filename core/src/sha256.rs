@@ -112,10 +112,10 @@ impl Pieces {
     }
 
     #[must_use]
-    pub fn finalize(self) -> [u8; 32] {
+    pub fn finalize(&self) -> [u8; 32] {
         let bytes = &self.bytes[..self.len];
-        match self.before {
-            Some(before) => before.chain_update(bytes).finalize(),
+        match &self.before {
+            Some(before) => before.clone().chain_update(bytes).finalize(),
             None => Sha256::digest(bytes),
         }
     }

@@ -12,6 +12,7 @@ use crate::repository::{Outcome, root, verdict};
 /// What core may stand on, directly or not. A name is added here after a look at what it does without `std`.
 const ALLOWED: &[&str] = &[
     "block-buffer",
+    "branches",
     "cfg-if",
     "cpufeatures",
     "crossbeam-queue",

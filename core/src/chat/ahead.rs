@@ -1,51 +1,42 @@
 //! Looking ahead: what the next commands of an entry will ask memory for is asked for at once.
 //!
-//! The one law: **nothing follows from it but time.** It reads and decides nothing; a wrong guess costs a moment.
+//! The one law: **nothing follows from it but time.** It changes and decides nothing; a wrong guess costs a moment.
 //!
 //! Where rooms are many, what a publish touches is in no cache: the room, its rows, its place in the memtable, its key's
-//! place. A command that comes to one after the other waits for memory at each. Loads of which none needs the other's
-//! answer are under way together, so each kind is fetched for several commands in a row:
+//! place. A command that comes to one after the other waits for memory at each. What needs no answer of the other can be
+//! under way together, so each kind is [prefetched](crate::prefetch) for several commands in a row:
 //!
 //! ```text
 //!  one by one     room ──▶ rows ──▶ places ──▶ room ──▶ rows ──▶ places ──▶ ...
 //!  ahead          room room room room ──▶ rows rows rows rows ──▶ places ...       then all commands, from the cache
 //! ```
 
-use core::hint::black_box;
-
 use super::{Chat, tables};
-use crate::store::history::Key as HistoryKey;
-use crate::wire::chat::{Command, Publish};
-use crate::wire::codec::Reader;
+use crate::prefetch::prefetch;
+use crate::wire::chat::Command;
 
 /// Commands that are looked at together: about as many loads as a core has under way.
 pub(super) const AHEAD: usize = 16;
 
 impl Chat {
-    /// The next commands are about to be executed.
-    pub(super) fn look_ahead(&self, commands: &[u8]) {
-        let mut reader = Reader::new(commands);
-        let mut next = [None; AHEAD];
-        for next in &mut next {
-            let Ok(Command::Publish(publish)) = Command::decode(&mut reader) else { break };
-            let Publish { tenant, room, user, key, .. } = publish;
-            *next = Some((self.rooms.hash(tenant, room.as_bytes()), tenant, user, key));
+    /// These commands are about to be executed.
+    pub(super) fn look_ahead(&self, commands: &[Option<Command<'_>>; AHEAD]) {
+        let publishes = commands.each_ref().map(|command| {
+            let Some(Command::Publish(publish)) = command else { return None };
+            let room = self.rooms.prefetch(publish.tenant, publish.room);
+            Some((room, self.dedup.prefetch_author(publish.tenant, publish.user), &publish.key))
+        });
+        let rooms = publishes.map(|publish| {
+            let (room, author, key) = publish?;
+            let id = self.rooms.guess(room)?;
+            tables::prefetch_room(&self.forest, id, &self.limits);
+            self.forest.prefetch_room(id);
+            self.dedup.prefetch_key(id, author, key);
+            Some(id)
+        });
+        for id in rooms.into_iter().flatten() {
+            tables::room_name_bytes(&self.forest, id).inspect(|name| prefetch(*name));
+            self.forest.prefetch_newest(id);
         }
-        let mut rooms = [None; AHEAD];
-        for (room, (hash, tenant, user, key)) in rooms.iter_mut().zip(next.into_iter().flatten()) {
-            *room = self.rooms.guess(hash).map(|id| (id, tenant, user, key));
-        }
-        let mut seen = 0;
-        for (id, tenant, user, key) in rooms.into_iter().flatten() {
-            seen ^= u64::from(tables::glance(&self.forest, id));
-            seen ^= u64::from(self.dedup.glance(id, tenant, user, key));
-        }
-        for (id, ..) in rooms.into_iter().flatten() {
-            let seq = tables::room(&self.forest, id).head + 1;
-            // The name's bytes, and not the name: whether they are one needs an answer from memory for each.
-            let name = tables::room_name_bytes(&self.forest, id).and_then(|name| name.first().copied());
-            seen ^= self.forest.glance(HistoryKey { room: id, seq }) ^ u64::from(name.unwrap_or(0));
-        }
-        black_box(seen);
     }
 }

@@ -21,6 +21,7 @@ use super::names::UserName;
 use super::rooms::RoomId;
 use super::tables;
 use crate::errors::ErrorCode;
+use crate::prefetch::prefetch;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::chat::Key;
@@ -180,10 +181,28 @@ impl Dedup {
         self.find_slot(room, author, key).map(|slot| &self.used[slot as usize])
     }
 
-    /// Looks where a key would be, for the sake of memory: see [`super::ahead`].
-    pub(super) fn glance(&self, room: RoomId, tenant: TenantId, name: &str, key: Key) -> bool {
-        let author = self.author(tenant, name);
-        author.is_some_and(|author| self.index.find(self.hash(room, author, &key.0), |_| true).is_some())
+    /// Where an author is looked for ([`super::ahead`]). Returns their hash.
+    pub(super) fn prefetch_author(&self, tenant: TenantId, name: &str) -> u32 {
+        let hash = self.author_hash(tenant, name.as_bytes());
+        self.author_index.prefetch(hash);
+        hash
+    }
+
+    /// The author whom this hash most likely is of, and where a key of theirs is looked for.
+    pub(super) fn prefetch_key(&self, room: RoomId, author_hash: u32, key: &Key) {
+        let Some(author) = self.author_index.guess(author_hash) else { return };
+        prefetch(&self.authors[author as usize]);
+        self.index.prefetch(self.hash(room, author, &key.0));
+    }
+
+    /// Where the key is in the index that leaves if this author goes on.
+    fn prefetch_leaving(&self, author: u32) {
+        let has_share = self.authors[author as usize].keys >= self.share;
+        if has_share || self.len() == self.limit {
+            let loser = if has_share { author } else { self.by_age[0] };
+            let used = &self.used[self.oldest(loser) as usize];
+            self.index.prefetch(self.hash(used.room.get(), loser, &used.key));
+        }
     }
 
     /// Remembers a key that is not in the table; older ones leave when there is no room.
@@ -223,6 +242,7 @@ impl Dedup {
         tables::put_used(forest, slot, &used);
         self.links[slot as usize] = Links::alone(&used);
         self.attach(slot);
+        self.prefetch_leaving(author);
     }
 
     /// Its message was erased: salt and digest go, since together they say whether a guess of the content is right. Of one that

@@ -7,6 +7,8 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
+use crate::prefetch::prefetch;
+
 /// A hash table of slots with a fixed capacity. The keys live in the table that owns it.
 pub(super) struct Index {
     /// `hash << 32 | slot + 1`; zero: empty. Linear probing.
@@ -32,6 +34,17 @@ impl Index {
             at = (at + 1) & self.mask;
         }
         None
+    }
+
+    /// Where this hash is looked for, and the cell behind it, which says whether there are more.
+    pub(super) fn prefetch(&self, hash: u32) {
+        let home = hash as usize & self.mask;
+        prefetch(&self.cells[home..=(home + 1).min(self.mask)]);
+    }
+
+    /// The slot that this hash most likely is of.
+    pub(super) fn guess(&self, hash: u32) -> Option<u32> {
+        self.find(hash, |_| true)
     }
 
     /// The caller has made sure that the key is not there and that the capacity is not used up.
@@ -87,9 +100,9 @@ impl Hash {
     pub(super) fn bytes(self, bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks::<8>();
         let hash = words.iter().fold(self, |hash, word| hash.number(u64::from_le_bytes(*word)));
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        hash.number(u64::from_le_bytes(last)).number(bytes.len() as u64)
+        // Not by way of memory: a word that was written in pieces is slow to read.
+        let last = rest.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte));
+        hash.number(last).number(bytes.len() as u64)
     }
 
     pub(super) fn finish(self) -> u32 {

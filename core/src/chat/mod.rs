@@ -254,17 +254,19 @@ impl Machine for Chat {
             self.passed(at.time);
         }
         let mut reader = Reader::new(commands);
+        let decode = || Command::decode(&mut reader).ok();
+        let mut decoded = core::iter::from_fn(decode).fuse().take(COMMANDS_MAX).peekable();
         let mut count = 0;
-        while !reader.is_empty() && (count as usize) < COMMANDS_MAX {
-            if (count as usize).is_multiple_of(ahead::AHEAD) {
-                self.look_ahead(reader.rest());
+        while decoded.peek().is_some() {
+            let next = core::array::from_fn(|_| decoded.next());
+            self.look_ahead(&next);
+            for command in next.iter().flatten() {
+                let index = at.index.saturating_add(count);
+                let time = at.time.saturating_add(u64::from(index));
+                let turn = Turn { op: at.op, index, time, session };
+                self.execute(turn, command, feed).encode(reply).expect(NEVER_FULL);
+                count += 1;
             }
-            let Ok(command) = Command::decode(&mut reader) else { break };
-            let index = at.index.saturating_add(count);
-            let time = at.time.saturating_add(u64::from(index));
-            let turn = Turn { op: at.op, index, time, session };
-            self.execute(turn, &command, feed).encode(reply).expect(NEVER_FULL);
-            count += 1;
         }
         count
     }

@@ -52,9 +52,16 @@ impl Rooms {
         })
     }
 
-    /// The room that this [hash](Self::hash) most likely is of.
+    /// Where a room is looked for ([`super::ahead`]). Returns its hash.
+    pub(super) fn prefetch(&self, tenant: TenantId, name: &str) -> u32 {
+        let hash = self.hash(tenant, name.as_bytes());
+        self.index.prefetch(hash);
+        hash
+    }
+
+    /// The room that this hash most likely is of.
     pub(super) fn guess(&self, hash: u32) -> Option<RoomId> {
-        self.index.find(hash, |_| true)
+        self.index.guess(hash)
     }
 
     /// The next room, whose rows the caller writes or has read. Its name is valid and new, and there is room for it.
@@ -65,7 +72,7 @@ impl Rooms {
         id
     }
 
-    pub(super) fn hash(&self, tenant: TenantId, name: &[u8]) -> u32 {
+    fn hash(&self, tenant: TenantId, name: &[u8]) -> u32 {
         Hash::new(self.seed).number(u64::from(tenant.0)).bytes(name).finish()
     }
 }

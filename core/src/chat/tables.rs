@@ -16,6 +16,7 @@ use super::names::UserName;
 use super::retention::{MARK, Mark};
 use super::rooms::Room;
 use super::threads::{THREAD, ThreadRow};
+use crate::prefetch::prefetch;
 use crate::store::forest::Forest;
 use crate::store::pages::TableShape;
 use crate::store::sector::is_zero;
@@ -55,9 +56,6 @@ const COUNTER: usize = 4 + 8 + 8 + 4 + 4;
 /// Before the marks.
 const RULES: usize = 4 + 4;
 const TENANT: usize = 4 + RULES;
-
-/// Bytes that memory hands over at a time.
-const CACHE_LINE: usize = 64;
 
 /// Bytes of the largest row.
 pub(super) const ROW_MAX: usize = RULES + *MARKS.end() as usize * MARK;
@@ -198,11 +196,13 @@ pub(super) fn is_blank_behind_names(forest: &Forest, rooms: u32) -> bool {
     rest.all(is_zero)
 }
 
-/// Looks at all of what a message changes of its room's rows, so that it comes into the cache. What it returns means nothing.
-pub(super) fn glance(forest: &Forest, id: u32) -> u8 {
-    let row = forest.slot(ROOMS, id);
-    // Rows begin anywhere in a line, so the last byte may lie in one more.
-    row.iter().step_by(CACHE_LINE).chain(row.last()).fold(0, |seen, byte| seen ^ byte)
+/// What a message needs of its room's rows ([`super::ahead`]): its own, where its name begins, its rules and its newest mark.
+pub(super) fn prefetch_room(forest: &Forest, id: u32, limits: &Limits) {
+    prefetch(forest.slot(ROOMS, id));
+    prefetch(&forest.slot(ROOMS, id.saturating_sub(1))[ROOM_HEAD..ROOM]);
+    if limits.marks > 0 {
+        prefetch(&forest.slot(RETENTION, id)[..RULES + MARK]);
+    }
 }
 
 pub(super) fn put_used(forest: &mut Forest, slot: u32, used: &Used) {

@@ -125,6 +125,25 @@ fn error(outcome: Outcome) -> ErrorCode {
     outcome.error.unwrap()
 }
 
+/// Commands are decoded [several at a time](ahead::AHEAD), before the first of them is executed.
+#[test]
+fn commands_are_executed_up_to_one_that_can_not_be_read_and_no_more_than_a_request_may_have() {
+    let executed = |before: usize, between: &[u8]| {
+        let (mut world, mut one) = (World::new(Limits::tiny()), Vec::new());
+        Command::RoomOpen { tenant: TENANT, room: "a", user: "ann" }.encode(&mut one).unwrap();
+        let (bytes, mut reply) = ([&one.repeat(before), between, &one].concat(), Vec::new());
+        let count = world.chat.apply(world.at(), 1, &bytes, &mut reply, &mut world.feed) as usize;
+        assert_eq!(reply.len(), count * OUTCOME);
+        count
+    };
+    for before in 0..=2 * ahead::AHEAD {
+        assert_eq!(executed(before, &[]), before + 1);
+        // Whatever of it the decoder has taken, the next command begins right behind one of these.
+        (1..=8).for_each(|len| assert_eq!(executed(before, &vec![0xff; len]), before));
+    }
+    assert_eq!(executed(COMMANDS_MAX, &[]), COMMANDS_MAX);
+}
+
 #[test]
 fn opening_a_room_twice_yields_the_same_room() {
     let mut world = World::new(Limits::tiny());

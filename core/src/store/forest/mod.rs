@@ -39,6 +39,7 @@ use super::history::reader::View;
 use super::history::record::Record;
 use super::history::tree::Tree;
 use super::pages::{PageLog, Pages, TableShape};
+use crate::prefetch::prefetch;
 
 pub use self::opening::Opening;
 pub use self::space::Admits;
@@ -256,10 +257,15 @@ impl Forest {
         self.active.append(record);
     }
 
-    /// Looks where the next message of a room will be put: see [`Memtable::glance`].
-    #[must_use]
-    pub fn glance(&self, key: Key) -> u64 {
-        self.active.glance(key) ^ self.first(key.room)
+    /// A message is about to be appended to this room: its cut, and what says where its newest message is.
+    pub fn prefetch_room(&self, room: u32) {
+        prefetch(self.pages.slot(CUTS, room));
+        self.active.prefetch_room(room);
+    }
+
+    /// And then, once that has come, the place of that message.
+    pub fn prefetch_newest(&self, room: u32) {
+        self.active.prefetch_newest(room);
     }
 
     /// A slot of one of the caller's tables.

@@ -7,14 +7,13 @@
 //! Readers see the runs of the checkpoint before until all blocks of the new ones are written (`Settle`).
 
 use alloc::vec::Vec;
-use core::hint::black_box;
 
 use super::erasure::{Erased, Erasing};
 use super::{Checkpoint, Forest, STEP_BLOCKS, manifest};
 use crate::store::grid::block::{BlockRef, Kind};
 use crate::store::history::Key;
 use crate::store::history::job::{Job, Progress, Purpose, Step, Verdict, WorkError};
-use crate::store::history::memtable::{AHEAD, Cursor};
+use crate::store::history::memtable::Cursor;
 use crate::store::history::record::{Record, State};
 use crate::store::history::run::Builder;
 use crate::store::history::tree::Tree;
@@ -241,12 +240,7 @@ impl Forest {
 
     /// Makes the next block of the interval's run.
     fn run_step(&mut self, work: &mut Work) -> Result<(), WorkError> {
-        let mut taken = 0;
         loop {
-            if usize::is_multiple_of(taken, AHEAD) {
-                black_box(self.frozen.look_ahead(work.cursor));
-            }
-            taken += 1;
             let mut cursor = work.cursor;
             let Some(record) = self.frozen.next(&mut cursor) else {
                 work.run.close(&mut self.writer)?;

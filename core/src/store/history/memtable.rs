@@ -11,11 +11,18 @@ use hashbrown::HashTable;
 
 use super::Key;
 use super::record::Record;
+use crate::prefetch::prefetch;
 use crate::wire::codec::Reader;
 
-/// Messages that are [looked at](Memtable::look_ahead) together, and lines of the cache that one of them fills as a rule.
-pub const AHEAD: usize = 16;
-const LINES: usize = 4;
+/// Of a room's messages the first is found by the room, one in so many behind it by the index, and the others by following
+/// these. So most messages, and all of a room that says little, need no place in a table that no cache holds.
+const STRIDE: u32 = 8;
+
+/// In order of rooms each message lies elsewhere. So many are prefetched before the one that is read, and the places of so many
+/// rooms before these.
+const AHEAD: usize = 12;
+/// Bytes of a record as a rule. Of a longer one the processor finds the rest by itself.
+const RECORD: usize = 256;
 
 /// Rooms in a line of the cache. With more messages than these lines, all rooms are cleared sooner than those that were spoken in.
 const ROOMS_OF_LINE: usize = 8;
@@ -30,7 +37,7 @@ pub struct Memtable {
     places: Vec<Place>,
     /// First and last place of each room.
     rooms: Vec<(u32, u32)>,
-    /// Places by key. Never iterated.
+    /// Places by key, one in [`STRIDE`]. Never iterated.
     index: HashTable<u32>,
 }
 
@@ -41,11 +48,21 @@ struct Place {
     start: usize,
     /// The next of the same room.
     next: u32,
+    /// Messages of the same room before it.
+    before: u32,
 }
 
 /// How far a table was read, room after room.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
+    read: Position,
+    /// How far it was prefetched, and by how many messages that is further.
+    prefetched: Position,
+    lead: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Position {
     room: u32,
     /// Messages of that room that were read, as the place of the next; `None`: none yet.
     place: Option<u32>,
@@ -59,7 +76,7 @@ impl Memtable {
             arena: Vec::with_capacity(bytes),
             places: Vec::with_capacity(messages),
             rooms: vec![(NONE, NONE); rooms as usize],
-            index: HashTable::with_capacity(messages),
+            index: HashTable::with_capacity(messages / STRIDE as usize),
         }
     }
 
@@ -98,34 +115,44 @@ impl Memtable {
     pub fn append(&mut self, record: &Record<'_>) {
         let (key, place) = (record.key(), self.places.len() as u32);
         let (first, last) = self.rooms[key.room as usize];
-        match self.places.get_mut(last as usize) {
-            Some(last) => {
-                assert_eq!(last.key.seq + 1, key.seq, "messages of a room come in order");
-                last.next = place;
-                self.rooms[key.room as usize] = (first, place);
-            }
-            None => self.rooms[key.room as usize] = (place, place),
-        }
-        self.places.push(Place { key, time: record.time, start: self.arena.len(), next: NONE });
+        let before = self.places.get_mut(last as usize).map_or(0, |last| {
+            assert_eq!(last.key.seq + 1, key.seq, "messages of a room come in order");
+            last.next = place;
+            last.before + 1
+        });
+        self.rooms[key.room as usize] = (first.min(place), place);
+        self.places.push(Place { key, time: record.time, start: self.arena.len(), next: NONE, before });
         record.encode(&mut self.arena);
-        let places = &self.places;
-        self.index.insert_unique(hash(key), place, |place| hash(places[*place as usize].key));
+        if before > 0 && before.is_multiple_of(STRIDE) {
+            let places = &self.places;
+            self.index.insert_unique(hash(key), place, |place| hash(places[*place as usize].key));
+        }
     }
 
-    /// Looks where the next message of a room will be put, so that this place comes into the cache. What it returns means
-    /// nothing.
-    #[must_use]
-    pub fn glance(&self, key: Key) -> u64 {
-        let (_, last) = self.rooms[key.room as usize];
-        let is_there = self.index.find(hash(key), |_| true).is_some();
-        self.places.get(last as usize).map_or(0, |place| place.key.seq) ^ u64::from(is_there)
+    /// What says where the newest message of a room is.
+    pub fn prefetch_room(&self, room: u32) {
+        prefetch(&self.rooms[room as usize]);
+    }
+
+    /// The place of that message, which the next one is linked to.
+    pub fn prefetch_newest(&self, room: u32) {
+        self.places.get(self.rooms[room as usize].1 as usize).inspect(|place| prefetch(*place));
     }
 
     /// The message of this key.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<Record<'_>> {
-        let place = self.index.find(hash(key), |place| self.places[*place as usize].key == key)?;
-        Some(self.record(*place))
+        self.place(key).map(|place| self.record(place))
+    }
+
+    fn place(&self, key: Key) -> Option<&Place> {
+        let (first, _) = *self.rooms.get(key.room as usize)?;
+        let before = key.seq.checked_sub(self.places.get(first as usize)?.key.seq)?;
+        let steps = before % u64::from(STRIDE);
+        let indexed = Key { seq: key.seq - steps, ..key };
+        let is_it = |place: &u32| self.places[*place as usize].key == indexed;
+        let from = if before == steps { first } else { *self.index.find(hash(indexed), is_it)? };
+        (0..steps).try_fold(&self.places[from as usize], |place, _| self.places.get(place.next as usize))
     }
 
     /// The room's first message here.
@@ -141,11 +168,7 @@ impl Memtable {
     pub fn first_since(&self, room: u32, time: u64) -> Option<u64> {
         let (first, last) = *self.rooms.get(room as usize)?;
         let (first, last) = (self.places.get(first as usize)?, self.places.get(last as usize)?);
-        let is_since = |seq: u64| {
-            let key = Key { room, seq };
-            let place = self.index.find(hash(key), |place| self.places[*place as usize].key == key);
-            place.is_some_and(|place| self.places[*place as usize].time >= time)
-        };
+        let is_since = |seq: u64| self.place(Key { room, seq }).is_some_and(|place| place.time >= time);
         let (mut low, mut high) = (first.key.seq, last.key.seq);
         while low < high {
             let middle = low + (high - low) / 2;
@@ -157,37 +180,37 @@ impl Memtable {
     /// The next message in order of rooms and sequences.
     #[must_use]
     pub fn next(&self, cursor: &mut Cursor) -> Option<Record<'_>> {
-        self.step(cursor).map(|place| self.record(place))
+        self.prefetch_ahead(cursor);
+        self.step(&mut cursor.read).map(|place| self.record(place))
     }
 
-    fn step(&self, cursor: &mut Cursor) -> Option<u32> {
-        while (cursor.room as usize) < self.rooms.len() {
-            let place = cursor.place.unwrap_or(self.rooms[cursor.room as usize].0);
+    /// One more message is read.
+    fn prefetch_ahead(&self, cursor: &mut Cursor) {
+        for _ in cursor.lead..=AHEAD {
+            let from = cursor.prefetched.room as usize;
+            let Some(place) = self.step(&mut cursor.prefetched) else { break };
+            prefetch(&self.arena[place.start..self.arena.len().min(place.start + RECORD)]);
+            let rooms = self.rooms.get(from + AHEAD..cursor.prefetched.room as usize + AHEAD);
+            let ends = rooms.into_iter().flatten().flat_map(|(first, last)| [first, last]);
+            ends.filter_map(|place| self.places.get(*place as usize)).for_each(prefetch);
+        }
+        cursor.lead = AHEAD;
+    }
+
+    fn step(&self, position: &mut Position) -> Option<&Place> {
+        while (position.room as usize) < self.rooms.len() {
+            let place = position.place.unwrap_or(self.rooms[position.room as usize].0);
             if let Some(found) = self.places.get(place as usize) {
-                cursor.place = Some(found.next);
-                return Some(place);
+                position.place = Some(found.next);
+                return Some(found);
             }
-            *cursor = Cursor { room: cursor.room + 1, place: None };
+            *position = Position { room: position.room + 1, place: None };
         }
         None
     }
 
-    /// Looks at the next [`AHEAD`] messages, so that they come into the cache together: in order of rooms each lies
-    /// elsewhere, and who comes to one after the other waits for memory at each. What it returns means nothing.
-    #[must_use]
-    pub fn look_ahead(&self, mut cursor: Cursor) -> u8 {
-        let mut starts = [usize::MAX; AHEAD];
-        for start in &mut starts {
-            let Some(place) = self.step(&mut cursor) else { break };
-            *start = self.places[place as usize].start;
-        }
-        let lines =
-            starts.into_iter().flat_map(|start| (0..LINES).map(move |line| start.saturating_add(64 * line)));
-        lines.fold(0, |seen, at| seen ^ self.arena.get(at).copied().unwrap_or(0))
-    }
-
-    fn record(&self, place: u32) -> Record<'_> {
-        let bytes = &self.arena[self.places[place as usize].start..];
+    fn record(&self, place: &Place) -> Record<'_> {
+        let bytes = &self.arena[place.start..];
         Record::decode(&mut Reader::new(bytes)).expect("it was encoded here")
     }
 }
@@ -244,32 +267,14 @@ mod tests {
                     let since = model.keys().find(|key| key.room == room && model[key][0] >= 50);
                     prop_assert_eq!(table.first_since(room, 50), since.map(|key| key.seq));
                 }
-                let nobody = Key { room: 0, seq: 999 };
-                prop_assert!(table.get(nobody).is_none());
+                for key in (0..7).flat_map(|room| (0..80).map(move |seq| Key { room, seq })) {
+                    prop_assert_eq!(table.get(key).is_some(), model.contains_key(&key));
+                }
+                let indexed = heads.iter().map(|head| (head - round * 7).saturating_sub(1) / u64::from(STRIDE));
+                prop_assert_eq!(table.index.len() as u64, indexed.sum::<u64>());
                 table.clear();
                 prop_assert!(table.is_empty() && table.rooms.iter().all(|room| *room == (NONE, NONE)));
             }
         }
-    }
-
-    /// Nobody else would notice if these looked at nothing: it would only be slower.
-    #[test]
-    fn what_is_looked_at_beforehand_is_what_will_be_needed() {
-        let mut table = Memtable::new(3, 4, 10);
-        for at in 0..40_u8 {
-            let content = Digest::of(&[at]).0[..31].repeat(7);
-            table.append(&record(u32::from(at % 2), 6 + u64::from(at / 2), 0, &content));
-        }
-        let (mut cursor, mut seen) = (Cursor::default(), 0);
-        for _ in 0..AHEAD {
-            let mut bytes = Vec::new();
-            table.next(&mut cursor).unwrap().encode(&mut bytes);
-            seen = bytes.iter().step_by(64).take(LINES).fold(seen, |seen, byte| seen ^ byte);
-        }
-        assert!(seen > 1 && table.len() == 40);
-        assert_eq!(table.look_ahead(Cursor::default()), seen);
-        while table.next(&mut cursor).is_some() {}
-        assert_eq!(table.look_ahead(cursor), 0);
-        assert_eq!(table.glance(Key { room: 1, seq: 25 }), 25 ^ 1);
     }
 }
