@@ -171,6 +171,8 @@ fn main() -> ExitCode {
         plot::must_be_drawn(&plot::svg(&looks), looks.len());
         // An open loop that falls behind by more than its window comes to its end all the same.
         shard.bench(&[("--messages", 3_000), ("--rate", 1_000_000), ("--runs", 1)]);
+        let alone = Plan { only_rates: true, replicas: 1, plot: None, ..plan };
+        rates::tell(&Shard::start(&alone, "alone-growth").rates());
     }
     ExitCode::SUCCESS
 }
