@@ -254,6 +254,7 @@ mod tests {
                     table.append(&record);
                     model.insert(record.key(), content);
                 }
+                prop_assert_eq!(table.len(), model.len());
                 let mut cursor = Cursor::default();
                 for (key, content) in &model {
                     let next = table.next(&mut cursor).unwrap();
