@@ -289,6 +289,7 @@ fn work(file: &mut Growing, from_loop: &Receiver<Vec<DiskOp>>, done: &Done, work
         for op in std::iter::once(batch).chain(from_loop.try_iter()).flatten() {
             carry_out(file, op, workers, &mut completions, &mut durable);
         }
+        workers.go_on();
         if !durable.is_empty() {
             let flushed = file.file.sync_data().map_err(|_| DiskError::Fsync);
             completions.extend(durable.into_iter().map(|token| (token, flushed.map(|()| None))));
