@@ -154,8 +154,7 @@ impl<M: Machine> Replica<M> {
             forest.leave_work();
             return true;
         }
-        self.checkpointing.pace =
-            Pace::begin(forest.work_expected() + forest.reads_expected(), self.now.mono);
+        self.checkpointing.pace = Pace::begin(forest.work_expected(), forest.reads_expected(), self.now.mono);
         if is_full != was_full {
             self.mark(if is_full { Mark::GridFull } else { Mark::GridFreed });
         }
@@ -252,7 +251,7 @@ impl<M: Machine> Replica<M> {
                 }
             }
             let made = self.machine.forest_mut().writer().made() - before;
-            self.checkpointing.pace.spend(made, self.now.mono);
+            self.checkpointing.pace.spend(made, 0, self.now.mono);
             // What makes no block costs next to nothing, and brings no completion either.
             steps = steps.saturating_sub(u32::from(made > 0));
             self.write_blocks(effects);
@@ -266,7 +265,8 @@ impl<M: Machine> Replica<M> {
     }
 
     fn gait(&self) -> Gait {
-        if self.checkpointing.due {
+        // A backup has the last entry of an interval before it hears that it is committed, and the next may be what tells it.
+        if self.checkpointing.due || !self.journal.has_room(self.journal.head + 1) {
             return Gait::Awaited;
         }
         self.checkpointing.pace.gait(self.journal.head > self.commit_min(), self.now.mono)
@@ -317,7 +317,7 @@ impl<M: Machine> Replica<M> {
         }
         let payload = self.take_kept(reference, Purpose::Work, effects);
         let is_read = is_new && self.blocks.is_fetched(reference);
-        self.checkpointing.pace.spend(u64::from(is_read), self.now.mono);
+        self.checkpointing.pace.spend(0, u64::from(is_read), self.now.mono);
         payload
     }
 

@@ -19,6 +19,8 @@ const EIGHTHS: u64 = 7;
 const PUT_OFF_SHARE: u64 = 16;
 /// Shares are counted in so many parts of a block: that of a small entry is less than one.
 const PARTS: u64 = 16;
+/// A block that is read takes about half as long as one that is made.
+const READ: u64 = PARTS / 2;
 /// Nothing was executed for so long, and nothing is about to be: the work need not make room for it.
 const QUIET: Duration = Duration::from_millis(20);
 /// Nothing was executed for so long, whatever is about to be; or the work did nothing.
@@ -46,13 +48,13 @@ impl Gait {
     }
 }
 
-/// Of the work of one checkpoint. Its *effort* is the blocks that it makes and those that it reads: a merge, which does both,
-/// gets on half as fast as the rest, and is no more in the way.
+/// Of the work of one checkpoint. Its *effort* is the blocks that it makes and those that it reads, in [`PARTS`]: a merge,
+/// which does both, gets on more slowly than the rest, and is as much in the way.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
     /// The effort that it is expected to take.
-    pub(super) expected: u64,
-    /// What the entries so far have brought of that, in [`PARTS`], and when the last of them was executed.
+    expected: u64,
+    /// What the entries so far have brought of that, and when the last of them was executed.
     earned: u64,
     earned_at: Instant,
     /// Of these parts, those that wait for a better moment.
@@ -63,26 +65,27 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) fn begin(expected: u64, now: Instant) -> Self {
+    /// So many blocks are expected to be made, and to be read.
+    pub(super) fn begin(made: u64, read: u64, now: Instant) -> Self {
+        let expected = made * PARTS + read * READ;
         Self { expected, earned: 0, earned_at: now, put_off: 0, spent: 0, spent_at: now }
     }
 
     /// An entry was executed, and `interval` has counted it.
     pub(super) fn earn(&mut self, interval: &Interval, layout: &Layout, now: Instant) {
-        let whole = self.expected * PARTS;
-        let share = (interval.passed(layout, whole * 8) / EIGHTHS).saturating_sub(self.earned);
+        let share = (interval.passed(layout, self.expected * 8) / EIGHTHS).saturating_sub(self.earned);
         self.put_off = if interval.is_crowded() {
-            (self.put_off + share).min(whole / PUT_OFF_SHARE)
+            (self.put_off + share).min(self.expected / PUT_OFF_SHARE)
         } else {
             self.put_off.saturating_sub(share)
         };
         (self.earned, self.earned_at) = (self.earned + share, now);
     }
 
-    /// So many blocks were made or asked for.
-    pub(super) fn spend(&mut self, blocks: u64, now: Instant) {
-        if blocks > 0 {
-            (self.spent, self.spent_at) = (self.spent + blocks, now);
+    /// So many blocks were made, and asked for.
+    pub(super) fn spend(&mut self, made: u64, read: u64, now: Instant) {
+        if made + read > 0 {
+            (self.spent, self.spent_at) = (self.spent + made * PARTS + read * READ, now);
         }
     }
 
@@ -95,7 +98,7 @@ impl Pace {
 
     /// Whether another block may be made or asked for.
     pub(super) fn allows(&self, gait: Gait) -> bool {
-        gait != Gait::Paced || self.spent * PARTS + self.put_off <= self.earned
+        gait != Gait::Paced || self.spent + self.put_off <= self.earned
     }
 
     pub(super) fn stands_still(&self, now: Instant) -> bool {
@@ -104,8 +107,13 @@ impl Pace {
 
     /// As much of `whole` as is done of the work, or put off: no entry is to wait for what waits for entries (`room.rs`).
     pub(super) fn done(&self, whole: u64) -> u64 {
-        let all = self.expected * PARTS;
-        whole * (self.spent * PARTS + self.put_off).min(all) / all.max(1)
+        whole * (self.spent + self.put_off).min(self.expected) / self.expected.max(1)
+    }
+
+    /// The effort that it is expected to take, in blocks that are made.
+    #[cfg(test)]
+    pub(super) fn expected(&self) -> u64 {
+        self.expected / PARTS
     }
 }
 
@@ -127,19 +135,19 @@ mod tests {
     /// The blocks that each of so many entries of so many bytes brings.
     fn shares(entries: &[(usize, u32)]) -> Vec<u64> {
         let now = Instant::default();
-        let (mut pace, mut interval) = (Pace::begin(EXPECTED, now), Interval::default());
+        let (mut pace, mut interval) = (Pace::begin(EXPECTED, 0, now), Interval::default());
         let mut entry = EntryHeader::read_from_bytes(&[0; ENTRY_HEADER]).expect("its size");
-        pace.spend(1, now);
+        pace.spend(1, 0, now);
         let share = |size: u32| {
             entry.size = size.into();
             assert!(!interval.ends_with(&entry, &LAYOUT));
             pace.earn(&interval, &LAYOUT, now);
             let before = pace.spent;
             while pace.allows(Gait::Paced) {
-                pace.spend(1, now);
+                pace.spend(1, 0, now);
             }
             assert!(pace.done(EXPECTED) >= (pace.earned / PARTS).min(EXPECTED), "nothing is held back");
-            pace.spent - before
+            (pace.spent - before) / PARTS
         };
         entries.iter().flat_map(|(many, size)| core::iter::repeat_n(*size, *many)).map(share).collect()
     }
@@ -148,6 +156,17 @@ mod tests {
     fn the_work_is_spread_evenly_by_ops_or_by_bytes() {
         assert_eq!(shares(&[(3_584, 500)]), [1; 3_584]);
         assert_eq!(shares(&[(448, 64 << 10)]), [8; 448]);
+    }
+
+    #[test]
+    fn two_blocks_that_are_read_count_as_one_that_is_made() {
+        let now = Instant::default();
+        let done = |made, read| {
+            let mut pace = Pace::begin(60, 80, now);
+            pace.spend(made, read, now);
+            pace.done(100)
+        };
+        assert_eq!([done(60, 0), done(0, 80), done(10, 2), done(60, 80)], [60, 40, 11, 100]);
     }
 
     /// Commits were late, and requests have gathered.

@@ -392,7 +392,6 @@ fn h35_whether_the_grid_is_full_follows_from_the_log_and_is_known_in_time() {
     world.check_blocks();
 }
 
-/// Without retention: what is on disk is not much more than what was said, also in the midst of merges.
 /// A merge that is given blocks before it needs them waits for the first ones of its inputs and for no other.
 #[test]
 fn a_merge_does_not_wait_for_blocks_that_were_read_ahead() {
@@ -415,6 +414,7 @@ fn a_merge_does_not_wait_for_blocks_that_were_read_ahead() {
     ahead.check_blocks();
 }
 
+/// Without retention: what is on disk is not much more than what was said, also in the midst of merges.
 #[test]
 fn merges_take_hardly_any_space_of_their_own() {
     let mut world = World::new(shape(), 3, 8, false);

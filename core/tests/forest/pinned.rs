@@ -85,7 +85,7 @@ impl Pin {
 #[test]
 fn h39_checkpoints_are_those_of_other_builds() {
     for (fan_out, expected) in
-        [(2, ["49f628504c30473f", "8a94afebd05cf1c3"]), (3, ["dbd962b147ea75b5", "99d45e8770e830e5"])]
+        [(2, ["49f628504c30473f", "f978f4ac8adf6528"]), (3, ["dbd962b147ea75b5", "830501378c987060"])]
     {
         let mut pin = Pin::new(ForestShape { fan_out, erasures_per_work: 2 * fan_out, ..shape() });
         pin.play(&story(11, 1_600));
@@ -113,7 +113,7 @@ fn h39_merges_and_sweeps_are_those_of_other_builds() {
         }
         pin.checkpoint();
     }
-    pin.is(["59e1bc34fec61f67", "09bbf9bcb92c22fd"]);
+    pin.is(["59e1bc34fec61f67", "a8455990040253a0"]);
 }
 
 /// A grid that fills up, and has room again when retention has cut off.
@@ -129,7 +129,7 @@ fn h35_when_a_grid_is_full_is_the_same_in_all_builds() {
         }
         pin.checkpoint();
     }
-    pin.is(["1b1360eb1753169e", "bfc1c2580fd7fdec"]);
+    pin.is(["1b1360eb1753169e", "0de6758971ba4f73"]);
 }
 
 /// An interval of a grid that is filled, erased in while it is full, and then cut off: a little at first.
@@ -177,12 +177,12 @@ fn borders(fan_out: u32, sizes: Range<u64>) -> Pin {
 
 #[test]
 fn h35_at_the_borders_of_room_all_builds_decide_alike() {
-    borders(2, 330..354).is(["184a8e9a49496129", "1d0cfff372e43bc3"]);
+    borders(2, 330..354).is(["184a8e9a49496129", "3858f0e919caa040"]);
 }
 
 #[test]
 fn h35_at_the_borders_of_room_all_builds_decide_alike_with_wider_levels() {
-    borders(4, 390..414).is(["dfc4c26d47ec3a9a", "c82033f1f5fad7ea"]);
+    borders(4, 390..414).is(["dfc4c26d47ec3a9a", "5b816be2db7b8178"]);
 }
 
 /// A grid of which a wipe takes its share and not its least, with tables that are written again and again.
@@ -207,5 +207,5 @@ fn h39_wipes_and_tables_of_a_large_grid_are_those_of_other_builds() {
         pin.checkpoint();
     }
     assert!(pin.world.forest.high_water() > 17 * 64);
-    pin.is(["1d38e2a125b9fc89", "c84dbf1394003d08"]);
+    pin.is(["1d38e2a125b9fc89", "5f6218925d743efd"]);
 }

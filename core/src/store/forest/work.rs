@@ -153,7 +153,7 @@ impl Forest {
         self.merging().into_iter().flat_map(|(step, job)| step.wants(job)).chain(erasing)
     }
 
-    /// The blocks that the work will need next, the nearest first: they may be given before they are wanted, and then it
+    /// The blocks that the work will need next: they may be given before they are wanted, and then it
     /// need not wait for them.
     pub fn ahead(&self) -> impl Iterator<Item = &BlockRef> {
         self.merging().into_iter().flat_map(|(step, job)| step.ahead(job))

@@ -6,10 +6,12 @@
 //! released as they are consumed: a merge of any size takes hardly any space of its own.
 
 use alloc::vec::Vec;
+use core::hint::select_unpredictable;
 
 use super::Key;
 use super::record::Record;
 use super::run::{Builder, Records, Run};
+use crate::prefetch::prefetch;
 use crate::store::grid::block::{self, BLOCK_HEADER, BlockRef, Kind};
 use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
@@ -52,6 +54,10 @@ const OVERRUN: usize = 64;
 /// Blocks of an input that are read while the one before them is merged: inputs of equal rooms run out of theirs one after
 /// the other, and a merge that waited for each of them would take a look at the disk for every block.
 const AHEAD: usize = 2;
+/// Blocks of an input that are asked for together: as a rule they lie side by side, and are one read then.
+const TOGETHER: usize = 2;
+/// Bytes of an input that are prefetched: two usual records and the head of a third.
+const PREFETCHED: usize = 576;
 
 impl Job {
     /// Blocks that are still to be consumed.
@@ -71,10 +77,12 @@ impl Job {
         self.remaining().div_ceil(usize::try_from(steps).unwrap_or(usize::MAX))
     }
 
-    /// Blocks that a step reads which consumes so many: it ends in the midst of one of each input, and has read ahead.
+    /// Blocks that a step reads which consumes so many: it ends in the midst of one of each input, and has read ahead; of
+    /// every other input one block more, which came together with those.
     #[must_use]
     pub fn reads(&self, quota: usize) -> usize {
-        (quota + self.inputs.len() * (1 + AHEAD)).min(self.remaining())
+        let inputs = self.inputs.len();
+        (quota + inputs * (1 + AHEAD) + inputs.div_ceil(TOGETHER)).min(self.remaining())
     }
 
     /// After a checkpoint's work: the index forgets what was consumed.
@@ -207,14 +215,11 @@ impl Step {
             .filter_map(|(stream, input)| input.run.entries.get(stream.entry).map(|entry| &entry.reference))
     }
 
-    /// The blocks that it will need next, the nearest first: to be given as soon as they are here.
+    /// The blocks that it will need next, input by input: to be given as soon as they are here.
     pub fn ahead<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a BlockRef> {
-        (1..=AHEAD).flat_map(move |far| {
-            let pairs = self.streams.iter().zip(&job.inputs);
-            pairs.filter_map(move |(stream, input)| {
-                let entry = input.run.entries.get(stream.entry + far)?;
-                (!stream.has_ahead(stream.entry + far)).then_some(&entry.reference)
-            })
+        self.streams.iter().zip(&job.inputs).flat_map(|(stream, input)| {
+            let missing = (stream.entry + 1..stream.reach()).filter(|entry| !stream.has_ahead(*entry));
+            missing.filter_map(|entry| input.run.entries.get(entry).map(|entry| &entry.reference))
         })
     }
 
@@ -228,7 +233,7 @@ impl Step {
         payload: &mut Vec<u8>,
     ) -> Result<(), Malformed> {
         for (stream, input) in self.streams.iter_mut().zip(&job.inputs) {
-            let coming = input.run.entries.get(stream.entry..).unwrap_or(&[]).iter().take(1 + AHEAD);
+            let coming = input.run.entries.iter().take(stream.reach()).skip(stream.entry);
             let Some(far) = coming.map(|entry| &entry.reference).position(|coming| coming == reference)
             else {
                 continue;
@@ -298,8 +303,10 @@ impl Step {
                     break if rest.is_empty() { Taken::UsedUp } else { return Err(WorkError::Malformed) };
                 };
                 let (key, size) = (record.key(), record.size());
-                if key >= others {
+                if key.number() >= others {
                     stream.key = Some(key);
+                    // Its turn comes when all other inputs have had theirs.
+                    prefetch(&rest[..rest.len().min(PREFETCHED)]);
                     break Taken::Row;
                 }
                 let verdict = judge(&record);
@@ -339,20 +346,18 @@ impl Step {
         enough || self.consumed >= self.quota + OVERRUN || job.remaining() == 0
     }
 
-    /// The stream with the lowest record, and the lowest key of all others. All blocks are here.
-    fn lowest(&self) -> Option<(usize, Key)> {
-        let (mut lowest, mut others) = (None, Key::END);
-        let mut least = Key::END;
+    /// The stream with the lowest record, and the [number](Key::number) of the lowest key of all others. All blocks are here.
+    fn lowest(&self) -> Option<(usize, u128)> {
+        let (mut lowest, mut least, mut others) = (0, Key::END.number(), Key::END.number());
+        // Without a branch: which input is next can't be foreseen, and where rooms are many it is asked for most records.
         for (at, stream) in self.streams.iter().enumerate() {
-            let Some(key) = stream.key else { continue };
-            if key < least {
-                (lowest, others, least) = (Some(at), least, key);
-            } else if key < others {
-                others = key;
-            }
+            let key = stream.key.unwrap_or(Key::END).number();
+            let is_lower = key < least;
+            others = others.min(select_unpredictable(is_lower, least, key));
+            (lowest, least) = select_unpredictable(is_lower, (at, key), (lowest, least));
         }
         // No two inputs have the same message.
-        lowest.filter(|_| least < others).map(|lowest| (lowest, others))
+        (least < others).then_some((lowest, others))
     }
 
     /// The first key that was not handled.
@@ -365,6 +370,11 @@ impl Step {
 }
 
 impl Stream {
+    /// The first entry whose block is not asked for yet.
+    fn reach(&self) -> usize {
+        (self.entry + 1 + AHEAD).next_multiple_of(TOGETHER)
+    }
+
     fn has_ahead(&self, entry: usize) -> bool {
         self.ahead.iter().any(|(of, _)| *of == entry)
     }

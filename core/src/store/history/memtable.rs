@@ -8,9 +8,12 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use hashbrown::HashTable;
+use zerocopy::little_endian::U32;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Key;
-use super::record::Record;
+use super::arena::Arena;
+use super::record::{RECORD_HEAD, Record};
 use crate::prefetch::prefetch;
 use crate::wire::codec::Reader;
 
@@ -18,39 +21,41 @@ use crate::wire::codec::Reader;
 /// these. So most messages, and all of a room that says little, need no place in a table that no cache holds.
 const STRIDE: u32 = 8;
 
-/// In order of rooms each message lies elsewhere. So many are prefetched before the one that is read, and the places of so many
+/// In order of rooms each message lies elsewhere. So many are prefetched before the one that is read, and the links of so many
 /// rooms before these.
 const AHEAD: usize = 12;
 /// Bytes of a record as a rule. Of a longer one the processor finds the rest by itself.
 const RECORD: usize = 256;
 
-/// Rooms in a line of the cache. With more messages than these lines, all rooms are cleared sooner than those that were spoken in.
+/// Rooms in a line of the cache. With more rooms than these lines spoken in, all are cleared sooner than those.
 const ROOMS_OF_LINE: usize = 8;
 
 /// No place.
 const NONE: u32 = u32::MAX;
 
-/// See the module.
+/// See the module. A message's *place* is where it begins in the arena: a [`Link`], then its record.
 pub struct Memtable {
-    /// Encoded records, one after the other.
-    arena: Vec<u8>,
-    places: Vec<Place>,
+    arena: Arena,
+    len: usize,
+    bytes: usize,
     /// First and last place of each room.
     rooms: Vec<(u32, u32)>,
+    /// The rooms that have any.
+    spoken: Vec<u32>,
     /// Places by key, one in [`STRIDE`]. Never iterated.
     index: HashTable<u32>,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Place {
-    key: Key,
-    time: u64,
-    start: usize,
-    /// The next of the same room.
-    next: u32,
-    /// Messages of the same room before it.
-    before: u32,
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct Link {
+    /// The place of the next message of the same room.
+    next: U32,
+    /// Messages of that room before this one.
+    before: U32,
 }
+
+const LINK: usize = size_of::<Link>();
 
 /// How far a table was read, room after room.
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,38 +78,41 @@ impl Memtable {
     #[must_use]
     pub fn new(rooms: u32, messages: usize, bytes: usize) -> Self {
         Self {
-            arena: Vec::with_capacity(bytes),
-            places: Vec::with_capacity(messages),
+            arena: Arena::new(rooms, bytes + messages * LINK),
+            len: 0,
+            bytes: 0,
             rooms: vec![(NONE, NONE); rooms as usize],
+            spoken: Vec::with_capacity(rooms as usize),
             index: HashTable::with_capacity(messages / STRIDE as usize),
         }
     }
 
     #[must_use]
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.len
     }
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.len == 0
     }
 
     /// Bytes of all records.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.arena.len()
+        self.bytes
     }
 
     /// Forgets all. Commits wait for it, at each freeze.
     pub fn clear(&mut self) {
-        if self.places.len() > self.rooms.len() / ROOMS_OF_LINE {
+        if self.spoken.len() > self.rooms.len() / ROOMS_OF_LINE {
             self.rooms.fill((NONE, NONE));
         } else {
-            self.places.iter().for_each(|place| self.rooms[place.key.room as usize] = (NONE, NONE));
+            self.spoken.iter().for_each(|room| self.rooms[*room as usize] = (NONE, NONE));
         }
+        (self.len, self.bytes) = (0, 0);
+        self.spoken.clear();
         self.arena.clear();
-        self.places.clear();
         self.index.clear();
     }
 
@@ -113,63 +121,67 @@ impl Memtable {
     /// # Panics
     /// When the room has no such number or the message does not follow the room's last one here: our own bug.
     pub fn append(&mut self, record: &Record<'_>) {
-        let (key, place) = (record.key(), self.places.len() as u32);
-        let (first, last) = self.rooms[key.room as usize];
-        let before = self.places.get_mut(last as usize).map_or(0, |last| {
-            assert_eq!(last.key.seq + 1, key.seq, "messages of a room come in order");
-            last.next = place;
-            last.before + 1
-        });
-        self.rooms[key.room as usize] = (first.min(place), place);
-        self.places.push(Place { key, time: record.time, start: self.arena.len(), next: NONE, before });
-        record.encode(&mut self.arena);
+        let (key, (first, last)) = (record.key(), self.rooms[record.room as usize]);
+        let start = self.arena.take(key.room, LINK + record.size());
+        let place = u32::try_from(start).expect("an interval brings far less than 4 GiB");
+        let before = if last == NONE {
+            self.spoken.push(key.room);
+            0
+        } else {
+            assert_eq!(record_at(&self.arena, last).seq + 1, key.seq, "messages of a room come in order");
+            let (link, _) = self.link_mut(last);
+            link.next = place.into();
+            link.before.get() + 1
+        };
+        let (link, behind) = self.link_mut(place);
+        *link = Link { next: NONE.into(), before: before.into() };
+        record.encode_over(behind);
+        self.rooms[key.room as usize] = (if first == NONE { place } else { first }, place);
+        (self.len, self.bytes) = (self.len + 1, self.bytes + record.size());
         if before > 0 && before.is_multiple_of(STRIDE) {
-            let places = &self.places;
-            self.index.insert_unique(hash(key), place, |place| hash(places[*place as usize].key));
+            let arena = &self.arena;
+            self.index.insert_unique(hash(key), place, |place| hash(record_at(arena, *place).key()));
         }
     }
 
-    /// What says where the newest message of a room is.
+    /// What says where the newest message of a room is, and where the next will be.
     pub fn prefetch_room(&self, room: u32) {
         prefetch(&self.rooms[room as usize]);
+        self.arena.prefetch_next(room, RECORD);
     }
 
-    /// The place of that message, which the next one is linked to.
+    /// That newest message, which the next one is linked to.
     pub fn prefetch_newest(&self, room: u32) {
-        self.places.get(self.rooms[room as usize].1 as usize).inspect(|place| prefetch(*place));
+        self.arena.prefetch(self.rooms[room as usize].1 as usize, LINK + RECORD_HEAD);
     }
 
     /// The message of this key.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<Record<'_>> {
-        self.place(key).map(|place| self.record(place))
-    }
-
-    fn place(&self, key: Key) -> Option<&Place> {
-        let (first, _) = *self.rooms.get(key.room as usize)?;
-        let before = key.seq.checked_sub(self.places.get(first as usize)?.key.seq)?;
+        let (first, _) = self.ends(key.room)?;
+        let before = key.seq.checked_sub(record_at(&self.arena, first).seq)?;
         let steps = before % u64::from(STRIDE);
         let indexed = Key { seq: key.seq - steps, ..key };
-        let is_it = |place: &u32| self.places[*place as usize].key == indexed;
+        let is_it = |place: &u32| record_at(&self.arena, *place).key() == indexed;
         let from = if before == steps { first } else { *self.index.find(hash(indexed), is_it)? };
-        (0..steps).try_fold(&self.places[from as usize], |place, _| self.places.get(place.next as usize))
+        let place =
+            (0..steps).try_fold(from, |place, _| Some(self.after(place)).filter(|next| *next != NONE));
+        place.map(|place| record_at(&self.arena, place))
     }
 
     /// The room's first message here.
     #[must_use]
     pub fn first(&self, room: u32) -> Option<u64> {
-        let (first, _) = *self.rooms.get(room as usize)?;
-        self.places.get(first as usize).map(|place| place.key.seq)
+        self.ends(room).map(|(first, _)| record_at(&self.arena, first).seq)
     }
 
     /// The room's first message here whose time is not before `time`. They are numbered without a gap, and time goes on with
     /// them: so it is looked for as in a sorted list.
     #[must_use]
     pub fn first_since(&self, room: u32, time: u64) -> Option<u64> {
-        let (first, last) = *self.rooms.get(room as usize)?;
-        let (first, last) = (self.places.get(first as usize)?, self.places.get(last as usize)?);
-        let is_since = |seq: u64| self.place(Key { room, seq }).is_some_and(|place| place.time >= time);
-        let (mut low, mut high) = (first.key.seq, last.key.seq);
+        let (first, last) = self.ends(room)?;
+        let is_since = |seq: u64| self.get(Key { room, seq }).is_some_and(|record| record.time >= time);
+        let (mut low, mut high) = (record_at(&self.arena, first).seq, record_at(&self.arena, last).seq);
         while low < high {
             let middle = low + (high - low) / 2;
             (low, high) = if is_since(middle) { (low, middle) } else { (middle + 1, high) };
@@ -181,7 +193,7 @@ impl Memtable {
     #[must_use]
     pub fn next(&self, cursor: &mut Cursor) -> Option<Record<'_>> {
         self.prefetch_ahead(cursor);
-        self.step(&mut cursor.read).map(|place| self.record(place))
+        self.step(&mut cursor.read).map(|place| record_at(&self.arena, place))
     }
 
     /// One more message is read.
@@ -189,30 +201,44 @@ impl Memtable {
         for _ in cursor.lead..=AHEAD {
             let from = cursor.prefetched.room as usize;
             let Some(place) = self.step(&mut cursor.prefetched) else { break };
-            prefetch(&self.arena[place.start..self.arena.len().min(place.start + RECORD)]);
+            self.arena.prefetch(place as usize, RECORD);
             let rooms = self.rooms.get(from + AHEAD..cursor.prefetched.room as usize + AHEAD);
-            let ends = rooms.into_iter().flatten().flat_map(|(first, last)| [first, last]);
-            ends.filter_map(|place| self.places.get(*place as usize)).for_each(prefetch);
+            let ends = rooms.into_iter().flatten().flat_map(|(first, last)| [*first, *last]);
+            ends.for_each(|place| self.arena.prefetch(place as usize, LINK));
         }
         cursor.lead = AHEAD;
     }
 
-    fn step(&self, position: &mut Position) -> Option<&Place> {
-        while (position.room as usize) < self.rooms.len() {
-            let place = position.place.unwrap_or(self.rooms[position.room as usize].0);
-            if let Some(found) = self.places.get(place as usize) {
-                position.place = Some(found.next);
-                return Some(found);
+    fn step(&self, position: &mut Position) -> Option<u32> {
+        loop {
+            let (first, _) = *self.rooms.get(position.room as usize)?;
+            let place = position.place.unwrap_or(first);
+            if place != NONE {
+                position.place = Some(self.after(place));
+                return Some(place);
             }
             *position = Position { room: position.room + 1, place: None };
         }
-        None
     }
 
-    fn record(&self, place: &Place) -> Record<'_> {
-        let bytes = &self.arena[place.start..];
-        Record::decode(&mut Reader::new(bytes)).expect("it was encoded here")
+    /// First and last place of a room, if it has any.
+    fn ends(&self, room: u32) -> Option<(u32, u32)> {
+        self.rooms.get(room as usize).copied().filter(|(first, _)| *first != NONE)
     }
+
+    /// The place of the next message of the same room.
+    fn after(&self, place: u32) -> u32 {
+        Link::ref_from_prefix(self.arena.at(place as usize)).expect("it was taken for one").0.next.get()
+    }
+
+    /// With the bytes behind it.
+    fn link_mut(&mut self, place: u32) -> (&mut Link, &mut [u8]) {
+        Link::mut_from_prefix(self.arena.at_mut(place as usize)).expect("it was taken for one")
+    }
+}
+
+fn record_at(arena: &Arena, place: u32) -> Record<'_> {
+    Record::decode(&mut Reader::new(arena.at(place as usize + LINK))).expect("it was encoded here")
 }
 
 impl core::fmt::Debug for Memtable {
@@ -243,8 +269,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_table_is_a_sorted_map(rooms in prop::collection::vec(0u32..6, 0..200), silent in 0u32..1_600) {
-            let mut table = Memtable::new(6 + silent, 4, 10);
+        fn a_table_is_a_sorted_map(
+            rooms in prop::collection::vec(0u32..6, 0..200),
+            silent in prop_oneof![0u32..60, 0u32..1_600],
+            // Without chunks and with them.
+            bytes in prop_oneof![Just(10), Just(1 << 20)],
+        ) {
+            let mut table = Memtable::new(6 + silent, 4, bytes);
             for round in 0..2 {
                 let (mut model, mut heads) = (BTreeMap::new(), [round * 7_u64; 6]);
                 for (time, room) in rooms.iter().enumerate() {
@@ -254,7 +285,7 @@ mod tests {
                     table.append(&record);
                     model.insert(record.key(), content);
                 }
-                prop_assert_eq!(table.len(), model.len());
+                prop_assert_eq!((table.len(), table.bytes()), (model.len(), model.len() * (RECORD_HEAD + 4)));
                 let mut cursor = Cursor::default();
                 for (key, content) in &model {
                     let next = table.next(&mut cursor).unwrap();

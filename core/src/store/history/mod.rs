@@ -12,6 +12,7 @@
 //!                               level 2 ...    a merge is a job that lasts many intervals
 //! ```
 
+mod arena;
 pub mod job;
 pub mod memtable;
 pub mod reader;
@@ -32,4 +33,9 @@ impl Key {
     pub const MIN: Self = Self { room: 0, seq: 0 };
     /// Behind all keys: no room has this number, no message this sequence.
     pub const END: Self = Self { room: u32::MAX, seq: u64::MAX };
+
+    /// In the order of keys, and compared in one go.
+    fn number(self) -> u128 {
+        u128::from(self.room) << u64::BITS | u128::from(self.seq)
+    }
 }

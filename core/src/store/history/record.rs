@@ -63,9 +63,24 @@ impl<'a> Record<'a> {
     /// # Panics
     /// When `meta` is longer than [`META_MAX`]: our own bug.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.head());
+        out.extend_from_slice(self.meta);
+        out.extend_from_slice(self.content);
+    }
+
+    /// The same, over the first [`Self::size`] of these bytes.
+    pub(super) fn encode_over(&self, bytes: &mut [u8]) {
+        let (head, rest) = bytes.split_at_mut(RECORD_HEAD);
+        let (meta, rest) = rest.split_at_mut(self.meta.len());
+        head.copy_from_slice(&self.head());
+        meta.copy_from_slice(self.meta);
+        rest[..self.content.len()].copy_from_slice(self.content);
+    }
+
+    /// One piece: each that is appended by itself asks for room again.
+    fn head(&self) -> [u8; RECORD_HEAD] {
         let meta = u16::try_from(self.meta.len()).expect("what the chat machine writes is short");
         let content = u32::try_from(self.content.len()).expect("bodies are below 4 GiB");
-        // One piece: each that is appended by itself asks for room again.
         let mut head = [0; RECORD_HEAD];
         head[..4].copy_from_slice(&self.room.to_le_bytes());
         head[4..6].copy_from_slice(&meta.to_le_bytes());
@@ -75,12 +90,11 @@ impl<'a> Record<'a> {
         head[24..32].copy_from_slice(&self.parent.to_le_bytes());
         head[32..36].copy_from_slice(&content.to_le_bytes());
         head[36..].copy_from_slice(&self.chain.0);
-        out.extend_from_slice(&head);
-        out.extend_from_slice(self.meta);
-        out.extend_from_slice(self.content);
+        head
     }
 
     /// Takes one record from the front.
+    #[inline]
     pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
         // One look whether the head is there, not one for each field.
         let head: [u8; RECORD_HEAD] = fields.array()?;

@@ -31,7 +31,7 @@ fn h36_the_work_begins_when_the_next_op_is_known_to_be_committed() {
 #[test]
 fn blocks_are_made_in_the_measure_of_ops_so_that_seven_eighths_of_the_interval_are_enough() {
     let mut stored = Stored::working_at(16);
-    let expected = stored.one.work_under_way().unwrap().expected;
+    let expected = stored.one.work_under_way().unwrap().expected();
     for ops in 1..=6 {
         stored.settle();
         // These entries are crowded by the small ones that the story begins with: a sixteenth is put off. A step may make two.
@@ -48,6 +48,17 @@ fn when_it_is_quiet_a_turn_makes_two_blocks() {
     let before = made(&mut stored);
     holds_after(&mut stored.one, ms(20), |one| !submitted_by(|effects| one.work(effects)).is_empty());
     assert_eq!((made(&mut stored) - before, stored.one.blocks.writing), (2, 2));
+}
+
+/// It has entries that it does not know to be committed: they bring no share, and the one that would tell has no room.
+#[test]
+fn before_the_wall_the_work_is_not_held_back() {
+    for (head, is_named) in [(31, false), (32, true)] {
+        let mut stored = Stored::working_at(16);
+        (18..=head).for_each(|op| _ = append(&mut stored.one, &disk::story(op)));
+        stored.settle();
+        assert_eq!(stored.one.journal.base == 16, is_named);
+    }
 }
 
 #[test]
@@ -207,7 +218,7 @@ fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
         };
         execute(&mut stored.one, &requests);
         stored.act(|one, effects| one.write_entry(op, effects));
-        let expected = stored.one.work_under_way().map(|work| work.expected);
+        let expected = stored.one.work_under_way().map(|work| work.expected());
         stored.settle();
         assert!(stored.one.room() > op, "work that keeps pace holds nothing back: {op}");
         assert!(op % 128 != 127 || !stored.one.is_checkpointing(), "nothing is left over: {op}");

@@ -33,7 +33,7 @@ fn room_grows_with_the_work_and_reaches_the_wall_when_that_stands_still() {
     let mut stored = Stored::working_at(16);
     assert_eq!(stored.one.room(), 21, "a quarter of an interval, and the sixteenth that is put off");
     stored.settle();
-    let expected = stored.one.work_under_way().unwrap().expected;
+    let expected = stored.one.work_under_way().unwrap().expected();
     let made = stored.one.machine.forest_mut().writer().made();
     assert_eq!(stored.one.room(), 21 + 16 * made / expected);
     holds_after(&mut stored.one, ms(250) + MOMENT, |one| one.room() == 32);
