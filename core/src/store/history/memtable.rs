@@ -33,7 +33,7 @@ const ROOMS_OF_LINE: usize = 8;
 /// No place.
 const NONE: u32 = u32::MAX;
 
-/// See the module. A message's *place* is where it begins in the arena: a [`Link`], then its record.
+/// See the module. A message's *place* is where it begins in the arena: a `Link`, then its record.
 pub struct Memtable {
     arena: Arena,
     len: usize,

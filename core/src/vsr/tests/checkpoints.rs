@@ -55,7 +55,7 @@ fn when_it_is_quiet_a_turn_makes_two_blocks() {
 fn before_the_wall_the_work_is_not_held_back() {
     for (head, is_named) in [(31, false), (32, true)] {
         let mut stored = Stored::working_at(16);
-        (18..=head).for_each(|op| _ = append(&mut stored.one, &disk::story(op)));
+        (18..=head).for_each(|op| append(&mut stored.one, &disk::story(op)));
         stored.settle();
         assert_eq!(stored.one.journal.base == 16, is_named);
     }
