@@ -22,6 +22,8 @@ const PARTITIONS: usize = 64;
 const GROUPS: u32 = 8192;
 /// Chunks that each partition fills in a full interval, so that the last, which is half empty, hardly counts.
 const CHUNKS: usize = 16;
+/// Bytes of a chunk at least, so that short messages of small files, and so of simulated worlds, lie in chunks too.
+const CHUNK_LEAST: usize = 2048;
 /// What is larger than this part of a chunk lies by itself: so no more than that of a chunk is left unused.
 const LARGE: usize = 8;
 
@@ -51,7 +53,7 @@ impl Arena {
     /// With room for so many bytes before it has to allocate.
     pub(super) fn new(rooms: u32, bytes: usize) -> Self {
         let shift = rooms.div_ceil(GROUPS).next_power_of_two().ilog2();
-        let chunk = (bytes / (PARTITIONS * CHUNKS)).next_power_of_two();
+        let chunk = (bytes / (PARTITIONS * CHUNKS)).next_power_of_two().max(CHUNK_LEAST);
         let mut arena = Self {
             bytes: Vec::with_capacity(bytes + bytes.div_ceil(LARGE - 1) + PARTITIONS * chunk),
             taken: 0,
@@ -129,15 +131,15 @@ mod tests {
     use alloc::collections::BTreeSet;
     use proptest::prelude::*;
 
-    /// Chunks of 1,024 bytes.
-    const BYTES: usize = 1 << 20;
+    /// Chunks of 4,096 bytes.
+    const BYTES: usize = 4 << 20;
 
     /// Takes a piece for each of these rooms in turn, 32 times; says for each the chunks in which its pieces lie.
     fn chunks_of(arena: &mut Arena, rooms: &[u32]) -> Vec<BTreeSet<usize>> {
         let mut chunks = vec![BTreeSet::new(); rooms.len()];
         for _ in 0..32 {
             for (room, chunks) in rooms.iter().zip(&mut chunks) {
-                chunks.insert(arena.take(*room, 128) / 1024);
+                chunks.insert(arena.take(*room, 512) / 4096);
             }
         }
         chunks
@@ -167,7 +169,7 @@ mod tests {
         #[test]
         fn pieces_keep_their_bytes_and_fit_into_what_was_set_aside(
             rooms in 1u32..100_000,
-            pieces in prop::collection::vec((any::<u32>(), prop_oneof![4 => 1usize..20, 1 => 1usize..200]), 1..4_000),
+            pieces in prop::collection::vec((any::<u32>(), prop_oneof![4 => 1usize..260, 1 => 1usize..600]), 1..4_000),
         ) {
             let mut arena = Arena::new(rooms, pieces.iter().map(|(_, len)| len).sum());
             let set_aside = arena.bytes.capacity();

@@ -272,10 +272,8 @@ mod tests {
         fn a_table_is_a_sorted_map(
             rooms in prop::collection::vec(0u32..6, 0..200),
             silent in prop_oneof![0u32..60, 0u32..1_600],
-            // Without chunks and with them.
-            bytes in prop_oneof![Just(10), Just(1 << 20)],
         ) {
-            let mut table = Memtable::new(6 + silent, 4, bytes);
+            let mut table = Memtable::new(6 + silent, 4, 10);
             for round in 0..2 {
                 let (mut model, mut heads) = (BTreeMap::new(), [round * 7_u64; 6]);
                 for (time, room) in rooms.iter().enumerate() {
