@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::machine::{At, Machine};
 use tigerchat_core::store::grid::block::BlockRef;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::types::TenantId;
-use tigerchat_core::vsr::machine::{At, Machine};
 use tigerchat_core::wire::chat::{Command, KIND_MESSAGE, Key, Publish};
 
 /// Ops of an interval.

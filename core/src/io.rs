@@ -9,10 +9,10 @@ use core::fmt;
 
 use crate::errors::ErrorCode;
 use crate::pool::{Draft, Message};
+use crate::shard::membership::Members;
 use crate::store::forest::WorkError;
 use crate::types::{Address, ConnectionId, Now, ShardId};
-use crate::vsr::membership::Members;
-use crate::vsr::release::WrongRelease;
+use crate::vsr::lifecycle::upgrade::WrongRelease;
 use crate::wire::frame::Frame;
 
 /// What an effect's completion is for. Made by the state machine, opaque to the world.

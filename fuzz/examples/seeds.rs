@@ -7,12 +7,12 @@ use std::path::Path;
 
 use tigerchat_core::chat::export::{Head, Writer};
 use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::machine::{At, Machine};
 use tigerchat_core::pool::{Class, Pool};
+use tigerchat_core::shard::membership::{Change, Members};
 use tigerchat_core::store::history::reader::NoBlocks;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId, ShardId, TenantId};
-use tigerchat_core::vsr::machine::{At, Machine};
-use tigerchat_core::vsr::membership::{Change, Members};
 use tigerchat_core::wire::chat::{Command as ChatCommand, Key, MessageEvent, Publish, Query};
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, RequestHeader};
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};

@@ -11,12 +11,12 @@ use serde_json::value::RawValue;
 use tigerchat_core::chat::Chat;
 use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits};
 use tigerchat_core::io::{EdgeEffect, EdgeEvent, Transport};
+use tigerchat_core::machine::{At, Machine};
 use tigerchat_core::pool::{Class, Message, Pool};
 use tigerchat_core::store::history::reader::NoBlocks;
 use tigerchat_core::types::{
     Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, UnixNanos,
 };
-use tigerchat_core::vsr::machine::{At, Machine};
 use tigerchat_core::wire::entry::{RequestHeader, RequestKind};
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::FromBytes;

@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 
 use tigerchat_core::chat::{Chat, LIMITS};
+use tigerchat_core::machine::{At, Machine as _};
+use tigerchat_core::offline::{Stopped, verify};
+use tigerchat_core::shard::membership::{Change, Members};
 use tigerchat_core::store::forest::{Checkpoint, Opening};
 use tigerchat_core::store::grid::block::{self, BLOCK_HEADER, BlockRef, Kind};
 use tigerchat_core::store::layout::{Layout, PAYLOAD, SECTOR, SUPERBLOCK_COPIES};
 use tigerchat_core::store::sector::{self, Found, Stamp, Zone};
 use tigerchat_core::store::superblock::{CheckpointRef, ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
-use tigerchat_core::vsr::machine::{At, Machine as _};
-use tigerchat_core::vsr::membership::{Change, Members};
-use tigerchat_core::vsr::offline::{Stopped, verify};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::EntryHeader;
 use zerocopy::{FromBytes, IntoBytes};

@@ -1,22 +1,22 @@
 //! What the fuzz targets call. Tests compile the same functions and replay the corpora with them, so that `cargo test`
 //! needs no fuzzer: `core/tests/corpus.rs`, `io-sim/tests/corpus.rs`, `io-real/src/corpus.rs`.
 
-#[allow(dead_code, reason = "io-real uses the rest")]
-#[path = "../../io-real/src/about.rs"]
-mod about;
 mod clients;
 mod disks;
+#[path = "../../io-real/src/net/frame_decoder.rs"]
+mod frame_decoder;
 #[allow(dead_code, reason = "io-real uses the rest")]
-#[path = "../../io-real/src/clients/http.rs"]
+#[path = "../../io-real/src/gateway/http.rs"]
 mod http;
-mod outside;
-mod replica;
-#[path = "../../io-real/src/split.rs"]
-mod split;
-mod targets;
 #[allow(dead_code, reason = "io-real uses the rest")]
-#[path = "../../io-real/src/texts.rs"]
-mod texts;
+#[path = "../../io-real/src/commands/backup/manifest.rs"]
+mod manifest;
+mod outside;
+#[allow(dead_code, reason = "io-real uses the rest")]
+#[path = "../../io-real/src/cli/parse.rs"]
+mod parse;
+mod replica;
+mod targets;
 mod worlds;
 
 pub use clients::*;

@@ -9,10 +9,10 @@ use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::{FRAME_HEADER, FrameHeader};
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::about::About;
+use super::frame_decoder::{Next, next};
 use super::http::{HEAD_MAX, Parsed, history_command, parse, switching};
-use super::split::{Next, next};
-use super::texts::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret, parse_tokens};
+use super::manifest::About;
+use super::parse::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret, parse_tokens};
 
 /// What a target does with an input: it returns, or panics with what was broken.
 type Target = fn(&[u8]);

@@ -10,12 +10,12 @@ use std::time::Duration;
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::io::{DiskError, DiskOp, Effect, Event};
 use tigerchat_core::pool::Pool;
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::{Layout, SUPERBLOCK_ZONE};
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::{
     Address, ClusterId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId, UnixNanos,
 };
-use tigerchat_core::vsr::membership::Members;
 use tigerchat_core::vsr::replica::{Replica, Start, Status, pool_classes};
 use tigerchat_core::wire::chat::Command as ChatCommand;
 use tigerchat_core::wire::entry::{

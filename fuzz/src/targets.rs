@@ -8,7 +8,9 @@ use std::mem::offset_of;
 
 use tigerchat_core::chat::export::{Verified, Verifier, Wrong};
 use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::machine::{At, Machine};
 use tigerchat_core::pool::{Class, Message, Pool};
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::forest::{Checkpoint, Forest, Opening, Standing};
 use tigerchat_core::store::grid::block::BlockRef;
 use tigerchat_core::store::history::reader::NoBlocks;
@@ -17,8 +19,6 @@ use tigerchat_core::store::sector::{self, Stamp, Zone};
 use tigerchat_core::store::slot::{SlotFound, examine};
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
-use tigerchat_core::vsr::machine::{At, Machine};
-use tigerchat_core::vsr::membership::Members;
 use tigerchat_core::wire::chat::{AnswerHead, Command, Key, Outcome, Publish, Query, RoomEvent};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader, REQUEST_HEADER, RequestKind, Requests};

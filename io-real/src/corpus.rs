@@ -1,7 +1,9 @@
 //! Replays the corpora of the fuzz targets for what comes from outside by way of this program.
 
-use crate::clients::http;
-use crate::{about, split, texts};
+use crate::cli::parse;
+use crate::commands::backup::manifest;
+use crate::gateway::http;
+use crate::net::frame_decoder;
 
 #[path = "../../fuzz/src/corpus.rs"]
 mod corpora;

@@ -1,44 +1,21 @@
 //! The `tigerchat` binary: real sockets, real disks, and nothing that decides.
 //!
-//! Rooms of this house: `cli` (what can be asked), `launch` (from files and addresses to loops), `reactor` (the
+//! `cli` parses arguments, `commands` carries them out, and `server` runs the event loop over `disk`, `net` (peers) and
+//! `gateway` (clients).
 //! loop), `disk`, `peers`, `clients` (its three sides), `standing` (what a replica says of itself), `sizes` (what it asks of its machine), `dev` (a cluster in one process), `inspect`, `export`, `sign`, `verify`, `backup`, `restore`, `rotate` (keys), `moved` (copies), `bench`, `printing`.
 
 #![allow(unreachable_pub, reason = "a binary: `pub` says what other rooms of the house may use")]
 
 #[macro_use]
-mod printing;
-
-mod about;
-mod backup;
-mod bench;
 mod cli;
-mod clients;
+mod commands;
 #[cfg(test)]
 mod corpus;
-mod dev;
+mod crypto;
 mod disk;
-mod export;
-mod inspect;
-mod keys;
-mod launch;
-mod misplaced;
-mod moved;
-mod operator;
-mod part;
-mod peers;
-mod reactor;
-mod restore;
-mod rotate;
-mod sign;
-mod signing;
-mod sizes;
-mod sockets;
-mod split;
-mod standing;
-mod texts;
-mod verify;
-mod workers;
-mod working;
+mod gateway;
+mod net;
+mod server;
 
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -51,20 +28,23 @@ use serde_json::json;
 use tigerchat_core::edge::{Edge, TokenEntry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::node::Node;
+use tigerchat_core::shard::membership::{Change, Members};
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::superblock::{FORMAT_VERSION, ROTATING_FORMAT_VERSION, SEALED_FORMAT_VERSION};
 use tigerchat_core::types::{ClusterId, RELEASE, ReplicaId};
-use tigerchat_core::vsr::membership::{Change, Members};
 use tigerchat_core::vsr::replica::Timeouts;
 use tigerchat_core::wire::entry::Digest;
 
-use crate::backup::{SEALED_VERSION as SEALED_BACKUP_VERSION, VERSION as BACKUP_VERSION};
-use crate::cli::{Cli, Command, RetentionCommand};
-use crate::clients::Site;
-use crate::dev::Dev;
-use crate::keys::MasterKey;
-use crate::launch::{EdgePlan, ReplicaPlan};
-use crate::standing::Standing;
+use crate::cli::{Cli, Command, RetentionCommand, parse};
+use crate::commands::backup::{self, restore};
+use crate::commands::backup::{SEALED_VERSION as SEALED_BACKUP_VERSION, VERSION as BACKUP_VERSION};
+use crate::commands::dev::Dev;
+use crate::commands::{admin, bench, export, inspect, key, moved, sign, verify};
+use crate::crypto::keys::MasterKey;
+use crate::gateway::Site;
+use crate::server::launch::{EdgePlan, ReplicaPlan};
+use crate::server::status_log::Standing;
+use crate::server::{capacity, checkpoint_flag, launch};
 
 /// The demo page, served by `dev` alone.
 const PAGE: &str = include_str!("../page/index.html");
@@ -75,26 +55,24 @@ fn main() -> ExitCode {
         Command::Format(args) => format(&args),
         Command::Start(args) => start(&args),
         Command::Edge(args) => edge(args),
-        Command::Members(args) => operator::members(&args),
+        Command::Members(args) => admin::members(&args),
         Command::Standby(args) => join(&args, |id, address| Change::Standby { id, address }),
         Command::Promote(args) => {
-            operator::change(&args.shard, &Change::Promote { id: ReplicaId(args.replica) })
+            admin::change(&args.shard, &Change::Promote { id: ReplicaId(args.replica) })
         }
-        Command::Remove(args) => {
-            operator::change(&args.shard, &Change::Remove { id: ReplicaId(args.replica) })
-        }
+        Command::Remove(args) => admin::change(&args.shard, &Change::Remove { id: ReplicaId(args.replica) }),
         Command::ReplaceReplica(args) => {
             let lost = ReplicaId(args.lost);
             join(&args.join, |id, address| Change::Replace { lost, id, address })
         }
-        Command::TransferLeader(args) => operator::lead::run(&args),
-        Command::Erase(args) => operator::erase::run(&args),
+        Command::TransferLeader(args) => admin::transfer_leader::run(&args),
+        Command::Erase(args) => admin::erase::run(&args),
         Command::Retention(args) => match args.what {
-            RetentionCommand::Set(args) => operator::retention::set(&args),
-            RetentionCommand::Show(args) => operator::retention::show(&args),
+            RetentionCommand::Set(args) => admin::retention::set(&args),
+            RetentionCommand::Show(args) => admin::retention::show(&args),
         },
         Command::Inspect(args) => inspect::run(&args),
-        Command::Key(args) => rotate::key(&args),
+        Command::Key(args) => key::key(&args),
         Command::Moved(args) => moved::run(&args),
         Command::Export(args) => export::run(&args),
         Command::Sign(args) => sign::run(&args),
@@ -147,13 +125,13 @@ fn dev(args: &cli::Dev) -> Result<(), String> {
 }
 
 fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> Result<(), String> {
-    operator::change(&args.shard, &change(ReplicaId(args.replica), operator::address(args.address)?))
+    admin::change(&args.shard, &change(ReplicaId(args.replica), admin::address(args.address)?))
 }
 
 fn format(args: &cli::Format) -> Result<(), String> {
     let cluster = match args.cluster.as_str() {
         "new" => ClusterId(u128::from_le_bytes(launch::entropy())),
-        text => texts::parse_cluster(text)?,
+        text => parse::parse_cluster(text)?,
     };
     let replica = ReplicaId(args.replica);
     let members = match &args.like {
@@ -170,7 +148,7 @@ fn format(args: &cli::Format) -> Result<(), String> {
             config
         }
     };
-    sizes::must_do(&args.file, &config)?;
+    capacity::must_do(&args.file, &config)?;
     let key = launch::key_for(&config, args.key.as_deref(), args.unsealed)?;
     launch::format(&args.file, &config, members, key.as_ref())?;
     let sealed = key.map(|key| KeyId(&key.id()).to_string());
@@ -178,13 +156,13 @@ fn format(args: &cli::Format) -> Result<(), String> {
         println!(
             "{}",
             json!({"file": args.file, "cluster": cluster.to_string(), "replica": args.replica, "replicas": replicas,
-            "sealed_with": sealed, "memory_max": sizes::memory(&config)})
+            "sealed_with": sealed, "memory_max": capacity::memory(&config)})
         );
         return Ok(());
     }
     let of = replicas.map_or("a shard to join".into(), |count| count.to_string());
     let sealed = sealed.map_or("not sealed".into(), |id| format!("sealed with master key {id}"));
-    let memory = sizes::memory_shown(&config);
+    let memory = capacity::memory_shown(&config);
     println!(
         "{}: replica {} of {of} in cluster {cluster}, {sealed}, takes up to {memory} of memory",
         args.file.display(),
@@ -210,7 +188,7 @@ fn first_members(args: &cli::Format) -> Result<Members, String> {
 }
 
 fn start(args: &cli::Start) -> Result<(), String> {
-    let peers = texts::numbered(&args.peers);
+    let peers = parse::numbered(&args.peers);
     peers.iter().map(|at| at.socket).chain(args.listen).try_for_each(launch::must_be_loopback)?;
     let superblock = launch::superblock_of(&args.file)?;
     let me = superblock.config.replica.0;
@@ -223,7 +201,7 @@ fn start(args: &cli::Start) -> Result<(), String> {
     })?;
     let listener = launch::bind(listen, "replicas and edges")?;
     let key = MasterKey::find(args.key.as_deref())?;
-    let mut teller = working::Teller::new(args.tell_checkpoints.as_deref())?;
+    let mut teller = checkpoint_flag::Teller::new(args.tell_checkpoints.as_deref())?;
     let timeouts = Timeouts { scrub_cycle: args.scrub_cycle.0, ..Timeouts::default() };
     let (mode, hold) = (args.io, args.hold_release);
     let plan = ReplicaPlan { mode, peers: &peers, hold, key: key.as_ref(), timeouts };
@@ -240,13 +218,13 @@ fn start(args: &cli::Start) -> Result<(), String> {
 
 fn edge(args: cli::Edge) -> Result<(), String> {
     args.replicas.iter().try_for_each(|at| launch::must_be_loopback(at.socket))?;
-    let cluster = texts::parse_cluster(&args.cluster)?;
+    let cluster = parse::parse_cluster(&args.cluster)?;
     let config = launch::shard_config(cluster, ReplicaId(0), args.size);
     let ws = launch::bind(args.listen, "clients")?;
     let line = args.line.map(|line| launch::bind(line, "the line protocol")).transpose()?;
     let plan = EdgePlan {
         cluster,
-        replicas: texts::numbered(&args.replicas),
+        replicas: parse::numbered(&args.replicas),
         tokens: read_tokens(&args.tokens)?,
         demo: false,
         ws,
@@ -277,7 +255,7 @@ fn read_tokens(path: &Path) -> Result<Vec<TokenEntry>, String> {
             path.display()
         )
     })?;
-    texts::parse_tokens(&text).map_err(|(line, expected)| format!("{}:{line}: {expected}", path.display()))
+    parse::parse_tokens(&text).map_err(|(line, expected)| format!("{}:{line}: {expected}", path.display()))
 }
 
 fn token(args: &cli::Token) -> Result<(), String> {

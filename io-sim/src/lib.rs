@@ -8,64 +8,40 @@
 //! table in random order; every random number comes from a stream that the seed and a purpose name.
 #![forbid(unsafe_code)]
 
-pub mod aim;
-mod ambush;
-pub mod apart;
-mod audit;
-pub mod branches;
-mod buffers;
-pub mod calls;
-mod clearing;
-pub mod clock;
-pub mod connections;
-pub mod damage;
-mod deposed;
 pub mod disk;
 pub mod drills;
-mod echo;
-pub mod erasing;
-mod errand;
-mod evidence;
 pub mod faults;
-mod hand_over;
-mod heirs;
-pub mod history;
-mod keeping;
-mod lives;
-mod making;
-pub mod network;
-pub mod observer;
-mod older;
-mod operator;
-mod outsider;
-mod partition;
-pub mod process;
-mod queue;
-pub mod random;
-mod reading;
-pub mod recipe;
-mod reformat;
-pub mod releases;
+pub mod nemesis;
+pub mod observe;
+pub mod operator;
 pub mod report;
-mod rotate;
 mod run;
 pub mod scenario;
-mod script;
-pub mod seal;
-mod sector;
-mod sights;
-pub mod spectator;
-mod speech;
-mod trouble;
-pub mod users;
+pub mod workload;
 pub mod world;
+
+// Paths that release 0.1.0 published.
+#[doc(hidden)]
+pub use self::faults::recipe;
+#[doc(hidden)]
+pub use self::nemesis::{
+    crash_points as aim, edge_partition as apart, fault_atlas as damage, rare_branches as branches,
+};
+#[doc(hidden)]
+pub use self::observe::{history, observer, trace as spectator};
+#[doc(hidden)]
+pub use self::operator::upgrade as releases;
+#[doc(hidden)]
+pub use self::workload::{calls, erasures as erasing, users};
+#[doc(hidden)]
+pub use self::world::{cipher as seal, clock, connections, network, process, random};
 
 use std::ops::ControlFlow;
 
 use tigerchat_core::types::TenantId;
 
 pub use faults::Plan;
-pub use recipe::Recipe;
+pub use faults::recipe::Recipe;
 pub use report::{Fate, FrameCounts, RunReport};
 pub use run::{run, run_recipe};
 

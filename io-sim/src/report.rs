@@ -1,15 +1,15 @@
-//! What a run came to: the part that is counted. What was seen is in [`crate::history`].
+//! What a run came to: the part that is counted. What was seen is in [`crate::observe::history`].
 
 use std::time::Duration;
 
-use tigerchat_core::vsr::marks::Marks;
+use tigerchat_core::vsr::diagnostics::marks::Marks;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
-use crate::aim::Struck;
 use crate::disk::DiskCounts;
-use crate::history::Final;
-use crate::seal::Rotated;
+use crate::nemesis::crash_points::Struck;
+use crate::observe::history::Final;
+use crate::world::cipher::Rotated;
 
 /// What may happen to a frame on its way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tigerchat_core::types::Instant;
 
 use crate::faults::Plan;
-use crate::history::What;
+use crate::observe::history::What;
+use crate::observe::trace::Tell;
 use crate::report::RunReport;
-use crate::spectator::Tell;
 use crate::world::World;
 use crate::{Observer, Recipe};
 

@@ -28,18 +28,18 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tigerchat_core::shard::quorum::Quorums;
 use tigerchat_core::types::Instant;
-use tigerchat_core::vsr::quorum::Quorums;
 use tigerchat_core::wire::frame::Command;
 
 use crate::faults::{DiskSpeed, Drawn, Latency, Plan, Shape, Work};
-use crate::history::{Observation, What};
-use crate::network::Place;
-use crate::process::TrapAt;
-use crate::reading;
-use crate::releases;
-use crate::spectator::Tell;
+use crate::observe::history::{Observation, What};
+use crate::observe::trace::Tell;
+use crate::operator::upgrade;
+use crate::workload::reads;
 use crate::world::World;
+use crate::world::network::Place;
+use crate::world::process::TrapAt;
 
 /// Plays a scenario and returns its text with what was really printed. Errors name the line that can't be obeyed.
 pub fn play(text: &str, listener: &mut dyn FnMut(&Observation)) -> Result<String, String> {
@@ -252,7 +252,7 @@ impl Stage<'_> {
                 if place >= self.world.replicas() {
                     return Err("only replicas run the log".to_owned());
                 }
-                self.world.restart_as(place, releases::NEW);
+                self.world.restart_as(place, upgrade::NEW);
                 Ok(String::new())
             }
             ["hand-over", who] => {
@@ -403,7 +403,7 @@ impl Stage<'_> {
 
     fn present(&self, room: &str) -> String {
         let end = self.world.end(&(0..self.world.replicas()).collect());
-        let line = |replica: &crate::history::FinalReplica| {
+        let line = |replica: &crate::observe::history::FinalReplica| {
             let held = replica.rooms.iter().find(|held| held.room == room);
             let present = held.map(|held| held.present.join(" ")).unwrap_or_default();
             format!("r{}: {present}\n", replica.replica.0)
@@ -435,7 +435,7 @@ impl Stage<'_> {
             }
             ["open", room] => self.world.user_opens(user, room),
             ["history", room, page @ ..] => {
-                let asked = reading::scripted(page)?;
+                let asked = reads::scripted(page)?;
                 self.world.user_reads(user, room, asked);
             }
             ["subscribe", room, mode @ ..] => {
@@ -457,7 +457,7 @@ impl Stage<'_> {
 
     /// What of an observation belongs into a transcript.
     fn tell(&self, what: &What) -> Option<String> {
-        let name = |user: &crate::history::UserId| &self.names[user.0 as usize];
+        let name = |user: &crate::observe::history::UserId| &self.names[user.0 as usize];
         let line = match what {
             What::Acknowledged { user, seq, duplicate, .. } => {
                 let again = if *duplicate { " (duplicate)" } else { "" };
@@ -475,7 +475,7 @@ impl Stage<'_> {
             What::HistoryRead { user, room, head, ends, messages, .. } => {
                 let mut line =
                     format!("{}: read {} messages of {room}, head {head}", name(user), messages.len());
-                line.push_str(&reading::told(ends, messages));
+                line.push_str(&reads::told(ends, messages));
                 line
             }
             What::Crashed { replica, power: true } => format!("r{} lost power", replica.0),

@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-use io_sim::history::What;
-use io_sim::recipe::OFF;
-use io_sim::spectator::Sight;
+use io_sim::faults::recipe::OFF;
+use io_sim::observe::history::What;
+use io_sim::observe::trace::Sight;
 use io_sim::{Fate, Plan, Recipe, RunReport, run};
 use tigerchat_core::wire::frame::Command;
 

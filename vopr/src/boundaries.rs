@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use io_sim::aim::{Pair, Point, Side, Strike, pairs};
+use io_sim::nemesis::crash_points::{Pair, Point, Side, Strike, pairs};
 use serde::{Serialize, Serializer};
 use tigerchat_core::wire::frame::Command;
 

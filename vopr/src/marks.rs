@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::{Serialize, Serializer};
-use tigerchat_core::vsr::marks::{Mark, Marks};
+use tigerchat_core::vsr::diagnostics::marks::{Mark, Marks};
 
 /// Marks that no seed can reach, each with the reason. Reaching one fails a swarm too: then the reason is wrong.
 pub const UNREACHABLE: &[(Mark, &str)] = &[

@@ -241,7 +241,7 @@ impl fmt::Display for Told {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use tigerchat_core::vsr::marks::{Mark, Marks};
+    use tigerchat_core::vsr::diagnostics::marks::{Mark, Marks};
     use tigerchat_core::wire::frame::Command;
 
     use super::*;
@@ -347,8 +347,9 @@ mod tests {
         for command in Command::ALL.into_iter().filter(|command| !never(command)) {
             harvest.coverage.add(&coverage::name_of(command), [1; coverage::FATES.len()]);
         }
-        harvest.boundaries =
-            Boundaries::new(io_sim::aim::pairs().into_iter().map(|pair| (pair, 1)).collect());
+        harvest.boundaries = Boundaries::new(
+            io_sim::nemesis::crash_points::pairs().into_iter().map(|pair| (pair, 1)).collect(),
+        );
         let unreachable = |mark: &Mark| marks::UNREACHABLE.iter().any(|(unreachable, _)| unreachable == mark);
         let mut reached = Marks::default();
         Mark::ALL.iter().filter(|mark| !unreachable(mark)).for_each(|mark| reached.set(*mark));

@@ -10,16 +10,16 @@ use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
 use io_sim::faults::Drawn;
-use io_sim::history::{Observation, Violation};
-use io_sim::spectator::Tell;
+use io_sim::observe::history::{Observation, Violation};
+use io_sim::observe::trace::Tell;
 use io_sim::{Plan, Recipe, RunReport, TENANT};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
 use crate::boundaries::Boundaries;
-use crate::checkers::service::Back;
-use crate::checkers::storms::Effort;
-use crate::checkers::view_change::Changes;
+use crate::checkers::replication::service::Back;
+use crate::checkers::replication::storms::Effort;
+use crate::checkers::replication::view_change::Changes;
 use crate::checkers::{Setup, Suite};
 use crate::coverage::{Coverage, name_of};
 use crate::marks::Reached;

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use io_sim::Recipe;
-use io_sim::recipe::{NUMBERS, OFF};
-use io_sim::spectator::Sight;
+use io_sim::faults::recipe::{NUMBERS, OFF};
+use io_sim::observe::trace::Sight;
 
 use crate::BUILD;
 use crate::run::tell_recipe;

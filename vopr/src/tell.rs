@@ -1,8 +1,8 @@
 //! Observations in words, one line each.
 
-use io_sim::history::{Observation, SeenMessage, What};
+use io_sim::observe::history::{Observation, SeenMessage, What};
 use tigerchat_core::types::{Address, ReplicaId};
-use tigerchat_core::vsr::load::Load;
+use tigerchat_core::vsr::diagnostics::load::Load;
 
 /// One line about what happened.
 #[must_use]

@@ -9,9 +9,9 @@ use std::rc::Rc;
 
 use io_sim::Fate;
 use io_sim::disk::DiskCounts;
-use io_sim::history::{Observation, What};
-use io_sim::network::Place;
-use io_sim::spectator::{Sight, Tell};
+use io_sim::observe::history::{Observation, What};
+use io_sim::observe::trace::{Sight, Tell};
+use io_sim::world::network::Place;
 use serde::Serialize;
 use tigerchat_core::types::Instant;
 use tigerchat_core::wire::frame::Command;

@@ -5,9 +5,9 @@
 //! what the next checkpoint writes must not follow from how often a replica was restarted.
 
 use super::Chat;
-use super::limits::Limits;
 use super::names::is_room_name;
 use super::tables;
+use crate::shard::limits::Limits;
 use crate::store::history::record::SEQ_MAX;
 use crate::store::sector::is_zero;
 use crate::wire::codec::Malformed;

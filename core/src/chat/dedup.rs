@@ -16,12 +16,12 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::index::{Hash, Index, Slots};
-use super::limits::Limits;
 use super::names::UserName;
 use super::rooms::RoomId;
 use super::tables;
 use crate::errors::ErrorCode;
 use crate::prefetch::prefetch;
+use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::chat::Key;

@@ -6,9 +6,9 @@
 
 use alloc::vec::Vec;
 
-use super::limits::Limits;
 use super::rooms::RoomId;
 use super::tables;
+use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{RECORD_HEAD, Record, State};
 use crate::wire::chat::{CONTENT_TYPE_MAX, Key, MessageEvent, Thread, USER_NAME_MAX};

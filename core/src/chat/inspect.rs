@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 
 use super::rooms::RoomId;
 use super::{Chat, answer, history, tables};
+use crate::machine::Unanswered;
 use crate::store::history::reader::{Blocks, Direction, Ended, Page};
 use crate::store::history::record::{Record, State};
 use crate::types::TenantId;
-use crate::vsr::machine::Unanswered;
 use crate::wire::chat::MessageEvent;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;

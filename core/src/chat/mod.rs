@@ -17,7 +17,6 @@ pub mod export;
 mod history;
 mod index;
 mod inspect;
-mod limits;
 mod names;
 mod pages;
 mod presence;
@@ -40,11 +39,11 @@ use self::retention::Retention;
 use self::rooms::{Room, RoomId, Rooms};
 use self::threads::Threads;
 use crate::errors::ErrorCode;
+use crate::machine::{At, Machine, PutAnswer, Unanswered};
 use crate::store::forest::Forest;
 use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
 use crate::types::{FIRST_RELEASE, TenantId};
-use crate::vsr::machine::{At, Machine, PutAnswer, Unanswered};
 use crate::wire::chat::{
     COMMANDS_MAX, CONTENT_TYPE_MAX, Command, Erase, Outcome, Publish, ROOM_NAME_MAX, RoomEvent, USER_NAME_MAX,
 };
@@ -54,9 +53,9 @@ use crate::wire::retention::Retain;
 
 pub use self::erase::erased_seq;
 pub use self::inspect::{RoomView, Usage};
-pub use self::limits::{LIMITS, Limits};
 pub use self::names::{is_room_name, is_user_name};
 pub use self::shape::{forest_shape, shape_is_sane};
+pub use crate::shard::limits::{LIMITS, Limits};
 
 /// How far a key's time may be ahead of the op's.
 pub const KEY_AHEAD_MS: u64 = 60_000;

@@ -9,10 +9,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::index::{Hash, Index, Slots};
-use super::limits::Limits;
 use super::names::UserName;
 use super::rooms::RoomId;
 use super::tables;
+use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 
 /// No slot.

@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 use crate::sha256::Pieces;
 
 use super::dedup::Used;
-use super::limits::Limits;
 use super::rooms::RoomId;
 use super::{Chat, Done, KEY_AHEAD_MS, NEVER_FULL, Turn, chain, check_names, tables};
 use crate::errors::ErrorCode;
+use crate::shard::limits::Limits;
 use crate::wire::chat::{CONTENT_TYPE_MAX, KIND_MESSAGE, MessageEvent, Outcome, Publish, RoomEvent, Thread};
 use crate::wire::entry::Digest;
 

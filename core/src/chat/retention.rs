@@ -20,7 +20,7 @@
 //! What is gone by this is not served from then on. The forest's cut follows: with the next message of the room, or when
 //! a hand comes by that looks at two rooms with each command. While the grid is full, time and the hand go on with each
 //! request, whatever becomes of it: all that it asks for may be refused until something is gone. Where nobody asks, they go
-//! on with the entries that the primary makes for that (`vsr/freeing.rs`). Design: `docs/storage.md`, "Retention".
+//! on with the entries that the primary makes for that (`vsr/maintenance/reclaim.rs`). Design: `docs/storage.md`, "Retention".
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -28,11 +28,11 @@ use core::cmp::Reverse;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::limits::Limits;
 use super::names::{is_room_name, is_user_name};
 use super::rooms::RoomId;
 use super::{Chat, Done, Turn, tables};
 use crate::errors::ErrorCode;
+use crate::shard::limits::Limits;
 use crate::types::TenantId;
 use crate::wire::chat::Outcome;
 use crate::wire::codec::Malformed;

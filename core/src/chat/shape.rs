@@ -5,8 +5,8 @@
 
 use super::erase;
 use super::history;
-use super::limits::Limits;
 use super::tables;
+use crate::shard::limits::Limits;
 use crate::store::forest::ForestShape;
 use crate::store::layout::Layout;
 

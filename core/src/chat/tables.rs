@@ -11,12 +11,12 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::checkpoint::require;
 use super::dedup::{USED, Used};
-use super::limits::{Limits, MARKS};
 use super::names::UserName;
 use super::retention::{MARK, Mark};
 use super::rooms::Room;
 use super::threads::{THREAD, ThreadRow};
 use crate::prefetch::prefetch;
+use crate::shard::limits::{Limits, MARKS};
 use crate::store::forest::Forest;
 use crate::store::pages::TableShape;
 use crate::store::sector::is_zero;

@@ -20,10 +20,10 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::index::{Hash, Index, Slots};
-use super::limits::Limits;
 use super::rooms::RoomId;
 use super::{Chat, Turn, tables};
 use crate::errors::ErrorCode;
+use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{Record, State};
 use crate::wire::chat::MessageEvent;

@@ -2,7 +2,7 @@
 
 use super::Edge;
 use super::reads::READS_MAX;
-use crate::vsr::load::Load;
+use crate::vsr::diagnostics::load::Load;
 
 /// How many there are.
 pub const LOADS: usize = 8;

@@ -39,9 +39,9 @@ use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
 use crate::pool::{Class, Message, Pool};
 use crate::replay::Windows;
+use crate::shard::membership::{MEMBERS_MAX, Members};
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId};
-use crate::vsr::membership::{MEMBERS_MAX, Members};
-use crate::vsr::relay::PASSED_ON;
+use crate::vsr::edges::relay::PASSED_ON;
 use crate::wire::codec::Reader;
 use crate::wire::frame::{Command, Frame};
 

@@ -14,7 +14,7 @@ use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::Message;
 use crate::types::{ConnectionId, Instant, ReplicaId};
-use crate::vsr::reads::LINEARIZABLE;
+use crate::vsr::edges::reads::LINEARIZABLE;
 use crate::wire::chat::{AnswerHead, Key, Query};
 use crate::wire::codec::Reader;
 use crate::wire::frame::{Command, Frame};

@@ -12,11 +12,11 @@ use zerocopy::IntoBytes;
 
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Message, Pool};
+use crate::shard::membership::Members;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
-use crate::vsr::membership::Members;
-use crate::vsr::relay::PASSED_ON;
-use crate::vsr::sessions::NO_ROOM;
-use crate::vsr::space::{NO_QUORUM, SHARD_FULL};
+use crate::vsr::edges::relay::PASSED_ON;
+use crate::vsr::edges::sessions::NO_ROOM;
+use crate::vsr::maintenance::disk_full::{NO_QUORUM, SHARD_FULL};
 use crate::wire::chat::{COMMANDS_MAX, Command as ChatCommand, OUTCOME};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};

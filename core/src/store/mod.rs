@@ -11,9 +11,12 @@ pub mod home;
 pub mod layout;
 pub mod misplaced;
 pub mod pages;
-pub mod reborn;
 pub mod rotation;
 pub mod sealing;
 pub mod sector;
 pub mod slot;
 pub mod superblock;
+
+// Paths that release 0.1.0 published.
+#[doc(hidden)]
+pub use crate::restore as reborn;

@@ -223,13 +223,13 @@ mod tests {
 
     use super::*;
     use crate::chat::Limits;
+    use crate::shard::membership::Members;
     use crate::store::layout::{Layout, PAYLOAD};
     use crate::store::sealing::toy::Toy;
     use crate::store::sealing::{NodeKeyBefore, SALT, WRAPPED};
     use crate::store::sector::{Found, Stamp};
     use crate::store::superblock::ShardConfig;
     use crate::types::{ClusterId, ReplicaId, ShardId};
-    use crate::vsr::membership::Members;
 
     /// A file in memory, whose machine crashes in the midst of a write: of those since the last flush so many sectors stay.
     struct Memory {

@@ -28,10 +28,10 @@ use super::sealing::{Envelope, WrongKey};
 use super::sector::{self, Found, Place, Stamp, Zone};
 use crate::chat::Limits;
 use crate::errors::ErrorCode;
+use crate::shard::membership::{DiskId, Members};
 use crate::types::{ClusterId, FIRST_RELEASE, ReplicaId, ShardId};
 use crate::vsr::SUFFIX_MAX;
-use crate::vsr::membership::{DiskId, Members};
-use crate::vsr::release::WrongRelease;
+use crate::vsr::lifecycle::upgrade::WrongRelease;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader};
 
@@ -112,7 +112,7 @@ impl CheckpointRef {
 /// The root of the state at op 0.
 const NO_BLOCK: BlockRef = BlockRef { address: 0, digest: Digest::ZERO };
 
-/// How far a replica has come on its way into a new shard (`vsr/birth.rs`).
+/// How far a replica has come on its way into a new shard (`vsr/lifecycle/bootstrap.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Birth {

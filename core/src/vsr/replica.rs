@@ -13,40 +13,40 @@ use core::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use super::abdication::Fitness;
-use super::blocks::Blocks;
 use super::checkpoint::Checkpointing;
-use super::clock::Clock;
-use super::commit::Commit;
-use super::compare::Comparison;
-use super::detector::Detector;
+use super::checkpoint::block_io::Blocks;
+use super::checkpoint::divergence::Comparison;
+use super::checkpoint::state_transfer::Sync;
+use super::checkpoint::superblock_writer::Writer;
+use super::diagnostics::marks::{Mark, Marks};
+use super::disk_token::Waits;
 use super::edges::Edges;
-use super::feed::Feed;
-use super::hand_over::{HandOver, HandOvers};
-use super::journal::Journal;
-use super::machine::Machine;
-use super::marks::{Mark, Marks};
-use super::membership::{ByMember, Members};
-use super::normal::{Acked, Pending};
-use super::reads::{ReadIndex, WaitingQuery};
-use super::recall::Recall;
-use super::reconfigure::Reconfiguration;
-use super::recovery::Recovery;
-use super::release::{Release, Releases};
-use super::repair::Repair;
-use super::rotation::Rotation;
-use super::scrub::Scrub;
-use super::sessions::Sessions;
+use super::edges::feed::Feed;
+use super::edges::reads::{ReadIndex, WaitingQuery};
+use super::edges::sessions::Sessions;
+use super::lifecycle::reconfigure::Reconfiguration;
+use super::lifecycle::recovery::Recovery;
+use super::lifecycle::rollback_check::Recall;
+use super::lifecycle::upgrade::{Release, Releases};
+use super::log::commit::Commit;
+use super::log::journal::Journal;
+use super::log::normal::{Acked, Pending};
+use super::log::repair::Repair;
+use super::maintenance::key_rotation::Rotation;
+use super::maintenance::scrub::Scrub;
 pub use super::status::Status;
-use super::superblock::Writer;
-use super::sync::Sync;
 pub use super::timers::Timer;
 use super::timers::Timers;
-use super::tokens::Waits;
-use super::view_change::ViewChange;
+use super::view::abdication::Fitness;
+use super::view::clock::Clock;
+use super::view::failure_detector::Detector;
+use super::view::leader_transfer::{HandOver, HandOvers};
+use super::view::view_change::ViewChange;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
+use crate::machine::Machine;
 use crate::pool::{Class, Message, Pool};
 use crate::replay::Windows;
+use crate::shard::membership::{ByMember, Members};
 use crate::store::home::Home;
 use crate::store::sealing::Sealer;
 use crate::store::superblock::Superblock;
@@ -246,7 +246,7 @@ pub struct Replica<M> {
     /// Header of the last executed entry.
     pub(super) executed: EntryHeader,
     pub(super) executed_digest: Digest,
-    /// Our checkpoint can't be read: machine and sessions are not what `executed` says. See [`super::sync`].
+    /// Our checkpoint can't be read: machine and sessions are not what `executed` says. See [`super::checkpoint::state_transfer`].
     pub(super) state_lost: bool,
     pub(super) commit: Commit,
     pub(super) commit_max: u64,
@@ -326,7 +326,7 @@ struct Told {
 }
 
 impl<M: Machine> Replica<M> {
-    /// The state before recovery has read anything; see [`super::recovery`].
+    /// The state before recovery has read anything; see [`super::lifecycle::recovery`].
     pub(super) fn new(superblock: Writer, machine: M, pool: Pool, start: Start) -> Self {
         let Start { timeouts, binary, sealing, home: _, file_size, seed, hears_once } = start;
         let Superblock { config, members, .. } = superblock.durable().clone();
@@ -363,7 +363,7 @@ impl<M: Machine> Replica<M> {
             primary_heard: Instant::default(),
             leniency: 0,
             peer_heard: ByMember::new(members.ids(), &Instant::default()),
-            windows: Windows::new(if hears_once { super::hearing::senders_max(&config) } else { 0 }),
+            windows: Windows::new(if hears_once { super::dispatch::senders_max(&config) } else { 0 }),
             recall: Recall::new(&members),
             release: Release::new(binary, members.ids()),
             clock: Clock::new(&members),
@@ -728,9 +728,11 @@ pub fn pool_classes(config: &ShardConfig, frames: usize) -> Vec<Class> {
     // of a file whose key changes.
     // Blocks: fetched, served, transferred, being written. Each class may have to serve all of them, because entries
     // come in all sizes; but no block needs a buffer that is larger than one.
-    let blocks = 2 * super::blocks::FETCHES_MAX + super::blocks::SERVED_MAX + 2 * super::blocks::PARTS_MAX;
-    let reads = super::reads::READS_MAX + super::reads::QUERIES_MAX;
-    let entries = 6 * pipeline + super::feed::RING + reads + blocks + super::repair::READS + 9;
+    let blocks = 2 * super::checkpoint::block_io::FETCHES_MAX
+        + super::checkpoint::block_io::SERVED_MAX
+        + 2 * super::checkpoint::block_io::PARTS_MAX;
+    let reads = super::edges::reads::READS_MAX + super::edges::reads::QUERIES_MAX;
+    let entries = 6 * pipeline + super::edges::feed::RING + reads + blocks + super::log::repair::READS + 9;
     let count = entries + requests + 8 + frames;
     let mut sizes = vec![1024, Superblock::COPY, block, slot];
     sizes.sort_unstable();

@@ -3,10 +3,10 @@
 //! The one law: **the status changes here alone**, and with it begins and ends the way into a view; whatever else belongs
 //! to a change is done by who asks for it. What brings each change: `docs/protocol.md`.
 
-use super::machine::Machine;
 use super::replica::Replica;
-use super::stages::stages;
-use super::view_change::Stage;
+use super::transitions::stages;
+use super::view::view_change::Stage;
+use crate::machine::Machine;
 
 stages! {
     /// Where a replica stands. What follows from it: `docs/protocol.md`.

@@ -6,14 +6,14 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use crate::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
 use tigerchat_core::io::DiskOp;
+use tigerchat_core::machine::Machine as _;
+use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_ZONE};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{Address, Instant};
 use tigerchat_core::vsr::LINEARIZABLE;
-use tigerchat_core::vsr::machine::Machine as _;
-use tigerchat_core::vsr::membership::Change;
 use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 

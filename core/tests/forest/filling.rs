@@ -6,7 +6,7 @@ use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::history::Key;
 
 use super::disk::Dice;
-use super::world::{Do, ROOMS, World, shape};
+use super::model::{Do, ROOMS, World, shape};
 
 /// Bytes of a record beside its content.
 const HEAD: usize = 68 + 4;

@@ -6,7 +6,7 @@ use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::history::job::Purpose;
 use tigerchat_core::store::history::tree::BEHIND;
 
-use super::world::{Do, ROOMS, World, shape};
+use super::model::{Do, ROOMS, World, shape};
 
 /// Most runs of a level, those aside that a merge consumes.
 fn longest(world: &World) -> usize {

@@ -1,13 +1,13 @@
 //! The forest (`core/src/store/forest`) on a disk in memory, against a model: reads, crashes, determinism, space.
 
+mod block_refs;
+mod corner_cases;
 mod disk;
 mod filling;
+mod golden;
 mod levels;
-mod named;
-mod pinned;
-mod seldom;
-mod sought;
-mod world;
+mod lookups;
+mod model;
 
 use proptest::prelude::*;
 use tigerchat_core::store::forest::{Checkpoint, Forest, ForestShape, Opening};
@@ -17,7 +17,7 @@ use tigerchat_core::store::history::Key;
 use tigerchat_core::store::history::reader::Direction;
 use tigerchat_core::store::history::run::Records;
 
-use self::world::{Do, ROOMS, World, open, shape, steps};
+use self::model::{Do, ROOMS, World, open, shape, steps};
 
 /// What two forests that did the same must agree on: every block, and all that is in memory.
 fn assert_alike(one: &World, other: &World) {

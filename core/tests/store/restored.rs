@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tigerchat_core::offline::{FileBlocks, Stopped};
+use tigerchat_core::restore::Reborn;
 use tigerchat_core::store::grid::block::{self, BlockRef};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
-use tigerchat_core::store::reborn::Reborn;
 use tigerchat_core::store::sector::Zone;
 use tigerchat_core::store::slot::{self, SlotFound};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{ClusterId, ReplicaId, TenantId};
-use tigerchat_core::vsr::offline::{FileBlocks, Stopped};
 
-use crate::cluster::Cluster;
-use crate::cluster::key::Key;
+use crate::support::cipher::Key;
+use crate::support::cluster::Cluster;
 
 /// Reads from a file in memory.
 fn read_from(disk: &[u8]) -> impl FnMut(u64, &mut [u8]) -> bool + '_ {

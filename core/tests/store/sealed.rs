@@ -1,14 +1,14 @@
 //! Files under a key: all of one goes over to the next key, whatever its length, and a restored one is sealed from the start.
 
-use crate::cluster::key::Key;
+use crate::support::cipher::Key;
 use tigerchat_core::chat::Limits;
 use tigerchat_core::io::DiskError;
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::store::rotation::{Counts, DataFile, finish, replace, superblock};
 use tigerchat_core::store::sector::{self, Found, Stamp, Zone};
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
-use tigerchat_core::vsr::membership::Members;
 
 struct Memory(Vec<u8>);
 

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 use serde_json::{Value, json};
+use tigerchat_core::offline::{FileBlocks, Stopped, verify};
 use tigerchat_core::store::grid::block::{self, Kind};
 use tigerchat_core::store::layout::{Layout, SUPERBLOCK_ZONE};
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::vsr::offline::{FileBlocks, Stopped, verify};
 
 use crate::port::free_port;
 use crate::proxy::Proxy;

@@ -7,13 +7,13 @@
 
 #![allow(unreachable_pub, reason = "a binary: `pub` says what its other files may use")]
 
+mod cases;
 mod cluster;
 mod measured;
-#[path = "../house/port.rs"]
+#[path = "../support/port.rs"]
 mod port;
 mod proxy;
-mod rows;
-mod stage;
+mod runner;
 mod table;
 mod traffic;
 
@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::thread;
 
-use rows::Row;
+use cases::Row;
 
 const HELP: &str = "\
 cargo xtask faults [--json] [--rounds N] [NAME...]
@@ -81,13 +81,13 @@ fn main() -> ExitCode {
     let chosen = |row: &Row| {
         arguments.names.is_empty() || arguments.names.iter().any(|name| row.name.contains(name.as_str()))
     };
-    let rows: Vec<Row> = rows::all().into_iter().filter(chosen).collect();
+    let rows: Vec<Row> = cases::all().into_iter().filter(chosen).collect();
     if arguments.list {
         rows.iter().for_each(|row| println!("{}: test", row.name));
         return ExitCode::SUCCESS;
     }
     if rows.is_empty() && arguments.full {
-        let names: Vec<&str> = rows::all().iter().map(|row| row.name).collect();
+        let names: Vec<&str> = cases::all().iter().map(|row| row.name).collect();
         eprintln!("faults: expected names of faults ({}), found {:?}", names.join(", "), arguments.names);
         return ExitCode::from(2);
     }
@@ -104,7 +104,11 @@ fn main() -> ExitCode {
 }
 
 /// What came of each row, in their order.
-fn play(rows: &[Row], at_a_time: usize, rounds: impl Fn(&Row) -> usize + Sync) -> Vec<(Row, stage::Outcome)> {
+fn play(
+    rows: &[Row],
+    at_a_time: usize,
+    rounds: impl Fn(&Row) -> usize + Sync,
+) -> Vec<(Row, runner::Outcome)> {
     let next = Mutex::new(rows.iter().enumerate());
     let played = Mutex::new(Vec::new());
     thread::scope(|scope| {
@@ -115,7 +119,7 @@ fn play(rows: &[Row], at_a_time: usize, rounds: impl Fn(&Row) -> usize + Sync) -
                     let Some((at, row)) = next.lock().unwrap().next() else { break };
                     let rounds = rounds(row);
                     eprintln!("{}: {rounds} rounds", row.name);
-                    let outcome = stage::play(row, rounds);
+                    let outcome = runner::play(row, rounds);
                     played.lock().unwrap().push((at, *row, outcome));
                 }
             });

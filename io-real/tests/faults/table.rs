@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::rows::Row;
-use crate::stage::Outcome;
+use crate::cases::Row;
+use crate::runner::Outcome;
 
 pub struct Table {
     /// Whether a row that misses its bound fails.

@@ -16,7 +16,7 @@
 #[path = "../faults/cluster.rs"]
 mod cluster;
 mod plot;
-#[path = "../house/port.rs"]
+#[path = "../support/port.rs"]
 mod port;
 #[path = "../faults/proxy.rs"]
 mod proxy;

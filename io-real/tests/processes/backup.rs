@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::house::shard::Shard;
-use crate::house::{Dev, folder, hear, say};
+use crate::support::shard::Shard;
+use crate::support::{Dev, folder, hear, say};
 use serde_json::{Value, json};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;

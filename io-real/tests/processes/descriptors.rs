@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use crate::house::process::{key, wait_until};
-use crate::house::shard::Shard;
+use crate::support::process::{key, wait_until};
+use crate::support::shard::Shard;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use serde_json::json;
 use tungstenite::{Message, WebSocket};

@@ -3,8 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::house::process::{key, wait_until};
-use crate::house::{Dev, connect, folder, hear, say};
+use crate::support::process::{key, wait_until};
+use crate::support::{Dev, connect, folder, hear, say};
 use serde_json::{Value, json};
 use tungstenite::{Message, WebSocket};
 

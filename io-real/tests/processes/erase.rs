@@ -1,8 +1,8 @@
 //! `tigerchat erase --now` in earnest: three replica processes and an edge, and afterwards not a byte of what was erased in
 //! any of their files, while everything beside it is there and verifies.
 
-use crate::house::process::{key, tigerchat, times_in_file, wait_until};
-use crate::house::shard::Shard;
+use crate::support::process::{key, tigerchat, times_in_file, wait_until};
+use crate::support::shard::Shard;
 use serde_json::json;
 
 fn publish(shard: &mut Shard, text: &str) {

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::house::process::{tigerchat, wait_until};
-use crate::house::shard::Shard;
+use crate::support::process::{tigerchat, wait_until};
+use crate::support::shard::Shard;
 use serde_json::{Value, json};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;

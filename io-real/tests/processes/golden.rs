@@ -11,15 +11,15 @@ use std::process::{Command, Output, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::house::Folder;
-use crate::house::port::free_port;
-use crate::house::process::{self, Process, key, rpc};
+use crate::support::Folder;
+use crate::support::port::free_port;
+use crate::support::process::{self, Process, key, rpc};
 use serde_json::{Value, json};
 use tigerchat_core::chat::{Limits, shape_is_sane};
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
-use tigerchat_core::vsr::membership::Members;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const PARTS: [&str; 5] = ["backup.json", "superblock", "blocks", "log", "SHA256SUMS"];

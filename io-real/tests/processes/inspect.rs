@@ -6,14 +6,14 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::house::{Dev, folder, hear, say};
+use crate::support::{Dev, folder, hear, say};
 use memchr::memmem;
 use serde_json::{Value, json};
+use tigerchat_core::offline::{FileBlocks, Stopped};
 use tigerchat_core::store::grid::block::{self, BlockRef, Kind};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sector::Zone;
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::vsr::offline::{FileBlocks, Stopped};
 use tigerchat_core::wire::entry::Digest;
 
 /// More than two checkpoints of ops: each message is answered before the next is said, so each has an op of its own.

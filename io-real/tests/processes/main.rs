@@ -1,8 +1,8 @@
 //! The binary as its users have it: processes, sockets, files. One program for all of it, so that tests that wait do so at
 //! the same time. What breaks on purpose while somebody watches is in `tests/faults`.
 
-#[path = "../house/mod.rs"]
-mod house;
+#[path = "../support/mod.rs"]
+mod support;
 
 mod backup;
 mod descriptors;

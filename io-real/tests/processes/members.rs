@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use crate::house::port::free_port;
-use crate::house::process::{Process, tigerchat, wait_until};
-use crate::house::shard::Shard;
+use crate::support::port::free_port;
+use crate::support::process::{Process, tigerchat, wait_until};
+use crate::support::shard::Shard;
 use serde_json::{Value, json};
 
 /// One message more.

@@ -1,8 +1,8 @@
 //! `tigerchat retention` in earnest: three replica processes and an edge, rules that change while they run, and what is
 //! served, exported and verified afterwards.
 
-use crate::house::process::{tigerchat, wait_until};
-use crate::house::shard::Shard;
+use crate::support::process::{tigerchat, wait_until};
+use crate::support::shard::Shard;
 use serde_json::{Value, json};
 
 fn say(shard: &mut Shard, count: u64) {

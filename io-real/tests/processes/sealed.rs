@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::house::Folder;
-use crate::house::port::free_port;
-use crate::house::process::{Process, rpc, tigerchat, times_in_file};
+use crate::support::Folder;
+use crate::support::port::free_port;
+use crate::support::process::{Process, rpc, tigerchat, times_in_file};
 use serde_json::{Value, json};
 
 const CLUSTER: &str = "5ea1ed005ea1ed005ea1ed005ea1ed00";
@@ -95,7 +95,7 @@ impl<'a> Served<'a> {
     }
 
     fn publish(&self, number: u64) {
-        let key = crate::house::process::key(number);
+        let key = crate::support::process::key(number);
         let publish = json!({"id": 1, "publish": {"room": "general", "key": key, "body": BODY}});
         self.ask(&publish, "publish");
     }

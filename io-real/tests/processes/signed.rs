@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::house::Folder;
+use crate::support::Folder;
 
 /// What a command printed, or its error.
 fn said(words: &[&str]) -> Result<String, String> {

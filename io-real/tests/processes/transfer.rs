@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
-use crate::house::process::{key, wait_until};
-use crate::house::shard::Shard;
+use crate::support::process::{key, wait_until};
+use crate::support::shard::Shard;
 use serde_json::{Value, json};
 
 fn primary(shard: &Shard) -> usize {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ms, ppm_up_to};
-use crate::random::{Ppm, Random};
+use crate::world::random::{Ppm, Random};
 
 /// How far the clocks of processes are off.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::{LONG, mostly_short, ms, ppm_up_to, us};
-use crate::random::{ALWAYS, Ppm, Random};
+use crate::world::random::{ALWAYS, Ppm, Random};
 
 /// How long a frame is on its way when nothing is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]

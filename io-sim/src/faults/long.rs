@@ -4,7 +4,7 @@
 //! The one law: **the log wraps dozens of times before the healing**, not after it.
 
 use super::{Drawn, ms};
-use crate::random::Random;
+use crate::world::random::Random;
 
 /// Blocks that no retention frees in an old shard: its table of keys is full, and its history has more levels. A small grid
 /// without these stays full for ever; `format` makes none that is so small.

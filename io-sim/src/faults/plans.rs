@@ -1,7 +1,7 @@
 //! The plans that there are, by name.
 
 use super::Plan;
-use crate::random::ALWAYS;
+use crate::world::random::ALWAYS;
 
 impl Plan {
     /// All of it: what the gate runs.

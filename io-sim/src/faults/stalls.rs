@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::{mostly_short, ms, ppm_up_to};
-use crate::random::{ALWAYS, Ppm, Random};
+use crate::world::random::{ALWAYS, Ppm, Random};
 
 /// A disk that completes nothing for a time, and then everything (gray failure): its process goes on, and answers.
 #[derive(Clone, Debug, PartialEq, Eq)]

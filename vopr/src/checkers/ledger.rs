@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use io_sim::history::{Final, FinalReplica, SeenMessage};
+use io_sim::observe::history::{Final, FinalReplica, SeenMessage};
 
 /// Messages by room and epoch, then by sequence.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub fn furthest(end: &Final) -> Option<&FinalReplica> {
 /// The final history by place, for look-ups.
 #[derive(Debug, Default)]
 pub struct FinalHistory<'a> {
-    rooms: BTreeMap<&'a str, &'a io_sim::history::FinalRoom>,
+    rooms: BTreeMap<&'a str, &'a io_sim::observe::history::FinalRoom>,
     places: BTreeMap<(&'a str, u64), &'a Arc<SeenMessage>>,
 }
 
@@ -79,7 +79,7 @@ impl<'a> FinalHistory<'a> {
         }
     }
 
-    pub fn rooms(&self) -> impl Iterator<Item = &'a io_sim::history::FinalRoom> {
+    pub fn rooms(&self) -> impl Iterator<Item = &'a io_sim::observe::history::FinalRoom> {
         self.rooms.values().copied()
     }
 }

@@ -3,37 +3,27 @@
 //! The one law: **a checker knows the promise, never the implementation.** It reads observations and the final
 //! state, imports nothing of the code under test but its vocabulary of types, and speaks in one sentence.
 
-pub mod agreement;
-pub mod bounds;
-pub mod chain;
-pub mod checkpoint;
-pub mod claims;
-pub mod convergence;
-pub mod delivery;
-pub mod durability;
-pub mod erasing;
-pub mod exactly_once;
+pub mod client;
 pub mod ledger;
-pub mod linearizability;
-pub mod liveness;
-pub mod membership;
-pub mod pages;
-pub mod presence;
-pub mod release;
-pub mod retention;
-pub mod room;
-pub mod service;
+pub mod replication;
 pub mod storage;
-pub mod storms;
 #[cfg(test)]
 mod testing;
-pub mod time;
-pub mod view;
-pub mod view_change;
+
+// Paths that release 0.1.0 published.
+#[doc(hidden)]
+pub use self::client::{delivery, exactly_once, linearizability, pages, presence};
+#[doc(hidden)]
+pub use self::replication::{
+    agreement, bounds, chain, claims, convergence, liveness, membership, release, service, storms, time,
+    view, view_change,
+};
+#[doc(hidden)]
+pub use self::storage::{capacity as room, checkpoint, durability, erasing, retention};
 
 use std::fmt;
 
-use io_sim::history::{Final, Observation, Violation};
+use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::types::TenantId;
 
 /// Holds one promise against one run.

@@ -3,42 +3,42 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use io_sim::clock::BEGINNING;
-use io_sim::history::{
+use io_sim::observe::history::{
     Asked, CallId, Ends, Final, FinalReplica, FinalRoom, Observation, SeenMessage, UserId, Violation, Way,
     What,
 };
+use io_sim::world::clock::BEGINNING;
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, Instant, ReplicaId, ShardId, TenantId};
-use tigerchat_core::vsr::load::Load;
-use tigerchat_core::vsr::membership::Members;
+use tigerchat_core::vsr::diagnostics::load::Load;
 use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
-use super::agreement::Agreement;
-use super::bounds::Bounds;
-use super::chain::{Chain, link};
-use super::checkpoint::Checkpoint;
-use super::claims::Claims;
-use super::convergence::Convergence;
-use super::delivery::Delivery;
-use super::durability::Durability;
-use super::erasing::Erasing;
-use super::exactly_once::ExactlyOnce;
-use super::linearizability::Linearizability;
-use super::liveness::Liveness;
-use super::membership::Membership;
-use super::pages::Pages;
-use super::presence::Presence;
-use super::release::Release;
-use super::retention::Retention;
-use super::room::Room;
-use super::service::Service;
-use super::storage::Storage;
-use super::storms::Storms;
-use super::time::Time;
-use super::view::View;
-use super::view_change::ViewChange;
+use super::client::delivery::Delivery;
+use super::client::exactly_once::ExactlyOnce;
+use super::client::linearizability::Linearizability;
+use super::client::pages::Pages;
+use super::client::presence::Presence;
+use super::replication::agreement::Agreement;
+use super::replication::bounds::Bounds;
+use super::replication::chain::{Chain, link};
+use super::replication::claims::Claims;
+use super::replication::convergence::Convergence;
+use super::replication::liveness::Liveness;
+use super::replication::membership::Membership;
+use super::replication::release::Release;
+use super::replication::service::Service;
+use super::replication::storms::Storms;
+use super::replication::time::Time;
+use super::replication::view::View;
+use super::replication::view_change::ViewChange;
+use super::storage::capacity::Room;
+use super::storage::checkpoint::Checkpoint;
+use super::storage::disk::Storage;
+use super::storage::durability::Durability;
+use super::storage::erasing::Erasing;
+use super::storage::retention::Retention;
 use super::{Checker, Setup, Suite};
 
 const SETUP: Setup =

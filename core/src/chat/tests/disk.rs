@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use super::LAYOUT;
 use crate::chat::{Chat, tables};
+use crate::machine::Machine;
 use crate::store::forest::{Checkpoint, Forest, ForestShape, Opening};
 use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks;
-use crate::vsr::machine::Machine;
 
 /// Payloads by address.
 #[derive(Clone, Debug, Default)]

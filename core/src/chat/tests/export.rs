@@ -10,9 +10,9 @@ use super::{TENANT, World, chain_by_hand, key, message, publish};
 use crate::chat::Limits;
 use crate::chat::chain;
 use crate::chat::export::{EXPORT_BEGINS, Head, Verified, Verifier, Writer, Wrong};
+use crate::machine::Machine as _;
 use crate::store::history;
 use crate::types::{ClusterId, ShardId};
-use crate::vsr::machine::Machine as _;
 use crate::wire::chat::{MessageEvent, Publish, RoomEvent, Thread};
 use crate::wire::entry::Digest;
 

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::disk::Disk;
 use super::*;
-use crate::vsr::machine::Unanswered;
+use crate::machine::Unanswered;
 use crate::wire::page::{PageQuery, Span};
 
 /// Blocks that are counted, each once.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::store::grid::block::BLOCK_REF;
-use crate::vsr::blocks::{ASKED_MAX, FETCHES_MAX, OFFER, Purpose};
+use crate::vsr::checkpoint::block_io::{ASKED_MAX, FETCHES_MAX, OFFER, Purpose};
 
 /// One that no disk has.
 fn block(address: u64) -> BlockRef {
@@ -101,6 +101,6 @@ fn a_start_scrubbing_and_a_merge_keep_the_buffers_that_they_read_into() {
     assert!(has_spare(&mut Stored::at(113)));
     let mut stored = Stored::started(Stored::at(17).file);
     assert!(has_spare(&mut stored));
-    upkeep::scrub_until(&mut stored, |counts| counts.blocks > 0);
+    maintenance::scrub_until(&mut stored, |counts| counts.blocks > 0);
     assert!(has_spare(&mut stored));
 }

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::store::grid::block::BLOCK_HEADER;
-use crate::vsr::blocks::Purpose;
-use crate::vsr::journal::Traces;
-use crate::vsr::normal::ANSWER;
+use crate::vsr::checkpoint::block_io::Purpose;
+use crate::vsr::log::journal::Traces;
+use crate::vsr::log::normal::ANSWER;
 
 #[test]
 fn an_entry_of_another_cluster_shard_or_view_is_not_taken_though_its_frame_is_ours() {

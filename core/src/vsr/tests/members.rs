@@ -1,7 +1,7 @@
 //! Changes of members: who may be proposed, who counts meanwhile, and what follows.
 
 use super::*;
-use crate::vsr::membership::{ADDRESS_MAX, MEMBERS_MAX};
+use crate::shard::membership::{ADDRESS_MAX, MEMBERS_MAX};
 use crate::wire::codec::Reader;
 
 fn without(id: usize) -> Members {

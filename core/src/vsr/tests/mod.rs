@@ -13,21 +13,21 @@ macro_rules! frame {
 }
 
 mod blocks;
+mod capacity;
 mod checkpoints;
 mod disk;
 mod edges;
-mod leading;
+mod leadership;
 mod log;
+mod maintenance;
 mod members;
-mod opening;
 mod peers;
 mod reads;
 mod repair;
 mod requests;
-mod room;
+mod startup;
 mod time;
 mod transfer;
-mod upkeep;
 mod views;
 
 use alloc::vec;
@@ -38,17 +38,17 @@ use zerocopy::IntoBytes;
 
 use self::disk::Stored;
 use super::LINEARIZABLE;
-use super::machine::Machine as _;
-use super::marks::Mark;
-use super::membership::{Change, Members};
-use super::normal::{OF_THE_VIEW, Pending, halves};
+use super::checkpoint::superblock_writer::Writer;
+use super::diagnostics::marks::Mark;
+use super::disk_token::Waits;
+use super::log::normal::{OF_THE_VIEW, Pending, halves};
 use super::replica::{Ignored, Replica, ShardConfig, Start, Status, Timer, pool_classes};
-use super::superblock::Writer;
-use super::tokens::Waits;
 use crate::chat::{Chat, Limits};
 use crate::errors::ErrorCode;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
+use crate::machine::Machine as _;
 use crate::pool::{Class, Message, Pool};
+use crate::shard::membership::{Change, Members};
 use crate::store::grid::block::BlockRef;
 use crate::store::layout::{Layout, SECTOR};
 use crate::store::superblock::Superblock;

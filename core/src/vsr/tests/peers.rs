@@ -1,8 +1,8 @@
 //! What peers are told and asked: what counts, recall, releases, checkpoints.
 
 use super::*;
-use crate::vsr::recall::RECALLS;
-use crate::vsr::shown::decode_suffix;
+use crate::vsr::lifecycle::rollback_check::RECALLS;
+use crate::vsr::view::do_view_change::decode_suffix;
 
 /// Starts, and both peers say that it once had the log of view 0 up to this op.
 fn recalled(had: u64) -> One {
@@ -198,9 +198,15 @@ fn h23_what_somebody_had_is_waited_for_until_a_nack_quorum_of_its_members_never_
             one.load_members(&encoded(&with_standby())).unwrap();
         }
         let headers = vec![EntryHeader { config: config.into(), ..one.config.root() }];
-        let never =
-            crate::vsr::shown::DoViewChange { log_view: 0, commit: 0, present: 1, nack: 0, headers, had: 0 };
-        let once = crate::vsr::shown::DoViewChange { had: 1, ..never.clone() };
+        let never = crate::vsr::view::do_view_change::DoViewChange {
+            log_view: 0,
+            commit: 0,
+            present: 1,
+            nack: 0,
+            headers,
+            had: 0,
+        };
+        let once = crate::vsr::view::do_view_change::DoViewChange { had: 1, ..never.clone() };
         assert_eq!(one.lacks_what_was_had(&never, &[&once, &never, &never][..=others]), waits);
     }
 }

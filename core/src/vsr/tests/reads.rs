@@ -1,7 +1,7 @@
 //! Reads: those that wait for a quorum, and those that wait for blocks.
 
 use super::*;
-use crate::vsr::reads::{QUERIES_MAX, READS_MAX};
+use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
 use crate::wire::chat::Query;
 
 /// The nonce of the round that is begun now, if one is.

@@ -3,9 +3,9 @@
 use zerocopy::FromBytes as _;
 
 use super::*;
-use crate::vsr::normal::well_formed;
+use crate::vsr::edges::sessions::Sessions;
+use crate::vsr::log::normal::well_formed;
 use crate::vsr::replica::{InFlight, Stages};
-use crate::vsr::sessions::Sessions;
 use crate::wire::chat::{Command as ChatCommand, OUTCOME};
 use crate::wire::entry::{REQUEST_HEADER, Requests};
 

@@ -1,8 +1,8 @@
 //! State transfer, step by step.
 
 use super::*;
-use crate::vsr::blocks::{GONE, OFFER, PARTS_MAX, Purpose};
-use crate::vsr::sync::Sync;
+use crate::vsr::checkpoint::block_io::{GONE, OFFER, PARTS_MAX, Purpose};
+use crate::vsr::checkpoint::state_transfer::Sync;
 
 pub(super) fn take_offer(stored: &mut Stored, peer: &mut Stored) {
     stored.act(|one, effects| one.start_sync(IDS[0], effects));

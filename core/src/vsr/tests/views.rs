@@ -1,8 +1,8 @@
 //! From one view to the next: votes, the choice of a log, its beginning.
 
 use super::*;
-use crate::vsr::hand_over::PLANNED;
-use crate::vsr::shown::{DoViewChange, decode_suffix};
+use crate::vsr::view::do_view_change::{DoViewChange, decode_suffix};
+use crate::vsr::view::leader_transfer::PLANNED;
 
 fn vote(one: &mut One, from: usize, view: u64) {
     one.on_start_view_change(IDS[from], &frame!(one, StartViewChange, op = view), &mut vec![]);

@@ -1,0 +1,66 @@
+//! How full the queues and tables of a replica are, for whoever watches: each has a limit with a name, and overload is
+//! an error, never growth (I21).
+
+use crate::machine::Machine;
+use crate::vsr::PIPELINE_MAX;
+use crate::vsr::checkpoint::block_io::{FETCHES_MAX, SERVED_MAX};
+use crate::vsr::edges::feed::{FOLLOWERS, RING};
+use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
+use crate::vsr::log::repair::{BUDGET, READS};
+use crate::vsr::replica::Replica;
+
+/// How full one of them is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Load {
+    pub what: &'static str,
+    pub holds: usize,
+    pub limit: usize,
+}
+
+/// How many there are.
+pub const LOADS: usize = 16;
+
+impl<M: Machine> Replica<M> {
+    /// Buffers that it may keep while it has nothing to do: the newest entries, which peers may ask for, what the feed
+    /// remembers for followers, and what it said last for a new view.
+    #[must_use]
+    pub fn keeps_at_rest(&self) -> usize {
+        let (_, pieces) = self.feed.holds();
+        2 * usize::from(self.config.pipeline) + 1 + pieces + 1
+    }
+
+    /// Requests that may wait and be in flight, together: the windows of all sessions.
+    pub(in crate::vsr) fn requests_max(&self) -> usize {
+        usize::from(self.config.sessions) * usize::from(self.config.window)
+    }
+
+    /// All queues and tables that grow with what comes in, always in the same order.
+    #[must_use]
+    pub fn loads(&self) -> [Load; LOADS] {
+        let sessions = usize::from(self.config.sessions);
+        let requests = self.requests_max();
+        let (followers, pieces) = self.feed.holds();
+        let (asked, slots) = self.repair.holds();
+        let (fetched, served) = self.blocks.holds();
+        let (heard, senders) = self.windows.holds();
+        let load = |what, holds, limit| Load { what, holds, limit };
+        [
+            load("requests that wait", self.queue.len(), requests),
+            load("requests in flight", self.in_flight.len(), requests),
+            load("entries in flight", self.births.len(), PIPELINE_MAX),
+            load("sessions", self.sessions.iter().count(), sessions),
+            load("leases", self.edges.heard.len(), sessions),
+            load("early prepares", self.early.len(), usize::from(self.config.pipeline)),
+            load("entries asked for", asked, BUDGET + 1),
+            load("slots being read", slots, READS),
+            load("blocks being fetched", fetched, FETCHES_MAX),
+            load("blocks being read for peers", served, SERVED_MAX),
+            load("queries that wait for blocks", self.queries.len(), QUERIES_MAX),
+            load("reads that wait", self.reads.holds(), READS_MAX),
+            load("followers", followers, FOLLOWERS),
+            load("frames that the feed remembers", pieces, RING),
+            load("senders whose frames count once", heard, senders),
+            load("edges whose requests are passed on", self.edges.relay.holds(), sessions),
+        ]
+    }
+}

@@ -1,0 +1,150 @@
+//! What comes in from others: whether it counts, and who looks at it.
+//!
+//! The one law: **what is not for us, not from one of ours, or was said before has no effect** (I25).
+
+use super::diagnostics::marks::Mark;
+use super::lifecycle::reconfigure::is_vote;
+use super::replica::{Ignored, Replica, ShardConfig, Status};
+use crate::io::{Effect, Effects, Fatal};
+use crate::machine::Machine;
+use crate::shard::membership::MEMBERS_MAX;
+use crate::types::{Address, EdgeId, ReplicaId};
+use crate::wire::frame::{Command, Frame};
+
+/// Edges without a session, and operators, whose frames count once too.
+const OTHERS_MAX: usize = 64;
+
+/// Senders that a replica remembers: its peers, the edges that have a session, and others.
+pub(super) fn senders_max(config: &ShardConfig) -> usize {
+    MEMBERS_MAX + usize::from(config.sessions) + OTHERS_MAX
+}
+
+impl<M: Machine> Replica<M> {
+    /// Whether it does not know yet what its disk has. Who waits for members, or for the shard to be born, does.
+    fn reads_disk(&self) -> bool {
+        self.status == Status::Recovering && !self.waits_for_members() && !self.calls_roll()
+    }
+
+    pub(super) fn on_frame(&mut self, from: Address, frame: Frame, effects: &mut Effects) {
+        let header = &frame.header;
+        let ours = header.cluster.get() == self.config.cluster.0
+            && header.shard.get() == self.config.shard.0
+            && header.from() == Some(from)
+            && header.to() == Some(self.address())
+            && from != self.address();
+        if !ours {
+            return self.ignore(Ignored::Stranger);
+        }
+        // Until its disk is read it does not know what it says there, and its incarnation is not durable (H03).
+        if self.reads_disk() {
+            return self.ignore(Ignored::NotNow);
+        }
+        let counts = self.counts(from, &frame);
+        match from {
+            Address::Edge(_) if !counts => self.ignore(Ignored::SaidAgain),
+            Address::Edge(edge) => self.on_edge_frame(edge, &frame, effects),
+            Address::Replica { replica, .. } => {
+                // Also of one that we don't know: it may be a member of an older configuration, or of a newer one.
+                // Whoever tells is not asked: its answer would be the same, for as long as it is not taken.
+                let tells = header.command() == Command::Members && frame.payload.is_some();
+                let same = self.compare_members(replica, header.config.get(), tells, effects);
+                if ![0, self.sizes].contains(&header.sizes.get()) {
+                    return self.hear_of_other_sizes(replica, effects);
+                }
+                if header.command() == Command::Members {
+                    return self.on_members(&frame, effects);
+                }
+                if self.peer_heard.get(replica).is_none() {
+                    return self.ignore(Ignored::Stranger);
+                }
+                if self.is_about_birth(replica, &frame, effects) {
+                    return;
+                }
+                if !counts {
+                    return self.on_what_was_said_again(replica, &frame, effects);
+                }
+                self.remember(replica, &frame.header);
+                if !same && is_vote(header.command()) {
+                    self.mark(Mark::MembersElsewhere);
+                    return self.ignore(Ignored::OtherMembers);
+                }
+                if self.status == Status::Recovering {
+                    return self.ignore(Ignored::NotNow);
+                }
+                self.peer_heard.set(replica, self.now.mono);
+                self.note_release(replica, &frame.header);
+                self.on_peer_frame(replica, frame, effects);
+            }
+        }
+    }
+
+    /// Who was formatted with other sizes executes the log otherwise (H39). Whoever takes part already goes on without it; who
+    /// is about to begin, and hears a voter with other ones, ends.
+    fn hear_of_other_sizes(&mut self, from: ReplicaId, effects: &mut Effects) {
+        let begins = self.status == Status::Recovering || self.recalls();
+        if begins && (self.members.is_unknown() || self.members.is_voter(from)) {
+            effects.push(Effect::Stop(Fatal::SizesDiffer));
+        }
+        self.ignore(Ignored::Stranger);
+    }
+
+    /// Whether a frame is said for the first time, by the process of its sender that is there.
+    fn counts(&mut self, from: Address, frame: &Frame) -> bool {
+        let (members, sessions) = (&self.members, &self.sessions);
+        let keeps = |other| match other {
+            Address::Replica { replica, .. } => members.get(replica).is_some(),
+            Address::Edge(edge) => sessions.of_client(edge.0).is_some(),
+        };
+        let (header, now) = (&frame.header, self.now.mono);
+        self.windows.hear(from, header, now, keeps)
+            || (header.command() == Command::Pong
+                && self.asked_at(frame).is_some_and(|asked| self.windows.answers(from, header, asked, now)))
+    }
+
+    /// Who asks is answered all the same, a frame for a frame: it may be the process of an older file, which has to be told
+    /// (H23).
+    fn on_what_was_said_again(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        if frame.header.command() == Command::Ping && self.status != Status::Recovering {
+            self.answer_ping(from, frame, effects);
+        }
+        self.ignore(Ignored::SaidAgain);
+    }
+
+    pub(super) fn on_edge_frame(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
+        match frame.header.command() {
+            Command::PingClient => self.on_ping_client(edge, frame, effects),
+            Command::Request => self.on_request(edge, frame, effects),
+            Command::Follow => self.on_follow(edge, frame, effects),
+            Command::Query => self.on_query(edge, frame, effects),
+            Command::Reconfigure => self.on_reconfigure(edge, frame, effects),
+            Command::HandOver => self.on_hand_over_request(edge, frame, effects),
+            _ => self.ignore(Ignored::NotNow),
+        }
+    }
+
+    fn on_peer_frame(&mut self, from: ReplicaId, frame: Frame, effects: &mut Effects) {
+        match frame.header.command() {
+            Command::Ping => self.on_ping(from, &frame, effects),
+            Command::Pong => self.on_pong(from, &frame, effects),
+            Command::Prepare => self.on_prepare(from, &frame, effects),
+            Command::PrepareOk => self.on_prepare_ok(from, &frame, effects),
+            Command::Commit => self.on_commit(from, &frame, effects),
+            Command::StartViewChange => self.on_start_view_change(from, &frame, effects),
+            Command::DoViewChange => self.on_do_view_change(from, &frame, effects),
+            Command::StartView => self.on_start_view(from, &frame, effects),
+            Command::RequestStartView => self.on_request_start_view(from, &frame, effects),
+            Command::RequestHeaders => self.on_request_headers(from, &frame, effects),
+            Command::Headers => self.on_headers(&frame, effects),
+            Command::RequestPrepare => self.on_request_prepare(from, &frame, effects),
+            Command::RequestBlocks => self.on_request_blocks(from, &frame, effects),
+            Command::Block => self.on_block(from, &frame, effects),
+            Command::HandOver => self.on_hand_over(from, &frame, effects),
+            Command::Checkpoint => self.on_checkpoint(from, &frame, effects),
+            Command::PingClient | Command::Request | Command::Query => self.on_passed_on(&frame, effects),
+            Command::PongClient | Command::Eviction | Command::Answer => {
+                self.pass_back(from, &frame, effects);
+            }
+            _ => self.ignore(Ignored::NotNow),
+        }
+    }
+}

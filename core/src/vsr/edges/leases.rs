@@ -1,0 +1,84 @@
+//! For how long an edge that is not heard keeps its session, and who makes room for a newcomer.
+//!
+//! The one law: **a session ends by an op, and none ends whose edge is heard.** When an edge was last heard only the
+//! primary knows, so it proposes; what is executed is the same everywhere.
+
+use super::sessions::{NO_ROOM, Session};
+use crate::io::Effects;
+use crate::machine::Machine;
+use crate::types::EdgeId;
+use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::log::normal::Pending;
+use crate::vsr::replica::{Replica, Timer};
+use crate::wire::frame::Frame;
+
+impl<M: Machine> Replica<M> {
+    /// The session that may go for a new one. None whose edge is heard: it would register again and evict the next, and
+    /// that one the next, without end.
+    pub(in crate::vsr) fn silent_session(&self) -> Option<(u64, u64)> {
+        let (now, patience) = (self.now.mono, self.timeouts.session_lease / 2);
+        let is_silent = |one: &&Session| {
+            self.edges
+                .heard
+                .iter()
+                .any(|(client, heard)| *client == one.client && now.since(*heard) >= patience)
+        };
+        let silent = self.sessions.iter().filter(is_silent).min_by_key(|one| (one.used, one.session));
+        silent.map(|one| (one.client, one.session))
+    }
+
+    /// There are as many sessions as may be, and all are in use.
+    pub(in crate::vsr) fn refuse_session(
+        &mut self,
+        edge: EdgeId,
+        asked: Option<&Frame>,
+        effects: &mut Effects,
+    ) {
+        self.mark(Mark::SessionRefused);
+        self.send_eviction(edge, (0, NO_ROOM), asked, effects);
+    }
+
+    /// An edge's process is gone, or its connection was: half of its lease is left to be heard again.
+    pub(in crate::vsr) fn on_edge_reset(&mut self, edge: EdgeId) {
+        let (now, half) = (self.now.mono, self.timeouts.session_lease / 2);
+        if let Some(heard) = self.edges.heard.iter_mut().find(|(client, _)| *client == edge.0) {
+            heard.1 = heard.1.min(now.before(half));
+        }
+    }
+
+    /// Leases are renewed by pings; a new primary starts all of them anew.
+    pub(in crate::vsr) fn restart_leases(&mut self) {
+        self.edges.heard.clear();
+        let now = self.now.mono;
+        self.edges.heard.extend(self.sessions.iter().map(|session| (session.client, now)));
+        self.timers.set(Timer::Lease, self.in_a(self.timeouts.session_lease / 4));
+    }
+
+    pub(in crate::vsr) fn on_lease_timer(&mut self) {
+        if !self.is_primary() {
+            return;
+        }
+        let (now, lease) = (self.now.mono, self.timeouts.session_lease);
+        // A primary that had to take over a peer's state has sessions that it never registered, and lacks some that it did.
+        let sessions = &self.sessions;
+        self.edges.heard.retain(|(client, _)| sessions.of_client(*client).is_some());
+        for session in self.sessions.iter() {
+            if !self.edges.heard.iter().any(|(client, _)| *client == session.client) {
+                self.edges.heard.push((session.client, now));
+            }
+        }
+        for at in 0..self.edges.heard.len() {
+            let (client, heard) = self.edges.heard[at];
+            let Some(session) = self.sessions.of_client(client).map(|one| one.session) else { continue };
+            let waits = self
+                .queue
+                .iter()
+                .any(|pending| matches!(pending, Pending::Expire { client: of, .. } if *of == client));
+            if now.since(heard) >= lease && !waits {
+                self.edges.heard[at].1 = now;
+                self.enqueue(Pending::Expire { client, session });
+            }
+        }
+        self.timers.set(Timer::Lease, self.in_a(lease / 4));
+    }
+}

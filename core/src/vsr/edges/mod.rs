@@ -1,0 +1,128 @@
+//! What edges are told: replies, evictions, who leads.
+//!
+//! The one law: **an answer goes back the way its question came.** That is the edge's own link, or a backup that passes on
+//! what the edge asks of the primary ([`super::edges::relay`]).
+
+pub(crate) mod feed;
+pub(crate) mod leases;
+pub(crate) mod reads;
+pub(crate) mod relay;
+pub mod sessions;
+
+use alloc::vec::Vec;
+
+use super::edges::relay::Relay;
+use super::replica::Replica;
+use crate::io::{Effect, Effects};
+use crate::machine::Machine;
+use crate::types::{Address, EdgeId, Instant};
+use crate::wire::entry::{ENTRY_HEADER, RequestHeader};
+use crate::wire::frame::{Command, Frame};
+
+/// What is known of edges beside their sessions.
+#[derive(Debug, Default)]
+pub(super) struct Edges {
+    /// Primary: when each session's edge was last heard.
+    pub(super) heard: Vec<(u64, Instant)>,
+    /// Primary: they were told that this view is ours.
+    pub(super) announced: bool,
+    /// Backup: those whose requests it passes on.
+    pub(super) relay: Relay,
+}
+
+impl<M: Machine> Replica<M> {
+    pub(super) fn send_reply(
+        &self,
+        client: u64,
+        session: u64,
+        number: u64,
+        op: u64,
+        digest: u128,
+        outcomes: &[u8],
+        effects: &mut Effects,
+    ) {
+        let mut frame = self.frame(Command::Reply);
+        frame.header.op = op.into();
+        frame.header.a = number.into();
+        frame.header.b = session.into();
+        frame.header.nonce = digest.into();
+        if !outcomes.is_empty() {
+            // Without a buffer the reply is not sent now; the edge asks again.
+            let Some(mut draft) = self.pool.draft(outcomes.len()) else { return };
+            draft.extend(outcomes).expect("measured");
+            frame.payload = Some(draft.seal());
+        }
+        effects.push(Effect::Send { to: Address::Edge(EdgeId(client)), frame });
+    }
+
+    /// The answer to a registration: the session, and what its requests may be.
+    pub(super) fn send_registered(&self, client: u64, session: u64, effects: &mut Effects) {
+        let request = self.config.layout.entry_max() - ENTRY_HEADER;
+        let request = u32::try_from(request).expect("an entry is smaller").to_le_bytes();
+        let sizes = [request, u32::from(self.config.window).to_le_bytes()].concat();
+        let digest = RequestHeader::digest_of(&[]);
+        self.send_reply(client, session, 0, session, digest, &sizes, effects);
+    }
+
+    /// `asked`: what it is the answer to; nothing, where an op has ended the session.
+    pub(super) fn send_eviction(
+        &self,
+        edge: EdgeId,
+        (session, why): (u64, u16),
+        asked: Option<&Frame>,
+        effects: &mut Effects,
+    ) {
+        let mut frame = self.frame(Command::Eviction);
+        frame.header.a = session.into();
+        frame.header.flags = why.into();
+        self.send_back(edge, asked, frame, effects);
+    }
+
+    pub(super) fn on_ping_client(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
+        if self.is_primary() {
+            let now = self.now.mono;
+            if let Some(heard) = self.edges.heard.iter_mut().find(|(client, _)| *client == edge.0) {
+                heard.1 = now;
+            }
+            let session = frame.header.a.get();
+            let known = self.sessions.of_client(edge.0).is_some_and(|one| one.session == session);
+            // Who answered it through a backup may have executed its registration before us.
+            let is_decided = self.commit_min() >= self.view_start && self.admitted(edge.0).is_none();
+            if session != 0 && !known && is_decided {
+                self.send_eviction(edge, (session, 1), Some(frame), effects);
+            }
+        } else {
+            self.pass_on(edge, frame, effects);
+        }
+        if frame.header.config.get() < self.members.number {
+            let told = self.members_frame(true);
+            effects.extend(told.map(|frame| Effect::Send { to: Address::Edge(edge), frame }));
+        }
+        self.send_pong_client(edge, frame, effects);
+    }
+
+    /// A new primary that has executed what earlier views left tells the edges, which need not search for it.
+    pub(super) fn announce(&mut self, effects: &mut Effects) {
+        if self.edges.announced || self.commit_min() < self.view_start {
+            return;
+        }
+        self.edges.announced = true;
+        for at in 0..self.edges.heard.len() {
+            let ping = self.frame(Command::PingClient);
+            self.send_pong_client(EdgeId(self.edges.heard[at].0), &ping, effects);
+        }
+    }
+
+    pub(super) fn send_pong_client(&mut self, edge: EdgeId, to: &Frame, effects: &mut Effects) {
+        let mut frame = self.frame(Command::PongClient);
+        frame.header.nonce = to.header.nonce;
+        frame.header.op = self.journal.head.into();
+        frame.header.commit = self.commit_min().into();
+        frame.header.a = u64::from(self.primary_of(self.view).0).into();
+        frame.header.flags = self.said_to_edges().into();
+        if self.is_primary() {
+            frame.header.b = self.sessions.of_client(edge.0).map_or(0, |session| session.session).into();
+        }
+        self.send_back(edge, Some(to), frame, effects);
+    }
+}

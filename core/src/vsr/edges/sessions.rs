@@ -1,0 +1,173 @@
+//! Replication sessions of edges: at most once between edge and shard, in order, with the last replies.
+//!
+//! Replicated state: it changes only by executed ops and is part of every checkpoint (H44). Bounded: there are so many,
+//! and a newcomer is refused while all of them are in use. Whose edge is silent goes by an op when its lease has run out,
+//! or sooner if somebody needs the room (H45: what makes that safe is the key of each message, which lives in the chat
+//! state).
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use crate::wire::codec::{Malformed, Reader};
+
+/// Why an edge that registers gets no session, as an eviction says it: all are in use.
+pub const NO_ROOM: u16 = 3;
+
+/// A reply that may be asked for again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredReply {
+    /// Zero: none yet.
+    pub number: u64,
+    pub op: u64,
+    /// Of the request that it answers (H46).
+    pub digest: u128,
+    pub outcomes: Vec<u8>,
+}
+
+/// One edge's session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Session {
+    pub client: u64,
+    /// The op that registered it.
+    pub session: u64,
+    /// The last executed request.
+    pub number: u64,
+    /// The op of its last executed request: of those whose edges are silent, the one used longest ago goes first.
+    pub used: u64,
+    replies: Vec<StoredReply>,
+}
+
+impl Session {
+    /// The reply to a request of this session, if it is still kept.
+    #[must_use]
+    pub fn reply(&self, number: u64) -> Option<&StoredReply> {
+        let at = usize::try_from(number % self.replies.len() as u64).expect("below the window");
+        self.replies.get(at).filter(|reply| reply.number == number && number > 0)
+    }
+
+    /// Notes that the next request was executed. `outcomes` is copied into a buffer that is reused.
+    pub(in crate::vsr) fn executed(&mut self, number: u64, op: u64, digest: u128, outcomes: &[u8]) {
+        assert_eq!(number, self.number + 1, "requests are executed in order");
+        (self.number, self.used) = (number, op);
+        let at = usize::try_from(number % self.replies.len() as u64).expect("below the window");
+        let reply = &mut self.replies[at];
+        (reply.number, reply.op, reply.digest) = (number, op, digest);
+        reply.outcomes.clear();
+        reply.outcomes.extend_from_slice(outcomes);
+    }
+}
+
+/// All sessions of a shard, in the order of their registration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sessions {
+    max: usize,
+    window: usize,
+    list: Vec<Session>,
+}
+
+impl Sessions {
+    #[must_use]
+    pub fn new(max: u16, window: u8) -> Self {
+        Self { max: usize::from(max.max(1)), window: usize::from(window.max(1)), list: Vec::new() }
+    }
+
+    #[must_use]
+    pub fn window(&self) -> u64 {
+        self.window as u64
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Session> {
+        self.list.iter()
+    }
+
+    #[must_use]
+    pub fn of_client(&self, client: u64) -> Option<&Session> {
+        self.list.iter().find(|session| session.client == client)
+    }
+
+    pub(in crate::vsr) fn of_client_mut(&mut self, client: u64) -> Option<&mut Session> {
+        self.list.iter_mut().find(|session| session.client == client)
+    }
+
+    /// Whether one must go before another one can come.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.list.len() >= self.max
+    }
+
+    pub(in crate::vsr) fn register(&mut self, client: u64, op: u64) {
+        assert!(!self.is_full() && self.of_client(client).is_none());
+        let replies = vec![StoredReply::default(); self.window];
+        self.list.push(Session { client, session: op, number: 0, used: op, replies });
+    }
+
+    /// Ends a session; false when there is none such.
+    pub(in crate::vsr) fn remove(&mut self, client: u64, session: u64) -> bool {
+        let before = self.list.len();
+        self.list.retain(|one| (one.client, one.session) != (client, session));
+        self.list.len() < before
+    }
+
+    pub(in crate::vsr) fn encode(&self, out: &mut Vec<u8>) {
+        let count = u32::try_from(self.list.len()).expect("bounded");
+        out.extend_from_slice(&count.to_le_bytes());
+        for session in &self.list {
+            for field in [session.client, session.session, session.number, session.used] {
+                out.extend_from_slice(&field.to_le_bytes());
+            }
+            for reply in &session.replies {
+                out.extend_from_slice(&reply.number.to_le_bytes());
+                out.extend_from_slice(&reply.op.to_le_bytes());
+                out.extend_from_slice(&reply.digest.to_le_bytes());
+                let len = u32::try_from(reply.outcomes.len()).expect("bounded");
+                out.extend_from_slice(&len.to_le_bytes());
+                out.extend_from_slice(&reply.outcomes);
+            }
+        }
+    }
+
+    /// Replaces everything by what [`Self::encode`] wrote under the same limits.
+    pub(in crate::vsr) fn decode(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        let count = reader.u32()? as usize;
+        if count > self.max {
+            return Err(Malformed);
+        }
+        self.list.clear();
+        for _ in 0..count {
+            let (client, session, number, used) =
+                (reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?);
+            let mut replies = Vec::with_capacity(self.window);
+            for _ in 0..self.window {
+                let (number, op, digest) = (reader.u64()?, reader.u64()?, reader.u128()?);
+                replies.push(StoredReply { number, op, digest, outcomes: reader.long()?.to_vec() });
+            }
+            self.list.push(Session { client, session, number, used, replies });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn h44_replies_survive_a_checkpoint_and_h46_name_their_request() {
+        let mut sessions = Sessions::new(3, 2);
+        sessions.register(10, 1);
+        for number in 1..=3 {
+            sessions.of_client_mut(10).unwrap().executed(number, 4 + number, u128::from(number), b"outcome");
+        }
+        let mut bytes = Vec::new();
+        sessions.encode(&mut bytes);
+        let mut again = Sessions::new(3, 2);
+        again.decode(&mut Reader::new(&bytes)).unwrap();
+        assert_eq!(again, sessions);
+        let session = again.of_client(10).unwrap();
+        assert_eq!(session.reply(3).unwrap().digest, 3);
+        assert_eq!(session.reply(1), None, "the window has moved on");
+        assert_eq!(session.reply(4), None, "not executed yet");
+        sessions.register(11, 9);
+        assert_eq!(sessions.of_client(11).unwrap().reply(0), None, "it has no number");
+    }
+}

@@ -1,0 +1,7 @@
+//! A replica's life in its shard: bootstrap, recovery, rollback checks, reconfiguration and upgrades.
+
+pub(crate) mod bootstrap;
+pub(crate) mod reconfigure;
+pub(crate) mod recovery;
+pub(crate) mod rollback_check;
+pub mod upgrade;

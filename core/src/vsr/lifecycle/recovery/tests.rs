@@ -1,0 +1,256 @@
+//! Everything that a log of three slots may hold after a crash, with everything that the superblock may say of it, against
+//! what must hold of any start, said in the words of `docs/protocol.md` ("Opening") and of decision 6. Here it is known by
+//! construction which entry is the log's; the code under test has digests and links to tell.
+
+use alloc::vec;
+use core::fmt;
+
+use super::*;
+use crate::chat::Limits;
+use crate::shard::membership::Members;
+use crate::store::superblock::ShardConfig;
+use crate::types::{ClusterId, ReplicaId, ShardId};
+
+const SLOTS: u64 = 3;
+/// The checkpoint; what the slots are for lies behind it.
+const BASE: u64 = 3;
+const OPS: RangeInclusive<u64> = BASE + 1..=BASE + SLOTS;
+const LOG_VIEW: u64 = 4;
+
+/// What lies in the slot of an op.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Holds {
+    Blank,
+    Torn,
+    Corrupt,
+    /// The entry that the log has there, written when it was durable up to so far.
+    TheEntry {
+        witness: u64,
+    },
+    /// One of an older view that a view change cut off. It goes on from the log's entry before it, or from another.
+    CutOff {
+        linked: bool,
+    },
+    /// One of the log of a newer view, which was on its way in.
+    Newer,
+    /// A part of one such.
+    TornByNewer,
+    /// The one that lay there a wrap before.
+    Old,
+}
+
+/// What a start finds.
+struct Case {
+    /// The log as it is, from the checkpoint on: what a primary would tell.
+    log: Vec<EntryHeader>,
+    /// With these the log of `LOG_VIEW` began, as far as the superblock has them.
+    suffix: RangeInclusive<u64>,
+    witness: u64,
+    holds: [Holds; SLOTS as usize],
+}
+
+/// All that tells one from another.
+impl fmt::Debug for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { log, suffix, witness, holds } = self;
+        let made_in = log[(suffix.end() - BASE) as usize].view;
+        write!(f, "{holds:?}, the view began with {suffix:?} of view {made_in}, witness {witness}")
+    }
+}
+
+fn entry(op: u64, view: u64, parent: Digest) -> EntryHeader {
+    let mut header = config().root();
+    (header.op, header.view, header.parent) = (op.into(), view.into(), parent);
+    header
+}
+
+fn config() -> ShardConfig {
+    ShardConfig {
+        cluster: ClusterId(1),
+        shard: ShardId(1),
+        replica: ReplicaId(0),
+        pipeline: 1,
+        sessions: 1,
+        window: 1,
+        layout: Layout { wal_slots: 3, slot_sectors: 1, block_sectors: 1, blocks_max: 1, grid_step: 1 },
+        limits: Limits::tiny(),
+    }
+}
+
+/// The log, of which what the view began with was made in this one, and all else in `LOG_VIEW`.
+fn log(began_with: u64, made_in: u64) -> Vec<EntryHeader> {
+    let mut log = vec![entry(BASE, 1, Digest::ZERO)];
+    for op in OPS {
+        let view = if op <= began_with { made_in } else { LOG_VIEW };
+        log.push(entry(op, view, log[log.len() - 1].digest()));
+    }
+    log
+}
+
+impl Case {
+    fn holds(&self, op: u64) -> Holds {
+        self.holds[(op - BASE - 1) as usize]
+    }
+
+    fn entry(&self, op: u64) -> &EntryHeader {
+        &self.log[(op - BASE) as usize]
+    }
+
+    fn found(&self) -> Vec<SlotFound> {
+        let mut found = vec![SlotFound::Blank; SLOTS as usize];
+        for op in OPS {
+            let before = self.entry(op - 1).digest();
+            found[(op % SLOTS) as usize] = match self.holds(op) {
+                Holds::Blank => SlotFound::Blank,
+                Holds::Torn => SlotFound::Torn { op, view: LOG_VIEW },
+                Holds::TornByNewer => SlotFound::Torn { op, view: LOG_VIEW + 1 },
+                Holds::Corrupt => SlotFound::Faulty(None),
+                Holds::TheEntry { witness } => SlotFound::Entry { header: *self.entry(op), witness },
+                // Whatever it saw was durable of another log.
+                Holds::CutOff { linked } => {
+                    let parent = if linked { before } else { Digest::of(b"another") };
+                    SlotFound::Entry { header: entry(op, 1, parent), witness: BASE + SLOTS }
+                }
+                Holds::Newer => {
+                    SlotFound::Entry { header: entry(op, LOG_VIEW + 1, before), witness: BASE + SLOTS }
+                }
+                Holds::Old => {
+                    SlotFound::Entry { header: entry(op - SLOTS, 1, Digest::ZERO), witness: op - SLOTS - 1 }
+                }
+            };
+        }
+        found
+    }
+
+    fn superblock(&self) -> Superblock {
+        let mut superblock = Superblock::format(config(), Members::first(3, 2).expect("three are"));
+        superblock.checkpoint.header = self.log[0];
+        (superblock.view, superblock.log_view) = (LOG_VIEW, LOG_VIEW);
+        superblock.witness = self.witness;
+        superblock.suffix = self.suffix.clone().rev().map(|op| *self.entry(op)).collect();
+        superblock
+    }
+
+    fn is_here(&self, op: u64) -> bool {
+        matches!(self.holds(op), Holds::TheEntry { .. })
+    }
+
+    /// Where the log ends that can be shown: what the view began with, and what of the view is here without a gap.
+    fn end(&self) -> u64 {
+        let began_with = *self.suffix.end();
+        (began_with + 1..=*OPS.end()).take_while(|op| self.is_here(*op)).last().unwrap_or(began_with)
+    }
+
+    /// Whether an entry that is here is surely the log's: made in its view after it began, or named by the superblock, or
+    /// by the one above.
+    fn is_surely_ours(&self, op: u64) -> bool {
+        let (lowest, highest) = (*self.suffix.start(), *self.suffix.end());
+        op > highest || (op + 1..lowest).all(|above| self.is_here(above))
+    }
+
+    /// Whether this op was durable here once, as a witness says. From where the log of a newer view was on its way in,
+    /// nothing of ours counts: a quorum had given it up.
+    fn was_seen(&self, op: u64) -> bool {
+        let is_newer = |op| matches!(self.holds(op), Holds::Newer | Holds::TornByNewer);
+        let given_up = OPS.clone().any(|newer| newer <= op && is_newer(newer));
+        let by_an_entry = OPS.clone().any(|other| match self.holds(other) {
+            Holds::TheEntry { witness } => witness >= op && self.is_surely_ours(other),
+            _ => false,
+        });
+        !given_up && (self.witness >= op || by_an_entry)
+    }
+
+    /// Whether this replica may have acknowledged an op: then all up to it was durable here.
+    fn may_be_acknowledged(&self, op: u64) -> bool {
+        (BASE + 1..=op).all(|op| self.is_here(op) || self.holds(op) == Holds::Corrupt || self.was_seen(op))
+    }
+}
+
+/// Runs a check over every start that there can be.
+fn for_every_start(check: impl Fn(&Case, &Reopened)) {
+    let mut holds = vec![Holds::Blank, Holds::Torn, Holds::Corrupt, Holds::Old];
+    holds.extend([Holds::Newer, Holds::TornByNewer]);
+    holds.extend([true, false].map(|linked| Holds::CutOff { linked }));
+    holds.extend((BASE..=*OPS.end()).map(|witness| Holds::TheEntry { witness }));
+    let mut starts = 0;
+    for (highest, made_in) in (BASE..=*OPS.end()).flat_map(|highest| [(highest, 2), (highest, LOG_VIEW)]) {
+        let log = log(highest, made_in);
+        for (lowest, witness) in (BASE..=highest).flat_map(|low| (BASE..=*OPS.end()).map(move |w| (low, w))) {
+            for number in 0..holds.len().pow(3) {
+                let slot = |at: u32| holds[number / holds.len().pow(at) % holds.len()];
+                let (log, suffix) = (log.clone(), lowest..=highest);
+                let case = Case { log, suffix, witness, holds: [slot(0), slot(1), slot(2)] };
+                check(&case, &Reopened::decide(&case.superblock(), &case.found()));
+                starts += 1;
+            }
+        }
+    }
+    assert_eq!(starts, 2 * 10 * 4 * 12_usize.pow(3));
+}
+
+/// Damage where the next entry would lie is enough, also above an op that was never here, though nothing past that can have
+/// been acknowledged: what is damaged may have been the only witness of a write that was lost.
+#[test]
+fn h24_the_head_is_uncertain_when_something_may_be_lost_past_it_and_only_then() {
+    for_every_start(|case, reopened| {
+        let next = case.end() + 1;
+        let damaged = OPS.contains(&next) && case.holds(next) == Holds::Corrupt;
+        let lost = (next..=*OPS.end()).any(|op| case.was_seen(op));
+        assert_eq!(reopened.is_certain(), !damaged && !lost, "{case:?}");
+        // Otherwise it says by its head that it never had what comes next.
+        let silent = !reopened.is_certain() || !OPS.contains(&next) || !case.may_be_acknowledged(next);
+        assert!(silent, "{case:?}");
+    });
+}
+
+/// A checkpoint was taken over from a later view, and the power went before that view was in the superblock. What lies behind
+/// it is of the log that was given up: nothing was lost.
+#[test]
+fn h24_the_log_of_an_older_view_leaves_nobody_uncertain_behind_a_checkpoint_of_a_later_one() {
+    let mut case = Case { log: log(BASE, 2), suffix: BASE..=BASE, witness: BASE, holds: [Holds::Blank; 3] };
+    let seen = *OPS.end();
+    case.holds = [Holds::TheEntry { witness: BASE }, Holds::TheEntry { witness: seen }, Holds::Blank];
+    assert!(!Reopened::decide(&case.superblock(), &case.found()).is_certain(), "of one log it is lost");
+    let mut superblock = case.superblock();
+    superblock.checkpoint.header.view = (LOG_VIEW + 1).into();
+    superblock.suffix = vec![superblock.checkpoint.header];
+    let reopened = Reopened::decide(&superblock, &case.found());
+    assert_eq!((reopened.is_certain(), reopened.journal.head, reopened.ours_through), (true, BASE, BASE));
+}
+
+#[test]
+fn h25_a_start_takes_the_log_of_its_view_and_nothing_that_was_cut_off() {
+    for_every_start(|case, Reopened { journal, .. }| {
+        assert_eq!(journal.head, case.end(), "{case:?}");
+        for op in journal.low..=journal.head {
+            assert_eq!(journal.header(op), Some(case.entry(op)), "{case:?}");
+        }
+        let unknown = (BASE + 1..journal.low).all(|op| op < *case.suffix.start());
+        assert!(unknown, "the superblock names it: {case:?}");
+    });
+}
+
+/// What it will say of each op once it knows the whole log, be it told by a primary or by the headers that it lacks.
+#[test]
+fn h27_what_may_have_been_here_is_never_reported_as_absent_and_what_never_was_always_is() {
+    for_every_start(|case, reopened| {
+        let mut journal = Journal::new(config().layout, &case.log[0]);
+        for slot in 0..SLOTS as u32 {
+            let found = reopened.journal.at(slot);
+            (journal.at_mut(slot).durable, journal.at_mut(slot).faulty) = (found.durable, found.faulty);
+        }
+        let told: Vec<EntryHeader> = case.log.iter().rev().copied().collect();
+        journal.install(&told, BASE);
+        for op in OPS {
+            let expected = match case.holds(op) {
+                Holds::TheEntry { .. } => SlotState::Clean,
+                Holds::Corrupt => SlotState::Faulty,
+                _ if case.was_seen(op) => SlotState::Faulty,
+                _ => SlotState::Dirty,
+            };
+            let state = journal.get(op).expect("told").state();
+            assert_eq!(state, expected, "op {op} of {case:?}");
+            assert!(state != SlotState::Dirty || !case.may_be_acknowledged(op), "op {op} of {case:?}");
+        }
+    });
+}

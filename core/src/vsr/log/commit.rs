@@ -1,0 +1,261 @@
+//! Executing committed entries, in order, each once.
+//!
+//! The one law: **an entry is executed only when the log from the last executed one up to the head is linked by
+//! digest** (H15, I09), so a wrong entry can't slip in between.
+//!
+//! Every entry goes through the same stages, one entry at a time:
+//!
+//! ```text
+//!  Idle ─ committed ─ Linking ─ linked to the last ─ Freezing ─ no checkpoint is due ─ Reading ─ in memory ─ Executing ─ Publishing
+//!   ▲                                                                                                                     │
+//!   └── the next one ─────────────────────────────────────────────────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! The first four may have to wait. Nothing calls them back: each turn looks anew, from the beginning, because what was
+//! there may be gone with the view or the state.
+
+use core::time::Duration;
+
+use crate::io::Effects;
+use crate::machine::{At, Machine};
+use crate::types::{EdgeId, Instant};
+use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::replica::{Ignored, Replica, Status};
+use crate::vsr::transitions::stages;
+use crate::wire::entry::{ENTRY_HEADER, EntryHeader, RequestHeader, RequestKind, Requests};
+
+/// Entries executed in a turn at most while those that follow are still being read.
+const BEHIND_MAX: usize = 2;
+/// A committed entry that waits for so long is more than one that is being read.
+const STANDS_STILL: Duration = Duration::from_millis(100);
+
+stages! {
+    /// Where the entry is that is executed next.
+    pub(in crate::vsr) enum Stage {
+        /// It is not known to be committed, or nothing is executed now.
+        Idle => [Idle, Linking],
+        /// Is it the one that follows the last executed one?
+        Linking => [Idle, Freezing],
+        /// Where a checkpoint is due, the state is frozen before this entry changes it.
+        Freezing => [Idle, Reading],
+        /// Its requests are fetched, if they are not in memory.
+        Reading => [Idle, Executing],
+        /// Its requests change the state, one by one, and the primary answers each.
+        Executing => [Publishing],
+        /// It is executed: followers hear of it, and what was kept for it is let go.
+        Publishing => [Idle],
+    }
+}
+
+/// How far execution is.
+#[derive(Debug)]
+pub(in crate::vsr) struct Commit {
+    pub(in crate::vsr) stage: Stage,
+    /// Entries executed in this turn while those that follow were still being read.
+    behind: usize,
+    /// The entry that waits to be executed, committed as it is, and since when.
+    waits: Option<(u64, Instant)>,
+}
+
+impl Commit {
+    pub(in crate::vsr) fn new() -> Self {
+        Self { stage: Stage::Idle, behind: 0, waits: None }
+    }
+}
+
+impl<M: Machine> Replica<M> {
+    /// Executes as far as possible; starts reading what is not in memory.
+    pub(in crate::vsr) fn commit_what_can(&mut self, effects: &mut Effects) {
+        self.commit.stage.enter(Stage::Idle);
+        self.commit.behind = 0;
+        while let Some(next) = self.commit_stage(effects) {
+            self.commit.stage.enter(next);
+        }
+        let next = self.commit_min() + 1;
+        let waited = self.commit.waits.filter(|(op, _)| *op == next);
+        self.commit.waits = (next <= self.commit_max).then(|| waited.unwrap_or((next, self.now.mono)));
+    }
+
+    /// Whether what is committed is not executed here, for whatever reason: others know what became of it.
+    pub(in crate::vsr) fn execution_stands_still(&self) -> bool {
+        self.commit.waits.is_some_and(|(_, since)| self.now.mono.since(since) >= STANDS_STILL)
+    }
+
+    /// Does what the stage is there for, and says which follows; none if it has to wait.
+    fn commit_stage(&mut self, effects: &mut Effects) -> Option<Stage> {
+        let next = self.commit_min() + 1;
+        match self.commit.stage {
+            Stage::Idle => self.may_execute(next).then_some(Stage::Linking),
+            Stage::Linking => self.is_linked(next).then_some(Stage::Freezing),
+            Stage::Freezing => self.checkpoint_allows().then_some(Stage::Reading),
+            Stage::Reading => self.is_in_memory(next, effects).then_some(Stage::Executing),
+            Stage::Executing => {
+                self.execute(next, effects);
+                Some(Stage::Publishing)
+            }
+            Stage::Publishing => {
+                self.let_go(next - 1, effects);
+                Some(Stage::Idle)
+            }
+        }
+    }
+
+    fn may_execute(&self, op: u64) -> bool {
+        // A log that is read again after a start is no reason to be silent for long: the next read brings the next turn.
+        let enough = self.commit.behind >= BEHIND_MAX;
+        let has_state = self.sync.is_none() && !self.state_lost;
+        let is_committed = op <= self.commit_max.min(self.journal.head);
+        self.status == Status::Normal && has_state && is_committed && !enough
+    }
+
+    fn is_linked(&mut self, op: u64) -> bool {
+        if self.journal.low > op {
+            // Headers are missing between: they are asked for.
+            return false;
+        }
+        let linked = self.journal.header(op).is_some_and(|header| header.parent == self.executed_digest);
+        if !linked {
+            self.ignore(Ignored::Unlinked);
+        }
+        linked
+    }
+
+    fn is_in_memory(&mut self, op: u64, effects: &mut Effects) -> bool {
+        let here = self.journal.get(op).is_some_and(|slot| slot.entry.is_some());
+        if !here {
+            self.mark(Mark::EntryRead);
+            self.read_for_commit(op, effects);
+        }
+        here
+    }
+
+    fn execute(&mut self, op: u64, effects: &mut Effects) {
+        let entry = self.journal.get(op).and_then(|slot| slot.entry.clone()).expect("in memory");
+        let header = *self.journal.header(op).expect("linked");
+        let mut at = At { op, index: 0, time: header.timestamp.get() };
+        self.scratch.feed.clear();
+        self.machine.set_release(header.release.get());
+        for (request, commands) in Requests::new(&entry[ENTRY_HEADER..]) {
+            let (client, session) = (request.client.get(), request.session.get());
+            match RequestKind::from_code(request.kind.get()) {
+                Some(RequestKind::Commands) => self.execute_commands(&mut at, &request, commands, effects),
+                Some(RequestKind::Register) => self.execute_register(at, client, effects),
+                Some(RequestKind::Expire) => self.execute_expire(&mut at, client, session, 2, effects),
+                Some(RequestKind::Reconfigure) if commands.is_empty() => self.execute_nothing(at),
+                Some(RequestKind::Reconfigure) => self.execute_reconfigure(commands),
+                Some(RequestKind::Upgrade) => self.mark(Mark::UpgradeExecuted),
+                None => {}
+            }
+        }
+        self.reconfiguration.note_executed(header.view.get(), header.config.get());
+        self.fitness.executed = self.now.mono;
+        self.executed = header;
+        self.executed_digest = self.journal.digest(op).expect("linked");
+    }
+
+    /// An entry is executed: whoever waited for it hears of it, and the next ones are read.
+    fn let_go(&mut self, op: u64, effects: &mut Effects) {
+        self.forget_in_flight(op);
+        self.publish(op, effects);
+        self.drop_old_entry(op);
+        self.checkpoint_due();
+        self.commit.behind += usize::from(self.read_ahead(op, effects));
+    }
+
+    fn execute_commands(
+        &mut self,
+        at: &mut At,
+        request: &RequestHeader,
+        commands: &[u8],
+        effects: &mut Effects,
+    ) {
+        let (client, number) = (request.client.get(), request.number.get());
+        let session = request.session.get();
+        let next =
+            self.sessions.of_client(client).filter(|one| one.session == session && one.number + 1 == number);
+        if next.is_none() {
+            return;
+        }
+        self.scratch.reply.clear();
+        at.index +=
+            self.machine.apply(*at, session, commands, &mut self.scratch.reply, &mut self.scratch.feed);
+        let stored = self.sessions.of_client_mut(client).expect("looked at");
+        stored.executed(number, at.op, request.digest.get(), &self.scratch.reply);
+        if self.answers(client) {
+            let digest = request.digest.get();
+            self.send_reply(client, session, number, at.op, digest, &self.scratch.reply, effects);
+        }
+    }
+
+    fn execute_register(&mut self, at: At, client: u64, effects: &mut Effects) {
+        if self.sessions.of_client(client).is_none() {
+            if self.sessions.iter().any(|other| other.session == at.op) {
+                self.mark(Mark::RegisterTwins);
+                // A session is known by its op: of two registers in one op the second is for the next try.
+                return;
+            }
+            if self.sessions.is_full() {
+                // Somebody else was first, or whoever was to make room has come back.
+                if self.answers(client) {
+                    self.refuse_session(EdgeId(client), None, effects);
+                }
+                return;
+            }
+            self.sessions.register(client, at.op);
+        }
+        let session = self.sessions.of_client(client).expect("registered").session;
+        if self.is_primary() {
+            let now = self.now.mono;
+            self.edges.heard.retain(|(of, _)| *of != client);
+            self.edges.heard.push((client, now));
+        }
+        if self.answers(client) {
+            self.send_registered(client, session, effects);
+        }
+    }
+
+    fn execute_expire(&mut self, at: &mut At, client: u64, session: u64, why: u16, effects: &mut Effects) {
+        if self.sessions.remove(client, session) {
+            self.edges.heard.retain(|(of, _)| *of != client);
+            if why == 2 {
+                self.mark(Mark::SessionExpired);
+            }
+            at.index += self.machine.session_closed(*at, session, &mut self.scratch.feed);
+            if self.answers(client) {
+                self.send_eviction(EdgeId(client), (session, why), None, effects);
+            }
+        }
+    }
+
+    /// Primary: an entry is through; its requests are no longer in flight, its times are known.
+    fn forget_in_flight(&mut self, op: u64) {
+        while self.in_flight.front().is_some_and(|one| one.op <= op) {
+            self.in_flight.pop_front();
+        }
+        while let Some((_, made, quorum)) = self.births.front().filter(|(of, _, _)| *of <= op).copied() {
+            self.births.pop_front();
+            let now = self.now.mono;
+            let stages = self.stages_mut();
+            stages.quorum += quorum.0.saturating_sub(made.0);
+            stages.commit += now.0.saturating_sub(quorum.0);
+        }
+    }
+
+    /// Lets go of an entry that has fallen behind the cache, once it is durable.
+    fn drop_old_entry(&mut self, op: u64) {
+        let keep = 2 * u64::from(self.config.pipeline);
+        let Some(old) = op.checked_sub(keep) else { return };
+        if let Some(slot) = self.journal.get_mut(old).filter(|slot| slot.durable == slot.digest) {
+            slot.entry = None;
+        }
+    }
+
+    /// Takes over the state that a checkpoint holds.
+    pub(in crate::vsr) fn adopt(&mut self, header: EntryHeader) {
+        self.executed = header;
+        self.executed_digest = header.digest();
+        self.commit_max = self.commit_max.max(header.op.get());
+        self.feed.reset();
+        self.interval_begins();
+    }
+}

@@ -1,0 +1,8 @@
+//! The replicated log: appending, acknowledging, committing and repairing entries.
+
+pub(crate) mod backpressure;
+pub(crate) mod commit;
+pub(crate) mod journal;
+pub(crate) mod normal;
+pub(crate) mod reorder_buffer;
+pub(crate) mod repair;

@@ -1,0 +1,774 @@
+//! The normal case: requests become entries, entries are prepared, written, acknowledged.
+//!
+//! The one law: **`prepare_ok` leaves after the entry and everything below it is durable here** (H04), in the
+//! view that was durable before (H03). An acknowledgement therefore speaks for the whole log up to its op.
+
+use alloc::vec::Vec;
+
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::io::{DiskOp, Effects};
+use crate::machine::Machine;
+use crate::pool::Message;
+use crate::shard::membership::DiskId;
+use crate::store::layout::SECTOR;
+use crate::store::sector::{self, Stamp, Zone, sectors_for};
+use crate::types::{EdgeId, Instant, ReplicaId};
+use crate::vsr::PIPELINE_MAX;
+use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::disk_token::Waits;
+use crate::vsr::edges::sessions::Session;
+use crate::vsr::maintenance::key_rotation::{Part, may_write};
+use crate::vsr::replica::{Ignored, Replica, Status, Timer};
+use crate::wire::chat::OUTCOME;
+use crate::wire::entry::{
+    Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, REQUEST_HEADER, RequestHeader, RequestKind,
+};
+use crate::wire::frame::{Command, Frame};
+
+/// In the flags of a prepare: it answers a request_prepare.
+pub(in crate::vsr) const ANSWER: u16 = 1;
+/// In the flags of a prepare: its sender is normal in the view of the frame, so that the entry is one of that view's log.
+/// Nothing else may move a head (H14): who is between views still has entries that the view left out.
+pub(in crate::vsr) const OF_THE_VIEW: u16 = 2;
+
+/// What waits for an entry.
+#[derive(Debug)]
+pub(in crate::vsr) enum Pending {
+    Request {
+        client: u64,
+        number: u64,
+        payload: Message,
+        came: Instant,
+    },
+    /// The members from the next entry on; empty: an entry that changes nothing.
+    Reconfigure {
+        body: Vec<u8>,
+    },
+    /// A session's lease ran out.
+    Expire {
+        client: u64,
+        session: u64,
+    },
+    /// The next release, from its entry on.
+    Upgrade,
+}
+
+impl Pending {
+    fn size(&self) -> usize {
+        match self {
+            Self::Request { payload, .. } => payload.len(),
+            Self::Expire { .. } | Self::Upgrade => REQUEST_HEADER,
+            Self::Reconfigure { body } => REQUEST_HEADER + body.len(),
+        }
+    }
+}
+
+/// The highest op that a replica acknowledged in this view, when it rose; the room that it last said it has, and when;
+/// the checkpoint that it has, and from which op on up to which it has the log, once it said so.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::vsr) struct Acked {
+    pub(in crate::vsr) op: u64,
+    pub(in crate::vsr) at: Instant,
+    pub(in crate::vsr) room: u64,
+    pub(in crate::vsr) room_at: Instant,
+    pub(in crate::vsr) checkpoint: Option<u64>,
+    pub(in crate::vsr) log: Option<(u64, u64)>,
+    /// By how much that was behind what was committed then.
+    pub(in crate::vsr) lag: u64,
+    /// The disk that acknowledged last, if it was made to join.
+    pub(in crate::vsr) disk: Option<DiskId>,
+}
+
+/// Entries in flight below which a small batch is not held back for company.
+const EAGER: u64 = 2;
+
+impl<M: Machine> Replica<M> {
+    pub(in crate::vsr) fn on_request(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
+        if !self.is_primary() {
+            // The frame answers for the header alone.
+            if frame.payload.as_ref().is_none_or(|payload| well_formed(payload, edge).is_none()) {
+                return self.ignore(Ignored::Malformed);
+            }
+            if !self.pass_on(edge, frame, effects) {
+                self.send_pong_client(edge, frame, effects);
+            }
+            return;
+        }
+        let Some(payload) = frame.payload.clone() else { return self.ignore(Ignored::Malformed) };
+        let Some((request, commands)) = well_formed(&payload, edge) else {
+            return self.ignore(Ignored::Malformed);
+        };
+        let max = self.config.layout.entry_max();
+        let fits = ENTRY_HEADER + payload.len() <= max && count_items(commands) * OUTCOME <= max;
+        if !fits || !self.machine.check(commands) {
+            return self.ignore(Ignored::Malformed);
+        }
+        if self.commit_min() < self.view_start {
+            self.mark(Mark::RequestTooEarly);
+            // What earlier views left is executed first: until then nobody knows which requests are new. The
+            // edge sends again; this is over within a round trip.
+            return self.ignore(Ignored::NotNow);
+        }
+        let (client, number) = (edge.0, request.number.get());
+        let admitted = if request.kind.get() == RequestKind::Register as u32 {
+            self.admit_register(edge, (&request, frame), effects)
+        } else {
+            self.admit_commands(edge, (&request, frame), effects)
+        };
+        if admitted {
+            self.enqueue(Pending::Request { client, number, payload, came: self.now.mono });
+        }
+    }
+
+    /// Changes that waited are for other members; so are upgrades.
+    pub(in crate::vsr) fn drop_changes(&mut self) {
+        self.queue.retain(|pending| !matches!(pending, Pending::Reconfigure { .. }));
+        self.drop_upgrades();
+    }
+
+    pub(in crate::vsr) fn drop_upgrades(&mut self) {
+        self.queue.retain(|pending| !matches!(pending, Pending::Upgrade));
+    }
+
+    /// A session that is evicted may leave requests behind in flight, beside which there is no room for all of its
+    /// successor's: what finds none is sent again.
+    pub(in crate::vsr) fn enqueue(&mut self, pending: Pending) {
+        let of_a_session = matches!(pending, Pending::Request { .. });
+        let beside = if of_a_session { self.in_flight.len() } else { 0 };
+        if self.queue.len() + beside >= self.requests_max() {
+            self.mark(Mark::QueueFull);
+            return self.ignore(Ignored::NoRoom);
+        }
+        self.queue.push_back(pending);
+    }
+
+    fn admit_register(
+        &mut self,
+        edge: EdgeId,
+        (request, frame): (&RequestHeader, &Frame),
+        effects: &mut Effects,
+    ) -> bool {
+        if self.admitted(edge.0).is_some() {
+            self.ignore(Ignored::Duplicate);
+            return false;
+        }
+        if self.registered_again(edge, request, effects) {
+            return false;
+        }
+        if let Some(lost) = self.sessions.of_client(edge.0) {
+            // It was told that this one is gone, by mistake, and has numbered anew what is unanswered in it.
+            let (client, session) = (edge.0, lost.session);
+            self.enqueue(Pending::Expire { client, session });
+            return true;
+        }
+        if !self.sessions.is_full() {
+            return true;
+        }
+        let Some((client, session)) = self.silent_session() else {
+            self.refuse_session(edge, Some(frame), effects);
+            return false;
+        };
+        self.mark(Mark::SessionEvicted);
+        self.enqueue(Pending::Expire { client, session });
+        true
+    }
+
+    /// An edge registers only when it has no session, and says which one it had before. If there is a later one, the reply was
+    /// lost.
+    pub(in crate::vsr) fn registered_again(
+        &mut self,
+        edge: EdgeId,
+        request: &RequestHeader,
+        effects: &mut Effects,
+    ) -> bool {
+        let later = |session: &u64| *session > request.session.get();
+        let session = self.sessions.of_client(edge.0).map(|session| session.session);
+        let Some(session) = session.filter(later) else { return false };
+        self.mark(Mark::RegisterAgain);
+        self.send_registered(edge.0, session, effects);
+        true
+    }
+
+    /// Requests of a session enter in the order of their numbers, at most a window beyond what is executed.
+    fn admit_commands(
+        &mut self,
+        edge: EdgeId,
+        (request, frame): (&RequestHeader, &Frame),
+        effects: &mut Effects,
+    ) -> bool {
+        let number = request.number.get();
+        let Some(session) =
+            self.sessions.of_client(edge.0).filter(|one| one.session == request.session.get())
+        else {
+            if self.admitted(edge.0).is_none() {
+                self.mark(Mark::SessionUnknown);
+                self.send_eviction(edge, (request.session.get(), 1), Some(frame), effects);
+            }
+            return false;
+        };
+        let executed = session.number;
+        if self.reply_again(edge, request, effects) {
+            return false;
+        }
+        let last = self.admitted(edge.0).unwrap_or(0).max(executed);
+        let next = number == last + 1 && number <= executed + self.sessions.window();
+        if !next {
+            self.ignore(if number <= last { Ignored::Duplicate } else { Ignored::Unlinked });
+        }
+        next
+    }
+
+    /// Whether a request was executed already: then its reply is sent once more, if it is still kept.
+    pub(in crate::vsr) fn reply_again(
+        &mut self,
+        edge: EdgeId,
+        request: &RequestHeader,
+        effects: &mut Effects,
+    ) -> bool {
+        let number = request.number.get();
+        let is_executed = |one: &&Session| one.session == request.session.get() && number <= one.number;
+        let Some(session) = self.sessions.of_client(edge.0).filter(is_executed) else { return false };
+        match session.reply(number).filter(|reply| reply.digest == request.digest.get()) {
+            Some(reply) => {
+                let (op, outcomes) = (reply.op, reply.outcomes.as_slice());
+                self.send_reply(edge.0, session.session, number, op, reply.digest, outcomes, effects);
+                self.mark(Mark::ReplyAgain);
+            }
+            None => {
+                self.mark(Mark::ReplyForgotten);
+                self.ignore(Ignored::Duplicate);
+            }
+        }
+        true
+    }
+
+    /// The highest request number of a client that waits for an entry or is in one that is not executed yet.
+    pub(in crate::vsr) fn admitted(&self, client: u64) -> Option<u64> {
+        let waiting = self.queue.iter().filter_map(|pending| match pending {
+            Pending::Request { client: of, number, .. } if *of == client => Some(*number),
+            _ => None,
+        });
+        let in_flight = self.in_flight.iter().filter(|one| one.client == client).map(|one| one.number);
+        waiting.chain(in_flight).max()
+    }
+
+    /// Bytes of an entry of what waits, as far as that fits.
+    fn next_entry_size(&self) -> usize {
+        let max = self.config.layout.entry_max();
+        let sizes = self.queue.iter().map(Pending::size);
+        let sums = sizes.scan(ENTRY_HEADER, |sum, size| {
+            *sum += size;
+            Some(*sum)
+        });
+        sums.take_while(|sum| *sum <= max).last().unwrap_or(max)
+    }
+
+    fn admits_entries(&self) -> bool {
+        !self.is_between_members() && self.hand_over.is_none() && self.time_is_known()
+    }
+
+    /// Primary: makes entries of what waits, as far as the pipeline and the log have room.
+    pub(in crate::vsr) fn build_entries(&mut self, effects: &mut Effects) {
+        self.reconsider_upgrade();
+        // Whatever else holds requests back is another reason.
+        let mut starved = self.fitness.starved.take();
+        while !self.queue.is_empty() && self.admits_entries() {
+            let flying = self.journal.head - self.commit_max;
+            let wanted = flying < EAGER || self.next_entry_size() >= self.config.layout.entry_max() / 2;
+            let allowed = self.pipeline_allowed();
+            if wanted && allowed <= flying && allowed < u64::from(self.config.pipeline) {
+                self.mark(Mark::PipelineHeld);
+            }
+            let next = self.journal.head + 1;
+            if !wanted || flying >= allowed || !self.journal.has_room(next) {
+                return;
+            }
+            if next > self.room_of_shard() {
+                return self.mark(Mark::EntriesHeld);
+            }
+            if !self.build_entry(effects) {
+                self.fitness.starved = starved.or(Some(self.now.mono));
+                return self.ignore(Ignored::NoRoom);
+            }
+            starved = None;
+        }
+    }
+
+    /// False when there is no buffer for an entry, or none to write it from.
+    fn build_entry(&mut self, effects: &mut Effects) -> bool {
+        let max = self.config.layout.entry_max();
+        let op = self.journal.head + 1;
+        let Some(mut draft) = self.pool.draft(max) else { return false };
+        if !self.can_write(op, self.next_entry_size()) {
+            return false;
+        }
+        draft.resize(ENTRY_HEADER);
+        let mut upgrade = 0;
+        while let Some(pending) = self.queue.front() {
+            if draft.len() + pending.size() > max {
+                break;
+            }
+            let pending = self.queue.pop_front().expect("looked at");
+            match pending {
+                Pending::Request { client, number, payload, came } => {
+                    draft.extend(&payload).expect("measured");
+                    self.in_flight.push_back(crate::vsr::replica::InFlight { op, client, number });
+                    let waited = self.now.mono.since(came).as_nanos();
+                    self.stages_mut().batch_wait += u64::try_from(waited).unwrap_or(u64::MAX);
+                    self.stages_mut().requests += 1;
+                }
+                Pending::Reconfigure { body } => {
+                    let request = own_request(RequestKind::Reconfigure, 0, 0, &body);
+                    draft.extend(request.as_bytes()).expect("measured");
+                    draft.extend(&body).expect("measured");
+                    self.reconfiguration.was_proposed(op, &body);
+                }
+                Pending::Expire { client, session } => {
+                    draft
+                        .extend(own_request(RequestKind::Expire, client, session, &[]).as_bytes())
+                        .expect("measured");
+                }
+                Pending::Upgrade => {
+                    draft.extend(own_request(RequestKind::Upgrade, 0, 0, &[]).as_bytes()).expect("measured");
+                    upgrade = 1;
+                }
+            }
+        }
+        let header = self.next_header(&draft.bytes()[ENTRY_HEADER..], upgrade);
+        draft.bytes_mut()[..ENTRY_HEADER].copy_from_slice(header.as_bytes());
+        self.births.push_back((op, self.now.mono, self.now.mono));
+        self.stages_mut().entries += 1;
+        self.prepare(header, draft.seal(), effects);
+        true
+    }
+
+    /// `upgrade`: by how much the release goes up; else it is that of the entry before.
+    fn next_header(&mut self, body: &[u8], upgrade: u32) -> EntryHeader {
+        let head = *self.journal.header(self.journal.head).expect("the head is known");
+        let mut header = head;
+        header.parent = self.journal.digest(self.journal.head).expect("the head is known");
+        header.body = Digest::of(body);
+        header.view = self.view.into();
+        header.op = (self.journal.head + 1).into();
+        // Command i of an op happens at its timestamp plus i, and an op has less commands than bytes.
+        let earliest = head.timestamp.get() + u64::from(head.size.get());
+        header.timestamp = self.timestamp(earliest).into();
+        header.size = u32::try_from(ENTRY_HEADER + body.len()).expect("bounded by the slot").into();
+        header.config = self.members.number.into();
+        header.release = (head.release.get() + upgrade).into();
+        header.version = ENTRY_VERSION;
+        header
+    }
+
+    /// Sends before it writes: backups flush while we do. Our own copy counts only after our own flush.
+    fn prepare(&mut self, header: EntryHeader, entry: Message, effects: &mut Effects) {
+        let (op, digest) = (header.op.get(), header.digest());
+        if self.journal.head == self.commit_max {
+            self.progress = self.now.mono;
+        }
+        self.journal.append(header, digest);
+        self.detector.note_prepared(op, self.now.mono);
+        self.journal.get_mut(op).expect("just appended").entry = Some(entry);
+        let frame = self.prepare_frame(op, false).expect("just appended");
+        self.broadcast(&frame, effects);
+        self.write_entry(op, effects);
+        self.timers.hasten(Timer::Resend, self.in_a(self.resend_after()));
+        self.timers.set(Timer::Heartbeat, self.in_a(self.timeouts.heartbeat));
+    }
+
+    /// A prepare around the cached entry of an op.
+    pub(in crate::vsr) fn prepare_frame(&self, op: u64, answer: bool) -> Option<Frame> {
+        let slot = self.journal.get(op)?;
+        let mut frame = self.frame(Command::Prepare);
+        frame.payload = Some(slot.entry.clone()?);
+        frame.header.payload_digest = slot.digest?;
+        frame.header.op = op.into();
+        let of_the_view = if self.status == Status::Normal { OF_THE_VIEW } else { 0 };
+        let flags = if answer { ANSWER } else { 0 } | of_the_view;
+        frame.header.flags = flags.into();
+        Some(frame)
+    }
+
+    /// Whether there is a buffer to write an entry of so many bytes from. The log takes none in without: such entries could
+    /// hold all buffers, and wait for one.
+    fn can_write(&self, op: u64, bytes: usize) -> bool {
+        let mut traces = self.journal.at(self.journal.slot_of(op)).traces;
+        let hurry = self.machine.forest().hurries();
+        self.pool.free(traces.begin(op, sectors_for(bytes), hurry) * SECTOR) > 0
+    }
+
+    /// Writes a cached entry into its slot, unless it is there or the slot is being written. Without a buffer it is tried
+    /// again in the next turn.
+    pub(in crate::vsr) fn write_entry(&mut self, op: u64, effects: &mut Effects) {
+        let slot_number = self.journal.slot_of(op);
+        let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
+        let offset = self.config.layout.slot_offset(slot_number);
+        let (witness, hurry) = (self.durable_op, self.machine.forest().hurries());
+        let Some(slot) = self.journal.get_mut(op) else { return };
+        let (Some(entry), Some(digest), Some(header)) = (&slot.entry, slot.digest, slot.header) else {
+            return;
+        };
+        if slot.writing.is_some() || slot.durable == Some(digest) {
+            return;
+        }
+        let size = slot.traces.begin(op, sectors_for(entry.len()), hurry) * SECTOR;
+        let is_free = |_: &_| may_write(&mut self.rotation, Part::Slot(slot_number));
+        let Some(mut image) = self.pool.draft(size).filter(is_free) else {
+            self.unwritten = true;
+            return;
+        };
+        image.resize_to_overwrite(size);
+        let stamp = Stamp { op, view: header.view.get(), witness, index: 0 };
+        sector::seal(place, offset, stamp, entry, image.bytes_mut());
+        (slot.writing, slot.durable) = (Some(digest), None);
+        let token = Waits::SlotWritten { slot: slot_number }.token();
+        Self::submit(effects, DiskOp::Write { token, offset, data: image.seal(), durable: true });
+    }
+
+    /// Entries that could not be written when they came: the slot or the pool was busy, or the disk refused.
+    pub(in crate::vsr) fn write_what_waits(&mut self, effects: &mut Effects) {
+        if core::mem::take(&mut self.unwritten) {
+            for op in self.first_to_write()..=self.journal.head {
+                self.write_entry(op, effects);
+            }
+        }
+    }
+
+    pub(in crate::vsr) fn on_slot_written(&mut self, slot_number: u32, written: bool) {
+        let commit_min = self.commit_min();
+        let keep = 2 * u64::from(self.config.pipeline);
+        let base = self.journal.base;
+        let slot = self.journal.at_mut(slot_number);
+        slot.traces.written(written);
+        let (overtaken, content) = (slot.writing != slot.digest, slot.writing.take());
+        if slot.op <= base && slot.op + keep <= commit_min {
+            // Whatever became of it: a checkpoint holds what it did, and it is not written again.
+            slot.entry = None;
+        }
+        if !written {
+            // Not at once: a disk that refuses may refuse for long.
+            self.refused = true;
+            return self.mark(Mark::WriteRefused);
+        }
+        (slot.durable, slot.faulty) = (content, false);
+        if overtaken {
+            // The op that this slot is for changed meanwhile.
+            self.unwritten = true;
+            self.mark(Mark::WriteOvertaken);
+        } else if slot.op + keep <= commit_min || slot.op > commit_min + keep {
+            slot.entry = None;
+        }
+    }
+
+    /// Moves the mark up to which the log is durable here, and tells who waits for it.
+    pub(in crate::vsr) fn advance_durable(&mut self, effects: &mut Effects) {
+        if self.journal.low > self.durable_op + 1 {
+            return;
+        }
+        self.durable_op = self.journal.durable_through(self.durable_op);
+        // Whose state is lost or being replaced counts for no durability (H36).
+        let settled =
+            self.superblock.durable().log_view == self.view && self.sync.is_none() && !self.state_lost;
+        if self.status != Status::Normal || !settled {
+            return;
+        }
+        // A new view may bring more of a log than our checkpoint allows for.
+        let through = self.durable_op.min(self.journal.wall());
+        if self.is_primary() {
+            self.note_acked(self.me, through);
+            self.count_quorum();
+        } else if !self.recalls() {
+            // Taken in any case: one acknowledgement is enough for both reasons.
+            let due = core::mem::take(&mut self.ok_due) || self.has_more_room();
+            if due || through > self.acknowledged {
+                self.send_prepare_ok(through, effects);
+            }
+        }
+    }
+
+    fn send_prepare_ok(&mut self, through: u64, effects: &mut Effects) {
+        let Some(digest) = self.journal.digest(through) else { return };
+        self.acknowledged = through;
+        let mut frame = self.frame(Command::PrepareOk);
+        frame.header.op = through.into();
+        (frame.header.a, frame.header.b) = halves(&digest);
+        self.room_said = self.room();
+        let disk = self.superblock.durable().disk.map_or(0, DiskId::get);
+        frame.header.nonce = (u128::from(disk) << 64 | u128::from(self.room_said)).into();
+        self.send(self.primary_of(self.view), frame, effects);
+    }
+
+    pub(in crate::vsr) fn on_prepare_ok(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        let header = &frame.header;
+        if !self.check_view(from, header.view.get(), effects) || !self.is_primary() {
+            return self.ignore(Ignored::NotNow);
+        }
+        // The digest stands for the whole log below it (H08).
+        let op = header.op.get();
+        let same = self.journal.digest(op).is_some_and(|digest| halves(&digest) == (header.a, header.b));
+        if !same {
+            return self.ignore(Ignored::Mismatch);
+        }
+        let now = self.now.mono;
+        if let Some(acked) = self.acked.get_mut(from) {
+            (acked.room, acked.room_at) = (header.nonce.get() as u64, now);
+            acked.disk = DiskId::new((header.nonce.get() >> 64) as u64);
+        }
+        self.note_acked(from, op);
+        self.count_quorum();
+    }
+
+    fn note_acked(&mut self, replica: ReplicaId, op: u64) {
+        let now = self.now.mono;
+        if let Some(acked) = self.acked.get_mut(replica).filter(|acked| acked.op < op) {
+            (acked.op, acked.at) = (op, now);
+            self.detector.note_acked(replica, op, now);
+            self.detector.note_answered(replica, now);
+        }
+    }
+
+    /// An op is committed when a replication quorum has it durable: the quorum-th highest acknowledgement.
+    pub(in crate::vsr) fn count_quorum(&mut self) {
+        let mut acked = [0; 7];
+        let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
+        let ops = counted.map(|id| self.acked.get(id).map_or(0, |acked| acked.op));
+        acked.iter_mut().zip(ops).for_each(|(into, op)| *into = op);
+        acked.sort_unstable_by(|a, b| b.cmp(a));
+        let mut committed = acked[usize::from(self.members.quorums().replication) - 1];
+        // What follows a change is counted by the new members alone. Whoever is not among them yet may have it from a primary
+        // that was (H57).
+        let is_of_newer =
+            |op| self.journal.header(op).is_some_and(|header| header.config.get() > self.members.number);
+        let is_open = |op| is_of_newer(op) || self.reconfiguration.is_unread(op);
+        while committed > self.commit_max && is_open(committed) {
+            committed -= 1;
+        }
+        if committed > self.commit_max {
+            let newly = self.commit_max + 1..=committed;
+            (self.commit_max, self.progress) = (committed, self.now.mono);
+            for (_, _, quorum) in self.births.iter_mut().filter(|(op, ..)| newly.contains(op)) {
+                *quorum = self.now.mono;
+            }
+        }
+    }
+
+    pub(in crate::vsr) fn on_prepare(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        if !self.check_view(from, frame.header.view.get(), effects) {
+            return;
+        }
+        let Some(entry) = &frame.payload else { return self.ignore(Ignored::Malformed) };
+        let Some((header, _)) = EntryHeader::split(entry) else { return self.ignore(Ignored::Malformed) };
+        let ours = header.cluster.get() == self.config.cluster.0 && header.shard.get() == self.config.shard.0;
+        let is_of_view = header.op == frame.header.op && header.view.get() <= self.view;
+        if !ours || !is_of_view || !header.leaves_room() {
+            return self.ignore(Ignored::Malformed);
+        }
+        let flags = frame.header.flags.get();
+        let answer = flags & ANSWER != 0;
+        self.note_primary(from, !answer, frame.header.commit.get());
+        if header.op.get() <= self.journal.head {
+            self.fill(header, entry.clone(), answer, effects);
+        } else if flags & OF_THE_VIEW != 0 {
+            self.accept(header, entry.clone(), effects);
+        } else {
+            self.mark(Mark::PrepareOfAnotherLog);
+            self.ignore(Ignored::Unlinked);
+        }
+        self.accept_early(effects);
+    }
+
+    /// Takes an entry of this view's log in that is beyond the head, if it is the next one.
+    pub(in crate::vsr) fn accept(&mut self, header: EntryHeader, entry: Message, effects: &mut Effects) {
+        let (op, digest) = (header.op.get(), header.digest());
+        let head = self.journal.head;
+        if !self.can_run(&header) {
+            self.refuse_release(&header);
+            return self.ignore(Ignored::NotNow);
+        }
+        let following = self.is_backup() && self.sync.is_none();
+        if !following || !self.journal.has_room(op) {
+            if following {
+                self.mark(Mark::PrepareWithoutRoom);
+            }
+            return self.ignore(if following { Ignored::NoRoom } else { Ignored::NotNow });
+        }
+        if op > head + 1 {
+            self.repair.behind(op);
+            return self.keep_early(op, entry);
+        }
+        if self.journal.digest(head) != Some(header.parent) {
+            self.mark(Mark::PrepareUnlinked);
+            return self.ignore(Ignored::Unlinked);
+        }
+        let before = self.journal.header(head).expect("it has a digest");
+        if !Self::follows_release(before, &header, &entry[ENTRY_HEADER..]) {
+            return self.ignore(Ignored::Malformed);
+        }
+        if !self.can_write(op, entry.len()) {
+            return self.ignore(Ignored::NoRoom);
+        }
+        self.journal.append(header, digest);
+        self.clock.note(header.timestamp.get(), self.now.mono);
+        self.journal.get_mut(op).expect("just appended").entry = Some(entry);
+        self.write_entry(op, effects);
+    }
+
+    /// An entry at or below the head: welcome if its slot lacks it, and only if it is the one (H14).
+    fn fill(&mut self, header: EntryHeader, entry: Message, answer: bool, effects: &mut Effects) {
+        let (op, digest) = (header.op.get(), header.digest());
+        let wanted = op <= self.wanted_through();
+        let Some(slot) = self.journal.get_mut(op).filter(|slot| slot.digest == Some(digest)) else {
+            return self.ignore(Ignored::Unlinked);
+        };
+        slot.header = Some(header);
+        if slot.durable == Some(digest) {
+            // The primary sends again what we have: our acknowledgement was lost.
+            self.ok_due |= !answer;
+            if !answer {
+                self.mark(Mark::PrepareAgain);
+            }
+            return self.ignore(Ignored::Duplicate);
+        }
+        if wanted && slot.entry.is_none() {
+            slot.entry = Some(entry);
+        }
+        self.write_entry(op, effects);
+    }
+
+    /// The heartbeat of a primary.
+    pub(in crate::vsr) fn on_commit(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        if !self.check_view(from, frame.header.view.get(), effects) {
+            return;
+        }
+        if self.status == Status::ViewChange {
+            // The view has begun without us.
+            return self.heard_of_view(self.view, effects);
+        }
+        if !self.is_backup() || from != self.primary_of(self.view) {
+            return self.ignore(Ignored::NotNow);
+        }
+        self.note_primary(from, true, frame.header.commit.get());
+        let head = frame.header.op.get();
+        if head > self.journal.head {
+            self.repair.behind(head);
+        }
+        if frame.header.commit.get() < self.acknowledged {
+            self.ok_due = true;
+        }
+    }
+
+    pub(in crate::vsr) fn on_heartbeat(&mut self, effects: &mut Effects) {
+        if !self.is_primary() {
+            return;
+        }
+        self.timers.set(Timer::Heartbeat, self.in_a(self.timeouts.heartbeat));
+        if !self.consider_abdicating(effects) {
+            return;
+        }
+        self.ask_round_again(effects);
+        self.make_room();
+        self.say_heartbeat(effects);
+    }
+
+    pub(in crate::vsr) fn say_heartbeat(&self, effects: &mut Effects) {
+        let mut frame = self.frame(Command::Commit);
+        frame.header.op = self.journal.head.into();
+        frame.header.a = self.superblock.durable().checkpoint.op().into();
+        let head = self.journal.digest(self.journal.head).unwrap_or_default();
+        frame.header.nonce = head.half().into();
+        self.broadcast(&frame, effects);
+    }
+
+    /// Sends again what a backup did not acknowledge: the oldest of it, a pipeline at most.
+    pub(in crate::vsr) fn on_resend(&mut self, effects: &mut Effects) {
+        if !self.is_primary() || self.journal.head == self.commit_max {
+            return;
+        }
+        for peer in self.peers() {
+            let from = self.acked.get(peer).map_or(0, |acked| acked.op).max(self.commit_max) + 1;
+            for op in (from..=self.journal.head).take(PIPELINE_MAX) {
+                if let Some(frame) = self.prepare_frame(op, false) {
+                    self.send(peer, frame, effects);
+                }
+            }
+        }
+        self.timers.set(Timer::Resend, self.in_a(self.resend_after()));
+    }
+
+    /// A frame of our view: perhaps a sign of life of its primary, and what is known to be committed (H07: of our
+    /// view only).
+    fn note_primary(&mut self, from: ReplicaId, alive: bool, commit: u64) {
+        if self.status != Status::Normal {
+            return;
+        }
+        // Whoever is in our view knows of the commits of our log, also a backup that answers for its primary.
+        self.commit_max = self.commit_max.max(commit);
+        if alive && self.is_backup() && from == self.primary_of(self.view) {
+            self.heard_primary();
+        }
+    }
+
+    /// Whether a frame is of our view. One of an older view is answered with ours; a newer one sends us looking.
+    pub(in crate::vsr) fn check_view(&mut self, from: ReplicaId, view: u64, effects: &mut Effects) -> bool {
+        if view < self.view {
+            self.ignore(Ignored::OldView);
+            if self.status == Status::Normal {
+                self.send_pong(from, 0, effects);
+            }
+            return false;
+        }
+        if view > self.view {
+            self.ignore(Ignored::NewerView);
+            self.heard_of_view(view, effects);
+            return false;
+        }
+        true
+    }
+}
+
+/// The two halves of the first half of a digest, as frames carry them.
+pub(in crate::vsr) fn halves(
+    digest: &Digest,
+) -> (zerocopy::little_endian::U64, zerocopy::little_endian::U64) {
+    let half = digest.half();
+    let (low, high) = (half & u128::from(u64::MAX), half >> 64);
+    (u64::try_from(low).expect("masked").into(), u64::try_from(high).expect("shifted").into())
+}
+
+/// How many length-prefixed items there are: the reply needs room for an outcome of each.
+fn count_items(mut items: &[u8]) -> usize {
+    let mut count = 0;
+    while let Some((len, rest)) = items.split_first_chunk::<4>() {
+        items = rest.get(u32::from_le_bytes(*len) as usize..).unwrap_or(&[]);
+        count += 1;
+    }
+    count
+}
+
+/// A request, if it is one that this edge may make.
+pub(in crate::vsr) fn well_formed(payload: &[u8], edge: EdgeId) -> Option<(RequestHeader, &[u8])> {
+    let (request, commands) = RequestHeader::read_from_prefix(payload).ok()?;
+    let kind = RequestKind::from_code(request.kind.get())?;
+    let numbered = match kind {
+        RequestKind::Commands => request.number.get() > 0 && request.session.get() > 0,
+        RequestKind::Register => request.number.get() == 0 && commands.is_empty(),
+        RequestKind::Expire | RequestKind::Reconfigure | RequestKind::Upgrade => false,
+    };
+    let whole = request.client.get() == edge.0
+        && request.size.get() as usize == commands.len()
+        && request.digest.get() == RequestHeader::digest_of(commands);
+    (numbered && whole).then_some((request, commands))
+}
+
+/// A request that the primary makes itself.
+fn own_request(kind: RequestKind, client: u64, session: u64, body: &[u8]) -> RequestHeader {
+    RequestHeader {
+        client: client.into(),
+        session: session.into(),
+        number: 0.into(),
+        size: u32::try_from(body.len()).expect("bounded by the entry").into(),
+        kind: (kind as u32).into(),
+        digest: RequestHeader::digest_of(body).into(),
+    }
+}

@@ -1,0 +1,50 @@
+//! Prepares that overtook others, and wait for them.
+//!
+//! The one law: **of many the next ones stay.** Who has fallen behind hears new entries all the time, and what it asks for
+//! comes in any order, as disks read it: if what is far ahead kept its place, each request would bring an entry or two.
+//! (Measured: 85 ops a second, while the shard went on by 120; and without the other backup it stood still for a second.)
+
+use zerocopy::FromBytes;
+
+use crate::io::Effects;
+use crate::machine::Machine;
+use crate::pool::Message;
+use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::replica::Replica;
+use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
+
+impl<M: Machine> Replica<M> {
+    /// One comes before its turn.
+    pub(in crate::vsr) fn keep_early(&mut self, op: u64, entry: Message) {
+        if self.early.iter().any(|early| early[..ENTRY_HEADER] == entry[..ENTRY_HEADER]) {
+            return;
+        }
+        if self.early.len() >= usize::from(self.config.pipeline) {
+            let last = (0..self.early.len()).max_by_key(|at| op_of(&self.early[*at]));
+            let Some(last) = last.filter(|at| op_of(&self.early[*at]) > op) else { return };
+            self.early.swap_remove(last);
+        }
+        self.early.push(entry);
+        self.mark(Mark::PrepareEarly);
+    }
+
+    /// Those whose turn it is.
+    pub(in crate::vsr) fn accept_early(&mut self, effects: &mut Effects) {
+        loop {
+            let next = self.journal.head + 1;
+            self.early.retain(|entry| op_of(entry) >= next);
+            let Some(at) = self.early.iter().position(|entry| op_of(entry) == next) else { return };
+            let entry = self.early.swap_remove(at);
+            let Some((header, _)) = EntryHeader::split(&entry) else { return };
+            self.accept(header, entry, effects);
+            if self.journal.head < next {
+                return;
+            }
+        }
+    }
+}
+
+/// The op of an entry that was checked.
+fn op_of(entry: &Message) -> u64 {
+    EntryHeader::read_from_prefix(entry).map_or(0, |(header, _)| header.op.get())
+}

@@ -1,0 +1,638 @@
+//! Getting what is missing: headers below the linked part, entries by digest, what the primary has beyond us.
+//!
+//! The one law: **repair fills in below the head, along the chain; it never moves the head** (H14). The exception
+//! proves it: a backup that is normal in the view of its primary has a prefix of the primary's log and may append
+//! what that primary sends.
+
+use alloc::vec::Vec;
+
+use rand_chacha::rand_core::Rng;
+use zerocopy::IntoBytes;
+
+use super::journal::{Slot, SlotState};
+use super::normal::halves;
+use crate::io::{DiskOp, Effect, Effects, Fatal};
+use crate::machine::Machine;
+use crate::pool::Message;
+use crate::store::layout::SECTOR;
+use crate::store::sector::{Zone, sectors_for};
+use crate::store::slot::{self, SlotFound};
+use crate::types::ReplicaId;
+use crate::vsr::SUFFIX_MAX;
+use crate::vsr::diagnostics::marks::Mark;
+use crate::vsr::disk_token::Waits;
+use crate::vsr::lifecycle::rollback_check::RECALLS;
+use crate::vsr::maintenance::disk_full::NO_ROOM;
+use crate::vsr::replica::{Ignored, Replica, Status, Timer};
+use crate::vsr::view::abdication::Abdication;
+use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
+use crate::wire::frame::{Command, Frame};
+
+/// Entries asked for at a time, and read at a time for one peer.
+pub(in crate::vsr) const BUDGET: usize = 8;
+/// Entries read at a time for all peers together.
+const READS_FOR_PEERS: usize = 2 * BUDGET;
+/// Entries read at a time. Places are left for those that are to be executed here, whatever peers ask for (H34).
+pub(in crate::vsr) const READS: usize = READS_FOR_PEERS + BUDGET;
+/// Repair requests in a row that came to nothing before a checkpoint past the missing entry is asked for.
+const ATTEMPTS: u64 = 8;
+
+#[derive(Debug, Default)]
+pub(in crate::vsr) struct Repair {
+    /// Somebody said that the log reaches this far.
+    heard_head: u64,
+    /// What the last request asked for and did not get yet.
+    outstanding: Vec<u64>,
+    /// How often the timer ran out since nothing was missing: spreads requests over peers.
+    attempts: u64,
+    /// What was missing first when it last did, and how often in a row that was the same.
+    in_vain: (u64, u64),
+    /// The first op above the checkpoint whose entry was durable here and rotted.
+    rotten: Option<u64>,
+    reads: Vec<SlotRead>,
+}
+
+/// A slot being read: to execute its entry, to send it, or both.
+#[derive(Debug)]
+struct SlotRead {
+    slot: u32,
+    op: u64,
+    peers: Vec<ReplicaId>,
+    /// It was read before and was not what it must be.
+    again: bool,
+}
+
+impl Repair {
+    pub(in crate::vsr) fn behind(&mut self, head: u64) {
+        self.heard_head = self.heard_head.max(head);
+    }
+
+    /// Whether one more slot may be read: for a peer, or to execute its entry.
+    fn has_place(&self, peer: Option<ReplicaId>) -> bool {
+        let reads_for = |peer| self.reads.iter().filter(|read| read.peers.contains(&peer)).count();
+        let for_peers = self.reads.iter().filter(|read| !read.peers.is_empty()).count();
+        let fair = |peer| for_peers < READS_FOR_PEERS && reads_for(peer) < BUDGET;
+        self.reads.len() < READS && peer.is_none_or(fair)
+    }
+
+    /// Entries asked for, slots being read.
+    pub(in crate::vsr) fn holds(&self) -> (usize, usize) {
+        (self.outstanding.len(), self.reads.len())
+    }
+
+    /// What was asked for no longer matters.
+    pub(in crate::vsr) fn restart(&mut self) {
+        self.heard_head = 0;
+        self.outstanding.clear();
+        (self.attempts, self.in_vain) = (0, (0, 0));
+    }
+
+    /// The timer ran out while this op was the first that is missing.
+    fn note_in_vain(&mut self, missing: u64) {
+        let (op, times) = self.in_vain;
+        self.in_vain = (missing, if op == missing { times + 1 } else { 1 });
+        self.attempts += 1;
+    }
+
+    /// Whether this op was asked for in vain so often that a checkpoint past it has to do.
+    fn has_given_up(&self, missing: u64) -> bool {
+        let (sought, times) = self.in_vain;
+        sought == missing && times > ATTEMPTS
+    }
+}
+
+impl<M: Machine> Replica<M> {
+    /// Asks for what is missing, unless an earlier request is still being answered.
+    pub(in crate::vsr) fn repair_turn(&mut self, effects: &mut Effects) {
+        if self.sync.is_some() {
+            return;
+        }
+        if self.state_lost {
+            self.mark(Mark::TransferLost);
+            let from = self.repair_peer();
+            return self.start_sync(from, effects);
+        }
+        let is_here = |op| self.journal.get(op).is_some_and(|slot| slot.entry.is_some());
+        self.repair.outstanding.retain(|op| !is_here(*op));
+        let waiting = self.timers.is_set(Timer::Repair) && !self.repair.outstanding.is_empty();
+        if !waiting {
+            self.ask_for_missing(effects);
+        }
+    }
+
+    pub(in crate::vsr) fn on_repair_timer(&mut self, effects: &mut Effects) {
+        if self.sync.is_some() {
+            return self.sync_timed_out(effects);
+        }
+        self.repair.note_in_vain(self.first_missing());
+        self.repair.outstanding.clear();
+        self.ask_for_missing(effects);
+    }
+
+    fn ask_for_missing(&mut self, effects: &mut Effects) {
+        let repairing = self.status == Status::ViewChange && self.view_change.is_repairing();
+        if (self.status != Status::Normal && !repairing) || self.is_alone() {
+            return;
+        }
+        let first = self.commit_min() + 1;
+        let asked = if self.journal.low > first {
+            self.ask_for_headers(first, effects)
+        } else {
+            let first = self.commit_min().min(self.first_to_write() - 1) + 1;
+            self.ask_for_entries(first, effects) || self.ask_beyond(effects)
+        };
+        if asked {
+            let after = self.jittered(self.resend_after());
+            self.timers.set(Timer::Repair, self.in_a(after));
+        } else {
+            self.timers.clear(Timer::Repair);
+            self.repair.attempts = 0;
+        }
+    }
+
+    /// The first op whose entry is not durable here. What was executed, and rotted since, is wanted too: a new view counts what
+    /// is durable from the checkpoint on, and nobody could lead, or acknowledge, past it.
+    pub(in crate::vsr) fn first_to_write(&mut self) -> u64 {
+        if let Some(first) = self.repair.rotten {
+            let whole = self.journal.durable_through(self.journal.base.max(first - 1));
+            self.repair.rotten = Some(whole + 1).filter(|first| *first <= self.durable_op);
+        }
+        let first = self.repair.rotten.unwrap_or(self.durable_op + 1);
+        first.max(self.journal.low)
+    }
+
+    /// An entry that was durable here is rotten. It is asked for until it is back: whoever is asked first may be cut off, or
+    /// have lost it too. One that a checkpoint holds is asked for once: nobody here needs it, and the others may have none.
+    pub(in crate::vsr) fn mend_entry(&mut self, op: u64, effects: &mut Effects) {
+        if self.is_alone() {
+            return;
+        }
+        if op > self.journal.base {
+            self.repair.rotten = Some(self.repair.rotten.map_or(op, |first| first.min(op)));
+            // One that is in memory still is written from there.
+            self.unwritten = true;
+        } else if let Some(digest) = self.journal.digest(op) {
+            self.ask_for_entry(op, &digest, effects);
+        }
+    }
+
+    fn ask_for_headers(&mut self, first: u64, effects: &mut Effects) -> bool {
+        let mut frame = self.frame(Command::RequestHeaders);
+        let highest = self.journal.low - 1;
+        frame.header.op = highest.into();
+        frame.header.a = first.into();
+        self.repair.outstanding.push(highest);
+        self.mark(Mark::HeadersAsked);
+        let to = self.repair_peer();
+        self.send(to, frame, effects);
+        true
+    }
+
+    /// Entries up to here have room in memory. Who is to lead executes nothing yet, but needs all of the log: there,
+    /// what is durable makes room for more.
+    pub(in crate::vsr) fn wanted_through(&self) -> u64 {
+        let done = if self.status == Status::Normal {
+            self.commit_min()
+        } else {
+            self.commit_min().max(self.durable_op)
+        };
+        done + 2 * u64::from(self.config.pipeline)
+    }
+
+    fn ask_for_entries(&mut self, first: u64, effects: &mut Effects) -> bool {
+        let last = self.journal.head.min(self.wanted_through());
+        for op in first..=last {
+            if self.repair.outstanding.len() >= BUDGET {
+                break;
+            }
+            let missing = self.journal.get(op).is_some_and(|slot| {
+                slot.entry.is_none() && matches!(slot.state(), SlotState::Dirty | SlotState::Faulty)
+            });
+            if !missing {
+                continue;
+            }
+            let digest = self
+                .journal
+                .get(op)
+                .and_then(|slot| slot.digest)
+                .expect("dirty and faulty ones have a digest");
+            self.repair.outstanding.push(op);
+            self.ask_for_entry(op, &digest, effects);
+        }
+        !self.repair.outstanding.is_empty()
+    }
+
+    /// Asks for the one entry that has this digest.
+    pub(in crate::vsr) fn ask_for_entry(&mut self, op: u64, digest: &Digest, effects: &mut Effects) {
+        let mut frame = self.frame(Command::RequestPrepare);
+        frame.header.op = op.into();
+        (frame.header.a, frame.header.b) = halves(digest);
+        let to = self.repair_peer();
+        self.send(to, frame, effects);
+    }
+
+    /// A backup asks for what its primary has beyond our head: the primary, or another backup of the view when that
+    /// does not answer (one cut link must not cost the shard its spare). Not for what the log has no room for: whose disk takes no
+    /// checkpoint would be sent the same entries for ever. (Found by the simulator: seed 20012626.)
+    fn ask_beyond(&mut self, effects: &mut Effects) -> bool {
+        let head = self.journal.head;
+        let last = self.repair.heard_head.min(self.journal.wall());
+        if !self.is_backup() || last <= head {
+            return false;
+        }
+        let mut frame = self.frame(Command::RequestPrepare);
+        frame.header.op = (head + 1).into();
+        let count = (last - head).min(BUDGET as u64);
+        frame.header.flags = u16::try_from(count).expect("at most the budget").into();
+        self.repair.outstanding.push(head + count);
+        self.mark(Mark::AskedBeyond);
+        let to = self.repair_peer();
+        self.send(to, frame, effects);
+        true
+    }
+
+    /// The primary of our view, or, when it does not answer, anybody. Who is to lead asks those that told it of
+    /// their logs: whoever did not may be the one whose death made this view.
+    fn repair_peer(&mut self) -> ReplicaId {
+        if self.status == Status::ViewChange {
+            let voters = self.peers().filter(|peer| self.view_change.has_voted(*peer)).count();
+            if voters > 0 {
+                let at = usize::try_from(self.random.next_u64() % voters as u64).expect("below 7");
+                let mut peers = self.peers().filter(|peer| self.view_change.has_voted(*peer));
+                return peers.nth(at).expect("counted");
+            }
+        }
+        let primary = self.primary_of(self.view);
+        if primary != self.me && self.repair.attempts.is_multiple_of(2) {
+            primary
+        } else {
+            self.random_peer()
+        }
+    }
+
+    pub(in crate::vsr) fn random_peer(&mut self) -> ReplicaId {
+        let peers = self.members.list().len() as u64 - 1;
+        let at = self.random.next_u64() % peers.max(1);
+        self.peers().nth(usize::try_from(at).expect("below 7")).unwrap_or(self.me)
+    }
+
+    pub(in crate::vsr) fn on_request_headers(
+        &mut self,
+        from: ReplicaId,
+        frame: &Frame,
+        effects: &mut Effects,
+    ) {
+        let (highest, lowest) = (frame.header.op.get(), frame.header.a.get());
+        let Some(mut draft) = self.pool.draft(SUFFIX_MAX * ENTRY_HEADER) else {
+            return self.ignore(Ignored::NoRoom);
+        };
+        for op in (lowest..=highest).rev().take(SUFFIX_MAX) {
+            let Some(header) = self.journal.header(op) else { break };
+            draft.extend(header.as_bytes()).expect("bounded by the suffix");
+        }
+        if draft.is_empty() {
+            return self.send_pong(from, 0, effects);
+        }
+        let mut frame = self.frame(Command::Headers);
+        frame.header.op = highest.into();
+        frame.payload = Some(draft.seal());
+        self.send(from, frame, effects);
+    }
+
+    /// Headers are proved by the chain alone: whoever sent them, in whatever view.
+    pub(in crate::vsr) fn on_headers(&mut self, frame: &Frame, effects: &mut Effects) {
+        let before = self.journal.low;
+        let (headers, _) = frame.body().as_chunks::<ENTRY_HEADER>();
+        for bytes in headers {
+            let Some(header) = EntryHeader::decode(bytes) else { return self.ignore(Ignored::Malformed) };
+            if header.op.get() + 1 == self.journal.low && !self.journal.extend_down(header) {
+                self.ignore(Ignored::Unlinked);
+                break;
+            }
+        }
+        if self.journal.low < before {
+            self.repair.in_vain = (0, 0);
+            self.repair.outstanding.clear();
+            self.unwritten = true;
+            self.repair_turn(effects);
+        }
+    }
+
+    /// With a digest: that very entry, in any view. Without: the next entries of our log, to a backup of our view;
+    /// all logs of a view are prefixes of its primary's.
+    pub(in crate::vsr) fn on_request_prepare(
+        &mut self,
+        from: ReplicaId,
+        frame: &Frame,
+        effects: &mut Effects,
+    ) {
+        let header = &frame.header;
+        let op = header.op.get();
+        if header.a.get() != 0 || header.b.get() != 0 {
+            let same = self.journal.digest(op).is_some_and(|digest| halves(&digest) == (header.a, header.b));
+            if !same || !self.serve_entry(from, op, effects) {
+                self.send_pong(from, 0, effects);
+            }
+            return;
+        }
+        if header.view.get() != self.view || self.status != Status::Normal {
+            return self.ignore(Ignored::NotNow);
+        }
+        for op in (op..=self.journal.head).take(usize::from(header.flags.get()).min(BUDGET)) {
+            if !self.serve_entry(from, op, effects) {
+                return self.send_pong(from, 0, effects);
+            }
+        }
+    }
+
+    /// Sends an entry, reading it first if need be; false when it is not here.
+    fn serve_entry(&mut self, to: ReplicaId, op: u64, effects: &mut Effects) -> bool {
+        if self.journal.header(op).is_none() {
+            return false;
+        }
+        if let Some(frame) = self.prepare_frame(op, true) {
+            self.send(to, frame, effects);
+            return true;
+        }
+        if self.journal.get(op).is_none_or(|slot| slot.state() != SlotState::Clean) {
+            return false;
+        }
+        self.mark(Mark::EntryServed);
+        self.read_slot(op, Some(to), effects);
+        true
+    }
+
+    /// Reads the entry that is to be executed next, and those that follow it: after a start that is all of the log.
+    pub(in crate::vsr) fn read_for_commit(&mut self, op: u64, effects: &mut Effects) {
+        for op in op..=op + u64::from(self.config.pipeline) {
+            self.read_committed(op, effects);
+        }
+    }
+
+    /// An entry was executed: one more is read. Says whether entries that are to be executed are being read.
+    pub(in crate::vsr) fn read_ahead(&mut self, executed: u64, effects: &mut Effects) -> bool {
+        self.read_committed(executed + u64::from(self.config.pipeline), effects);
+        self.repair.reads.iter().any(|read| read.op > executed && read.op <= self.commit_max)
+    }
+
+    /// Starts reading a committed entry that is here and not in memory.
+    fn read_committed(&mut self, op: u64, effects: &mut Effects) {
+        if op <= self.commit_max.min(self.journal.head) {
+            self.read_own(op, effects);
+        }
+    }
+
+    /// Starts reading an entry that is here and not in memory.
+    pub(in crate::vsr) fn read_own(&mut self, op: u64, effects: &mut Effects) {
+        let is_only_here = |slot: &Slot| slot.entry.is_none() && slot.state() == SlotState::Clean;
+        if self.journal.get(op).is_some_and(is_only_here) {
+            self.read_slot(op, None, effects);
+        }
+    }
+
+    fn read_slot(&mut self, op: u64, peer: Option<ReplicaId>, effects: &mut Effects) {
+        let slot = self.journal.slot_of(op);
+        if let Some(read) = self.repair.reads.iter_mut().find(|read| read.slot == slot && read.op == op) {
+            read.peers.extend(peer.filter(|peer| !read.peers.contains(peer)));
+            return;
+        }
+        if !self.repair.has_place(peer) || self.repair.reads.iter().any(|read| read.slot == slot) {
+            return self.ignore(Ignored::NoRoom);
+        }
+        self.read_entry(SlotRead { slot, op, peers: peer.into_iter().collect(), again: false }, effects);
+    }
+
+    fn read_entry(&mut self, read: SlotRead, effects: &mut Effects) {
+        let SlotRead { slot, op, .. } = read;
+        // Behind the entry lies nothing of it.
+        let size = self.journal.header(op).map(|header| sectors_for(header.size.get() as usize));
+        let all = self.config.layout.slot_sectors as usize;
+        let bytes = size.unwrap_or(all).min(all) * SECTOR;
+        let Some(mut into) = self.pool.draft(bytes) else { return self.ignore(Ignored::NoRoom) };
+        into.resize_to_overwrite(bytes);
+        self.repair.reads.push(read);
+        let offset = self.config.layout.slot_offset(slot);
+        Self::submit(effects, DiskOp::Read { token: Waits::SlotRead { slot }.token(), offset, into });
+    }
+
+    pub(in crate::vsr) fn on_slot_read(&mut self, slot: u32, bytes: Option<Message>, effects: &mut Effects) {
+        let Some(at) = self.repair.reads.iter().position(|one| one.slot == slot) else { return };
+        let read = self.repair.reads.swap_remove(at);
+        let found = bytes.and_then(|bytes| self.unseal_entry(slot, &bytes));
+        let Some(slot) = self.journal.get_mut(read.op) else { return };
+        if found.is_none_or(|header| Some(header.digest()) != slot.digest) {
+            return self.miss_entry(read, effects);
+        }
+        let copy = self.pool.draft(self.scratch.entry.len()).and_then(|mut draft| {
+            draft.extend(&self.scratch.entry).ok()?;
+            Some(draft.seal())
+        });
+        // Whoever needs it asks again.
+        let Some(entry) = copy else { return self.ignore(Ignored::NoRoom) };
+        let SlotRead { op, peers, .. } = read;
+        slot.entry = Some(entry);
+        for peer in peers {
+            if let Some(frame) = self.prepare_frame(op, true) {
+                self.send(peer, frame, effects);
+            }
+        }
+        // A long log does not fit into memory: what is executed only much later is read again then.
+        let soon = self.commit_min() + 2 * u64::from(self.config.pipeline);
+        if op <= self.commit_min() || op > soon {
+            self.journal.get_mut(op).expect("looked at").entry = None;
+        }
+    }
+
+    /// An entry was durable here and is not what it was (or is being overwritten): it is fetched. Where nobody could have it,
+    /// it is read once more, for a read may fail or go astray.
+    fn miss_entry(&mut self, read: SlotRead, effects: &mut Effects) {
+        let (op, is_alone) = (read.op, self.is_alone());
+        let slot = self.journal.get_mut(op).filter(|slot| slot.writing.is_none());
+        let Some(slot) = slot else { return self.ignore(Ignored::Mismatch) };
+        if is_alone && !read.again {
+            return self.read_entry(SlotRead { again: true, ..read }, effects);
+        }
+        (slot.durable, slot.faulty) = (None, true);
+        self.mark(Mark::EntryRotten);
+        self.mend_entry(op, effects);
+        if is_alone && op > self.commit_min() {
+            effects.push(Effect::Stop(Fatal::LogLost));
+        }
+        self.ignore(Ignored::Mismatch);
+    }
+
+    /// Leaves the entry that a slot holds in the scratch buffer.
+    fn unseal_entry(&mut self, slot: u32, bytes: &[u8]) -> Option<EntryHeader> {
+        let layout = &self.config.layout;
+        let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
+        match slot::examine(place, layout, layout.slot_offset(slot), bytes, &mut self.scratch.entry) {
+            SlotFound::Entry { header, .. } => Some(header),
+            _ => None,
+        }
+    }
+
+    pub(in crate::vsr) fn on_ping_timer(&mut self, effects: &mut Effects) {
+        self.timers.set(Timer::Ping, self.in_a(self.timeouts.ping));
+        if self.say_farewell(effects) {
+            return;
+        }
+        self.promote_successors();
+        self.consider_upgrade();
+        self.retry_refused(effects);
+        if self.recovery.is_some() {
+            // No other frame before the incarnation is durable.
+            return self.call_roll_again(effects);
+        }
+        self.discard_next(effects);
+        self.repeat_for_view(effects);
+        self.peers().for_each(|peer| self.ping(peer, effects));
+        if self.is_primary() {
+            // While there is work, no heartbeat is due.
+            self.consider_abdicating(effects);
+        }
+    }
+
+    /// What the disk refused is written again, at a pace that a broken disk can stand.
+    fn retry_refused(&mut self, effects: &mut Effects) {
+        if !self.superblock.retry() {
+            // Without it no view can be entered and no checkpoint named: others had better go on.
+            effects.push(Effect::Stop(Fatal::SuperblockLost));
+        }
+        self.retry_blocks();
+        self.retry_parts();
+        self.unwritten |= core::mem::take(&mut self.refused);
+    }
+
+    /// Says where we stand, and asks the same, and what time it is.
+    pub(in crate::vsr) fn ping(&self, peer: ReplicaId, effects: &mut Effects) {
+        let mut frame = self.position_frame(Command::Ping);
+        frame.header.nonce = self.time_question().into();
+        self.send(peer, frame, effects);
+    }
+
+    pub(in crate::vsr) fn position_frame(&self, command: Command) -> Frame {
+        let mut frame = self.frame(command);
+        // It is remembered, and held against what our disk has at the next start: only what is durable is said.
+        frame.header.op = self.durable_op.into();
+        frame.header.a = self.superblock.durable().checkpoint.op().into();
+        frame.header.b = self.journal.low.into();
+        let no_room = if self.has_no_room() { NO_ROOM } else { 0 };
+        // Who recalls confirms nothing.
+        let stands = if self.recalls() { RECALLS } else { u16::from(self.status == Status::Normal) };
+        frame.header.flags = (stands | no_room).into();
+        frame
+    }
+
+    pub(in crate::vsr) fn send_pong(&self, to: ReplicaId, nonce: u128, effects: &mut Effects) {
+        let mut frame = self.position_frame(Command::Pong);
+        frame.header.nonce = nonce.into();
+        self.send(to, frame, effects);
+    }
+
+    /// Says where we stand, what time it is, and to whom it matters what was heard of it.
+    pub(in crate::vsr) fn answer_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        let mut pong = self.position_frame(Command::Pong);
+        pong.header.nonce = self.time_answer(frame.header.nonce.get()).into();
+        if self.is_to_be_told(from, &frame.header) {
+            let Some(heard) = self.what_was_heard(from) else { return self.ignore(Ignored::NoRoom) };
+            pong.payload = Some(heard);
+        }
+        self.send(from, pong, effects);
+    }
+
+    pub(in crate::vsr) fn on_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        self.answer_ping(from, frame, effects);
+        self.ask_back(from, &frame.header, effects);
+        self.look_at_position(from, frame, effects);
+    }
+
+    pub(in crate::vsr) fn on_pong(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        self.confirm_round(from, frame);
+        let asked = self.note_answer(from, frame);
+        if !self.hear_of_us(from, frame, asked, effects) {
+            return;
+        }
+        if let Some(asked) = asked {
+            self.detector.note_trip(from, asked, self.now.mono);
+            if self.now.mono.since(asked) < self.peer_patience() {
+                self.detector.note_answered(from, self.now.mono);
+            }
+        }
+        self.look_at_position(from, frame, effects);
+    }
+
+    /// Where a peer stands: in a view that we missed, or with a log that no longer holds what we need.
+    fn look_at_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        let header = &frame.header;
+        self.note_room(from, header);
+        if let Some(acked) = self.acked.get_mut(from) {
+            acked.log = Some((header.b.get(), header.op.get()));
+            acked.lag = self.commit_max.saturating_sub(header.op.get());
+        }
+        self.yield_to_checkpoint(header.a.get(), effects);
+        if header.flags.get() & 1 == 0 {
+            return;
+        }
+        if let Some(acked) = self.acked.get_mut(from) {
+            acked.checkpoint = Some(header.a.get());
+        }
+        if header.view.get() > self.view || (self.status != Status::Normal && header.view.get() == self.view)
+        {
+            return self.heard_of_view(header.view.get(), effects);
+        }
+        if self.is_backup() && header.view.get() == self.view && header.op.get() > self.journal.head {
+            self.repair.behind(header.op.get());
+        }
+        let missing = self.first_missing();
+        // Nobody's log holds it any more; or whoever's does can't read it, and the state past it will do.
+        let given_up = self.repair.has_given_up(missing);
+        let nowhere = header.b.get() > missing && !self.may_be_had(missing);
+        let lost = (nowhere || given_up) && header.a.get() >= missing;
+        if header.view.get() != self.view || !lost {
+            return;
+        }
+        if self.is_backup() {
+            self.mark(if nowhere { Mark::TransferBehind } else { Mark::TransferGivenUp });
+            self.start_sync(from, effects);
+        } else if self.is_primary() && self.view_change.asked() <= self.view {
+            // Who can't execute what is committed can't lead (H20, H34).
+            self.abdicate(Abdication::Behind, effects);
+        }
+    }
+
+    /// Primary to be: nobody gives what is missing, and a peer has a checkpoint past it. That one can lead, and nobody is to wait
+    /// out all the patience for this view (H20). (Found by the simulator: seed 21225015774.)
+    fn yield_to_checkpoint(&mut self, checkpoint: u64, effects: &mut Effects) {
+        if !self.view_change.is_repairing() || self.view_change.asked() > self.view {
+            return;
+        }
+        let missing = self.first_missing();
+        if checkpoint >= missing && self.repair.has_given_up(missing) {
+            self.mark(Mark::CantLead);
+            self.ask_view_change(self.view + 1, effects);
+        }
+    }
+
+    /// Whether somebody who is there said that its log has an entry, or has not said yet what its log has, and nothing was
+    /// asked in vain. One log that does not reach back is no reason to give up a state: its replica may have restarted.
+    fn may_be_had(&self, op: u64) -> bool {
+        let (patience, (_, in_vain)) = (self.peer_patience(), self.repair.in_vain);
+        let has = |peer| match self.acked.get(peer).and_then(|acked| acked.log) {
+            Some((low, durable)) => (low..=durable).contains(&op) && self.hears(peer, patience),
+            None => in_vain == 0,
+        };
+        self.peers().any(has)
+    }
+
+    /// The first op that this replica needs and has no entry of.
+    pub(in crate::vsr) fn first_missing(&self) -> u64 {
+        let first = self.commit_min() + 1;
+        if self.journal.low > first {
+            return first;
+        }
+        let have = |op: &u64| {
+            self.journal.get(*op).is_some_and(|slot| slot.entry.is_some() || slot.state() == SlotState::Clean)
+        };
+        (first..=self.journal.head).find(|op| !have(op)).unwrap_or(self.journal.head + 1)
+    }
+}

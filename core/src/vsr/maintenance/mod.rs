@@ -1,0 +1,8 @@
+//! Background work on the data file: scrubbing, key rotation, wiping and reclaiming space.
+
+pub(crate) mod discard;
+pub(crate) mod disk_full;
+pub(crate) mod key_rotation;
+pub(crate) mod reclaim;
+pub mod scrub;
+pub(crate) mod wipe;

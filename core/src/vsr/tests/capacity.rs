@@ -1,0 +1,153 @@
+//! Room: in the log, on the disks, in the pool.
+
+use super::*;
+use crate::vsr::maintenance::disk_full::NO_ROOM;
+
+#[test]
+fn the_pipeline_narrows_as_a_backup_is_about_to_fall_out_of_the_log() {
+    let lagging = |lag: u64| {
+        let mut one = replica(0);
+        know_log(&mut one, lag + 1);
+        one.acked.get_mut(IDS[2]).unwrap().at = NOW.mono;
+        acknowledge(&mut one, IDS[1], 1);
+        one
+    };
+    assert_eq!([16, 17, 24, 25].map(|lag| lagging(lag).pipeline_allowed()), [4, 1, 1, 0]);
+    holds_after(&mut lagging(25), ms(80), |one| one.pipeline_allowed() == 4);
+}
+
+#[test]
+fn the_room_of_the_shard_is_that_of_its_best_quorum() {
+    for rooms in [[3, 5], [5, 3]] {
+        let mut one = replica(0);
+        for (id, room) in IDS[1..].iter().zip(rooms) {
+            let acked = one.acked.get_mut(*id).unwrap();
+            (acked.room, acked.room_at) = (room, NOW.mono);
+        }
+        assert_eq!(one.room_of_shard(), 5);
+    }
+}
+
+#[test]
+fn room_grows_with_the_work_and_reaches_the_wall_when_that_stands_still() {
+    let mut stored = Stored::working_at(16);
+    assert_eq!(stored.one.room(), 21, "a quarter of an interval, and the sixteenth that is put off");
+    stored.settle();
+    let expected = stored.one.work_under_way().unwrap().expected();
+    let made = stored.one.machine.forest_mut().writer().made();
+    assert_eq!(stored.one.room(), 21 + 16 * made / expected);
+    holds_after(&mut stored.one, ms(250) + MOMENT, |one| one.room() == 32);
+}
+
+#[test]
+fn room_counts_from_the_checkpoint_that_is_worked_at_also_when_the_next_is_due() {
+    let mut stored = Stored::working_at(16);
+    (18..=32).for_each(|_| stored.execute_next());
+    assert_eq!([8, 16, 20].map(|ops| stored.one.op_expected_at(|whole| whole * ops / 16)), [32, 32, 36]);
+}
+
+#[test]
+fn a_backup_tells_of_more_room_when_a_pipeline_may_not_fit_what_it_said() {
+    for (said, tells) in [(3, true), (4, false)] {
+        let mut one = replica(1);
+        one.room_said = said;
+        assert_eq!(one.has_more_room(), tells);
+    }
+}
+
+#[test]
+fn h35_a_primary_stands_before_its_wall_if_something_waits_that_the_others_have_room_for() {
+    let at_the_wall = || {
+        let mut one = replica(0);
+        know_log(&mut one, 32);
+        want_entry(&mut one);
+        IDS[1..].iter().for_each(|id| one.on_ping(*id, &frame!(one, Ping, a = 16, flags = 1), &mut vec![]));
+        one
+    };
+    holds_unless(
+        at_the_wall,
+        |one| one.stands_before_wall(),
+        &[|one| one.queue.clear(), |one| one.journal.base = 16],
+    );
+}
+
+fn hear(one: &mut One, from: usize, flags: u16) {
+    one.peer_heard.set(IDS[from], one.now.mono);
+    one.on_ping(IDS[from], &frame!(one, Ping, flags = flags), &mut vec![]);
+}
+
+#[test]
+fn h35_a_full_disk_counts_for_three_pings() {
+    let mut one = replica(0);
+    one.disk_is_full();
+    holds_after(&mut one, ms(300) + MOMENT, |one| !one.has_no_room());
+}
+
+#[test]
+fn h35_requests_wait_for_room_when_a_quorum_is_there_and_none_has_any() {
+    // What peers said 200 ms ago; whether requests wait for room; whether another primary might find some.
+    for (said, expected) in [
+        (&[][..], (false, true)),
+        (&[(1, 0)], (false, true)),
+        (&[(1, NO_ROOM)], (true, false)),
+        (&[(1, NO_ROOM), (1, 0)], (false, true)),
+        (&[(1, NO_ROOM), (2, 0)], (false, true)),
+        (&[(1, NO_ROOM), (2, NO_ROOM)], (true, false)),
+    ] {
+        let mut one = replica(0);
+        know_log(&mut one, 1);
+        wait(&mut one, ms(1_000));
+        said.iter().for_each(|(from, flags)| hear(&mut one, *from, *flags));
+        wait(&mut one, ms(200));
+        assert_eq!((one.waits_for_space(), one.others_have_room()), expected, "{said:?}");
+    }
+}
+
+/// The sum is written out, holder by holder: whoever adds one, or lets one hold more, is sent here.
+#[test]
+fn the_pool_has_a_buffer_for_all_that_may_hold_one() {
+    let mut config = config(0);
+    (config.layout.block_sectors, config.layout.slot_sectors) = (1, 4);
+    let loads = replica(0).loads();
+    let limit = |what| loads.iter().find(|load| load.what == what).unwrap().limit;
+    let queues = [
+        "requests that wait",
+        "slots being read",
+        "queries that wait for blocks",
+        "reads that wait",
+        "frames that the feed remembers",
+    ];
+    let (entries, spare, frames) = (6 * 4, 17, 5);
+    let large = queues.map(limit).iter().sum::<usize>() + entries + spare + frames;
+    // What is fetched or transferred is written too.
+    let blocks = 2 * (limit("blocks being fetched") + crate::vsr::checkpoint::block_io::PARTS_MAX);
+    let small = large + blocks + limit("blocks being read for peers");
+    let classes = pool_classes(&config, frames).into_iter().map(|class| (class.size, class.count));
+    assert_eq!(
+        classes.collect::<Vec<_>>(),
+        [(1_024, small), (4_096, small), (8_192, large), (16_384, large)]
+    );
+    assert_eq!(pool_classes(&super::config(0), frames).len(), 2, "one class for each size");
+}
+
+/// The simulator judges by these: one that is too high hides a leak.
+#[test]
+fn limits_are_no_higher_than_what_may_be_held() {
+    let one = serving();
+    let limit = |what| one.loads().iter().find(|load| load.what == what).unwrap().limit;
+    assert_eq!((limit("entries asked for"), limit("senders whose frames count once")), (9, 8 + 4 + 64));
+    assert_eq!(one.keeps_at_rest(), 11, "nine entries, a piece of the feed, a do_view_change");
+}
+
+#[test]
+fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
+    let mut one = replica(0);
+    for id in &IDS[1..] {
+        let acked = one.acked.get_mut(*id).unwrap();
+        (acked.room, acked.room_at) = (1, one.now.mono);
+    }
+    for (time, room) in [(Duration::from_millis(250), 1), (MOMENT, one.room())] {
+        pass(&mut one, time);
+        assert_eq!(one.room_of_shard(), room);
+    }
+}

@@ -1,0 +1,301 @@
+//! Who leads: abdication and hand-over.
+
+use super::*;
+use crate::vsr::view::abdication::Abdication;
+use crate::vsr::view::leader_transfer::HandOvers;
+
+fn gives_up(one: &mut One) -> bool {
+    one.consider_abdicating(&mut Effects::new());
+    one.view_change.asked() > one.view
+}
+
+/// Both backups have op 1, and its own disk has not.
+fn primary_with_a_slow_disk() -> One {
+    let mut one = replica(0);
+    know_log(&mut one, 1);
+    IDS[1..].iter().for_each(|id| one.acked.get_mut(*id).unwrap().op = 1);
+    one
+}
+
+#[test]
+fn h19_a_slow_disk_is_borne_for_a_while_and_longer_by_who_leads_again() {
+    let mut one = primary_with_a_slow_disk();
+    let borne = one.timeouts.unfit;
+    for (time, expected) in [(Duration::ZERO, false), (borne - MOMENT, false), (MOMENT, true)] {
+        pass(&mut one, time);
+        assert_eq!(gives_up(&mut one), expected);
+    }
+    assert_eq!(one.abdications()[Abdication::SlowDisk as usize], 1);
+    one.view_change.withdraw();
+    one.fitness.begin_view(one.now.mono);
+    for (time, expected) in [(Duration::ZERO, false), (borne * 10 - MOMENT, false), (MOMENT, true)] {
+        pass(&mut one, time);
+        assert_eq!(gives_up(&mut one), expected);
+    }
+}
+
+#[test]
+fn h20_each_reason_to_give_up_may_pass_but_a_log_that_lacks_something() {
+    for why in Abdication::ALL {
+        let mut one = replica(0);
+        one.abdicate(why, &mut Effects::new());
+        assert_eq!(gives_up(&mut one), why == Abdication::Behind, "{why:?}");
+    }
+}
+
+#[test]
+fn h20_who_does_not_execute_what_is_committed_gives_up_in_the_end() {
+    let mut one = replica(0);
+    know_log(&mut one, 1);
+    (one.durable_op, one.commit_max) = (1, 1);
+    for (time, expected) in [(one.timeouts.no_progress * 4, false), (MOMENT, true)] {
+        pass(&mut one, time);
+        assert_eq!(gives_up(&mut one), expected);
+    }
+}
+
+#[test]
+fn h35_who_stands_before_its_wall_alone_gives_up_after_a_while() {
+    let mut one = replica(0);
+    know_log(&mut one, 32);
+    (one.durable_op, one.commit_max, one.executed) = (32, 32, one.header(32).unwrap());
+    IDS[1..].iter().for_each(|id| one.acked.get_mut(*id).unwrap().checkpoint = Some(16));
+    one.enqueue(Pending::Expire { client: 1, session: 1 });
+    for (time, expected) in [(one.timeouts.no_progress, false), (MOMENT, true)] {
+        pass(&mut one, time);
+        assert_eq!(gives_up(&mut one), expected);
+    }
+}
+
+#[test]
+fn h35_nobody_is_refused_for_full_disks_before_a_request_has_waited() {
+    let mut one = replica(0);
+    pass(&mut one, Duration::from_secs(60));
+    let mut ping = one.frame(Command::Ping).header;
+    ping.flags = crate::vsr::maintenance::disk_full::NO_ROOM.into();
+    IDS[1..].iter().for_each(|id| one.note_room(*id, &ping));
+    one.enqueue(Pending::Request { client: 1, number: 1, payload: message(&one, &0_u8), came: one.now.mono });
+    for (time, expected) in [(Duration::from_millis(250) - MOMENT, false), (MOMENT, true)] {
+        pass(&mut one, time);
+        assert_eq!(one.waits_for_space(), expected);
+    }
+}
+
+/// What replica 1 says when it is offered the lead of a view.
+fn offered(mut one: One, from: usize, view: u64) -> Vec<(u16, Command)> {
+    let mut offer = one.frame(Command::HandOver);
+    (offer.header.op, offer.header.nonce) = (view.into(), one.executed_digest.half().into());
+    said_by(|effects| one.on_hand_over(IDS[from], &offer, effects))
+}
+
+#[test]
+fn h58_the_lead_is_taken_from_the_primary_alone_and_for_a_view_of_ones_own() {
+    assert_eq!(offered(replica(1), 0, 1), [(0, Command::StartViewChange), (2, Command::StartViewChange)]);
+    assert_eq!(offered(replica(1), 2, 1), []);
+    assert_eq!(offered(replica(1), 0, 2), []);
+}
+
+#[test]
+fn h58_each_flaw_by_itself_is_a_reason_to_decline_the_lead() {
+    let flaws: [fn(&mut One); 6] = [
+        |one| one.state_lost = true,
+        |one| one.refused = true,
+        |one| one.start_sync(IDS[0], &mut Effects::new()),
+        |one| one.begin_recall(u64::MAX),
+        |one| one.superblock.change(|superblock| superblock.commit += 1),
+        |one| know_log(one, 1),
+    ];
+    for (number, flaw) in flaws.iter().enumerate() {
+        let mut one = replica(1);
+        flaw(&mut one);
+        assert_eq!(offered(one, 0, 1), [(0, Command::HandOver)], "flaw {number}");
+    }
+}
+
+#[test]
+fn h58_a_hand_over_is_done_only_if_the_view_of_its_target_begins() {
+    for (view, done, given_up) in [(1, 1, 0), (2, 0, 1)] {
+        let mut one = primary_with_a_slow_disk();
+        one.hand_over(one.now, Some(IDS[1]), &mut Effects::new()).unwrap();
+        one.enter_view_change(view);
+        one.end_hand_over();
+        assert_eq!(one.hand_overs(), HandOvers { begun: 1, done, refused: 0, given_up });
+    }
+}
+
+#[test]
+fn h17_who_begins_to_lead_asks_for_no_further_view() {
+    let mut one = replica(0);
+    one.ask_view_change(1, &mut Effects::new());
+    one.become_primary(&mut Effects::new());
+    assert_eq!(said_by(|effects| one.on_view_change_timer(effects)), []);
+}
+
+#[test]
+fn h18_who_hears_no_quorum_asks_for_the_next_view_and_tells_edges_for_as_long() {
+    let mut one = replica(0);
+    wait(&mut one, ms(1_000));
+    assert!(gives_up(&mut one));
+    assert_eq!(
+        (one.view_change.asked(), one.said_to_edges()),
+        (1, 1 | crate::vsr::maintenance::disk_full::NO_QUORUM)
+    );
+    pass(&mut one, MOMENT);
+    assert_eq!((gives_up(&mut one), one.said_to_edges()), (false, 1));
+    lose_state(&mut one);
+    assert_eq!(one.said_to_edges(), 0, "it serves nobody");
+}
+
+#[test]
+fn h18_a_primary_that_is_too_busy_for_heartbeats_looks_at_itself_with_its_pings() {
+    let mut one = replica(0);
+    wait(&mut one, ms(1_000));
+    one.on_ping_timer(&mut vec![]);
+    assert!(one.lacks_quorum());
+    one.become_primary(&mut vec![]);
+    assert!(!one.lacks_quorum(), "that was of the view before");
+}
+
+#[test]
+fn h20_who_has_no_buffer_for_what_waits_gives_up_after_a_while() {
+    let mut one = serving();
+    want_entry(&mut one);
+    leave_buffers(&mut one, 0);
+    holds_after(&mut one, ms(750) + MOMENT, |one| {
+        one.build_entries(&mut vec![]);
+        gives_up(one)
+    });
+    one.queue.clear();
+    assert!(!gives_up(&mut one));
+}
+
+#[test]
+fn h20_an_entry_without_a_quorum_is_borne_from_when_the_first_such_one_was_made() {
+    let mut one = serving();
+    for op in [2, 3] {
+        pass(&mut one, ms(1_000));
+        want_entry(&mut one);
+        one.build_entries(&mut vec![]);
+        one.on_slot_written(op, true);
+    }
+    one.advance_durable(&mut vec![]);
+    holds_after(&mut one, ms(2_000) + MOMENT, gives_up);
+}
+
+#[test]
+fn h57_who_stays_between_members_gives_up_only_if_somebody_waits() {
+    for want in [want_entry, want_read] {
+        let mut one = replica(0);
+        pass(&mut one, ms(9_000));
+        execute(&mut one, &[]);
+        want(&mut one);
+        learn_of_standby(&mut one);
+        holds_after(&mut one, ms(3_000) + MOMENT, gives_up);
+    }
+    for half in [want_entry, want_read, learn_of_standby] {
+        let mut one = replica(0);
+        half(&mut one);
+        pass(&mut one, ms(9_000));
+        assert!(!gives_up(&mut one));
+    }
+}
+
+/// So long a replica has taken to make entries durable.
+fn flushes_in(one: &mut One, id: ReplicaId, time: Duration) {
+    one.detector.note_prepared(9, one.now.mono);
+    (0..4).for_each(|_| one.detector.note_acked(id, 9, one.now.mono.after(time)));
+}
+
+#[test]
+fn h19_a_write_is_slow_after_eight_times_what_the_others_need_and_a_tenth_of_a_second_at_least() {
+    for (theirs, bound) in [(2, 100), (50, 400)] {
+        let mut one = primary_with_a_slow_disk();
+        one.timeouts.unfit = Duration::ZERO;
+        one.detector.note_prepared(1, one.now.mono);
+        flushes_in(&mut one, IDS[1], ms(theirs));
+        flushes_in(&mut one, IDS[2], ms(1));
+        holds_after(&mut one, ms(bound) + MOMENT, gives_up);
+        one.acked.get_mut(IDS[2]).unwrap().op = 0;
+        assert!(!gives_up(&mut one), "without it the others have no quorum");
+    }
+}
+
+#[test]
+fn h19_a_disk_that_was_slow_of_late_is_a_reason_only_while_the_others_go_on() {
+    let (slow, none) = (ms(100) + MOMENT, Duration::ZERO);
+    for (ours, op, age, expected) in [
+        (slow, 1, none, true),
+        (ms(100), 1, none, false),
+        (slow, 0, none, false),
+        (slow, 1, ms(1_000), false),
+    ] {
+        let mut one = replica(0);
+        IDS.into_iter().zip([ours, ms(1), ms(1)]).for_each(|(id, time)| flushes_in(&mut one, id, time));
+        let looks = [(); 2].map(|()| {
+            pass(&mut one, ms(1_000));
+            one.acked.fill(&crate::vsr::log::normal::Acked {
+                op,
+                at: one.now.mono.before(age),
+                ..Default::default()
+            });
+            gives_up(&mut one)
+        });
+        assert_eq!(looks, [false, expected], "{ours:?} {op} {age:?}");
+    }
+}
+
+#[test]
+fn h19_the_others_are_a_quorum_without_us_or_all_of_them() {
+    assert_eq!([2, 3, 5].map(|many| one_of(voters(many), 0).without_us()), [1, 2, 3]);
+}
+
+#[test]
+fn a_clock_that_is_off_is_borne_for_a_while() {
+    let mut one = replica(0);
+    IDS[1..].iter().for_each(|id| hear_clock(&mut one, *id, ms(2_000)));
+    holds_after(&mut one, ms(1_000), gives_up);
+}
+
+#[test]
+fn h58_the_lead_goes_to_another_voter_that_follows() {
+    let mut one = serving();
+    for target in [IDS[0], NEWCOMER] {
+        assert_eq!(one.hand_over(NOW, Some(target), &mut vec![]), Err(ErrorCode::ReplicaUnknown));
+    }
+    one.acked.get_mut(IDS[2]).unwrap().lag = 9;
+    assert_eq!(said_by(|effects| one.hand_over(NOW, None, effects).unwrap()), [(1, Command::HandOver)]);
+}
+
+#[test]
+fn h58_a_hand_over_waits_for_what_is_in_flight_but_not_for_ever() {
+    let mut one = serving();
+    append(&mut one, &[]);
+    let later = Now { mono: NOW.mono.after(ms(5)), ..NOW };
+    assert_eq!(said_by(|effects| one.hand_over(later, Some(IDS[1]), effects).unwrap()), []);
+    assert_eq!((one.now.mono, timer(&one, Timer::HandOver)), (later.mono, Some(ms(100))));
+    one.commit_max = 2;
+    assert!(says(&turn(&mut one), Command::HandOver));
+    pass(&mut one, ms(40));
+    one.on_hand_over_timer();
+    assert_eq!(timer(&one, Timer::HandOver), Some(ms(60)));
+}
+
+#[test]
+fn h58_only_its_target_declines_a_hand_over_and_only_for_that_view() {
+    for (from, view, goes_on) in [(1, 1, false), (2, 1, true), (1, 4, true)] {
+        let mut one = serving();
+        one.hand_over(NOW, Some(IDS[1]), &mut vec![]).unwrap();
+        one.on_hand_over(IDS[from], &frame!(one, HandOver, op = view, flags = 1), &mut vec![]);
+        assert_eq!(one.is_handing_over(), goes_on);
+    }
+}
+
+#[test]
+fn h58_a_hand_over_ends_when_any_view_begins() {
+    for begin in [One::become_backup, |one: &mut One| one.become_primary(&mut vec![])] {
+        let mut one = serving();
+        one.hand_over(NOW, Some(IDS[1]), &mut vec![]).unwrap();
+        begin(&mut one);
+        assert!(!one.is_handing_over());
+    }
+}

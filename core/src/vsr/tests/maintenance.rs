@@ -1,0 +1,428 @@
+//! What a replica does for its file by itself: scrubbing, wiping, giving room back, sealing anew.
+
+use alloc::string::ToString as _;
+use alloc::sync::Arc;
+
+use super::*;
+use crate::store::grid::block::{self, Kind};
+use crate::store::sealing::toy::Toy;
+use crate::store::sealing::{Envelope, NodeKeyBefore, WRAPPED};
+use crate::store::sector::{self, Stamp, Zone};
+use crate::vsr::log::journal::Traces;
+use crate::vsr::maintenance::key_rotation::{Part, may_write};
+use crate::vsr::maintenance::scrub::Scrubbed;
+
+/// It is time for something, and the disk does all that follows.
+fn fire(stored: &mut Stored, timer: fn(&mut One, &mut Effects)) -> Vec<Waits> {
+    stored.done.clear();
+    stored.act(timer);
+    stored.settle();
+    stored.done.clone()
+}
+
+pub(super) fn scrub_until(stored: &mut Stored, is_enough: fn(Scrubbed) -> bool) {
+    let enough = (0..200).any(|_| {
+        fire(stored, One::on_scrub_timer);
+        is_enough(stored.one.scrubbed())
+    });
+    assert!(enough, "{:?}", stored.one.scrubbed());
+}
+
+/// The log was scrubbed, and the first block is next.
+fn before_blocks() -> Stored {
+    let mut stored = Stored::at(17);
+    scrub_until(&mut stored, |counts| counts.logs > 0);
+    stored
+}
+
+#[test]
+fn h30_scrubbing_counts_what_it_has_read() {
+    let mut stored = before_blocks();
+    assert_eq!(stored.one.scrubbed(), Scrubbed { entries: 17, logs: 1, ..Scrubbed::default() });
+    scrub_until(&mut stored, |counts| counts.cycles > 0);
+    let Scrubbed { blocks, lookups, .. } = stored.one.scrubbed();
+    assert_eq!((blocks, lookups), (stored.blocks().len() as u64, 2));
+    let mut empty = Stored::at(0);
+    scrub_until(&mut empty, |counts| counts.lookups > 0);
+    assert_eq!(empty.one.scrubbed().cycles, 0);
+}
+
+#[test]
+fn h30_a_block_that_finds_no_buffer_is_the_next_again_and_one_that_nobody_has_is_not() {
+    let mut stored = before_blocks();
+    stored.rot_block(1);
+    leave_buffers(&mut stored.one, 0);
+    assert_eq!(fire(&mut stored, One::on_scrub_timer), []);
+    leave_buffers(&mut stored.one, 99);
+    let looks = |stored: &mut Stored| [(); 2].map(|()| fire(stored, One::on_scrub_timer)).concat();
+    assert!(looks(&mut stored).contains(&Waits::BlockRead { address: 1 }));
+    (0..8).for_each(|_| stored.act(One::on_blocks_timer));
+    stored.turn();
+    assert!(looks(&mut stored).contains(&Waits::BlockRead { address: 2 }));
+}
+
+/// The first two blocks are released, and other ones take their addresses.
+fn give_away(one: &mut One) {
+    let free = &mut one.machine.forest_mut().writer().free;
+    (1..=2).for_each(|address| free.release(address));
+    one.scrub.work_begins(free);
+    free.begin();
+    assert!((1..=2).all(|address| free.take_at(address)));
+}
+
+#[test]
+fn h34_what_scrubbing_found_rotten_is_written_only_while_it_is_referred_to() {
+    let asking = || {
+        let mut stored = before_blocks();
+        stored.rot_block(1);
+        fire(&mut stored, One::on_scrub_timer);
+        stored.one.scrub.work_begins(stored.one.machine.forest().free_set());
+        stored
+    };
+    let repairs = |stored: &mut Stored| {
+        stored.be_served_by(&mut Stored::at(17));
+        stored.act(One::scrub_turn);
+        stored.waits() == [Waits::BlockRepaired { address: 1 }]
+    };
+    let release = |stored: &mut Stored| stored.one.machine.forest_mut().writer().free.release(1);
+    holds_unless(
+        asking,
+        repairs,
+        &[release, |stored| give_away(&mut stored.one), |stored| lose_state(&mut stored.one)],
+    );
+}
+
+#[test]
+fn h34_names_that_scrubbing_has_looked_up_outlast_neither_their_blocks_nor_their_state() {
+    let transfer = |stored: &mut Stored| {
+        let mut peer = Stored::at(129);
+        transfer::take_offer(stored, &mut peer);
+        transfer::take_until(stored, &mut peer, |_| false);
+    };
+    for go_on in [|stored: &mut Stored| stored.go_to(129), transfer] {
+        let mut stored = before_blocks();
+        fire(&mut stored, One::on_scrub_timer);
+        go_on(&mut stored);
+        scrub_until(&mut stored, |counts| counts.cycles > 0);
+        assert_eq!(stored.one.scrubbed().rotten, 0);
+    }
+}
+
+#[test]
+fn h30_rotten_copies_of_the_superblock_are_written_anew_once_the_worse_pair_first() {
+    for (rotten, written) in
+        [(&[][..], &[][..]), (&[1], &[0, 1, 2, 3]), (&[2], &[2, 3, 0, 1]), (&[0, 2, 3], &[2, 3, 0, 1])]
+    {
+        let mut stored = Stored::at(0);
+        rotten.iter().for_each(|copy| stored.rot(Superblock::copy_offset(*copy)));
+        let mut done = [(); 9].map(|()| fire(&mut stored, One::on_scrub_timer)).concat();
+        done.retain(|done| !matches!(done, Waits::SuperblockScrubbed { .. }));
+        assert_eq!(done, Vec::from_iter(written.iter().map(|copy| Waits::SuperblockWritten { copy: *copy })));
+        assert_eq!(stored.one.scrubbed().rotten, rotten.len() as u64);
+    }
+}
+
+#[test]
+fn h30_of_log_and_superblock_one_thing_is_scrubbed_at_a_time() {
+    for (head, done) in [(2, 0), (0, 3)] {
+        let mut stored = Stored::at(head);
+        stored.act(One::on_scrub_timer);
+        (0..done).for_each(|_| stored.complete());
+        (0..8).for_each(|_| stored.act(One::on_scrub_timer));
+        assert_eq!(stored.asked.len(), 1);
+    }
+}
+
+#[test]
+fn h30_a_slot_that_finds_no_buffer_is_the_next_again_and_one_that_is_written_meanwhile_is_not_judged() {
+    let mut stored = Stored::at(2);
+    for buffers in [0, 9] {
+        leave_buffers(&mut stored.one, buffers);
+        stored.act(One::on_scrub_timer);
+    }
+    assert_eq!(stored.waits(), [Waits::SlotScrubbed { slot: 1 }]);
+    stored.one.journal.at_mut(1).durable = Some(Digest::ZERO);
+    stored.refuse(DiskError::Read);
+    assert_eq!(stored.waits(), []);
+    let slot = stored.one.journal.at_mut(2);
+    (slot.durable, slot.faulty) = (None, true);
+    assert_eq!(
+        fire(&mut stored, One::on_scrub_timer),
+        [Waits::SlotWritten { slot: 2 }],
+        "known to be damaged"
+    );
+}
+
+#[test]
+fn h41_scrubbing_finds_out_what_lies_in_slots_that_a_start_did_not_read() {
+    let mut before = Stored::at(2);
+    before.one.journal.at_mut(3).traces = Traces::seen(2, 0);
+    before.go_to(4);
+    let layout = before.one.config.layout;
+    before.rot(layout.slot_offset(2) + SECTOR as u64);
+    before.rot(layout.slot_offset(4));
+    let mut stored = Stored { file: before.file, ..Stored::at(0) };
+    (1..=4).for_each(|slot| stored.one.journal.at_mut(slot).traces = Traces::unknown(2));
+    scrub_until(&mut stored, |counts| counts.logs > 0);
+    // An entry; something behind it; sealed zeros behind it; no entry.
+    let found =
+        [1, 2, 3, 4].map(|slot| stored.one.journal.at(slot).traces).map(|traces| (traces.sectors, traces.op));
+    assert_eq!((found, stored.one.scrubbed().rotten), ([(1, 1), (2, 0), (1, 3), (2, 0)], 0));
+}
+
+/// No checkpoint yet, and these blocks are in use.
+fn with_holes(used: impl IntoIterator<Item = u64>) -> Stored {
+    let mut stored = Stored::at(0);
+    let free = &mut stored.one.machine.forest_mut().writer().free;
+    assert!(used.into_iter().all(|address| free.take_at(address)));
+    stored
+}
+
+/// A chunk is one block here.
+fn discarded(stored: &mut Stored) -> Vec<u32> {
+    let address = |done| if let Waits::ChunkDiscarded { chunk } = done { Some(chunk + 1) } else { None };
+    fire(stored, One::on_ping_timer).into_iter().filter_map(address).collect()
+}
+
+#[test]
+fn free_blocks_go_back_but_for_a_step_of_the_file_or_a_quarter_of_what_is_in_use() {
+    let (mut stored, held) = (with_holes([2, 20, 23]), BlockRef { address: 18, digest: Digest::ZERO });
+    stored.one.blocks.held.seen(&held);
+    stored.rot_block(18);
+    assert_eq!(discarded(&mut stored), [18, 19, 21, 22]);
+    assert!(
+        !stored.one.blocks.held.has(&held) && stored.part(config(0).layout.grid().offset_of(18), 1) == [0]
+    );
+    assert_eq!(discarded(&mut with_holes(23..103)), [21, 22]);
+}
+
+#[test]
+fn the_grid_is_gone_through_once_for_each_checkpoint_and_what_was_written_since_goes_back_again() {
+    let mut stored = with_holes([60]);
+    assert_eq!(discarded(&mut stored), Vec::from_iter(17..60));
+    let (grid, mut payload) = (config(0).layout.grid(), Vec::new());
+    for address in 17..50 {
+        payload.clear();
+        block::begin(Kind::Wiped, address, 0, &mut payload);
+        let (block, waits) =
+            (block::finish(&grid, &mut payload), |address| Waits::BlockTransferred { address });
+        assert!(stored.one.write_block(&block, &payload, waits, &mut vec![]));
+    }
+    assert!(discarded(&mut stored).is_empty());
+    stored.go_to(17);
+    assert_eq!(discarded(&mut stored), Vec::from_iter(stored.blocks().len() as u32 + 17..50));
+    stored.go_to(81);
+    assert!(
+        stored.blocks().iter().all(|block| !stored.one.checkpointing.discarding.has(&grid, block.address))
+    );
+}
+
+#[test]
+fn h37_nothing_goes_back_while_somebody_may_be_about_to_use_it_nor_after_a_refusal() {
+    let due = || {
+        let mut stored = with_holes([60]);
+        stored.go_to(16);
+        stored
+    };
+    holds_unless(
+        due,
+        |stored| !submitted_by(|effects| stored.one.discard_next(effects)).is_empty(),
+        &[
+            |stored| lose_state(&mut stored.one),
+            |stored| ask_for_state(&mut stored.one),
+            |stored| stored.one.commit_max = 17,
+            |stored| stored.one.blocks.repairs = 1,
+            |stored| stored.one.rotation = rotating(2).one.rotation,
+            |stored| {
+                stored.execute_next();
+                stored.settle();
+                pass(&mut stored.one, ms(20));
+                assert!(stored.run_until(|next| next == Waits::CheckpointFlushed));
+            },
+            |stored| {
+                stored.act(One::discard_next);
+                stored.refuse(DiskError::Write);
+            },
+        ],
+    );
+}
+
+#[test]
+fn h41_each_free_block_is_wiped_once_one_for_each_time_and_then_they_are_flushed() {
+    let mut stored = with_holes([120]);
+    stored.go_to(97);
+    let last = stored.one.last_block();
+    let free = (1..=last).filter(|address| stored.one.machine.forest().free_set().is_free(*address));
+    let all: Vec<Waits> =
+        free.map(|at| Waits::BlockWiped { address: at as u32 }).chain([Waits::WipedFlushed]).collect();
+    stored.one.timeouts.scrub_cycle = ms(40 * last);
+    for _ in 0..2 {
+        stored.one.begin_wiping();
+        stored.act(One::on_wiping_timer);
+        stored.refuse(DiskError::Write);
+        // While somebody repairs, what is owed adds up.
+        stored.one.blocks.repairs = 1;
+        assert_eq!(fire(&mut stored, One::on_wiping_timer), []);
+        stored.one.blocks.repairs = 0;
+        assert_eq!(fire(&mut stored, One::on_wiping_timer), all[..2]);
+        for next in &all[2..] {
+            assert_eq!(
+                (stored.one.checkpointing.wiping.cleared, timer(&stored.one, Timer::Wiping)),
+                (0, Some(ms(30)))
+            );
+            pass(&mut stored.one, ms(30));
+            assert_eq!(fire(&mut stored, One::on_wiping_timer), [*next]);
+        }
+        assert_eq!(
+            (stored.one.checkpointing.wiping.cleared, stored.one.cleared()),
+            (80, 65),
+            "the log has older ones"
+        );
+    }
+    let Waits::BlockWiped { address } = all[0] else { panic!("{all:?}") };
+    let wiped = stored.part(config(0).layout.grid().offset_of(address.into()), 2 * SECTOR);
+    assert!(sector::payloads(wiped).flatten().skip(block::BLOCK_HEADER).all(|byte| *byte == 0));
+    stored.one.forget_checkpoint();
+    assert_eq!(stored.one.cleared(), 0, "of another state nothing is known");
+}
+
+/// Its file has two keys and eight blocks, and it has begun to look for the older key. Slots and blocks have so many sectors.
+fn rotating(sectors: u32) -> Stored {
+    let mut config = config(1);
+    (config.layout.slot_sectors, config.layout.block_sectors) = (sectors, sectors);
+    let file_size = config.layout.grid().offset_of(9);
+    let before = Some(NodeKeyBefore { check: [1; 8], wrapped: [1; WRAPPED] });
+    let envelope = Some(Envelope { master: [1; 8], check: [2; 8], wrapped: [2; WRAPPED], before });
+    let start =
+        Start { sealing: Some(Arc::new(Toy::after(Toy::new(1)))), file_size, ..Start::with_seed([7; 32]) };
+    let mut one = normal_on(Superblock { envelope, ..Superblock::born(config, voters(3)) }, start);
+    one.look_for_old_key();
+    Stored::new(one)
+}
+
+/// It is time to read the next part. What the read will find is under these keys, sector by sector; 0: blank.
+fn read_under(stored: &mut Stored, keys: [u64; 2]) -> u64 {
+    stored.act(One::on_rotation_timer);
+    let DiskOp::Read { offset, .. } = stored.asked[0] else { panic!("{:?}", stored.waits()) };
+    let zone = if offset < config(0).layout.hot_size() { Zone::Wal } else { Zone::Grid };
+    for (key, at) in keys.into_iter().zip((offset..).step_by(SECTOR)).filter(|(key, _)| *key > 0) {
+        let stamp = Stamp { op: 1, view: 0, witness: 0, index: 0 };
+        sector::seal(
+            config(0).place(zone).under(Some(&Toy::new(key))),
+            at,
+            stamp,
+            b"x",
+            stored.part(at, SECTOR),
+        );
+    }
+    offset
+}
+
+#[test]
+fn h41_what_is_under_the_old_key_is_written_and_what_is_under_none_is_read_twice() {
+    use Waits::{Resealed, ToReseal};
+    for (keys, done, anew) in [
+        ([2, 2], &[ToReseal][..], 0),
+        ([2, 0], &[ToReseal, ToReseal], 0),
+        ([1, 1], &[ToReseal, Resealed], 2),
+        ([1, 2], &[ToReseal, Resealed, ToReseal], 1),
+        ([0, 1], &[ToReseal, Resealed, ToReseal, ToReseal], 1),
+    ] {
+        let mut stored = rotating(2);
+        read_under(&mut stored, keys);
+        stored.complete_all();
+        assert_eq!((&stored.done[..], stored.one.unwritten), (done, anew > 0), "an entry may have waited");
+        assert_eq!(
+            stored.one.rotation().unwrap().to_string(),
+            alloc::format!("2 % looked at, {anew} sectors sealed anew")
+        );
+    }
+}
+
+#[test]
+fn h41_a_part_is_read_by_who_has_its_state_when_nobody_reads_or_writes_there() {
+    fn write_everywhere(one: &mut One) {
+        (0..32).for_each(|at| {
+            assert!(
+                may_write(&mut one.rotation, Part::Slot(at)) && may_write(&mut one.rotation, Part::Block(at))
+            );
+        });
+    }
+    let reads = |one: &mut One| !submitted_by(|effects| one.on_rotation_timer(effects)).is_empty();
+    holds_unless(
+        || rotating(2).one,
+        reads,
+        &[lose_state, ask_for_state, write_everywhere, |one| one.on_rotation_timer(&mut vec![])],
+    );
+}
+
+#[test]
+fn h41_a_look_begins_anywhere_and_takes_three_quarters_of_a_cycle() {
+    let mut stored = rotating(32);
+    // 40 parts, each in two pieces.
+    stored.one.timeouts.scrub_cycle = ms(80 * 40);
+    let firsts = [(); 5].map(|()| {
+        stored.asked.clear();
+        stored.one.look_for_old_key();
+        read_under(&mut stored, [0, 0])
+    });
+    assert!(firsts != [firsts[0]; 5] && timer(&stored.one, Timer::Rotation) == Some(ms(30)));
+}
+
+#[test]
+fn h41_the_old_key_goes_after_a_look_at_all_of_the_file_that_found_nothing() {
+    let looked = || {
+        let mut stored = rotating(2);
+        assert!(may_write(&mut stored.one.rotation, Part::Block(1)));
+        let written =
+            Event::Stored { token: Waits::BlockTransferred { address: 1 }.token(), result: Ok(None) };
+        stored.one.on_event(NOW, written, &mut vec![]);
+        for _ in 0..40 {
+            stored.act(One::on_rotation_timer);
+            stored.run_until(|next| next == Waits::ResealedFlushed);
+        }
+        stored
+    };
+    let is_gone = |stored: &mut Stored| {
+        stored.settle();
+        stored.one.sealing.as_ref().unwrap().before().is_none()
+            && timer(&stored.one, Timer::Rotation).is_none()
+    };
+    let transfer = |stored: &mut Stored| {
+        let (flush, mut peer) = (stored.asked.remove(0), Stored::at(17));
+        transfer::take_offer(stored, &mut peer);
+        transfer::take_until(stored, &mut peer, |_| false);
+        stored.asked.push(flush);
+    };
+    holds_unless(
+        looked,
+        is_gone,
+        &[|stored| lose_state(&mut stored.one), |stored| ask_for_state(&mut stored.one), transfer],
+    );
+}
+
+#[test]
+fn h41_wiping_begins_with_the_first_block() {
+    let mut stored = with_holes([1]);
+    stored.go_to(33);
+    let free = &mut stored.one.machine.forest_mut().writer().free;
+    free.release(1);
+    free.begin();
+    stored.act(One::on_wiping_timer);
+    assert_eq!(stored.waits(), [Waits::BlockWiped { address: 1 }]);
+    assert!(
+        matches!(&stored.asked[0], DiskOp::Write { offset, .. } if *offset == config(1).layout.hot_size())
+    );
+    assert!(matches!(&stored.asked[0], DiskOp::Write { data, .. } if data.len() == 2 * SECTOR));
+}
+
+#[test]
+fn h30_nothing_is_scrubbed_without_a_state_or_a_certain_head() {
+    for (state_lost, status, reads) in
+        [(false, Status::Normal, true), (true, Status::Normal, false), (false, Status::RecoveringHead, false)]
+    {
+        let mut one = replica(1);
+        (one.state_lost, one.status) = (state_lost, status);
+        assert_eq!(!effects_of(|effects| one.on_scrub_timer(effects)).is_empty(), reads, "{status:?}");
+    }
+}

@@ -1,0 +1,202 @@
+//! A start: what is read, what is refused, how a shard is born. What a start takes for its log is in `recovery/tests.rs`.
+
+use super::*;
+use crate::offline::{Missing, Stopped};
+use crate::store::superblock::Birth;
+
+fn used_before(me: u16) -> Superblock {
+    Superblock { incarnation: 1, ..Superblock::born(config(me), voters(3)) }
+}
+
+#[test]
+fn a_log_holds_two_pipelines() {
+    for (pipeline, slots, opens) in
+        [(1, 32, true), (16, 32, true), (16, 30, false), (0, 32, false), (17, 64, false)]
+    {
+        let mut superblock = used_before(1);
+        (superblock.config.pipeline, superblock.config.layout.wal_slots) = (pipeline, slots);
+        assert_eq!(Stored::open(superblock.zone()).is_ok(), opens, "{pipeline} {slots}");
+    }
+}
+
+#[test]
+fn a_start_reads_eight_slots_at_a_time_and_is_woken_for_what_the_disk_refuses() {
+    let stored = Stored::open(used_before(1).zone()).unwrap();
+    assert_eq!(
+        (stored.asked.len(), stored.one.deadline()),
+        (8, Some((NOW.mono.after(ms(100)), Timer::Ping)))
+    );
+}
+
+#[test]
+fn h09_nothing_is_said_for_the_view_that_was_found_on_the_disk() {
+    let mut stored = Stored::started(Superblock { view: 3, incarnation: 0, ..used_before(1) }.zone());
+    stored.act(One::view_change_settled);
+    assert!(!says(&stored.said, Command::DoViewChange) && says(&stored.said, Command::RequestStartView));
+    assert!(stored.one.marks().has(Mark::RecoverBetweenViews));
+}
+
+#[test]
+fn h05_only_a_new_shard_begins_with_the_primary_that_its_file_names() {
+    holds_unless(
+        || Superblock::born(config(0), voters(3)),
+        |superblock| Stored::started(superblock.zone()).one.is_primary(),
+        &[
+            |superblock: &mut Superblock| superblock.incarnation = 1,
+            |superblock| superblock.members = with_standby(),
+            |superblock| superblock.suffix = vec![headers(&replica(0), 1)[1]],
+        ],
+    );
+}
+
+#[test]
+fn h23_who_is_uncertain_of_its_head_asks_at_once_what_was_heard_of_it() {
+    let stored = Stored::started(Superblock { witness: 1, ..used_before(1) }.zone());
+    assert!(stored.one.status == Status::RecoveringHead && says(&stored.said, Command::Ping));
+}
+
+#[test]
+fn h41_after_a_start_free_blocks_are_wiped_if_there_ever_was_a_checkpoint() {
+    let wipes = |op| timer(&Stored::started(Stored::at(op).file).one, Timer::Wiping).is_some();
+    assert_eq!([16, 17].map(wipes), [false, true]);
+}
+
+#[test]
+fn h37_a_start_in_the_midst_of_a_transfer_has_no_state_and_knows_where_its_log_goes_on() {
+    let mut stored = Stored::at(17);
+    stored.one.superblock.change(|superblock| superblock.transferring = true);
+    stored.settle();
+    let one = Stored::started(stored.file.clone()).one;
+    assert_eq!((one.state_lost, one.commit_min()), (true, 16));
+    assert!(stopped(&mut stored).0.is_state_lost());
+}
+
+/// The second read of the slot finds zeros so many times.
+#[test]
+fn h29_an_entry_that_is_gone_at_the_second_look_is_looked_for_again_and_never_taken_for_blank() {
+    for (times, head, status) in [(1, 1, Status::Normal), (2, 0, Status::RecoveringHead)] {
+        let mut stored = Stored::open(Stored::at(1).file).unwrap();
+        for read in 0..=times {
+            assert!(stored.run_until(|next| next == Waits::SlotRecovered { slot: 1 }));
+            let whole = stored.file.clone();
+            if read > 0 {
+                stored.file.clear();
+            }
+            stored.complete();
+            stored.file = whole;
+        }
+        stored.settle();
+        let one = &stored.one;
+        assert_eq!(
+            (one.journal.head, one.status, one.journal.at(1).traces.is_unknown()),
+            (head, status, times == 2)
+        );
+    }
+}
+
+#[test]
+fn h29_a_slot_that_the_disk_refused_once_is_read_again_and_never_taken_for_blank() {
+    let mut stored = Stored::open(used_before(1).zone()).unwrap();
+    for end in [Stored::complete, |stored: &mut Stored| stored.refuse(DiskError::Read), Stored::complete] {
+        assert!(stored.run_until(|next| next == Waits::SlotRecovered { slot: 1 }));
+        end(&mut stored);
+    }
+    stored.settle();
+    assert_eq!(stored.one.status, Status::RecoveringHead);
+}
+
+fn stopped(stored: &mut Stored) -> (Stopped, Vec<Missing>) {
+    let mut read = |offset, into: &mut [u8]| {
+        into.copy_from_slice(stored.part(offset, into.len()));
+        true
+    };
+    let stopped = Stopped::read(&mut read).unwrap();
+    let missing = stopped.missing(None, &mut read);
+    (stopped, missing)
+}
+
+#[test]
+fn offline_an_entry_is_damaged_only_if_it_was_here_and_is_not() {
+    // The superblock names op 4 alone. Where its entry is not, nothing tells that op 2 is the one.
+    for (witness, damaged) in [(4, true), (0, false)] {
+        let mut stored = Stored::at(2);
+        (0..2).for_each(|_| append(&mut stored.one, &[]));
+        let suffix = stored.one.journal.suffix(1);
+        assert_eq!(stopped(&mut stored).0.sessions(), [(EDGE.0, 1, 1)]);
+        stored
+            .one
+            .superblock
+            .change(|superblock| (superblock.suffix, superblock.witness) = (suffix, witness));
+        stored.settle();
+        let (stopped, missing) = stopped(&mut stored);
+        let expected = [(1, false), (2, false), (3, damaged), (4, damaged)]
+            .map(|(op, is_damaged)| Missing { op, is_damaged });
+        assert_eq!((&missing[..], stopped.is_state_lost()), (&expected[..], false));
+    }
+}
+
+fn unborn(birth: Birth) -> Stored {
+    Stored::started(Superblock { birth, ..used_before(1) }.zone())
+}
+
+/// Says whether the peer is asked in return.
+fn hear(stored: &mut Stored, from: usize, command: Command, birth: Birth, nonce: u128) -> bool {
+    let one = &mut stored.one;
+    let mut frame = frame!(
+        one,
+        Ping,
+        flags = (birth as u16) << 1,
+        nonce = nonce,
+        a = one.superblock.durable().beginning()
+    );
+    frame.header.command = command as u8;
+    says(&receive(one, IDS[from], 1, frame), Command::Ping)
+}
+
+#[test]
+fn h23_in_a_roll_call_a_peer_is_asked_back_once_for_each_news_that_we_wait_for() {
+    let mut stored = unborn(Birth::Ready);
+    let pings = [(Birth::Formatted, 1), (Birth::Ready, 1), (Birth::Ready, 1), (Birth::Ready, 2)];
+    let asked = pings.map(|(birth, nonce)| hear(&mut stored, 0, Command::Ping, birth, nonce));
+    assert_eq!(asked, [false, true, false, true]);
+}
+
+#[test]
+fn h23_who_is_born_because_somebody_takes_part_asks_what_was_heard_of_it() {
+    for (second, recalls) in [(Birth::Ready, false), (Birth::Born, true)] {
+        let mut stored = unborn(Birth::Ready);
+        let question = sent(&stored.said)[0].nonce.get();
+        hear(&mut stored, 0, Command::Pong, Birth::Ready, question);
+        hear(&mut stored, 2, Command::Pong, second, question);
+        stored.settle();
+        assert_eq!((stored.one.status, stored.one.recalls()), (Status::Normal, recalls));
+    }
+}
+
+#[test]
+fn h23_only_newer_members_tell_a_new_disk_of_a_history_and_operators_hear_that_it_waits() {
+    let mut one = unborn(Birth::Formatted).one;
+    assert_eq!(
+        sent_by(|effects| one.on_reconfigure(EDGE, &one.frame(Command::Reconfigure), effects))[0].flags.get(),
+        2
+    );
+    let told = [voters(3), with_standby()].map(|members| members::tell(&mut one, &members, 0));
+    assert_eq!(told, [None, Some(Fatal::FormattedAnew)]);
+}
+
+#[test]
+fn h25_an_entry_that_the_suffix_replaced_is_no_witness() {
+    let mut stored = Stored::at(3);
+    let suffix = headers(&stored.one, 3)[1..].iter().rev().copied().collect();
+    stored.one.superblock.change(|superblock| superblock.suffix = suffix);
+    stored.settle();
+    let one = Stored::started(stored.file).one;
+    assert_eq!([1, 2, 3].map(|slot| one.journal.at(slot).faulty), [false; 3]);
+}
+
+#[test]
+fn h02_a_start_keeps_the_view_by_which_its_log_is_called() {
+    let stored = Stored::started(Superblock { view: 5, log_view: 3, ..used_before(1) }.zone());
+    let written = Superblock::open(&stored.file).unwrap();
+    assert_eq!((written.incarnation > 1, written.log_view), (true, 3));
+}

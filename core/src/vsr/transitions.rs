@@ -1,0 +1,95 @@
+//! Stages: what something goes through, each declared beside those that it leads to.
+//!
+//! The one law: **a stage changes by `enter` alone, and only along a way that its declaration has**. Nothing that comes from
+//! outside can ask for another one: that would be our own bug.
+//!
+//! `docs/protocol.md` says of each when it is left, and for what it waits; a test below holds its tables to the
+//! declarations.
+
+/// An enum of stages, each with those that may follow it.
+macro_rules! stages {
+    (
+        $(#[$of_all:meta])*
+        $visible:vis enum $name:ident {
+            $($(#[$of_one:meta])* $stage:ident => [$($next:ident),*],)*
+        }
+    ) => {
+        $(#[$of_all])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        $visible enum $name {
+            $($(#[$of_one])* $stage,)*
+        }
+
+        impl $name {
+            #[cfg(test)]
+            pub(in crate::vsr) const ALL: &[Self] = &[$(Self::$stage,)*];
+
+            pub(in crate::vsr) const fn leads_to(self) -> &'static [Self] {
+                match self {
+                    $(Self::$stage => &[$(Self::$next),*],)*
+                }
+            }
+
+            /// The only place where it changes.
+            pub(in crate::vsr) fn enter(&mut self, next: Self) {
+                assert!(self.leads_to().contains(&next), "no way leads from {self:?} to {next:?}");
+                *self = next;
+            }
+        }
+    };
+}
+
+pub(super) use stages;
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+    use alloc::string::{String, ToString};
+    use alloc::vec::Vec;
+    use core::fmt::Debug;
+
+    use super::super::checkpoint::state_transfer;
+    use super::super::lifecycle::rollback_check;
+    use super::super::log::commit;
+    use super::super::replica;
+    use super::super::view::view_change;
+
+    const PAGE: &str = include_str!("../../../docs/protocol.md");
+
+    /// The names in a cell of a table.
+    fn names(cell: &str) -> Vec<String> {
+        cell.split('`').skip(1).step_by(2).map(ToString::to_string).collect()
+    }
+
+    /// The table whose first column has this title: each stage, and in the last column those that it leads to.
+    fn drawn(title: &str) -> Vec<(String, Vec<String>)> {
+        let rows = PAGE.lines().skip_while(|line| !line.starts_with(&format!("| {title} |"))).skip(2);
+        let cells = |row: &str| -> Vec<String> { row.split('|').map(ToString::to_string).collect() };
+        rows.take_while(|row| row.starts_with('|'))
+            .map(|row| (names(&cells(row)[1]).concat(), names(&cells(row)[cells(row).len() - 2])))
+            .collect()
+    }
+
+    fn declared<S: Copy + Debug + 'static>(
+        all: &[S],
+        next: impl Fn(S) -> &'static [S],
+    ) -> Vec<(String, Vec<String>)> {
+        let name = |stage: &S| format!("{stage:?}");
+        all.iter().map(|stage| (name(stage), next(*stage).iter().map(name).collect())).collect()
+    }
+
+    #[test]
+    fn the_page_of_the_protocol_draws_the_stages_as_they_are_declared() {
+        assert_eq!(drawn("status"), declared(replica::Status::ALL, replica::Status::leads_to));
+        assert_eq!(drawn("recall"), declared(rollback_check::Stage::ALL, rollback_check::Stage::leads_to));
+        assert_eq!(drawn("commit"), declared(commit::Stage::ALL, commit::Stage::leads_to));
+        assert_eq!(drawn("view change"), declared(view_change::Stage::ALL, view_change::Stage::leads_to));
+        assert_eq!(drawn("transfer"), declared(state_transfer::Stage::ALL, state_transfer::Stage::leads_to));
+    }
+
+    #[test]
+    #[should_panic(expected = "no way leads from Linking to Executing")]
+    fn no_stage_is_skipped() {
+        commit::Stage::Linking.enter(commit::Stage::Executing);
+    }
+}

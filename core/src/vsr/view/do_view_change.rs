@@ -1,0 +1,72 @@
+//! What a replica shows of its log for a new view, and how it is read.
+//!
+//! The one law: **what was here once is never said to have been missing** (H27): an op is present, or provably never was, or
+//! neither.
+
+use alloc::vec::Vec;
+
+use crate::vsr::SUFFIX_MAX;
+use crate::vsr::lifecycle::upgrade;
+use crate::wire::codec::Reader;
+use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
+use crate::wire::frame::Frame;
+
+/// A do_view_change: what a replica has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::vsr) struct DoViewChange {
+    pub(in crate::vsr) log_view: u64,
+    pub(in crate::vsr) commit: u64,
+    pub(in crate::vsr) present: u128,
+    pub(in crate::vsr) nack: u128,
+    /// Descending by op, linked.
+    pub(in crate::vsr) headers: Vec<EntryHeader>,
+    /// Up to here its sender once had that log. Beyond the head, its disk has less by now.
+    pub(in crate::vsr) had: u64,
+}
+
+impl DoViewChange {
+    pub(in crate::vsr) fn head(&self) -> u64 {
+        self.headers[0].op.get()
+    }
+
+    pub(in crate::vsr) fn at(&self, op: u64) -> Option<usize> {
+        usize::try_from(self.head().checked_sub(op)?).ok().filter(|at| *at < self.headers.len())
+    }
+
+    /// Says for an entry: is it here, was it provably never here (or neither)? Of a log no entry is newer than its view.
+    pub(in crate::vsr) fn says(&self, header: &EntryHeader, digest: Digest) -> (bool, bool) {
+        let op = header.op.get();
+        if op > self.head() {
+            return (false, op > self.had || header.view.get() > self.log_view);
+        }
+        match self.at(op) {
+            Some(at) if self.headers[at].digest() == digest => {
+                (self.present >> at & 1 == 1, self.nack >> at & 1 == 1)
+            }
+            Some(_) => (false, true),
+            None => (false, false),
+        }
+    }
+}
+
+/// Present and nack bits, and headers, as a do_view_change and a start_view have them.
+pub(in crate::vsr) fn decode_suffix(frame: &Frame) -> Option<(u128, u128, Vec<EntryHeader>)> {
+    let mut reader = Reader::new(frame.body());
+    let (present, nack) = (reader.u128().ok()?, reader.u128().ok()?);
+    let (headers, rest) = reader.rest().as_chunks::<ENTRY_HEADER>();
+    if !(1..=SUFFIX_MAX).contains(&headers.len()) || !rest.is_empty() {
+        return None;
+    }
+    let headers: Vec<EntryHeader> = headers.iter().map(EntryHeader::decode).collect::<Option<_>>()?;
+    let linked = headers.windows(2).all(|pair| {
+        let (upper, lower) = (&pair[0], &pair[1]);
+        upper.op.get() == lower.op.get() + 1
+            && upper.parent == lower.digest()
+            && upper.view.get() >= lower.view.get()
+            && upgrade::step(lower, upper).is_some()
+    });
+    let ours = headers
+        .iter()
+        .all(|header| (header.cluster, header.shard) == (frame.header.cluster, frame.header.shard));
+    (linked && ours && headers[0].op == frame.header.op).then_some((present, nack, headers))
+}

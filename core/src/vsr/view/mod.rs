@@ -1,0 +1,8 @@
+//! Leadership: failure detection, view changes, abdication and leader transfer.
+
+pub mod abdication;
+pub mod clock;
+pub(crate) mod do_view_change;
+pub(crate) mod failure_detector;
+pub mod leader_transfer;
+pub(crate) mod view_change;

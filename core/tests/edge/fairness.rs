@@ -1,0 +1,270 @@
+//! Many clients of one edge: what one of them does, or does not do, takes no service from the others.
+
+use std::time::Duration;
+
+use crate::support::gateway::{World, seqs};
+use tigerchat_core::edge::EdgeLimits;
+use tigerchat_core::io::*;
+use tigerchat_core::types::ConnectionId;
+
+/// An edge as it is in production, for entries as small as the tests' shards have them. Clients are at the third edge.
+const EDGE: usize = 2;
+
+fn world() -> World {
+    let mut world = World::new();
+    world.add_edge_with(503, EdgeLimits::for_shard(2 * 4032, 4));
+    world.pass(100);
+    world
+}
+
+fn room_open(world: &mut World, client: ConnectionId, room: &str) {
+    world.say(EDGE, client, &format!(r#"{{"id":2,"room_open":{{"room":"{room}"}}}}"#));
+}
+
+/// Connections of one user that are in `general`.
+fn crowd(world: &mut World, count: u64) -> Vec<ConnectionId> {
+    let first = world.client(EDGE, 1_000, "ada");
+    let mut crowd = vec![first];
+    for id in 1_001..1_000 + count {
+        let connection = world.open(EDGE, id, Transport::WebSocket);
+        let connect = r#"{"id":1,"connect":{"token":"demo:ada"}}"#;
+        let subscribe = r#"{"id":3,"subscribe":{"room":"general"}}"#;
+        for text in [connect, subscribe] {
+            world.turn(EDGE, Some(EdgeEvent::Frame { connection, bytes: text.as_bytes() }));
+        }
+        crowd.push(connection);
+    }
+    world.pass(500);
+    for connection in &crowd[1..] {
+        let frames = world.frames(*connection);
+        assert!(frames.iter().any(|frame| frame.contains(r#""live""#)), "{frames:?}");
+    }
+    crowd
+}
+
+/// Time passes for the edges in steps of a quarter of a second.
+fn wait(world: &mut World, quarters: u32) {
+    for _ in 0..quarters {
+        world.cluster.pass(Duration::from_millis(250));
+        for edge in 0..world.edges.len() {
+            world.turn(edge, None);
+        }
+        world.settle();
+    }
+}
+
+#[test]
+fn a_big_room_hears_who_comes_and_of_life_and_nobody_is_let_go() {
+    let mut world = world();
+    let crowd = crowd(&mut world, 2_300);
+    world.client(0, 1, "bob");
+    world.pass(20);
+    assert_eq!(world.edges[EDGE].2.closed, [], "somebody came");
+    let told = |frames: &[String], what: &str| frames.iter().filter(|frame| frame.contains(what)).count();
+    for connection in &crowd {
+        assert_eq!(told(&world.frames(*connection), r#""presence":{"user":"bob","present":true}"#), 1);
+    }
+    // All have been silent for as long, and are asked for a sign of life at once.
+    wait(&mut world, 108);
+    assert_eq!(world.edges[EDGE].2.closed, [], "nobody said anything");
+    for connection in &crowd {
+        assert_eq!(told(&world.frames(*connection), "{}"), 1);
+    }
+}
+
+/// A few that ask for as much as they may, and many that ask for little: the buffers for pages are theirs, until those who
+/// read nothing are let go.
+#[test]
+fn h55_clients_that_do_not_read_take_no_service_from_others() {
+    for (greedy, pages) in [(2, 340), (60, 32)] {
+        let mut world = world();
+        let bob = world.client(0, 2, "bob");
+        let text = "x".repeat(300);
+        for number in 0..20 {
+            let key = world.key(number);
+            world.publish(0, bob, number + 10, &key, &text);
+            world.pass(2);
+        }
+        let honest: Vec<ConnectionId> = (0..120).map(|id| world.client(EDGE, 1_000 + id, "ada")).collect();
+        let greedy: Vec<ConnectionId> =
+            (0..greedy).map(|id| world.client(EDGE, 100 + id, "greedy")).collect();
+        for connection in greedy {
+            world.stop_reading(EDGE, connection);
+            for id in 0..pages {
+                let text = format!(r#"{{"id":{},"history":{{"room":"general"}}}}"#, 100 + id);
+                world.turn(EDGE, Some(EdgeEvent::Frame { connection, bytes: text.as_bytes() }));
+            }
+            world.settle();
+        }
+        // What nobody answered at first is asked again.
+        world.pass(600);
+        for round in 0..3 {
+            let key = world.key(100 + round);
+            world.publish(0, bob, 9, &key, "still here");
+            for connection in &honest {
+                let text = r#"{"id":200,"history":{"room":"general"}}"#;
+                world.turn(EDGE, Some(EdgeEvent::Frame { connection: *connection, bytes: text.as_bytes() }));
+            }
+            wait(&mut world, 16);
+            for connection in &honest {
+                let frames = world.frames(*connection);
+                let answered =
+                    frames.iter().any(|frame| frame.starts_with(r#"{"id":200,"history":{"epoch""#));
+                assert!(answered, "{pages} pages, round {round}: {frames:?}");
+            }
+        }
+        let closed = &world.edges[EDGE].2.closed;
+        assert!(closed.iter().all(|(connection, _)| !honest.contains(connection)), "{closed:?}");
+    }
+}
+
+/// All pages are there to be read at once, and it takes none: what it is read beforehand is little.
+#[test]
+fn h55_who_comes_back_to_many_rooms_is_read_them_one_after_the_other() {
+    let mut world = world();
+    let ada = world.client(EDGE, 1, "ada");
+    let text = "x".repeat(900);
+    for room in 0..30 {
+        room_open(&mut world, ada, &format!("room{room}"));
+        for number in 0..10 {
+            let key = world.key(room * 10 + number);
+            let say = format!(
+                r#"{{"id":9,"publish":{{"room":"room{room}","key":"{key}","body":{{"text":"{text}"}}}}}}"#
+            );
+            world.turn(EDGE, Some(EdgeEvent::Frame { connection: ada, bytes: say.as_bytes() }));
+        }
+        world.pass(3);
+    }
+    let back = world.open(EDGE, 2, Transport::WebSocket);
+    world.say(EDGE, back, r#"{"id":1,"connect":{"token":"demo:ada"}}"#);
+    world.stop_reading(EDGE, back);
+    for room in 0..30 {
+        let say =
+            format!(r#"{{"id":{},"subscribe":{{"room":"room{room}","since":{{"seq":"0"}}}}}}"#, 100 + room);
+        world.turn(EDGE, Some(EdgeEvent::Frame { connection: back, bytes: say.as_bytes() }));
+    }
+    world.settle();
+    world.pass(100);
+    let unread = world.read[&back].len();
+    let most = EdgeLimits::for_shard(2 * 4032, 4).send_queue as usize / 2 + 4 * 16 * 1024;
+    assert!((most / 4..most).contains(&unread), "{unread} bytes");
+    // It reads now.
+    world.stuck.clear();
+    world.edges[EDGE].2.unread.clear();
+    world.turn(EDGE, Some(EdgeEvent::Drained { connection: back, bytes: unread }));
+    let mut frames = Vec::new();
+    for _ in 0..1_000 {
+        world.pass(10);
+        frames.extend(world.frames(back));
+        if seqs(&frames).len() == 300 {
+            break;
+        }
+    }
+    world.pass(10);
+    frames.extend(world.frames(back));
+    assert_eq!(seqs(&frames).len(), 300);
+    assert_eq!(frames.iter().filter(|frame| frame.contains(r#""live""#)).count(), 30);
+}
+
+/// What is to be sent has not left when the edge looks after its clients in the same turn.
+#[test]
+fn who_was_told_nothing_for_long_is_not_taken_for_one_who_does_not_read() {
+    let mut world = world();
+    let bob = world.client(0, 1, "bob");
+    let line = world.open(EDGE, 2, Transport::Line);
+    world.say(EDGE, line, "join general");
+    wait(&mut world, 130);
+    // The edge is to look after its clients, and the message comes in the same turn.
+    world.cluster.pass(Duration::from_millis(1_100));
+    let key = world.key(1);
+    world.publish(0, bob, 9, &key, "at last");
+    assert!(world.lines(line).contains(&"[general #1] bob: at last".to_string()));
+    assert_eq!(world.edges[EDGE].2.closed, []);
+}
+
+/// Its replica dies under load, and the next one remembers less than was missed: everybody's cursor reads on from history,
+/// and there are more of them than questions that an edge may have under way.
+#[test]
+fn h51_more_subscribers_than_questions_catch_up_without_a_word() {
+    let mut world = world();
+    let crowd = crowd(&mut world, 1_100);
+    let bob = world.client(0, 1, "bob");
+    let edge = world.edges[EDGE].0;
+    for replica in 0..3 {
+        world.cluster.cut.push((crate::support::cluster::replica(replica), edge));
+    }
+    for number in 0..60 {
+        let key = world.key(number);
+        world.publish(0, bob, 9, &key, "unheard");
+        world.pass(2);
+    }
+    world.cluster.cut.clear();
+    world.pass(600);
+    let key = world.key(99);
+    world.publish(0, bob, 9, &key, "and now");
+    world.pass(1_000);
+    for connection in &crowd {
+        assert_eq!(seqs(&world.frames(*connection)), (1..=61).collect::<Vec<_>>());
+    }
+}
+
+/// Nobody can answer them, so each is under way for as long as questions are.
+#[test]
+fn questions_of_one_client_take_no_answer_from_another() {
+    let mut world = world();
+    let (ada, greedy) = (world.client(EDGE, 1, "ada"), world.client(EDGE, 2, "greedy"));
+    for id in 100..1_200 {
+        let text = format!(r#"{{"id":{id},"history":{{"room":"general","floor":"{}"}}}}"#, u64::MAX);
+        world.turn(EDGE, Some(EdgeEvent::Frame { connection: greedy, bytes: text.as_bytes() }));
+    }
+    let refused = world.frames(greedy);
+    assert!(refused.iter().all(|frame| frame.contains(r#""error":{"code":11003,"#)), "{refused:?}");
+    assert!(refused.len() > 1_000, "{} questions were refused", refused.len());
+    world.say(EDGE, ada, r#"{"id":5,"history":{"room":"general"}}"#);
+    world.say(EDGE, ada, r#"{"id":6,"presence":{"room":"general"}}"#);
+    world.pass(20);
+    let frames = world.frames(ada);
+    for answer in [r#"{"id":5,"history":{"epoch""#, r#"{"id":6,"presence":{"users""#] {
+        assert!(frames.iter().any(|frame| frame.starts_with(answer)), "{frames:?}");
+    }
+}
+
+/// As many sessions as a shard may have are in use, and another edge comes. It used to take the place of one that was in
+/// use, which took the next one's, without end.
+#[test]
+fn an_edge_for_which_there_is_no_session_waits_until_another_one_goes() {
+    let mut world = World::new();
+    let sessions = usize::from(world.cluster.config.sessions);
+    for id in 503.. {
+        if world.edges.len() > sessions {
+            break;
+        }
+        world.add_edge(id);
+        world.pass(600);
+    }
+    let ready = |world: &World| -> Vec<bool> {
+        world.edges.iter().map(|(_, node, _)| node.edge().unwrap().is_ready()).collect()
+    };
+    let all_but_the_last = |count: usize| (0..=count).map(|at| at < count).collect::<Vec<_>>();
+    // A session that the cluster's own tests have falls silent.
+    world.pass(6_000);
+    assert_eq!(ready(&world), all_but_the_last(sessions));
+    let before = world.cluster.view(0).commit;
+    wait(&mut world, 40);
+    assert_eq!(world.cluster.view(0).commit, before, "nobody registers or leaves, so nothing is committed");
+    assert_eq!(ready(&world), all_but_the_last(sessions));
+
+    // Whoever comes to it is sent to others, and told why.
+    let connection = world.open(sessions, 7, Transport::WebSocket);
+    let frames = world.frames(connection);
+    assert!(frames[0].contains(r#""error":{"code":12005,"name":"too_many_edges""#), "{frames:?}");
+    assert_eq!(world.edges[sessions].2.closed, [(connection, CloseCode::GOING_AWAY)]);
+
+    // One goes, and the others see its connections end.
+    let (gone, _, _) = world.edges.remove(0);
+    for replica in 0..3 {
+        world.cluster.turn(replica, Some(Event::PeerReset(gone)));
+    }
+    world.pass(1_100);
+    assert_eq!(ready(&world), vec![true; sessions]);
+}

@@ -1,0 +1,151 @@
+//! Edges follow a replica: what it executes reaches them at once, and who hangs or lags is left. Clients go on where they were,
+//! if that is still a place.
+
+use crate::support::cluster::replica;
+use crate::support::gateway::{World, seqs};
+use tigerchat_core::io::{EdgeEvent, Transport};
+use tigerchat_core::types::ConnectionId;
+use tigerchat_core::wire::frame::Command;
+
+/// The second word of a replica comes long after the first one: that is no silence.
+#[test]
+fn h51_a_message_comes_at_once_however_long_nothing_was_said() {
+    let mut world = World::new();
+    let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
+    world.cluster.crash(2);
+    for number in 0..12 {
+        world.pass(1_450 + 137 * u64::from(number));
+        let key = world.key(number);
+        world.publish(0, ada, number + 10, &key, "x");
+        world.pass(5);
+        assert_eq!(seqs(&world.frames(bob)), [u64::from(number) + 1]);
+    }
+}
+
+/// Edges follow replica 0 first. It hangs, or hears nothing of the others any more: they say that there is more.
+#[test]
+fn h51_a_replica_that_lags_or_hangs_is_left_within_a_second() {
+    for (hangs, phase) in (0..12).map(|nth| (nth % 2 == 0, nth * 130)) {
+        let mut world = World::new();
+        let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
+        assert_eq!(world.cluster.hand_over(1), None);
+        for number in 2..8 {
+            world.pass(300);
+            let key = world.key(number);
+            world.publish(0, ada, 10 + number, &key, "x");
+        }
+        // A backup hears with the next heartbeat what is committed.
+        world.pass(phase + 40);
+        assert_eq!(seqs(&world.frames(bob)), [1, 2, 3, 4, 5, 6]);
+        if hangs {
+            world.cluster.crash(0);
+        } else {
+            world.cluster.cut = vec![(replica(1), replica(0)), (replica(2), replica(0))];
+        }
+        let key = world.key(1);
+        world.publish(0, ada, 10, &key, "x");
+        world.pass(1_200);
+        assert_eq!(seqs(&world.frames(bob)), [7], "hangs: {hangs}, {phase} ms later");
+    }
+}
+
+#[test]
+fn h53_a_cursor_of_another_epoch_or_beyond_the_head_is_refused_by_number() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    let late = world.open(1, 2, Transport::WebSocket);
+    world.say(1, late, r#"{"id":1,"connect":{"token":"demo:late"}}"#);
+    world.say(1, late, r#"{"id":2,"subscribe":{"room":"general","since":{"epoch":"999","seq":"0"}}}"#);
+    world.say(1, late, r#"{"id":3,"subscribe":{"room":"general","since":{"seq":"55"}}}"#);
+    world.say(1, late, r#"{"id":4,"subscribe":{"room":"nowhere"}}"#);
+    world.pass(5);
+    let frames = world.frames(late);
+    for (id, code) in [(2, 14002), (3, 14003), (4, 13001)] {
+        let error = format!(r#"{{"id":{id},"error":{{"code":{code}"#);
+        assert!(frames.iter().any(|frame| frame.starts_with(&error)), "{error} in {frames:?}");
+    }
+    let _ = ada;
+}
+
+/// Rooms of a restored cluster go on from an earlier head, with the epochs that they had.
+#[test]
+fn h53_positions_of_another_cluster_are_refused_when_the_client_connects() {
+    let mut world = World::new();
+    let connect = |world: &mut World, id: u64, with: &str| {
+        let client = world.open(0, id, Transport::WebSocket);
+        world.say(0, client, &format!(r#"{{"id":1,"connect":{{"token":"demo:ada"{with}}}}}"#));
+        world.say(0, client, r#"{"id":2,"room_open":{"room":"general"}}"#);
+        world.pass(20);
+        world.frames(client)
+    };
+    let first = connect(&mut world, 1, "")[0].clone();
+    let (_, cluster) = first.split_once(r#""cluster":""#).expect("it is told");
+    let cluster = &cluster[..32];
+    let other = connect(&mut world, 2, r#","floor":"9001","cluster":"000000000000000000000000000000ff""#);
+    assert!(other[0].starts_with(r#"{"id":1,"error":{"code":14008,"#), "{other:?}");
+    assert!(other[1].starts_with(r#"{"id":2,"error":{"code":10"#), "it is not connected: {other:?}");
+    let same = connect(&mut world, 3, &format!(r#","floor":"1","cluster":"{cluster}""#));
+    assert!(same[0].starts_with(r#"{"id":1,"connect":"#), "{same:?}");
+    let wrong = connect(&mut world, 4, r#","cluster":"here""#);
+    assert!(wrong[0].starts_with(r#"{"id":1,"error":{"code":10"#), "{wrong:?}");
+}
+
+/// The first page of a room comes late; another one was joined meanwhile.
+#[test]
+fn what_is_said_by_lines_goes_to_the_room_that_was_joined_last() {
+    let mut world = World::new();
+    let bob = world.client(1, 2, "bob");
+    let ada = world.open(0, 1, Transport::Line);
+    world.say(0, ada, "login demo:ada");
+    world.cluster.lost = vec![Command::Answer];
+    world.say(0, ada, "join elsewhere");
+    world.pass(5);
+    world.cluster.lost.clear();
+    world.say(0, ada, "join general");
+    world.pass(1_000);
+    let lines = world.lines(ada).join("\n");
+    assert!(lines.contains("elsewhere") && lines.contains("general"), "{lines}");
+    world.say(0, ada, "send Hello");
+    world.pass(20);
+    assert_eq!(seqs(&world.frames(bob)), [1]);
+}
+
+/// Each command over HTTP has a connection of its own, and backups of a quiet shard learn of an op only with the next heartbeat.
+#[test]
+fn what_was_just_said_over_http_can_be_erased() {
+    let mut world = World::new();
+    world.client(0, 1, "ada");
+    for number in 1..=6 {
+        let (key, of_erasure) = (world.key(number), world.key(100 + number));
+        let mut ask = |id: u64, what: &str| {
+            let (connection, token) = (ConnectionId(id), Some(&b"demo:bob"[..]));
+            let edge = number as usize % 2;
+            world.turn(edge, Some(EdgeEvent::Opened { connection, transport: Transport::Http, token }));
+            world.say(edge, connection, what);
+            for _ in 0..50 {
+                if world.read.contains_key(&connection) {
+                    break;
+                }
+                world.pass(1);
+            }
+            world.lines(connection).join("")
+        };
+        let publish = format!(r#"{{"id":1,"publish":{{"room":"general","key":"{key}","body":1}}}}"#);
+        let seq = 2 * number - 1;
+        let said = ask(10 * u64::from(number), &publish);
+        assert!(said.contains(&format!(r#""seq":"{seq}""#)), "{said}");
+        let erase = format!(r#"{{"id":1,"erase":{{"room":"general","key":"{of_erasure}","seq":"{seq}"}}}}"#);
+        let erased = ask(10 * u64::from(number) + 1, &erase);
+        assert!(erased.contains(r#""erase":{"#), "{erased}");
+    }
+}
+
+/// Some write every sign that is not ASCII, and some others, with escapes.
+#[test]
+fn a_token_may_be_written_with_escapes() {
+    let mut world = World::new();
+    let client = world.open(0, 1, Transport::WebSocket);
+    world.say(0, client, r#"{"id":1,"connect":{"token":"demo\u003aJ\u00f6rg"}}"#);
+    let frames = world.frames(client);
+    assert!(frames[0].contains(r#""user":"Jörg""#), "{frames:?}");
+}

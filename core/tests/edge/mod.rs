@@ -1,0 +1,9 @@
+//! Tests of the edge against a cluster.
+
+mod fairness;
+mod feed;
+mod protocol;
+mod relay;
+mod reordering;
+mod resend;
+mod shard_unavailable;

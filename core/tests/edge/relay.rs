@@ -1,0 +1,281 @@
+//! Edges that the primary alone can't reach, or that can't reach it: backups pass on what is for it (H18).
+
+use std::time::Duration;
+
+use crate::support::cluster::{CLUSTER, SHARD, replica};
+use crate::support::gateway::{World, seqs};
+use tigerchat_core::io::EdgeEvent;
+use tigerchat_core::types::{Address, ConnectionId, EdgeId, ReplicaId};
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+
+/// The first edge of a world.
+const EDGE: Address = Address::Edge(EdgeId(501));
+/// Within what time an edge has found another way, in milliseconds.
+const FOUND: u64 = 600;
+
+/// What may be cut between an edge and a replica: what the edge says, what it hears, both.
+const DIRECTIONS: [(bool, bool); 3] = [(true, true), (true, false), (false, true)];
+
+fn cut(world: &mut World, at: usize, (said, heard): (bool, bool)) {
+    world.cluster.cut.extend(said.then_some((EDGE, replica(at))));
+    world.cluster.cut.extend(heard.then_some((replica(at), EDGE)));
+}
+
+fn is_acknowledged(frames: &[String], id: u32) -> bool {
+    let ack = format!(r#"{{"id":{id},"publish":{{"seq""#);
+    frames.iter().filter(|frame| frame.starts_with(&ack)).count() == 1
+}
+
+/// Says something, and expects its acknowledgement within so many milliseconds.
+fn acknowledged_within(world: &mut World, user: ConnectionId, id: u32, millis: u64) {
+    acknowledged_by(world, 0, user, id, millis);
+}
+
+fn acknowledged_by(world: &mut World, edge: usize, user: ConnectionId, id: u32, millis: u64) {
+    let key = world.key(id);
+    world.publish(edge, user, id, &key, "x");
+    world.pass(millis);
+    let frames = world.frames(user);
+    assert!(is_acknowledged(&frames, id), "{id} within {millis} ms: {frames:?}");
+}
+
+fn session(world: &World, edge: u64) -> Option<u64> {
+    let primary = world.cluster.primary()?;
+    world.cluster.replica(primary).sessions().of_client(edge).map(|session| session.session)
+}
+
+#[test]
+fn h18_an_edge_that_the_primary_alone_does_not_reach_is_served_through_a_backup() {
+    for directions in DIRECTIONS {
+        let mut world = World::new();
+        let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
+        cut(&mut world, 0, directions);
+        acknowledged_within(&mut world, ada, 10, FOUND);
+        // From now on it knows the way: nothing is late any more.
+        (11..40).for_each(|id| acknowledged_within(&mut world, ada, id, 25));
+        assert_eq!(seqs(&world.frames(bob)), (1..=30).collect::<Vec<_>>());
+        assert_eq!((world.cluster.primary(), world.cluster.view(0).view), (Some(0), 0), "nobody took over");
+
+        // The link is back, and those to the backups are not needed any more.
+        world.cluster.cut.clear();
+        world.pass(FOUND);
+        cut(&mut world, 1, (true, true));
+        cut(&mut world, 2, (true, true));
+        (40..50).for_each(|id| acknowledged_within(&mut world, ada, id, 2));
+    }
+}
+
+#[test]
+fn h18_the_session_of_an_edge_lives_as_long_as_a_backup_passes_on_its_pings() {
+    for directions in DIRECTIONS {
+        let mut world = World::new();
+        let ada = world.client(0, 1, "ada");
+        let before = session(&world, 501);
+        cut(&mut world, 0, directions);
+        world.pass(12_000);
+        assert_eq!(session(&world, 501), before, "the lease is renewed while nothing else is said");
+        acknowledged_within(&mut world, ada, 10, 25);
+    }
+}
+
+#[test]
+fn h18_an_edge_whose_session_is_gone_is_told_through_a_backup_and_has_a_new_one() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    let before = session(&world, 501);
+    (0..3).for_each(|at| cut(&mut world, at, (true, true)));
+    world.pass(7_000);
+    assert_eq!(session(&world, 501), None);
+    world.cluster.cut.retain(|(from, to)| [from, to].contains(&&replica(0)));
+    acknowledged_within(&mut world, ada, 10, 1_500);
+    assert!(session(&world, 501) > before);
+}
+
+#[test]
+fn h18_an_edge_that_never_reached_the_primary_is_let_in_through_a_backup_or_told_that_there_is_no_room() {
+    let mut world = World::new();
+    let mut newcomers = 503..;
+    for (id, has_room) in newcomers.by_ref().zip([true, true, false]) {
+        world.cluster.cut.push((Address::Edge(EdgeId(id)), replica(0)));
+        world.cluster.cut.push((replica(0), Address::Edge(EdgeId(id))));
+        world.add_edge(id);
+        // It follows the one that it does not reach for so long.
+        world.pass(2_500);
+        let edge = world.edges.last().and_then(|(_, node, _)| node.edge()).expect("just added");
+        assert_eq!((edge.is_ready(), edge.is_refused()), (has_room, !has_room), "edge {id}");
+    }
+}
+
+/// (Seed 217: who was refused waited for the primary's next word, also when there was no way left for it to come.)
+#[test]
+fn h18_an_edge_that_was_refused_and_then_cut_off_is_let_in_when_there_is_room() {
+    let mut world = World::new();
+    (503..=505).for_each(|id| world.add_edge(id));
+    world.pass(500);
+    let newcomer =
+        |world: &World| world.edges.last().and_then(|(_, node, _)| node.edge()).expect("added").is_refused();
+    assert!(newcomer(&world));
+    world.cluster.cut.push((Address::Edge(EdgeId(505)), replica(0)));
+    world.edges.remove(0);
+    world.pass(9_000);
+    assert!(!newcomer(&world) && session(&world, 505).is_some());
+}
+
+#[test]
+fn h18_when_a_backup_that_passes_on_dies_another_one_does() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    cut(&mut world, 0, (true, true));
+    acknowledged_within(&mut world, ada, 10, FOUND);
+    for (id, dead) in [(11, 1), (12, 2), (13, 1)] {
+        world.cluster.crash(dead);
+        acknowledged_within(&mut world, ada, id, 300);
+        world.cluster.start(dead);
+        world.pass(500);
+    }
+    assert_eq!(world.cluster.primary(), Some(0));
+}
+
+#[test]
+fn h18_an_edge_finds_the_next_primary_through_the_only_one_that_it_reaches() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    cut(&mut world, 0, (true, true));
+    cut(&mut world, 1, (true, false));
+    acknowledged_within(&mut world, ada, 10, FOUND);
+    world.cluster.crash(0);
+    acknowledged_within(&mut world, ada, 11, 1_200);
+    assert_eq!(world.cluster.primary(), Some(1));
+    // And then it is the one that it reaches who leads.
+    world.cluster.start(0);
+    world.pass(500);
+    world.cluster.crash(1);
+    acknowledged_within(&mut world, ada, 12, 1_200);
+    assert_eq!(world.cluster.primary(), Some(2));
+}
+
+#[test]
+fn h43_what_is_said_by_both_ways_and_again_has_one_effect() {
+    let mut world = World::new();
+    let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
+    let (mut acknowledged, mut seen) = (Vec::new(), Vec::new());
+    for id in 10..210 {
+        // The link comes and goes, in another direction each time; now and then all replies are lost.
+        match id % 40 {
+            0 => cut(&mut world, 0, DIRECTIONS[id as usize / 40 % 3]),
+            10 => world.cluster.lost = vec![Command::Reply],
+            20 => world.cluster.lost.clear(),
+            30 => world.cluster.cut.clear(),
+            _ => {}
+        }
+        let key = world.key(id);
+        world.publish(0, ada, id, &key, "x");
+        world.pass(37);
+        acknowledged.extend(world.frames(ada));
+        seen.extend(seqs(&world.frames(bob)));
+    }
+    world.pass(2_000);
+    acknowledged.extend(world.frames(ada));
+    seen.extend(seqs(&world.frames(bob)));
+    assert!((10..210).all(|id| is_acknowledged(&acknowledged, id)), "each once");
+    assert_eq!(seen, (1..=200).collect::<Vec<_>>());
+}
+
+#[test]
+fn h48_a_linearizable_read_is_passed_on_and_shows_what_was_acknowledged_before() {
+    for directions in DIRECTIONS {
+        let mut world = World::new();
+        let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
+        cut(&mut world, 0, directions);
+        let key = world.key(1);
+        world.publish(1, bob, 9, &key, "said to the primary");
+        world.say(0, ada, r#"{"id":9,"history":{"room":"general","consistency":"linearizable"}}"#);
+        world.pass(FOUND + 200);
+        let frames = world.frames(ada);
+        let answer = frames.iter().find(|frame| frame.starts_with(r#"{"id":9,"history""#));
+        assert!(answer.is_some_and(|answer| answer.contains("said to the primary")), "{frames:?}");
+    }
+}
+
+#[test]
+fn h35_that_no_quorum_has_room_is_told_through_a_backup_too() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    cut(&mut world, 0, (true, true));
+    world.cluster.full = vec![0, 1, 2];
+    let mut told = Vec::new();
+    for id in 10..160 {
+        let key = world.key(id);
+        world.publish(0, ada, id, &key, "x");
+        world.pass(20);
+        told.extend(world.frames(ada));
+    }
+    let refused = told.iter().filter(|frame| frame.contains(r#""error":{"code":11009"#)).count();
+    assert!(refused >= 50, "{refused} refused");
+    world.cluster.full.clear();
+    world.pass(1_500);
+    acknowledged_within(&mut world, ada, 200, 25);
+}
+
+/// Two backups that took each other for the primary would send a request to and fro for ever.
+#[test]
+fn h18_what_was_passed_on_is_never_passed_on_again() {
+    const ASKED: u16 = 4;
+    let mut world = World::new();
+    world.pass(100);
+    let cluster = &mut world.cluster;
+    for command in
+        [Command::PingClient, Command::Request, Command::Query, Command::PongClient, Command::Eviction]
+    {
+        cluster.collect();
+        cluster.forge(2, 1, command, |frame| {
+            frame.header.flags = (ASKED | 1).into();
+            frame.header.b = 501.into();
+        });
+        let said = cluster.collect();
+        assert!(said.iter().all(|(_, _, frame)| frame.header.command() != command), "{command:?}: {said:?}");
+    }
+    cluster.pass(Duration::from_millis(10));
+    assert!((0..3).all(|at| !cluster.replica(at).marks().has(Mark::PassedOn)));
+    assert_eq!(world.edges[0].1.edge().map(|edge| edge.leader().1), Some(ReplicaId(0)));
+}
+
+/// A primary that is behind says that it does not know a session, and the word comes late. What the edge numbers anew must
+/// not meet what it numbered before: it would never be answered again.
+#[test]
+fn h45_an_edge_that_is_told_by_mistake_that_its_session_is_gone_is_served_on() {
+    let mut world = World::new();
+    world.cluster.hears_once = false;
+    world.add_edge(503);
+    world.pass(500);
+    let ada = world.client(2, 1, "ada");
+    (10..20).for_each(|id| acknowledged_by(&mut world, 2, ada, id, 25));
+    let before = session(&world, 503);
+    let mut frame = Frame { header: FrameHeader::new(Command::Eviction, CLUSTER, SHARD), payload: None };
+    frame.header.a = before.expect("it is served").into();
+    frame.seal(replica(0), Address::Edge(EdgeId(503)), 1, 1);
+    world.turn(2, Some(EdgeEvent::Received { from: replica(0), frame }));
+    (20..30).for_each(|id| acknowledged_by(&mut world, 2, ada, id, 200));
+    assert!(session(&world, 503) > before, "it has another one");
+}
+
+/// Whoever passes requests on learns what comes of them by executing them.
+#[test]
+fn h18_a_backup_that_executes_nothing_does_not_offer_its_help() {
+    let mut world = World::new();
+    let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
+    // Its checkpoint is never done, so that the one after it can't begin.
+    world.cluster.blocks_held = vec![1];
+    for id in 10.. {
+        acknowledged_by(&mut world, 1, bob, id, 25);
+        if world.cluster.view(1).commit < world.cluster.view(0).commit {
+            break;
+        }
+    }
+    world.pass(150);
+    assert!(world.cluster.replica(1).transfer().is_none(), "the log still reaches it");
+    cut(&mut world, 0, (true, true));
+    acknowledged_within(&mut world, ada, 100, FOUND);
+    (101..105).for_each(|id| acknowledged_within(&mut world, ada, id, 25));
+}

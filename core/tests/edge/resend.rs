@@ -1,0 +1,112 @@
+//! When an edge resends requests and searches for the primary.
+
+use std::time::Duration;
+
+use crate::support::cluster::{CLUSTER, SHARD, replica};
+use crate::support::gateway::World;
+use tigerchat_core::io::EdgeEvent;
+use tigerchat_core::types::ConnectionId;
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+
+/// When, in milliseconds from now on, the edge sends such a frame to some replica while nobody hears it.
+fn unheard(world: &mut World, edge: usize, command: Command, millis: u64) -> Vec<u64> {
+    let mut times = Vec::new();
+    for at in 1..=millis {
+        world.cluster.only_time(Duration::from_millis(1));
+        world.turn(edge, None);
+        let sent = std::mem::take(&mut world.edges[edge].2.sent);
+        if sent.iter().any(|(_, _, frame)| frame.header.command() == command) {
+            times.push(at);
+        }
+    }
+    times
+}
+
+/// That replica says that it leads this view, in a frame that is newer than all that it said before.
+fn leads(world: &World, leader: u16, view: u64) -> Frame {
+    let mut header = FrameHeader::new(Command::PongClient, CLUSTER, SHARD);
+    (header.view, header.a, header.flags) = (view.into(), u64::from(leader).into(), 1.into());
+    let mut frame = Frame { header, payload: None };
+    let now = world.cluster.now;
+    frame.seal(replica(leader.into()), world.edges[0].0, 1, now.wall.0 + now.mono.0);
+    frame
+}
+
+/// Publishes; the request is lost.
+fn publish_unheard(world: &mut World, ada: ConnectionId, id: u32) {
+    let key = world.key(id);
+    let text = format!(r#"{{"id":{id},"publish":{{"room":"general","key":"{key}","body":"x"}}}}"#);
+    world.turn(0, Some(EdgeEvent::Frame { connection: ada, bytes: text.as_bytes() }));
+    world.edges[0].2.sent.clear();
+}
+
+#[test]
+fn a_silent_shard_is_asked_who_leads_and_sent_what_is_unanswered_once_somebody_says_so() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    world.pass(400);
+    publish_unheard(&mut world, ada, 10);
+    let renewals = |at: &u64| *at < 400;
+    let asked: Vec<u64> =
+        unheard(&mut world, 0, Command::PingClient, 400).into_iter().filter(renewals).collect();
+    for at in [60, 70, 90, 130, 210, 290, 370] {
+        assert!(asked.contains(&at), "{at} is not in {asked:?}");
+    }
+    assert!(asked.len() <= 8, "and once for the lease: {asked:?}");
+    assert_eq!(unheard(&mut world, 0, Command::Request, 1_000), [0; 0], "not into the dark");
+    world.pass(3_000);
+    assert_eq!(seqs(&world.frames(ada)), [1]);
+    publish_unheard(&mut world, ada, 11);
+    assert!(unheard(&mut world, 0, Command::PingClient, 70).contains(&60), "no longer than at first");
+}
+
+/// The primary is there and answers nothing but pings: what it owes it is sent later and later.
+#[test]
+fn a_primary_that_does_not_answer_is_sent_again_later_and_later() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    publish_unheard(&mut world, ada, 10);
+    let mut times = Vec::new();
+    for at in 1..=1_500_u64 {
+        world.cluster.only_time(Duration::from_millis(1));
+        world.turn(0, None);
+        let sent = std::mem::take(&mut world.edges[0].2.sent);
+        let of = |command| sent.iter().any(|(_, _, frame)| frame.header.command() == command);
+        if of(Command::Request) {
+            times.push(at);
+        }
+        if of(Command::PingClient) {
+            world.turn(0, Some(EdgeEvent::Received { from: replica(0), frame: leads(&world, 0, 0) }));
+        }
+    }
+    let waits: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert!(waits.is_sorted() && waits.last() > Some(&400) && waits.len() < 6, "{times:?}");
+}
+
+#[test]
+fn an_edge_that_nobody_knows_registers_again_later_and_later() {
+    let mut world = World::new();
+    world.add_edge(503);
+    world.turn(2, None);
+    world.edges[2].2.sent.clear();
+    assert_eq!(unheard(&mut world, 2, Command::Request, 2_000), [60, 180, 420, 900, 1_400, 1_900]);
+    world.pass(1_000);
+    assert!(world.edges[2].1.edge().unwrap().is_ready());
+}
+
+#[test]
+fn h57_who_leads_is_asked_later_and_later_until_a_new_primary_says_so() {
+    let mut world = World::new();
+    let ada = world.client(0, 1, "ada");
+    publish_unheard(&mut world, ada, 10);
+    world.turn(0, Some(EdgeEvent::PeerReset(replica(0))));
+    let asked = unheard(&mut world, 0, Command::PingClient, 50);
+    assert_eq!(asked[..3], [1, 10, 30], "at once, then as long as it takes");
+    let frame = leads(&world, 1, 1);
+    world.turn(0, Some(EdgeEvent::Received { from: replica(1), frame }));
+    let sent = std::mem::take(&mut world.edges[0].2.sent);
+    let requests: Vec<_> =
+        sent.iter().filter(|(_, _, frame)| frame.header.command() == Command::Request).collect();
+    assert!(matches!(requests[..], [(_, to, _)] if *to == replica(1)), "at once, to who says so");
+    assert_eq!(unheard(&mut world, 0, Command::PingClient, 40), [0; 0], "the search is over");
+}

@@ -1,0 +1,62 @@
+//! What clients are told when the shard does not answer, or takes less than their edge was started for.
+
+use std::time::Duration;
+
+use crate::support::gateway::{World, limits};
+use tigerchat_core::edge::EdgeLimits;
+
+/// Nobody waits in silence: what becomes of a command that has no quorum is not known, and with its key it may be asked again.
+#[test]
+fn h47_where_there_is_no_quorum_clients_hear_that_the_outcome_is_unknown() {
+    let mut world = World::new();
+    let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
+    (1..3).for_each(|at| world.cluster.crash(at));
+    let (key, other) = (world.key(1), world.key(2));
+    world.publish(0, ada, 10, &key, "x");
+    world.pass(3_000);
+    world.publish(0, ada, 11, &other, "y");
+    let is_answered = |frame: &String| frame.starts_with(r#"{"id":1"#);
+    assert!(!world.frames(ada).iter().any(is_answered), "a failover may take so long");
+    world.pass(5_000);
+    assert!(!world.edges[0].1.edge().unwrap().is_ready());
+    world.pass(4_000);
+    let told = |id: u32| format!(r#"{{"id":{id},"error":{{"code":12002"#);
+    let frames = world.frames(ada);
+    assert!(frames.iter().any(|frame| frame.starts_with(&told(10))), "{frames:?}");
+    world.pass(4_000);
+    assert!(world.frames(ada).iter().any(|frame| frame.starts_with(&told(11))));
+    world.publish(0, ada, 12, &key, "x");
+    (1..3).for_each(|at| world.cluster.start(at));
+    world.pass(3_000);
+    let frames = world.frames(ada);
+    assert!(frames.iter().any(|frame| frame.starts_with(r#"{"id":12,"publish":{"seq":"1""#)), "{frames:?}");
+    assert_eq!(crate::support::gateway::seqs(&world.frames(bob)), [1, 2], "each once");
+    assert!(world.edges[0].1.edge().unwrap().is_ready());
+}
+
+/// An edge that was started for larger entries than the shard has: its requests would never be let in.
+#[test]
+fn h49_an_edge_keeps_to_the_sizes_of_the_shard_whatever_it_was_started_for() {
+    let mut world = World::new();
+    let layout = world.cluster.config.layout;
+    let large = EdgeLimits { window: 8, ..EdgeLimits::for_shard(8 * layout.entry_max(), 8) };
+    world.add_edge_with(503, EdgeLimits { send_queue: limits().send_queue, ..large });
+    let ada = world.open(2, 1, tigerchat_core::io::Transport::WebSocket);
+    world.say(2, ada, r#"{"id":1,"connect":{"token":"demo:ada"}}"#);
+    world.say(2, ada, r#"{"id":2,"room_open":{"room":"general"}}"#);
+    world.pass(500);
+    let text = "x".repeat(700);
+    for id in 10..110 {
+        let key = world.key(id);
+        let publish =
+            format!(r#"{{"id":{id},"publish":{{"room":"general","key":"{key}","body":"{text}"}}}}"#);
+        let event = tigerchat_core::io::EdgeEvent::Frame { connection: ada, bytes: publish.as_bytes() };
+        world.turn(2, Some(event));
+    }
+    world.pass(Duration::from_secs(2).as_millis() as u64);
+    let frames = world.frames(ada);
+    let acks = frames.iter().filter(|frame| frame.contains(r#""publish":{"seq""#)).count();
+    let refused = frames.iter().filter(|frame| frame.contains(r#""error":{"code":11004"#)).count();
+    assert_eq!(acks + refused, 100, "{acks} and {refused}");
+    assert!(acks > 50, "{acks}");
+}

@@ -1,0 +1,198 @@
+//! Short stories in every order that differs from the orderly one in one place or in two: enumerated, not drawn.
+//!
+//! In the orderly run the oldest frame comes next; when none is left a disk ends its oldest operation; when all is still time
+//! passes. A [`Deviation`] lets one thing go otherwise before a step. Mistakes of such protocols seldom need more than two of
+//! them (delay-bounded scheduling: Emmi, Qadeer, Rakamarić, POPL 2011), and chance finds two that must fit together late.
+//!
+//! After each step all replicas agree on what is committed; in the end nothing is lost of what was acknowledged, and service
+//! goes on. Each `cargo test` tries some of all these orders, evenly spread; `SCHEDULES=all`, as the night has it, tries all.
+
+use std::collections::BTreeMap;
+use std::thread;
+use std::time::Duration;
+
+use crate::explore::crash_points::{must_be_whole, post, ready, step, without_its_primary};
+use crate::support::cluster::Cluster;
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::membership::Change;
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::entry::Digest;
+
+/// So many orders of a story are tried, unless all are asked for.
+const ORDERS: usize = 250;
+
+/// Two deviations have to do with each other when they are no more steps apart.
+const NEAR: usize = 8;
+
+#[derive(Clone, Copy, Debug)]
+enum Deviation {
+    /// The next frame is lost.
+    Lost,
+    /// It comes twice.
+    Twice,
+    /// All that are on their way overtake it.
+    Late,
+    /// The disks are done with everything before it comes.
+    DisksFirst,
+    /// Everything stands still for so long that a silent primary is given up.
+    Silence,
+    /// The power of a replica goes, and comes back.
+    PowerCut(usize),
+}
+
+const DEVIATIONS: [Deviation; 8] = [
+    Deviation::Lost,
+    Deviation::Twice,
+    Deviation::Late,
+    Deviation::DisksFirst,
+    Deviation::Silence,
+    Deviation::PowerCut(0),
+    Deviation::PowerCut(1),
+    Deviation::PowerCut(2),
+];
+
+impl Deviation {
+    fn happens(self, cluster: &mut Cluster) {
+        match self {
+            Self::Lost => drop(cluster.wire.pop_front()),
+            Self::Twice => cluster.wire.extend(cluster.wire.front().cloned()),
+            Self::Late => cluster.wire.rotate_left(usize::from(!cluster.wire.is_empty())),
+            Self::DisksFirst => while (0..cluster.nodes.len()).any(|at| cluster.complete_one(at)) {},
+            Self::Silence => cluster.only_time(Duration::from_millis(200)),
+            Self::PowerCut(at) => {
+                cluster.lose_power(at, |_, _| false);
+                cluster.start(at);
+            }
+        }
+    }
+}
+
+/// Before which step what goes otherwise.
+type Schedule = [(usize, Deviation)];
+
+/// Plays until `done`, or for a while. Returns how many steps there were.
+fn play(cluster: &mut Cluster, schedule: &Schedule, done: impl Fn(&Cluster) -> bool) -> usize {
+    let (mut steps, mut to_come) = (0, schedule);
+    let mut committed = BTreeMap::new();
+    for _ in 0..1_000 {
+        if done(cluster) {
+            break;
+        }
+        loop {
+            for at in 0..cluster.nodes.len() {
+                let sent: Vec<_> = cluster.outside[at].sent.drain(..).collect();
+                cluster.wire.extend(sent);
+            }
+            while let Some(((before, deviation), rest)) = to_come.split_first()
+                && *before <= steps
+            {
+                deviation.happens(cluster);
+                to_come = rest;
+            }
+            if !step(cluster) {
+                break;
+            }
+            steps += 1;
+            must_agree(cluster, &mut committed, schedule);
+        }
+        cluster.now.mono.0 += 1_000_000;
+        cluster.now.wall.0 += 1_000_000;
+        (0..cluster.nodes.len()).for_each(|at| cluster.turn(at, None));
+    }
+    assert!(!schedule.is_empty() || done(cluster), "the orderly story does not come to its end");
+    steps
+}
+
+/// What one has executed all execute, in the same place (I02).
+fn must_agree(cluster: &Cluster, committed: &mut BTreeMap<u64, Digest>, schedule: &Schedule) {
+    for at in (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].is_some()) {
+        let op = cluster.view(at).commit;
+        if let Some((_, digest)) = cluster.replica(at).committed(op) {
+            let known = committed.entry(op).or_insert(digest);
+            assert_eq!(*known, digest, "{schedule:?}: op {op} of replica {at}");
+        }
+    }
+}
+
+/// Plays a story in all its orders. Says how many that were.
+fn enumerate(story: impl Fn(&Schedule) -> usize + Sync) -> usize {
+    let steps = story(&[]);
+    assert!(steps > 10, "a story with something in it: {steps}");
+    let singles: Vec<_> = (0..steps).flat_map(|at| DEVIATIONS.map(|deviation| (at, deviation))).collect();
+    let later = |one: &(usize, Deviation)| {
+        let first = *one;
+        let near = singles.iter().filter(move |two| (first.0..=first.0 + NEAR).contains(&two.0));
+        near.map(move |two| vec![first, *two])
+    };
+    let pairs = singles.iter().flat_map(later);
+    let orders: Vec<Vec<_>> = singles.iter().map(|one| vec![*one]).chain(pairs).collect();
+    let all = std::env::var("SCHEDULES").is_ok_and(|which| which == "all");
+    println!("{steps} steps, {} orders", orders.len());
+    let try_some = |first: usize, apart: usize| {
+        orders[first..].iter().step_by(apart).filter(|order| story(order) > 0).count()
+    };
+    if !all {
+        return try_some(0, orders.len() / ORDERS);
+    }
+    // One story takes longer than the others together.
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        let shares: Vec<_> = (0..cores).map(|core| scope.spawn(move || try_some(core, cores))).collect();
+        shares.into_iter().map(|share| share.join().expect("all its orders passed")).sum()
+    })
+}
+
+#[test]
+fn h01_a_view_change_in_every_order() {
+    let orders = enumerate(|schedule| {
+        let mut cluster = without_its_primary();
+        cluster.start(0);
+        let steps = play(&mut cluster, schedule, |cluster| {
+            cluster.primary().is_some() && cluster.statuses() == [Status::Normal; 3]
+        });
+        must_be_whole(&mut cluster, 3, &format!("{schedule:?}"));
+        steps
+    });
+    assert!(orders >= ORDERS, "{orders}");
+}
+
+#[test]
+fn h58_a_hand_over_in_every_order() {
+    let orders = enumerate(|schedule| {
+        let mut cluster = ready(3);
+        post(&mut cluster, 4);
+        for _ in 0..2 {
+            step(&mut cluster);
+        }
+        assert_eq!(cluster.hand_over(1), None);
+        post(&mut cluster, 5);
+        let steps = play(&mut cluster, schedule, |cluster| {
+            cluster.primary() == Some(1) && cluster.statuses() == [Status::Normal; 3]
+        });
+        must_be_whole(&mut cluster, 3, &format!("{schedule:?}"));
+        steps
+    });
+    assert!(orders >= ORDERS, "{orders}");
+}
+
+/// A standby becomes a voter, while two requests are on their way: three voters are four.
+#[test]
+fn h57_a_promotion_in_every_order() {
+    let orders = enumerate(|schedule| {
+        let mut cluster = ready(3);
+        let id = cluster.join();
+        assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+        cluster.pass(Duration::from_millis(100));
+        // First an entry of these members has to be committed.
+        assert_eq!(cluster.change_once(&Change::Promote { id }), Some(ErrorCode::PrimaryNotSettled));
+        cluster.post_change(&Change::Promote { id });
+        post(&mut cluster, 4);
+        post(&mut cluster, 5);
+        let is_voter =
+            |cluster: &Cluster, at| cluster.replica(at).members().voters().any(|voter| voter == id);
+        let steps = play(&mut cluster, schedule, |cluster| (0..4).all(|at| is_voter(cluster, at)));
+        must_be_whole(&mut cluster, 3, &format!("{schedule:?}"));
+        steps
+    });
+    assert!(orders >= ORDERS, "{orders}");
+}

@@ -1,0 +1,269 @@
+//! What a forest says of its blocks to those who fetch, scrub and restore them, and of which sizes there can be one.
+
+use std::collections::BTreeSet;
+
+use tigerchat_core::store::forest::tail::with_tail;
+use tigerchat_core::store::forest::{Checkpoint, Forest, ForestShape, Opening, Standing, WorkError};
+use tigerchat_core::store::grid::GridShape;
+use tigerchat_core::store::grid::block::BlockRef;
+use tigerchat_core::store::history::Key;
+use tigerchat_core::store::history::reader::{Blocks, Direction, Ended, Page};
+use tigerchat_core::store::pages::TableShape;
+use tigerchat_core::wire::codec::Malformed;
+
+use super::disk::{Dice, Disk};
+use super::model::{Do, ROOMS, World, shape};
+
+#[test]
+fn a_forest_has_sizes_within_their_borders_and_no_others() {
+    // A body of 4,000 bytes: a third is 1,333, half of it 2,000.
+    let is = |change: &dyn Fn(&mut ForestShape)| {
+        let mut shape = shape();
+        change(&mut shape);
+        shape.is_sane()
+    };
+    let slots = |slot_bytes, slots| TableShape { slot_bytes, slots };
+    assert!(is(&|_| ()));
+    assert!(!is(&|shape| shape.grid.step = 0));
+    let rooms = [0, 1, 1 << 24, (1 << 24) + 1].map(|rooms| is(&|shape| shape.rooms = rooms));
+    assert_eq!(rooms, [false, true, true, false]);
+    let fan_out = [1, 2, 64, 65].map(|fan_out| is(&|shape| shape.fan_out = fan_out));
+    assert_eq!(fan_out, [false, true, true, false]);
+    assert_eq!([1333, 1334].map(|bytes| is(&|shape| shape.record_max = bytes)), [true, false]);
+    assert_eq!([64, 65].map(|many| is(&|shape| shape.tables = vec![slots(8, 1); many])), [true, false]);
+    assert_eq!([0, 1].map(|bytes| is(&|shape| shape.tables[0].slot_bytes = bytes)), [false, true]);
+    let many = [1 << 28, (1 << 28) + 1].map(|many| is(&|shape| shape.tables[1].slots = many));
+    assert_eq!(many, [true, false]);
+    assert_eq!(
+        [99, 100, 2000, 2001].map(|bytes| is(&|shape| shape.page_bytes = bytes)),
+        [false, true, true, false]
+    );
+    let cuts = [7, 8].map(|bytes| is(&|shape| (shape.tables, shape.page_bytes) = (Vec::new(), bytes)));
+    assert_eq!(cuts, [false, true], "a page holds a cut");
+    assert_eq!([1 << 16, (1 << 16) + 1].map(|most| is(&|shape| shape.erasures_max = most)), [true, false]);
+    assert_eq!([3, 4].map(|blocks| is(&|shape| shape.under_way = blocks)), [false, true]);
+}
+
+/// A world in the midst of merges.
+pub(super) fn merging() -> World {
+    let mut world = World::new(shape(), 3, 0, false);
+    for _ in 0..37 {
+        (0..50).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
+        world.checkpoint().unwrap();
+    }
+    assert!(world.forest.tree().levels.iter().filter(|level| level.job.is_some()).count() >= 2);
+    world
+}
+
+/// No block is here but those that were named; says which of them were used.
+struct Named<'a> {
+    disk: &'a Disk,
+    here: BTreeSet<BlockRef>,
+    named: Vec<BlockRef>,
+    used: BTreeSet<BlockRef>,
+    last: Vec<u8>,
+}
+
+impl Blocks for Named<'_> {
+    fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
+        if !self.here.contains(reference) {
+            return None;
+        }
+        self.used.insert(*reference);
+        self.last = self.disk.read(reference).unwrap();
+        Some(&self.last)
+    }
+
+    fn expect(&mut self, reference: &BlockRef) {
+        self.named.push(*reference);
+    }
+}
+
+/// Whoever fetches what a page names waits once, and for nothing that the page does without.
+#[test]
+fn a_page_names_the_blocks_that_it_needs_and_no_others_the_first_of_them_first() {
+    let (world, mut dice, mut waited) = (merging(), Dice(5), 0);
+    for round in 0..600 {
+        let room = dice.roll(ROOMS as usize) as u32;
+        let head = world.model.head(room);
+        let (from, limit) = (1 + dice.roll(head as usize) as u64, 1 + dice.roll(90) as u32);
+        let direction = [Direction::Up, Direction::Down][round % 2];
+        let mut page = Page::new(room, from, direction, limit, 1, head);
+        let (view, disk) = (world.forest.view(), &world.disk);
+        let (here, used) = (BTreeSet::new(), BTreeSet::new());
+        let mut blocks = Named { disk, here, named: Vec::new(), used, last: Vec::new() };
+        let mut seqs = Vec::new();
+        let mut ended = page.go_on(&view, &mut blocks, &mut |record| {
+            seqs.push(record.seq);
+            true
+        });
+        if let Ok(Ended::Needs(reference)) = ended {
+            waited += 1;
+            assert_eq!(
+                blocks.named.first(),
+                Some(&reference),
+                "room {room} {direction:?} from {from}, {limit}"
+            );
+            blocks.here.extend(&blocks.named);
+            ended = page.go_on(&view, &mut blocks, &mut |record| {
+                seqs.push(record.seq);
+                true
+            });
+            assert_eq!(blocks.used, blocks.here, "room {room} {direction:?} from {from}, {limit}");
+        }
+        assert_eq!(ended, Ok(Ended::Done));
+        let expected: Vec<u64> = match direction {
+            Direction::Up => (from..=head).take(limit as usize).collect(),
+            Direction::Down => (1..=from).rev().take(limit as usize).collect(),
+        };
+        assert_eq!(seqs, expected);
+    }
+    assert!(waited > 400, "{waited} pages were not in memory");
+}
+
+/// A scrubber walks by address, some blocks at a time, and comes by each once.
+#[test]
+fn h30_blocks_are_listed_by_address_from_anywhere_and_none_is_left_out() {
+    let world = merging();
+    let mut all: Vec<BlockRef> = world.forest.references().copied().collect();
+    all.sort_unstable();
+    let mut listed = vec![all[0]; 3];
+    for from in (0..all.last().unwrap().address + 2).step_by(7) {
+        let start = all.partition_point(|reference| reference.address < from);
+        for limit in [0, 1, 2, 5, all.len()] {
+            world.forest.references_from(from, limit, &mut listed);
+            assert_eq!(listed, all[start..(start + limit).min(all.len())], "{limit} from {from}");
+        }
+    }
+}
+
+/// What `restore` does to a checkpoint: the tail says something else, and all else is as it was, where it was.
+#[test]
+fn a_checkpoint_with_another_tail_is_the_same_but_for_that() {
+    let mut world = merging();
+    // More than a block of the manifest holds.
+    let tail: Vec<u8> = (0..9_000_u32).map(|at| (at / 7) as u8).collect();
+    world.forest.freeze(world.model.op + 1, &tail);
+    let checkpoint = world.complete().unwrap();
+    let (shape, disk) = (shape(), &world.disk);
+    let mut get = |reference: &BlockRef| disk.read(reference).ok();
+    let mut change = |found: &mut [u8]| {
+        assert!(found == tail, "the tail and nothing else");
+        found.reverse();
+        Ok(())
+    };
+    let (renamed, made) = with_tail(&shape, checkpoint, &mut get, &mut change).unwrap();
+    assert_eq!((renamed.number, renamed.op), (checkpoint.number, checkpoint.op));
+    assert!(made.len() >= 4, "a root and {} blocks of a manifest", made.len() - 1);
+    let old: BTreeSet<u64> = world.forest.references().map(|reference| reference.address).collect();
+    assert!(made.iter().all(|(reference, _)| old.contains(&reference.address)));
+    let mut opening = Opening::new(shape.clone(), renamed);
+    while let Some(reference) = opening.wanted().first().copied() {
+        let new = made.iter().find(|(known, _)| *known == reference).map(|(_, payload)| payload.clone());
+        opening.give(&new.unwrap_or_else(|| disk.read(&reference).unwrap())).unwrap();
+    }
+    let forest = opening.done().unwrap();
+    assert!(forest.tail().iter().eq(tail.iter().rev()));
+    assert_eq!(forest.newest(), Some(renamed));
+    assert_eq!(forest.tree(), world.forest.tree());
+    assert!(forest.pages().bytes() == world.forest.pages().bytes());
+    assert_eq!(forest.references().map(|reference| reference.address).collect::<BTreeSet<_>>(), old);
+
+    let mut keep = |_: &mut [u8]| Ok(());
+    for wrong in [
+        Checkpoint { number: checkpoint.number + 1, ..checkpoint },
+        Checkpoint { op: checkpoint.op + 1, ..checkpoint },
+        // A block of another kind.
+        Checkpoint { root: *world.forest.tree().references().next().unwrap(), ..checkpoint },
+    ] {
+        assert_eq!(with_tail(&shape, wrong, &mut get, &mut keep), Err(Malformed), "{wrong:?}");
+    }
+    let (same, _) = with_tail(&shape, checkpoint, &mut get, &mut keep).unwrap();
+    assert_eq!(same, checkpoint, "nothing changed");
+    let refuse = |_: &mut [u8]| Err(Malformed);
+    assert_eq!(with_tail(&shape, checkpoint, &mut get, &mut { refuse }), Err(Malformed));
+}
+
+/// So many erasures may wait to be seen to, those of this interval among them; one that waits already is no other.
+#[test]
+fn as_many_erasures_wait_as_there_may_be() {
+    let grid = GridShape { blocks_max: 400, ..shape().grid };
+    let mut world =
+        World::new(ForestShape { erasures_max: 3, erasures_per_work: 0, grid, ..shape() }, 3, 8, false);
+    (0..5).for_each(|_| world.step(Do::Say { room: 1, size: 100 }).unwrap());
+    world.checkpoint().unwrap();
+    let mut erase = |seq| world.forest.erase(Key { room: 1, seq });
+    assert_eq!([2, 1, 2, 3, 4, 1].map(&mut erase), [true, true, true, true, false, true]);
+    assert_eq!(world.forest.erasures_seen(), 3, "each once");
+    world.forest.freeze(100, &[]);
+    assert!(!world.forest.erase(Key { room: 1, seq: 4 }), "they still wait");
+    assert_eq!(world.forest.view().erased[0].iter().map(|key| key.seq).collect::<Vec<_>>(), [1, 2, 3]);
+}
+
+/// A checkpoint is paced by the work that is expected of it: were that far less than what comes, the log would be full
+/// before it is made; were it far more, commits would wait for it. Merges, tables and wipes count.
+#[test]
+fn the_work_that_is_expected_is_about_what_comes() {
+    let mut world = World::new(shape(), 3, 0, false);
+    world.reads_ahead = true;
+    let mut wipes = 0;
+    for round in 0..100_u32 {
+        (0..round % 7 * 12).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
+        (0..round % 5 * 40).for_each(|slot| world.step(Do::Set { slot, value: round as u8 }).unwrap());
+        if round == 50 {
+            // From here on much of the grid is free, which is what a wipe goes over.
+            (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 9 }).unwrap());
+        }
+        if round > 70 && round % 10 == 6 {
+            world.step(Do::Erase { room: 1, back: 1 }).unwrap();
+        }
+        world.step(Do::End).unwrap();
+        world.forest.begin();
+        let (expected, is_wiping) = (world.forest.work_expected(), world.forest.is_wiping());
+        let reads = world.forest.reads_expected();
+        world.finish().unwrap();
+        let (made, read) = (world.forest.writer().made(), world.given.len() as u64);
+        assert!(read <= reads + read / 8 + 2, "round {round}: {read} blocks read, and {reads} were expected");
+        // Merges go by the blocks that the interval brought, which are not all full.
+        assert!(
+            made <= expected + made / 8 + 2,
+            "round {round}: {made} blocks, and {expected} were expected"
+        );
+        // What a merge will drop nobody knows before.
+        assert!(round >= 50 || expected <= made + 8, "round {round}: {made} blocks of {expected}");
+        assert!(round >= 50 || reads <= read + 8, "round {round}: {read} blocks read of {reads}");
+        wipes += u32::from(is_wiping);
+    }
+    assert!(wipes > 10, "{wipes} works wiped");
+}
+
+/// Makes the checkpoint that is due, or says why there is none.
+fn make(forest: &mut Forest) -> Result<Checkpoint, WorkError> {
+    forest.begin();
+    while forest.advance(100)? != Standing::Complete {
+        while let Some((reference, _)) = forest.writer().next_write() {
+            forest.writer().written(reference.address);
+        }
+    }
+    Ok(forest.newest().expect("it is complete"))
+}
+
+/// A root is one block, and names those of manifest and free set: 98 of them, if it has 4,000 bytes. A manifest that takes
+/// more is refused as a full grid is, and not cut off.
+#[test]
+fn h35_a_manifest_that_no_root_can_name_is_no_checkpoint() {
+    for (blocks, is_one) in [(1, true), (96, true), (97, true), (98, false), (120, false)] {
+        let mut forest = Forest::new(shape());
+        // What the manifest of an empty forest has beside the tail is less than a block.
+        forest.freeze(1, &vec![3; (blocks - 1) * shape().grid.body_max()]);
+        let made = make(&mut forest);
+        assert_eq!(made.is_ok(), is_one, "{blocks} blocks: {made:?}");
+        assert!(is_one || made == Err(WorkError::Full));
+        // The root and what it names.
+        assert!(
+            !is_one || forest.references().count() == blocks + 2,
+            "{} blocks",
+            forest.references().count()
+        );
+    }
+}

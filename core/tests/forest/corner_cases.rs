@@ -1,0 +1,173 @@
+//! What no story of a small grid comes to by itself: set up by hand.
+
+use tigerchat_core::store::forest::{Forest, ForestShape, Standing, WorkError};
+use tigerchat_core::store::grid::GridShape;
+use tigerchat_core::store::grid::block::{self, BlockRef, Kind};
+use tigerchat_core::store::history::job::{Input, Job, Purpose, Step, Verdict};
+use tigerchat_core::store::history::run::Run;
+use tigerchat_core::store::history::tree::{Level, Tree};
+use tigerchat_core::store::pages::PageLog;
+
+use super::model::{Do, ROOMS, World, shape};
+
+/// A file of standard sizes may have one from 32 GiB on, if its free blocks are scattered. Here blocks are held back, so that few lie as far apart.
+#[test]
+fn h38_a_free_set_of_several_blocks_is_written_and_opened_whole() {
+    let grid = GridShape { blocks_max: 40_000, ..shape().grid };
+    let mut world = World::new(ForestShape { grid, fan_out: 16, ..shape() }, 1, 8, false);
+    let held = || (1..=grid.blocks_max - 1_000).filter(|address| address % 64 != 0);
+    held().for_each(|address| assert!(world.forest.writer().free.take_at(address)));
+    (0..2_200).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 900 }).unwrap());
+    world.checkpoint().unwrap();
+    held().for_each(|address| world.forest.writer().free.release(address));
+    world.checkpoint().unwrap();
+    let mut world = world.restart();
+    let kind = |reference: &BlockRef| {
+        block::check(&grid, reference, &world.disk.read(reference).unwrap()).unwrap().kind
+    };
+    assert_eq!(world.forest.references().filter(|reference| kind(reference) == Kind::FreeSet).count(), 2);
+    world.check_blocks();
+    world.check_reads(5);
+}
+
+/// Room was scarce, and more runs wait than there should: a merge gets three quarters of the intervals that it merges, so the
+/// level gets shorter. Otherwise it gets what leaves three times as many newer ones.
+#[test]
+fn a_merge_is_due_the_sooner_the_more_runs_wait() {
+    for (runs, due) in
+        [([0, 4], 48), ([3, 4], 45), ([0, 12], 16), ([3, 12], 13), ([0, 13], 12), ([0, 30], 12)]
+    {
+        let level = |runs| Level { runs: vec![Run::default(); runs], job: None };
+        let mut tree = Tree { levels: runs.map(level).into(), ..Tree::default() };
+        assert_eq!(tree.plan(100, 4, false, 1), None);
+        assert_eq!(tree.levels[1].job.as_ref().map(|job| job.due), Some(100 + due), "{runs:?} runs");
+    }
+}
+
+/// A world of which two runs are about to be merged.
+fn two_runs() -> World {
+    let mut world = World::new(shape(), 1, 8, false);
+    for _ in 0..2 {
+        (0..30).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
+        world.checkpoint().unwrap();
+    }
+    world
+}
+
+/// Two runs, filtered for checkpoints 1 and 2.
+#[test]
+fn a_sweep_takes_the_runs_that_are_older_than_the_last_cut_until_they_hold_all_that_is_dead() {
+    let tree = two_runs().forest.tree().clone();
+    let records = tree.records() / 2;
+    let swept = |dead, cut| {
+        let mut tree = Tree { dead, cut, ..tree.clone() };
+        assert_eq!(tree.plan(3, 4, false, 100), None);
+        tree.levels[0].job.as_ref().map_or(0, |job| job.inputs.len())
+    };
+    assert_eq!([1, 2, 3].map(|cut| swept(records + 1, cut)), [0, 1, 2]);
+    assert_eq!([records / 2, records / 2 + 1, records].map(|dead| swept(dead, 3)), [0, 1, 1]);
+    // Where they are being merged, that merge does it.
+    let hurried = |cut| Tree { dead: records, cut, ..tree.clone() }.plan(3, 2, false, 100);
+    assert_eq!([1, 2].map(hurried), [None, Some(0)]);
+}
+
+/// Two runs that are to become one for checkpoint 3 and those that follow.
+fn merge_of(world: &World) -> Job {
+    let mut tree = world.forest.tree().clone();
+    tree.plan(3, 2, false, 1);
+    tree.levels[0].job.take().expect("two runs are merged")
+}
+
+#[test]
+fn h60_a_sweep_of_an_earlier_build_that_was_due_at_once_is_not_done_at_once() {
+    let job = Job { purpose: Purpose::Sweep { place: 0 }, due: 3, ..merge_of(&two_runs()) };
+    assert_eq!((job.quota(4), Job { due: 4, ..job.clone() }.quota(4)), (1, job.remaining()));
+}
+
+/// A bug of some replica, which its peers take over with its blocks.
+#[test]
+fn h38_a_merge_of_runs_that_have_the_same_message_ends_with_an_error() {
+    let mut world = two_runs();
+    let mut job = merge_of(&world);
+    job.inputs[1] = Input { run: job.inputs[0].run.clone(), consumed: 0 };
+    let (mut step, first) = (Step::new(&job, 9, 0), job.inputs[0].run.entries[0].reference);
+    for _ in &job.inputs {
+        step.give(&job, &shape().grid, &first, &mut world.disk.read(&first).unwrap()).unwrap();
+    }
+    let advanced = step.advance(&mut job, world.forest.writer(), &|_| Verdict::Keep);
+    assert_eq!(advanced, Err(WorkError::Malformed));
+}
+
+/// Who asks for it meanwhile would find on the disk what lay there before.
+#[test]
+fn h40_a_block_is_to_be_had_of_the_forest_until_it_is_written() {
+    let mut forest = Forest::new(shape());
+    forest.freeze(1, b"tail");
+    forest.begin();
+    assert_eq!(forest.advance(100), Ok(Standing::Writes));
+    let (reference, payload) = forest.writer().next_write().expect("the manifest");
+    let payload = payload.to_vec();
+    assert_eq!(forest.under_way(&reference), Some(&payload[..]));
+    forest.writer().written(reference.address);
+    assert_eq!(forest.under_way(&reference), None);
+}
+
+/// As `docs/storage.md` has it.
+#[test]
+fn an_index_takes_72_bytes_of_memory_for_a_block_and_12_for_a_room() {
+    let world = two_runs();
+    for run in world.forest.tree().runs() {
+        let (blocks, rooms) = (run.entries.len(), ROOMS as usize);
+        assert_eq!(
+            (run.memory(), run.index_bytes()),
+            (72 * blocks + 12 * rooms + 48, 68 * blocks + 12 * rooms)
+        );
+    }
+    assert_eq!(world.forest.index_memory(), world.forest.tree().runs().map(Run::memory).sum::<usize>());
+}
+
+/// A block of pages has their count, and of each its number and its bytes.
+#[test]
+fn a_block_holds_as_many_pages_as_fit_and_no_more() {
+    let grid = shape().grid;
+    for page in 8..=grid.body_max() / 2 {
+        let (pages, bytes) = (PageLog::capacity(&grid, page), |pages| 4 + pages * (4 + page));
+        assert!((bytes(pages)..bytes(pages + 1)).contains(&grid.body_max()), "pages of {page} bytes");
+    }
+}
+
+/// A work that makes nothing else leaves the very first block to its wipe.
+#[test]
+fn h48_a_wipe_leaves_out_no_free_block() {
+    for quiet in 0..4 {
+        let mut world = World::new(shape(), 1, 8, false);
+        world.step(Do::Say { room: 0, size: 900 }).unwrap();
+        (0..=quiet).for_each(|_| _ = world.checkpoint().unwrap());
+        world.step(Do::Erase { room: 0, back: 0 }).unwrap();
+        world.checkpoint().unwrap();
+        world.step(Do::End).unwrap();
+        world.forest.begin();
+        let free = world.forest.high_water() - world.forest.free_set().used();
+        world.finish().unwrap();
+        assert_eq!(world.forest.writer().counts().blocks[Kind::Wiped as usize - 1], free);
+    }
+}
+
+/// A digest is longer than a short content: a full block becomes two, and the full block of the index that names them too.
+#[test]
+fn h48_an_erasure_may_make_two_of_a_block_of_the_index() {
+    let mut world = World::new(shape(), 1, 8, false);
+    (0..3_200).for_each(|_| world.step(Do::Say { room: 0, size: 9 }).unwrap());
+    world.checkpoint().unwrap();
+    let blocks = |world: &World| {
+        let run = world.forest.tree().runs().next().expect("that of the interval");
+        (run.entries.len(), run.index.len())
+    };
+    let (entries, index) = blocks(&world);
+    (3_190..3_199).for_each(|back| world.step(Do::Erase { room: 0, back }).unwrap());
+    world.checkpoint().unwrap();
+    assert_eq!(blocks(&world), (entries + 1, index + 1));
+    let mut world = world.restart();
+    world.check_blocks();
+    world.check_reads(5);
+}

@@ -1,0 +1,125 @@
+//! Where times fall, what is erased at the borders of an index, and what a manifest may say: all cases, one by one.
+
+use tigerchat_core::store::forest::{Admits, Checkpoint, Forest, ForestShape, Opening};
+use tigerchat_core::store::grid::block::BlockRef;
+use tigerchat_core::store::history::Key;
+use tigerchat_core::store::history::reader::{Blocks, Direction, Seek, Sought};
+
+use super::block_refs::merging;
+use super::disk::Disk;
+use super::make_fit;
+use super::model::{Do, ROOMS, World, open, shape};
+
+/// All blocks are here.
+struct Whole<'a>(&'a Disk, Vec<u8>);
+
+impl Blocks for Whole<'_> {
+    fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
+        self.1 = self.0.read(reference).unwrap();
+        Some(&self.1)
+    }
+}
+
+/// In the midst of merges: the first message that is not before a time, just before, at and just after that of each message.
+#[test]
+fn a_time_is_found_wherever_it_falls() {
+    let world = merging();
+    let mut blocks = Whole(&world.disk, Vec::new());
+    for room in 0..ROOMS {
+        let said = &world.model.rooms[&room];
+        let last = said.len() as u64;
+        for first in [1, last / 2, last] {
+            for time in said.iter().flat_map(|said| [said.time - 1, said.time, said.time + 1]) {
+                let mut seek = Seek::new(room, time, first, last);
+                let expected = 1 + said.partition_point(|said| said.time < time) as u64;
+                let found = seek.look(&world.forest.view(), &mut blocks);
+                assert_eq!(
+                    found,
+                    Ok(Sought::Seq(expected.max(first))),
+                    "room {room} since {time} from {first}"
+                );
+                // Who has seen less of the room is told of no more.
+                let found = Seek::new(room, time, first, first).look(&world.forest.view(), &mut blocks);
+                assert_eq!(found, Ok(Sought::Seq(expected.clamp(first, first + 1))));
+            }
+        }
+    }
+}
+
+/// The first and the last block of each part of an index, written anew without a message.
+#[test]
+fn what_is_erased_at_the_border_of_an_index_is_gone_and_nothing_else() {
+    let mut world = World::new(shape(), 3, 8, false);
+    for _ in 0..8 {
+        (0..150).for_each(|say| world.step(Do::Say { room: say % 2, size: 900 }).unwrap());
+        world.checkpoint().unwrap();
+    }
+    for _ in 0..30 {
+        world.checkpoint().unwrap();
+    }
+    let mut borders = Vec::new();
+    for run in world.forest.tree().runs() {
+        let mut start = 0;
+        for index in &run.index {
+            let end = start + index.entries as usize;
+            borders.extend([run.entries[start].first, run.entries[end - 1].first]);
+            start = end;
+        }
+    }
+    assert!(borders.len() >= 10, "{borders:?}");
+    // Each by itself: the next one would have the same part written anew, and mend what this one left wrong.
+    for Key { room, seq } in borders {
+        world.step(Do::Erase { room, back: world.model.head(room) - seq }).unwrap();
+        let checkpoint = world.checkpoint().unwrap();
+        world.check_blocks();
+        assert!(open(&world.disk, shape(), checkpoint).tree() == world.forest.tree());
+    }
+    for room in 0..2 {
+        world.check_page(room, 0, Direction::Up, u32::MAX);
+    }
+}
+
+/// Opens a checkpoint of which the manifest has other bytes at some place, under digests that fit.
+fn open_changed(world: &World, checkpoint: Checkpoint, at: usize, bytes: &[u8]) -> Option<Forest> {
+    let (shape, mut payloads) = (world.forest.shape(), Vec::new());
+    let mut opening = Opening::new(shape.clone(), checkpoint);
+    while let Some(reference) = opening.wanted().first().copied() {
+        payloads.push((reference, world.disk.read(&reference).unwrap()));
+        opening.give(&payloads.last().unwrap().1).unwrap();
+    }
+    payloads[1].1[32 + at..][..bytes.len()].copy_from_slice(bytes);
+    let root = make_fit(&mut payloads, 1);
+    let mut opening = Opening::new(shape.clone(), Checkpoint { root, ..checkpoint });
+    while let Some(reference) = opening.wanted().first().copied() {
+        let (_, payload) = payloads.iter().find(|(known, _)| *known == reference)?;
+        opening.give(payload).ok()?;
+    }
+    opening.done()
+}
+
+/// Erasures that wait, a wipe that is to follow, a grid that is full: a restart knows of all. What can't be is refused.
+#[test]
+fn h38_a_manifest_says_what_can_be_and_is_believed_nothing_else() {
+    let shape = ForestShape { erasures_per_work: 0, ..shape() };
+    let mut world = World::new(shape.clone(), 3, 8, false);
+    (0..5).for_each(|_| world.step(Do::Say { room: ROOMS - 1, size: 100 }).unwrap());
+    let empty = world.checkpoint().unwrap();
+    // Behind a version and two empty lists lie: where a wipe is u64, whether another follows, what the next interval may
+    // bring, and the highest block that was ever in use u64.
+    let changed = |at, value: u64, bytes| open_changed(&world, empty, at, &value.to_le_bytes()[..bytes]);
+    assert!(changed(0, 1, 4).is_some() && changed(0, 2, 4).is_none(), "of another version");
+    let [no, yes, neither] = [0, 1, 2].map(|flag| changed(20, flag, 1).map(|forest| forest.is_wiping()));
+    assert_eq!((no, yes, neither), (Some(false), Some(true), None));
+    let admitted = [0, 1, 2, 3].map(|code| changed(21, code, 1).map(|forest| forest.admits()));
+    assert_eq!(admitted, [Some(Admits::Anything), Some(Admits::Nothing), Some(Admits::Erasures), None]);
+    assert!(changed(22, 3000, 8).is_some() && changed(22, 3001, 8).is_none(), "beyond the grid");
+
+    (0..3).for_each(|back| world.step(Do::Erase { room: ROOMS - 1, back }).unwrap());
+    let checkpoint = world.checkpoint().unwrap();
+    let forest = open(&world.disk, shape, checkpoint);
+    let waiting: Vec<u64> = forest.view().erased[0].iter().map(|key| key.seq).collect();
+    assert_eq!(waiting, [3, 4, 5]);
+    let in_room = |room: u32| open_changed(&world, checkpoint, 8, &room.to_le_bytes()).is_some();
+    assert!(in_room(0) && !in_room(ROOMS), "of a room that there is not");
+    assert!(open_changed(&world, checkpoint, 24, &3_u64.to_le_bytes()).is_none(), "the first one twice");
+}

@@ -1,0 +1,434 @@
+//! How a shard is born, and why a disk that was formatted anew has no part in it (H23).
+
+use std::time::Duration;
+
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
+use tigerchat_core::io::{Event, Fatal};
+use tigerchat_core::restore::Reborn;
+use tigerchat_core::shard::membership::{Change, Members};
+use tigerchat_core::store::superblock::{Birth, Superblock};
+use tigerchat_core::types::{Address, ClusterId, ReplicaId};
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+
+const MOMENT: Duration = Duration::from_millis(100);
+const LONG: Duration = Duration::from_secs(3);
+
+fn started(replicas: u8) -> Cluster {
+    let mut cluster = Cluster::unborn(replicas);
+    (0..usize::from(replicas)).for_each(|at| cluster.start(at));
+    cluster.settle();
+    cluster.pass(MOMENT);
+    cluster
+}
+
+fn publish(cluster: &mut Cluster, number: u64) -> u64 {
+    let outcome = cluster.publish(number).expect("a quorum is there");
+    assert_eq!(outcome.error, None);
+    outcome.seq
+}
+
+fn cut(cluster: &mut Cluster, at: usize) {
+    for other in (0..cluster.nodes.len()).filter(|other| *other != at) {
+        cluster.cut.extend([(replica(at), replica(other)), (replica(other), replica(at))]);
+    }
+}
+
+/// What an operator who asks for the members is told: the flags, and the last two bytes.
+fn shown(cluster: &mut Cluster, at: usize) -> (u16, Vec<u8>) {
+    let header = FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD);
+    let (operator, mut frame) = (Address::Edge(EDGE), Frame { header, payload: None });
+    frame.seal(operator, replica(at), 1, 1);
+    cluster.deliver(operator, replica(at), frame);
+    let frames = cluster.collect();
+    let (_, _, answer) = frames.iter().find(|(_, to, _)| *to == operator).expect("answered at once");
+    (answer.header.flags.get(), answer.body()[answer.body().len() - 2..].to_vec())
+}
+
+/// Message 2 is on replicas 0 and 1, the disk of 1 is lost and formatted anew, and 0 falls.
+fn last_copy_is_down() -> Cluster {
+    let mut cluster = started(3);
+    cluster.register();
+    cluster.open_room();
+    assert_eq!(publish(&mut cluster, 1), 1);
+    cluster.pass(MOMENT);
+    cut(&mut cluster, 2);
+    assert_eq!(publish(&mut cluster, 2), 2);
+    cluster.crash(0);
+    cluster.format(1);
+    cluster.cut.clear();
+    cluster
+}
+
+#[test]
+fn h23_a_disk_that_was_formatted_anew_votes_nothing_away() {
+    let mut cluster = last_copy_is_down();
+    cluster.start(1);
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "those who are there lack message 2");
+    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
+    // It says the same whenever it is started, and the shard goes on without it.
+    cluster.start(0);
+    cluster.start(1);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
+    cluster.register();
+    assert_eq!(publish(&mut cluster, 3), 3, "message 2 is where it was");
+    cluster.pass(MOMENT);
+    assert!(cluster.state(0) == cluster.state(2));
+    let told = Fatal::FormattedAnew.to_string();
+    assert!(told.starts_with("17011 ") && told.contains("replace-replica"), "{told}");
+}
+
+#[test]
+fn h23_a_disk_that_was_formatted_anew_waits_for_whoever_may_know_of_a_history() {
+    let mut cluster = last_copy_is_down();
+    cluster.crash(2);
+    cluster.start(1);
+    cluster.pass(LONG);
+    assert_eq!(cluster.replica(1).waits_to_begin_for(), [ReplicaId(0), ReplicaId(2)]);
+    // The other one is new too: two lost disks leave one that knows.
+    cluster.format(2);
+    cluster.start(2);
+    cluster.pass(LONG);
+    assert_eq!(cluster.replica(1).waits_to_begin_for(), [ReplicaId(0)]);
+    assert_eq!(cluster.primary(), None);
+    cluster.start(0);
+    cluster.pass(LONG);
+    assert_eq!([1, 2].map(|at| cluster.outside[at].stopped), [Some(Fatal::FormattedAnew); 2]);
+}
+
+/// What peers said to the disk before is of no worth to the one that took its place.
+#[test]
+fn h23_an_answer_to_another_disk_is_none() {
+    let mut cluster = Cluster::unborn(3);
+    (0..3).for_each(|at| cluster.start(at));
+    let mut said = Vec::new();
+    while cluster.statuses() != [Status::Normal; 3] {
+        for (from, to, frame) in cluster.collect() {
+            if to == replica(1) && frame.header.command() == Command::Pong {
+                said.push((from, frame.clone()));
+            }
+            cluster.deliver(from, to, frame);
+        }
+        (0..3).for_each(|at| while cluster.complete_one(at) {});
+    }
+    assert!(said.len() >= 4, "two from each of the others: {}", said.len());
+    cluster.settle();
+    cluster.format(1);
+    cut(&mut cluster, 1);
+    cluster.start(1);
+    cluster.settle();
+    for (from, frame) in said {
+        cluster.turn(1, Some(Event::Received { from, frame }));
+    }
+    cluster.pass(MOMENT);
+    assert_eq!(cluster.outside[1].stopped, None);
+    assert_eq!(cluster.replica(1).waits_to_begin_for(), [ReplicaId(0), ReplicaId(2)]);
+}
+
+#[test]
+fn h23_a_new_shard_begins_when_all_its_voters_have_been_there() {
+    for late in 0..3 {
+        let mut cluster = Cluster::unborn(3);
+        let others = (0..3).filter(|at| *at != late);
+        others.clone().for_each(|at| cluster.start(at));
+        cluster.pass(LONG);
+        assert_eq!(cluster.primary(), None);
+        for at in others {
+            assert_eq!(cluster.replica(at).waits_to_begin_for(), [ReplicaId(late as u16)]);
+            let waits = cluster.replica(at).waits_for();
+            assert!(waits.contains("a new shard begins when all its voters have been there"), "{waits}");
+            assert_eq!(shown(&mut cluster, at), (2, vec![late as u8, 0]), "an operator is told");
+        }
+        cluster.start(late);
+        // A few round trips and flushes; nobody waits for the next ping.
+        cluster.settle();
+        assert_eq!(cluster.statuses(), [Status::Normal; 3]);
+        assert!((0..3).all(|at| cluster.replica(at).waits_to_begin_for().is_empty()));
+        assert!((0..3).all(|at| shown(&mut cluster, at).0 & 2 == 0));
+        cluster.register();
+        cluster.open_room();
+        // From now on any of them may be missing.
+        cluster.crash(late);
+        cluster.pass(LONG);
+        cluster.register();
+        assert_eq!(publish(&mut cluster, 1), 1);
+    }
+}
+
+/// A shard that serves, and the disks of its replicas as they were when all had been there and nobody took part yet.
+fn with_disks_of_the_eve() -> (Cluster, [Vec<u8>; 3]) {
+    let mut cluster = Cluster::unborn(3);
+    (0..3).for_each(|at| cluster.start(at));
+    let births = |cluster: &Cluster| {
+        [0, 1, 2].map(|at: usize| Superblock::open(&cluster.outside[at].disk).unwrap().birth)
+    };
+    while births(&cluster) != [Birth::Ready; 3] {
+        for (from, to, frame) in cluster.collect() {
+            cluster.deliver(from, to, frame);
+        }
+        (0..3).for_each(|at| while cluster.complete_one(at) {});
+    }
+    let disks = [0, 1, 2].map(|at: usize| cluster.outside[at].disk.clone());
+    cluster.pass(MOMENT);
+    cluster.register();
+    cluster.open_room();
+    (cluster, disks)
+}
+
+/// A snapshot that was taken before its shard began is put back: message 1 is on replicas 0 and 1, and 0 falls.
+#[test]
+fn h23_a_disk_from_the_eve_of_its_shard_votes_nothing_away() {
+    let (mut cluster, [_, older, _]) = with_disks_of_the_eve();
+    // Replica 2 hears how much replica 1 has, and nothing of what that is.
+    cluster.cut.extend([(replica(0), replica(2)), (replica(2), replica(0))]);
+    cluster.lost = vec![Command::RequestPrepare];
+    assert_eq!(publish(&mut cluster, 1), 1);
+    cluster.pass(MOMENT);
+    assert!(cluster.view(2).op < cluster.view(1).op);
+    cluster.crash(0);
+    cluster.put_back(1, older);
+    cluster.cut.clear();
+    cluster.lost.clear();
+    cluster.pass(LONG);
+    assert_eq!((cluster.primary(), cluster.outside[1].stopped), (None, None), "they lack message 1");
+    cluster.start(0);
+    cluster.pass(LONG);
+    cluster.register();
+    assert_eq!(publish(&mut cluster, 2), 2);
+}
+
+#[test]
+fn h23_a_first_primary_from_the_eve_of_its_shard_does_not_begin_it_again() {
+    let (mut cluster, [older, ..]) = with_disks_of_the_eve();
+    assert_eq!(publish(&mut cluster, 1), 1);
+    cluster.pass(MOMENT);
+    cluster.crash(0);
+    cluster.outside[0].disk = older;
+    cluster.start(0);
+    for _ in 0..LONG.as_millis() {
+        cluster.pass(Duration::from_millis(1));
+        let view = cluster.view(0);
+        assert!(!view.is_primary || view.view > 0, "{view:?}");
+    }
+    cluster.register();
+    assert_eq!(publish(&mut cluster, 2), 2);
+}
+
+/// A file from before there were births has zero where they are kept.
+#[test]
+fn h23_how_far_a_birth_is_reads_back_and_zero_means_born() {
+    let disk = &Cluster::unborn(3).outside[1].disk;
+    let new = Superblock::open(disk).unwrap();
+    assert_eq!(new.birth, Birth::Formatted);
+    for birth in [Birth::Formatted, Birth::Ready, Birth::Born] {
+        let written = Superblock { birth, ..new.clone() };
+        assert_eq!(Superblock::open(&written.zone()).as_ref(), Ok(&written));
+    }
+    let differs = |one: &Superblock, other: &Superblock| {
+        let (one, other) = (one.payload(), other.payload());
+        (0..one.len()).filter(|at| one[*at] != other[*at]).map(|at| (one[at], other[at])).collect::<Vec<_>>()
+    };
+    assert_eq!(differs(&new, &Superblock { birth: Birth::Born, ..new.clone() }), [(1, 0)]);
+}
+
+#[test]
+fn h23_a_replica_that_is_alone_is_born_with_its_file() {
+    let mut cluster = started(1);
+    assert_eq!(cluster.primary(), Some(0));
+    cluster.register();
+    cluster.open_room();
+    assert_eq!(publish(&mut cluster, 1), 1);
+}
+
+/// Frames are lost, doubled and come in any order, and processes end: the shard begins all the same, and nobody is refused.
+#[test]
+fn h23_a_shard_is_born_whatever_happens_to_its_frames() {
+    for seed in 0..100 {
+        let mut random = ChaCha8Rng::from_seed([seed; 32]);
+        let mut one_in = |of: u32| random.next_u32() % of == 0;
+        let mut cluster = Cluster::unborn(3);
+        (0..3).for_each(|at| cluster.start(at));
+        for _ in 0..400 {
+            let mut later = Vec::new();
+            for (from, to, frame) in cluster.collect() {
+                if one_in(4) {
+                    later.push((from, to, frame.clone()));
+                }
+                match one_in(3) {
+                    true if one_in(2) => later.push((from, to, frame)),
+                    true => {}
+                    false => cluster.deliver(from, to, frame),
+                }
+            }
+            cluster.wire.extend(later);
+            for at in 0..3 {
+                while !one_in(3) && cluster.complete_one(at) {}
+                if one_in(100) {
+                    cluster.crash(at);
+                    cluster.start(at);
+                }
+            }
+            cluster.only_time(Duration::from_millis(1));
+        }
+        cluster.pass(LONG);
+        assert!((0..3).all(|at| cluster.outside[at].stopped.is_none()), "seed {seed}");
+        assert_eq!(cluster.statuses(), [Status::Normal; 3], "seed {seed}");
+        cluster.register();
+        cluster.open_room();
+        assert_eq!(publish(&mut cluster, 1), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn h23_a_first_voter_whose_disk_is_new_is_told_of_members_that_came_later() {
+    let mut cluster = started(3);
+    cluster.register();
+    cluster.open_room();
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Replace { lost: ReplicaId(1), id, address: Vec::new() }), None);
+    // No member any more, and none of those whom it knows.
+    cluster.format(1);
+    cluster.start(1);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
+}
+
+/// A file that was made to join becomes a voter only once it has acknowledged the log.
+#[test]
+fn h23_a_disk_that_was_made_to_join_anew_does_not_vote() {
+    let mut cluster = started(3);
+    cluster.register();
+    cluster.open_room();
+    let id = cluster.join();
+    let standby = Change::Standby { id, address: Vec::new() };
+    assert_eq!(cluster.change(&standby), None);
+    // A standby may begin anew: it counts for nothing.
+    cluster.format_to_join(3);
+    cluster.start(3);
+    cluster.pass(MOMENT);
+    assert_eq!(cluster.view(3).status, Status::Normal);
+    assert_eq!(cluster.change(&Change::Promote { id }), None);
+    cluster.pass(MOMENT);
+    assert!(cluster.replica(3).members().is_voter(id));
+    cluster.format_to_join(3);
+    cluster.start(3);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[3].stopped, Some(Fatal::FormattedAnew));
+}
+
+/// A shard of one replica has grown. Its first one is let in again, also when its superblock did not have the new members yet;
+/// not so a new file under its id, which is born by itself and knows of nobody.
+#[test]
+fn h23_the_first_replica_of_a_shard_that_grew_is_let_in_and_no_new_disk_in_its_place() {
+    let mut cluster = started(1);
+    cluster.register();
+    cluster.open_room();
+    assert_eq!(publish(&mut cluster, 1), 1);
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    cluster.superblock_held.push(0);
+    assert_eq!(cluster.change(&Change::Promote { id }), None);
+    cluster.pass(MOMENT);
+    let on_disk = Superblock::open(&cluster.outside[0].disk).unwrap().members;
+    assert_eq!((on_disk.is_voter(id), cluster.replica(1).members().is_voter(id)), (false, true));
+    cluster.crash(0);
+    cluster.superblock_held.clear();
+    cluster.start(0);
+    cluster.pass(LONG);
+    assert_eq!((cluster.outside[0].stopped, cluster.statuses()), (None, vec![Status::Normal; 2]));
+    cluster.register();
+    assert_eq!(publish(&mut cluster, 2), 2);
+    cluster.format(0);
+    cluster.start(0);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[0].stopped, Some(Fatal::FormattedAnew));
+}
+
+/// A restored file has all of the log and would be believed to have had it all the time. Who had no vote needs none: it joins.
+#[test]
+fn h23_no_file_of_a_backup_is_made_for_who_has_no_vote() {
+    let mut cluster = started(3);
+    cluster.register();
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    let old = Superblock::open(&cluster.outside[0].disk).unwrap();
+    let begin = |replica| Reborn::begin(&old, ClusterId(9), replica, &mut |_| None).map(drop);
+    assert_eq!(begin(ReplicaId(2)), Ok(()));
+    let said = begin(id).unwrap_err().to_string();
+    assert!(said.contains("standby") && said.contains("format --standby"), "{said}");
+}
+
+/// With 2 copies and 4 votes here, and 3 of each there, two parts of a shard of five could go on, each for itself.
+#[test]
+fn h01_voters_that_were_formatted_with_other_quorums_do_not_begin_a_shard() {
+    let mut cluster = Cluster::unborn(5);
+    cluster.put(0, Members::first(5, 2).expect("safe"));
+    (0..5).for_each(|at| cluster.start(at));
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None);
+    assert_eq!(cluster.outside[0].stopped, Some(Fatal::BegunOtherwise));
+    let told = Fatal::BegunOtherwise.to_string();
+    assert!(told.starts_with("17015 ") && told.contains("--replication-quorum"), "{told}");
+    // The same of all is a shard.
+    (0..5).for_each(|at| cluster.put(at, Members::first(5, 2).expect("safe")));
+    (0..5).for_each(|at| cluster.start(at));
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), Some(0));
+}
+
+/// A replica that was formatted with other sizes would come to another state than the rest. Who begins, and hears a voter with
+/// others, ends; who takes part already goes on.
+#[test]
+fn h39_who_was_formatted_with_other_sizes_is_refused() {
+    let mut cluster = started(3);
+    cluster.register();
+    cluster.open_room();
+    let ours = cluster.config.clone();
+    cluster.config.limits.threads += 1;
+    cluster.format(2);
+    cluster.start(2);
+    let joins = usize::from(cluster.join().0);
+    cluster.config = ours;
+    assert_eq!(publish(&mut cluster, 1), 1);
+    assert_eq!(cluster.change(&Change::Standby { id: ReplicaId(joins as u16), address: Vec::new() }), None);
+    cluster.pass(MOMENT);
+    let stopped: Vec<_> = cluster.outside.iter().map(|outside| outside.stopped).collect();
+    assert_eq!(stopped, [None, None, Some(Fatal::SizesDiffer), Some(Fatal::SizesDiffer)]);
+    assert_eq!(publish(&mut cluster, 2), 2);
+}
+
+/// Who waits for its shard to begin may have no other way to hear that it has.
+#[test]
+fn h23_who_takes_part_answers_a_disk_that_does_not() {
+    let mut cluster = started(3);
+    cluster.collect();
+    cluster.forge(1, 0, Command::Ping, |frame| {
+        (frame.header.flags, frame.header.nonce) = ((Birth::Formatted as u16 * 2).into(), 77.into());
+    });
+    let said = cluster.collect();
+    let said: Vec<_> =
+        said.iter().map(|(_, to, frame)| (*to, frame.header.command(), frame.header.nonce.get())).collect();
+    assert_eq!(said, [(replica(1), Command::Pong, 77)]);
+}
+
+/// A standby tells the only voter of the members that it knows from itself.
+#[test]
+fn h23_the_only_voter_that_hears_of_its_own_members_goes_on() {
+    let mut cluster = Cluster::new(1).with_room();
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    let (mut bytes, members) = (Vec::new(), cluster.replica(0).members().clone());
+    members.encode(&mut bytes);
+    let mut draft = cluster.outside[0].pool.draft(bytes.len()).expect("pool");
+    draft.extend(&bytes).unwrap();
+    cluster.forge(1, 0, Command::Members, |frame| {
+        (frame.header.config, frame.payload) = (members.number.into(), Some(draft.seal()));
+    });
+    assert_eq!(cluster.outside[0].stopped, None);
+    cluster.settle();
+    publish(&mut cluster, 1);
+}

@@ -1,0 +1,412 @@
+//! Changes of members while some replica is cut off, down, or has lost its disk: what an old quorum and a new one may each decide
+//! when they do not know of each other (H57).
+
+use std::time::Duration;
+
+use crate::storage::offline::read_from;
+use crate::support::cluster::{Cluster, replica, say};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::io::Fatal;
+use tigerchat_core::offline::Stopped;
+use tigerchat_core::shard::membership::Change;
+use tigerchat_core::types::ReplicaId;
+use tigerchat_core::vsr::LINEARIZABLE;
+use tigerchat_core::wire::chat::Key;
+use tigerchat_core::wire::frame::{Command, Frame};
+
+const MOMENT: Duration = Duration::from_millis(100);
+const LONG: Duration = Duration::from_secs(3);
+
+fn ready(replicas: u8) -> Cluster {
+    let mut cluster = Cluster::new(replicas).with_room();
+    cluster.publish(1).expect("acknowledged");
+    cluster.pass(MOMENT);
+    cluster
+}
+
+/// The same with so many standbys that follow.
+fn with_standbys(replicas: u8, standbys: usize) -> Cluster {
+    let mut cluster = ready(replicas);
+    for _ in 0..standbys {
+        let id = cluster.join();
+        assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    }
+    cluster.pass(MOMENT);
+    cluster
+}
+
+/// No link is left between these and those.
+fn cut(cluster: &mut Cluster, these: &[usize], those: &[usize]) {
+    for (one, other) in
+        these.iter().flat_map(|one| those.iter().map(|other| (replica(*one), replica(*other))))
+    {
+        cluster.cut.extend([(one, other), (other, one)]);
+    }
+}
+
+fn promote(id: u16) -> Change {
+    Change::Promote { id: ReplicaId(id) }
+}
+
+/// Damages an op's entry on a disk.
+fn damage(cluster: &mut Cluster, at: usize, op: u64) {
+    let layout = cluster.config.layout;
+    let slot = layout.slot_offset(u32::try_from(op % u64::from(layout.wal_slots)).unwrap());
+    cluster.outside[at].disk[usize::try_from(slot).unwrap() + 300] ^= 1;
+}
+
+/// Says a message in a new session, and again until it is answered; whether it had been said before.
+fn retry(cluster: &mut Cluster, key: Key) -> bool {
+    for _ in 0..20 {
+        if cluster.primary().is_some() {
+            cluster.register();
+            if let Some(outcomes) = cluster.request(&[say(key, "once")]) {
+                return outcomes[0].duplicate;
+            }
+        }
+        cluster.pass(MOMENT);
+    }
+    panic!("never acknowledged");
+}
+
+fn assert_agree(cluster: &mut Cluster) {
+    cluster.pass(MOMENT);
+    let primary = cluster.primary().expect("a primary");
+    let members = cluster.replica(primary).members();
+    for at in members.ids().map(|id| usize::from(id.0)).filter(|at| cluster.nodes[*at].is_some()) {
+        assert_eq!(cluster.replica(at).members(), members, "replica {at}");
+        assert!(cluster.state(at) == cluster.state(primary), "replica {at}");
+    }
+}
+
+/// What standbys had of an entry of a view that is over counts for nothing once they are voters:
+///
+/// ```text
+/// view 0: {0, 3, 4} | {1, 2}   0 makes op n, 3 and 4 have it
+/// view 1: {1, 2, 3, 4} | {0}   another op n is committed; 3, then 4 is promoted
+/// view 1: all                  0 learns the members before it learns of the view
+/// ```
+#[test]
+fn h57_a_deposed_primary_commits_nothing_by_what_standbys_had_before_they_were_promoted() {
+    let mut cluster = with_standbys(3, 2);
+    cut(&mut cluster, &[0, 3, 4], &[1, 2]);
+    let before = cluster.view(0);
+    assert!(cluster.publish(50).is_none());
+    assert_eq!([0, 3, 4].map(|at| cluster.view(at).op), [before.op + 1; 3]);
+    cluster.cut.clear();
+    cut(&mut cluster, &[0], &[1, 2, 3, 4]);
+    while cluster.primary() == Some(0) {
+        cluster.pass(Duration::from_millis(1));
+    }
+    cluster.register();
+    cluster.publish(60).expect("acknowledged");
+    [3, 4].into_iter().for_each(|id| assert_eq!(cluster.change(&promote(id)), None));
+    assert_eq!((cluster.view(0).view, cluster.view(0).commit), (before.view, before.commit));
+    cluster.cut.clear();
+    cluster.to_edge.clear();
+    cluster.pass(LONG);
+    let of_old_view = |frame: &Frame| frame.header.view.get() == before.view;
+    let replies = cluster.to_edge.iter().filter(|frame| frame.header.command() == Command::Reply);
+    assert_eq!(replies.filter(|frame| of_old_view(frame)).count(), 0, "message 50 is in no log");
+    cluster.register();
+    cluster.publish(70).expect("acknowledged");
+    cluster.pass(MOMENT);
+    assert_eq!(cluster.replica(0).members().voters().count(), 5);
+    assert_agree(&mut cluster);
+}
+
+/// One replica has an acknowledged message whole and is down; another one's disk has damaged it; and those who never had it are
+/// as many as could give it up by the members of today. By those of its day they are not, and what a change follows is
+/// committed:
+///
+/// ```text
+///      ops   n   n+1  change to {0, 1, 2, 3}
+/// 0 (down)   x    x     x
+/// 1        rotten x     x
+/// 2
+/// 3                              (durable to n-1, then promoted)
+/// ```
+#[test]
+fn h57_new_members_give_up_nothing_that_the_old_ones_committed() {
+    let mut cluster = with_standbys(3, 1);
+    cluster.lost = vec![Command::PrepareOk];
+    cluster.log_held = vec![2, 3];
+    let key = cluster.key(50);
+    assert!(cluster.request(&[say(key, "once")]).is_none());
+    let op = cluster.view(1).op;
+    // A view begins with the message in its log: so 1 knows where that ends.
+    cluster.crash(0);
+    cluster.lost.clear();
+    while cluster.primary() != Some(1) {
+        cluster.pass(Duration::from_millis(1));
+    }
+    assert_eq!((cluster.view(1).op, cluster.view(1).commit), (op, op - 1));
+    cluster.crash(2);
+    cluster.start(0);
+    cluster.pass(LONG);
+    cluster.register();
+    assert_eq!(cluster.change(&promote(3)), None);
+    assert!(cluster.view(1).commit > op);
+    [0, 1, 3].into_iter().for_each(|at| cluster.crash(at));
+    damage(&mut cluster, 1, op);
+    cluster.log_held.clear();
+    (1..4).for_each(|at| cluster.start(at));
+    cluster.pass(LONG);
+    cluster.start(0);
+    cluster.pass(LONG);
+    assert!(retry(&mut cluster, key), "it was committed");
+    assert_agree(&mut cluster);
+}
+
+/// The disk of 1 is put back: 0 alone still has a message and the promotion of 3, which 1 had acknowledged. 2 and 3 act by the new
+/// members, who would be enough to say that there was nothing more.
+#[test]
+fn h57_new_members_give_up_nothing_that_an_older_disk_once_had() {
+    let mut cluster = with_standbys(3, 1);
+    let older = cluster.outside[1].disk.clone();
+    cut(&mut cluster, &[0], &[2, 3]);
+    cluster.lost = vec![Command::RequestPrepare];
+    let key = cluster.key(50);
+    assert!(cluster.request(&[say(key, "once")]).is_some());
+    assert_eq!(cluster.change_once(&promote(3)), None);
+    cluster.pass(MOMENT);
+    assert_eq!([0, 1, 2, 3].map(|at| cluster.replica(at).members().voters().count()), [4; 4]);
+    assert!([2, 3].iter().all(|at| cluster.view(*at).commit < cluster.view(1).commit - 1));
+    cluster.crash(0);
+    cluster.put_back(1, older);
+    cluster.cut.clear();
+    cluster.lost.clear();
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "nobody may lead without the message");
+    cluster.start(0);
+    cluster.pass(LONG);
+    assert!(retry(&mut cluster, key), "it was committed");
+    assert_agree(&mut cluster);
+}
+
+/// The promotion of 3 is committed, and 0 acts by it; the next entry is on the disks of 1 and 2, who never came to. They may be a
+/// quorum of the old members, and 0 and 3 go on by the new ones.
+fn with_an_entry_behind_a_promotion(key_of: u64) -> (Cluster, Key) {
+    let mut cluster = with_standbys(3, 1);
+    cluster.superblock_held = vec![1, 2];
+    assert_eq!(cluster.change(&promote(3)), None);
+    assert_eq!([0, 1, 2].map(|at| cluster.replica(at).members().number), [2, 1, 1]);
+    cluster.log_held = vec![0, 3];
+    let key = cluster.key(key_of);
+    assert!(cluster.request(&[say(key, "once")]).is_none());
+    (cluster, key)
+}
+
+/// Whether an edge heard that its last request took effect.
+fn is_acknowledged(cluster: &Cluster) -> bool {
+    let is_reply = |frame: &Frame| frame.header.command() == Command::Reply;
+    cluster.to_edge.iter().any(|frame| is_reply(frame) && frame.header.a.get() == cluster.number)
+}
+
+#[test]
+fn h57_what_follows_a_change_is_committed_by_the_new_members_alone() {
+    let (mut cluster, _) = with_an_entry_behind_a_promotion(50);
+    cluster.crash(1);
+    cluster.crash(2);
+    (cluster.superblock_held, cluster.log_held) = (Vec::new(), Vec::new());
+    cut(&mut cluster, &[0, 3], &[1, 2]);
+    cluster.to_edge.clear();
+    cluster.start(1);
+    cluster.start(2);
+    cluster.pass(LONG);
+    assert!(!(is_acknowledged(&cluster) && cluster.is_answered(0, LINEARIZABLE)), "0 does not know of it");
+    cluster.cut.clear();
+    cluster.pass(LONG);
+    cluster.register();
+    cluster.publish(60).expect("acknowledged");
+    assert_agree(&mut cluster);
+}
+
+#[test]
+fn h57_what_old_members_have_of_an_entry_behind_a_change_is_not_lost_with_one_disk() {
+    let (mut cluster, key) = with_an_entry_behind_a_promotion(50);
+    let op = cluster.view(1).op;
+    (0..4).for_each(|at| cluster.crash(at));
+    (cluster.superblock_held, cluster.log_held) = (Vec::new(), Vec::new());
+    cluster.to_edge.clear();
+    cluster.start(1);
+    cluster.start(2);
+    cluster.pass(LONG);
+    let acknowledged = is_acknowledged(&cluster);
+    cluster.crash(1);
+    cluster.crash(2);
+    damage(&mut cluster, 1, op);
+    [0, 1, 3].into_iter().for_each(|at| cluster.start(at));
+    cluster.pass(LONG);
+    cluster.start(2);
+    cluster.pass(LONG);
+    assert!(retry(&mut cluster, key) || !acknowledged, "it was committed");
+    assert_agree(&mut cluster);
+}
+
+/// 4 was promoted and has lost its disk since. A member that is behind still calls it a standby.
+#[test]
+fn h23_a_voter_on_a_new_disk_gets_no_vote_by_the_word_of_who_is_behind() {
+    let mut cluster = with_standbys(4, 1);
+    cut(&mut cluster, &[2], &[0, 1, 3, 4]);
+    assert_eq!(cluster.change(&promote(4)), None);
+    cut(&mut cluster, &[3], &[0, 1, 4]);
+    cluster.publish(50).expect("acknowledged by 0, 1 and 4");
+    cluster.format_to_join(4);
+    cluster.cut.clear();
+    cut(&mut cluster, &[0, 1, 3], &[2, 4]);
+    cluster.start(4);
+    cluster.pass(LONG);
+    cluster.crash(0);
+    cluster.crash(1);
+    cluster.cut.clear();
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "2, 3 and 4 lack the message");
+    cluster.start(0);
+    cluster.start(1);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+}
+
+fn promote_behind_the_back_of_0(cluster: &mut Cluster) {
+    cut(cluster, &[0], &[1, 2, 3, 4]);
+    while cluster.primary() == Some(0) {
+        cluster.pass(Duration::from_millis(1));
+    }
+    assert_eq!(cluster.change(&promote(4)), None);
+    cut(cluster, &[3], &[1, 2, 4]);
+    cluster.register();
+    cluster.publish(50).expect("acknowledged by 1, 2 and 4");
+}
+
+fn join_0_as_a_standby(cluster: &mut Cluster) {
+    cluster.cut.clear();
+    cut(cluster, &[0, 4], &[1, 2, 3]);
+    cluster.start(4);
+    cluster.pass(LONG);
+    assert_eq!(cluster.replica(4).members().voters().count(), 4, "by 0 it is a standby");
+    cluster.cut.clear();
+}
+
+/// 4 was promoted, has acknowledged a message, and has lost its disk since. The new one joins by the word of a primary that is
+/// deposed and does not know it: it is a standby there. When it hears of its vote, it hears of the other disk too.
+#[test]
+fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_ends_when_it_hears_of_its_vote() {
+    let mut cluster = with_standbys(4, 1);
+    promote_behind_the_back_of_0(&mut cluster);
+    cluster.format_to_join(4);
+    join_0_as_a_standby(&mut cluster);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+    assert!(cluster.primary().is_some());
+}
+
+/// The same, but nobody is left who remembers the other disk: the members themselves say whose the vote is, at each start.
+#[test]
+fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
+    let mut cluster = with_standbys(4, 1);
+    promote_behind_the_back_of_0(&mut cluster);
+    cluster.format_to_join(4);
+    join_0_as_a_standby(&mut cluster);
+    (1..=3).for_each(|at| cluster.crash(at));
+    cluster.start(3);
+    for _ in 0..2 {
+        cluster.pass(LONG);
+        assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+        assert_eq!(cluster.primary(), None, "0, 3 and 4 lack the message");
+        cluster.crash(4);
+        cluster.start(4);
+    }
+    Stopped::read(&mut read_from(&cluster.outside[4].disk)).expect("an operator can still look into it");
+}
+
+/// A snapshot of a standby is the disk that was promoted, by its id. What the others heard of the voter tells them apart.
+#[test]
+fn h23_a_snapshot_of_a_standby_ends_when_it_hears_of_its_vote() {
+    let mut cluster = with_standbys(4, 1);
+    let older = cluster.outside[4].disk.clone();
+    promote_behind_the_back_of_0(&mut cluster);
+    cluster.crash(4);
+    cluster.outside[4].disk = older;
+    join_0_as_a_standby(&mut cluster);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
+}
+
+/// One voter less than there were, and both quorums of all that are left: any other change makes them smaller again.
+#[test]
+fn h57_quorums_that_a_removal_has_left_large_become_majorities_with_the_next_change() {
+    let mut cluster = Cluster::with_copies(4, 2).with_room();
+    cluster.pass(MOMENT);
+    let quorums = |cluster: &Cluster| {
+        let quorums = cluster.replica(cluster.primary().expect("a primary")).members().quorums();
+        (quorums.replicas, quorums.replication, quorums.view_change)
+    };
+    assert_eq!(cluster.change(&Change::Remove { id: ReplicaId(3) }), None);
+    assert_eq!(quorums(&cluster), (3, 3, 3));
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    assert_eq!(quorums(&cluster), (3, 2, 2));
+    cluster.crash(2);
+    cluster.publish(50).expect("two of three are enough");
+}
+
+/// 2 is to leave by a change that was not committed before its primary was gone. The next one does not count the copy of 2 either: of
+/// those who stay only one would have what was committed before.
+#[test]
+fn h57_who_leaves_is_not_counted_by_a_later_primary() {
+    let mut cluster = ready(3);
+    cluster.lost = vec![Command::PrepareOk];
+    assert!(cluster.post_change(&Change::Remove { id: ReplicaId(2) }));
+    cluster.pass(MOMENT / 10);
+    let change = cluster.view(2).op;
+    assert!(change > cluster.view(0).commit);
+    cluster.crash(0);
+    cluster.lost.clear();
+    cluster.pass(LONG);
+    assert_eq!((cluster.view(1).op, cluster.view(1).commit), (change, change - 1));
+    cluster.start(0);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[2].stopped, Some(Fatal::Removed));
+    cluster.register();
+    cluster.publish(50).expect("acknowledged by 0 and 1");
+    assert_agree(&mut cluster);
+}
+
+/// What a standby had acknowledged was on a disk that it has no more.
+#[test]
+fn h23_a_standby_on_a_new_disk_is_promoted_only_when_it_has_caught_up_again() {
+    let mut cluster = with_standbys(1, 1);
+    for number in 10..40 {
+        cluster.publish(number).expect("acknowledged");
+    }
+    cluster.pass(MOMENT);
+    cluster.format_to_join(1);
+    cluster.lost = vec![Command::Prepare, Command::Block];
+    cluster.start(1);
+    cluster.pass(LONG);
+    assert_eq!(cluster.change_once(&promote(1)), Some(ErrorCode::NotCaughtUp));
+    cluster.lost.clear();
+    cluster.pass(LONG);
+    assert_eq!(cluster.change(&promote(1)), None);
+}
+
+/// 3 is removed by 0, 1 and 2, of whom two forget it again; and 0 is gone. By the old members they need one vote more than there is.
+#[test]
+fn h57_who_is_removed_tells_the_others_before_it_ends() {
+    let mut cluster = ready(4);
+    cluster.superblock_held = vec![1, 2];
+    assert_eq!(cluster.change_once(&Change::Remove { id: ReplicaId(3) }), None);
+    cluster.pass(MOMENT);
+    assert_eq!(cluster.outside[3].stopped, Some(Fatal::Removed));
+    (0..4).for_each(|at| cluster.crash(at));
+    cluster.superblock_held.clear();
+    cluster.start(1);
+    cluster.start(2);
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "two of four");
+    cluster.start(3);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[3].stopped, Some(Fatal::Removed));
+    assert!(cluster.primary().is_some());
+}

@@ -1,0 +1,455 @@
+//! A copy of a data file, or an older one, in the place of a replica's own (H23; `docs/decisions/0014-copies.md`).
+
+use std::time::Duration;
+
+use crate::support::cluster::{Cluster, replica};
+use tigerchat_core::io::Fatal;
+use tigerchat_core::pool::Message;
+use tigerchat_core::shard::membership::Change;
+use tigerchat_core::store::home::Home;
+use tigerchat_core::store::superblock::{OpenError, Superblock};
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::entry::EntryHeader;
+use tigerchat_core::wire::frame::{Command, Frame};
+use zerocopy::IntoBytes as _;
+
+const MOMENT: Duration = Duration::from_millis(150);
+const LONG: Duration = Duration::from_secs(3);
+/// When fewer answers than those of all others have to do.
+const HEARTBEAT: Duration = Duration::from_millis(20);
+
+/// A shard that serves, with message 1.
+fn ready(replicas: u8) -> Cluster {
+    let mut cluster = Cluster::new(replicas).with_room();
+    publish(&mut cluster, 1);
+    cluster.pass(MOMENT);
+    cluster
+}
+
+fn publish(cluster: &mut Cluster, number: u64) {
+    assert_eq!(cluster.publish(number).expect("acknowledged").seq, number);
+}
+
+fn links(one: usize, other: usize) -> [(tigerchat_core::types::Address, tigerchat_core::types::Address); 2] {
+    [(replica(one), replica(other)), (replica(other), replica(one))]
+}
+
+fn restart(cluster: &mut Cluster, at: usize) {
+    cluster.crash(at);
+    cluster.start(at);
+}
+
+/// Replicas 0 and 1 have message 2, and 2 is cut off from them; and the disk of 1 from before.
+fn with_message_2_on_0_and_1() -> (Cluster, Vec<u8>) {
+    with_message_2(ready(3))
+}
+
+fn with_message_2(mut cluster: Cluster) -> (Cluster, Vec<u8>) {
+    let older = cluster.outside[1].disk.clone();
+    cluster.cut.extend([links(0, 2), links(1, 2)].concat());
+    publish(&mut cluster, 2);
+    (cluster, older)
+}
+
+/// How many answers each replica still needs.
+fn waits(cluster: &Cluster) -> Vec<usize> {
+    let up = (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].is_some());
+    up.map(|at| cluster.replica(at).recall_waits_for()).collect()
+}
+
+#[test]
+fn h23_a_file_that_lies_elsewhere_than_its_replica_left_it_is_refused() {
+    let mut cluster = Cluster::new(3);
+    let home = |cluster: &Cluster| Superblock::open(&cluster.outside[1].disk).unwrap().home;
+    assert_eq!(home(&cluster), None, "a file from before there were homes");
+    let own = Home { inode: 7, made: 70 };
+    let mut start_at = |home| {
+        cluster.crash(1);
+        cluster.homes = vec![(1, home)];
+        let opened = cluster.try_start(1);
+        cluster.settle();
+        (opened, Superblock::open(&cluster.outside[1].disk).unwrap().home)
+    };
+    assert_eq!(start_at(own), (Ok(()), Some(own)), "noted at its first start");
+    assert_eq!(start_at(own), (Ok(()), Some(own)));
+    for copy in [Home { inode: 8, made: 80 }, Home { inode: 7, made: 80 }] {
+        assert_eq!(start_at(copy), (Err(OpenError::Copied), Some(own)));
+    }
+    assert_eq!(start_at(own), (Ok(()), Some(own)), "nothing was done to it");
+    let said = OpenError::Copied.to_string();
+    assert!(
+        said.starts_with("17012 ")
+            && ["replace-replica", "tigerchat moved"].map(|word| said.contains(word)) == [true; 2]
+    );
+}
+
+/// Older binaries read what newer ones write, and the other way round.
+#[test]
+fn h23_a_superblock_without_a_home_is_as_it_was_and_one_with_it_only_longer() {
+    let cluster = Cluster::new(1);
+    let old = Superblock::open(&cluster.outside[0].disk).unwrap();
+    let new = Superblock { home: Some(Home { inode: 1 << 40, made: 9 }), ..old.clone() };
+    assert_eq!(new.payload().strip_prefix(&old.payload()[..]).map(<[u8]>::len), Some(16));
+    for superblock in [old, new] {
+        assert_eq!(Superblock::open(&superblock.zone()).as_ref(), Ok(&superblock));
+    }
+}
+
+/// An older state of a file lies where its replica left it: the others know that there is a newer one.
+#[test]
+fn h23_an_older_disk_is_refused_by_those_who_heard_more_of_it() {
+    let lead_changes = |cluster: &mut Cluster| {
+        assert_eq!(cluster.hand_over(2), None);
+        cluster.pass(MOMENT);
+    };
+    let checkpoints = |cluster: &mut Cluster| {
+        let number = cluster.view(0).op;
+        (2..40).for_each(|number| publish(cluster, number));
+        assert!(cluster.view(1).checkpoint > number);
+    };
+    let starts: fn(&mut Cluster) = |cluster| restart(cluster, 1);
+    for (goes_on, again) in [(lead_changes as fn(&mut Cluster), 5), (checkpoints, 5), (starts, 0)] {
+        let mut cluster = ready(3);
+        let older = cluster.outside[1].disk.clone();
+        goes_on(&mut cluster);
+        cluster.pass(MOMENT);
+        let newest = std::mem::replace(&mut cluster.outside[1].disk, older);
+        restart(&mut cluster, 1);
+        cluster.pass(MOMENT);
+        assert_eq!(cluster.outside[1].stopped, Some(Fatal::FileOlder));
+        assert!(
+            cluster.replica(1).marks().has(Mark::RecallRefused) && cluster.replica(1).recall_waits_for() > 0
+        );
+        // However often it is started: it takes over nothing meanwhile that would make it look like the newest one.
+        for _ in 0..again {
+            restart(&mut cluster, 1);
+            cluster.pass(MOMENT);
+            assert_eq!(cluster.outside[1].stopped, Some(Fatal::FileOlder));
+        }
+        // The others serve, and its own file is as welcome as ever.
+        cluster.crash(1);
+        cluster.register();
+        assert!(cluster.publish(900).is_some());
+        cluster.outside[1].disk = newest;
+        cluster.start(1);
+        cluster.pass(LONG);
+        assert_eq!((cluster.outside[1].stopped, cluster.view(1).status), (None, Status::Normal));
+        assert!(cluster.state(0) == cluster.state(1));
+    }
+    let said = Fatal::FileOlder.to_string();
+    assert!(said.starts_with("17013 ") && said.contains("replace-replica"), "{said}");
+}
+
+/// Message 2 is on replicas 0 and 1. The disk of 1 is put back as it was before, with the same superblock, and 0 falls: who is
+/// left waits for it.
+#[test]
+fn h23_an_older_disk_whose_superblock_is_the_same_votes_nothing_away() {
+    waits_for_who_has_message_2(ready(3));
+    // The same in a later view.
+    let mut cluster = ready(3);
+    for next in [1, 2, 0] {
+        assert_eq!(cluster.hand_over(next), None);
+        cluster.pass(MOMENT);
+    }
+    waits_for_who_has_message_2(cluster);
+}
+
+fn waits_for_who_has_message_2(cluster: Cluster) {
+    let (mut cluster, older) = with_message_2(cluster);
+    // Replica 2 hears how much replica 1 has, and nothing of what that is.
+    cluster.cut = links(0, 2).to_vec();
+    cluster.lost = vec![Command::RequestPrepare];
+    cluster.pass(MOMENT);
+    assert!(cluster.view(2).op < cluster.view(1).op);
+    let superblock = |disk: &[u8]| Superblock::open(disk).unwrap();
+    assert_eq!(superblock(&older), superblock(&cluster.outside[1].disk));
+    cluster.crash(0);
+    cluster.put_back(1, older);
+    cluster.cut.clear();
+    cluster.lost.clear();
+    cluster.pass(LONG);
+    assert_eq!(
+        (cluster.primary(), cluster.outside[1].stopped),
+        (None, None),
+        "nobody may lead without message 2"
+    );
+    assert!(cluster.replica(1).marks().has(Mark::RecallShort));
+    assert!([1, 2].iter().any(|at| cluster.replica(*at).marks().has(Mark::ChoiceWaits)));
+    cluster.start(0);
+    cluster.pass(LONG);
+    cluster.register();
+    publish(&mut cluster, 3);
+    cluster.pass(MOMENT);
+    assert!(cluster.state(0) == cluster.state(1) && cluster.state(0) == cluster.state(2));
+}
+
+/// The same, but that replica 2 heard nothing of what replica 1 had. All that it knows is that message 2 was committed.
+#[test]
+fn h23_no_view_begins_with_a_log_that_ends_before_what_was_committed() {
+    let (mut cluster, older) = with_message_2_on_0_and_1();
+    cluster.cut = links(1, 2).to_vec();
+    cluster.lost = vec![Command::RequestPrepare];
+    cluster.pass(MOMENT);
+    assert!(cluster.view(2).op < cluster.view(0).commit);
+    cluster.crash(0);
+    cluster.put_back(1, older);
+    cluster.cut.clear();
+    cluster.lost.clear();
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "nobody may lead without message 2");
+    assert!(!cluster.replica(1).marks().has(Mark::RecallShort), "nobody told it");
+    cluster.start(0);
+    cluster.pass(LONG);
+    cluster.register();
+    publish(&mut cluster, 3);
+}
+
+/// Lets time pass. What replica 0 says to replica 1 meanwhile is still on its way.
+fn pass_without_word_of_0(cluster: &mut Cluster, time: Duration) -> Vec<Frame> {
+    let mut late = Vec::new();
+    for _ in 0..time.as_millis() {
+        cluster.only_time(Duration::from_millis(1));
+        loop {
+            let worked = (0..3).any(|at| cluster.complete_one(at));
+            let frames = cluster.collect();
+            if !worked && frames.is_empty() {
+                break;
+            }
+            for (from, to, frame) in frames {
+                if (from, to) == (replica(0), replica(1)) {
+                    late.push(frame);
+                } else {
+                    cluster.deliver(from, to, frame);
+                }
+            }
+        }
+    }
+    late
+}
+
+/// Message 2 is on replicas 0 and 1. The disk of 1 is put back; 2, which knows nothing of that, answers at once, and 0 so late
+/// that it is not waited for any more. Then 0 falls.
+#[test]
+fn h23_what_was_heard_of_an_older_disk_counts_also_if_it_is_told_late() {
+    let (mut cluster, older) = with_message_2_on_0_and_1();
+    cluster.cut = links(0, 2).to_vec();
+    cluster.put_back(1, older);
+    let late = pass_without_word_of_0(&mut cluster, HEARTBEAT * 3 / 2);
+    assert_eq!(cluster.replica(1).recall_waits_for(), 0);
+    assert!(!cluster.replica(1).marks().has(Mark::RecallShort));
+    late.into_iter().for_each(|frame| cluster.deliver(replica(0), replica(1), frame));
+    assert!(cluster.replica(1).marks().has(Mark::RecallShort));
+    cluster.crash(0);
+    cluster.collect();
+    cluster.cut.clear();
+    cluster.pass(LONG);
+    assert_eq!(cluster.primary(), None, "nobody may lead without message 2");
+    cluster.start(0);
+    cluster.pass(LONG);
+    cluster.register();
+    publish(&mut cluster, 3);
+}
+
+/// The log up to an op, as replica 2 would show it, and behind that an entry which it made in view 2: the payload of a
+/// do_view_change or a start_view.
+fn log_of_view_2(cluster: &Cluster, head: u64) -> Option<Message> {
+    let header = |op| cluster.replica(1).header(op).expect("known");
+    let last = header(head);
+    let (op, parent, timestamp) = (head + 1, last.digest(), last.timestamp.get() + 1_000_000);
+    let newest = EntryHeader { view: 2.into(), op: op.into(), parent, timestamp: timestamp.into(), ..last };
+    let (present, nacks) = (7_u128.to_le_bytes(), 0_u128.to_le_bytes());
+    let headers = [newest, last, header(head - 1)];
+    let mut draft = cluster.outside[1].pool.draft(1024).expect("pool");
+    [&present, &nacks, headers.as_bytes()].into_iter().for_each(|part| draft.extend(part).unwrap());
+    Some(draft.seal())
+}
+
+/// Replicas 0 and 1 go on, and no message that was acknowledged is missing.
+fn assert_two_serve(cluster: &mut Cluster) {
+    cluster.cut.clear();
+    cluster.lost.clear();
+    cluster.stalled.clear();
+    cluster.pass(2 * LONG);
+    assert!(
+        cluster.primary().is_some(),
+        "{}; {}",
+        cluster.replica(0).waits_for(),
+        cluster.replica(1).waits_for()
+    );
+    cluster.register();
+    publish(cluster, 2);
+}
+
+/// Replica 1 alone has on its disk what replica 0 made last, and replica 2 heard that it does.
+fn last_is_on_1() -> (Cluster, u64) {
+    let mut cluster = ready(3);
+    let head = cluster.view(0).op;
+    cluster.cut.extend(links(0, 2));
+    cluster.lost = vec![Command::RequestPrepare, Command::StartViewChange];
+    cluster.stalled = vec![0];
+    (2..4).for_each(|number| assert!(cluster.publish(number).is_none(), "no quorum has it"));
+    // They are asked for again by nobody.
+    cluster.number -= 2;
+    cluster.pass(MOMENT);
+    assert_eq!([0, 1, 2].map(|at| cluster.view(at).op), [head + 2, head + 2, head]);
+    (cluster, head)
+}
+
+/// A quorum left out what replica 1 had, and so it gave that up for the log of view 2. But the only one who has all of that log
+/// dies, and nobody comes to lead with it.
+#[test]
+fn h27_who_gave_up_what_it_had_for_a_newer_log_waits_for_it_no_more() {
+    let (mut cluster, head) = last_is_on_1();
+    cluster.crash(0);
+    restart(&mut cluster, 1);
+    cluster.pass(HEARTBEAT * 3 / 2);
+    assert_eq!((cluster.replica(1).recall_waits_for(), cluster.view(1).op), (0, head + 2));
+    cluster.crash(2);
+    let payload = log_of_view_2(&cluster, head);
+    cluster.forge(2, 1, Command::DoViewChange, |frame| {
+        (frame.header.view, frame.header.a, frame.header.op) = (4.into(), 2.into(), (head + 1).into());
+        (frame.header.commit, frame.payload) = (head.into(), payload);
+    });
+    cluster.settle();
+    assert!(cluster.replica(1).marks().has(Mark::LogRepaired));
+    assert_eq!((cluster.view(1).log_view, cluster.view(1).op), (0, head + 1));
+    cluster.start(0);
+    assert_two_serve(&mut cluster);
+}
+
+/// Replica 1 lost what it had in view 0. Replica 0 was told of an entry of view 2 that only replica 2 had: that was never on
+/// replica 1, whatever else was.
+#[test]
+fn h27_an_older_disk_once_had_nothing_of_a_newer_view_than_its_own() {
+    let older = ready(3).outside[1].disk.clone();
+    let (mut cluster, head) = last_is_on_1();
+    cluster.cut.extend(links(0, 1));
+    cluster.put_back(1, older);
+    cluster.pass(HEARTBEAT * 3 / 2);
+    assert!(cluster.replica(1).marks().has(Mark::RecallShort));
+    cluster.crash(2);
+    cluster.cut = links(0, 1).to_vec();
+    let payload = log_of_view_2(&cluster, head);
+    cluster.forge(2, 0, Command::StartView, |frame| {
+        (frame.header.view, frame.header.op) = (2.into(), (head + 1).into());
+        (frame.header.commit, frame.payload) = (head.into(), payload);
+    });
+    cluster.stalled.clear();
+    cluster.settle();
+    assert_eq!((cluster.view(0).log_view, cluster.view(0).op), (2, head + 1));
+    // Nobody tells replica 1 how view 2 began before both are on their way to the next.
+    cluster.cut.clear();
+    cluster.lost = vec![Command::RequestStartView];
+    cluster.pass(LONG);
+    assert_two_serve(&mut cluster);
+}
+
+/// Nobody remembers anything, and nobody waits for more than an answer.
+#[test]
+fn h23_a_shard_that_restarts_as_a_whole_is_held_up_for_a_round_trip() {
+    for replicas in [1, 2, 3, 5] {
+        let mut cluster = ready(replicas);
+        let all = 0..usize::from(replicas);
+        all.clone().for_each(|at| cluster.crash(at));
+        all.for_each(|at| cluster.start(at));
+        cluster.settle();
+        assert_eq!(waits(&cluster), vec![0; replicas.into()]);
+        cluster.pass(LONG);
+        cluster.register();
+        publish(&mut cluster, 2);
+    }
+}
+
+#[test]
+fn h23_where_somebody_is_away_a_quorum_of_answers_will_do_after_a_heartbeat() {
+    let mut cluster = ready(3);
+    cluster.crash(2);
+    restart(&mut cluster, 1);
+    cluster.settle();
+    assert_eq!(waits(&cluster), [0, 1]);
+    // Until then it acknowledges nothing.
+    cluster.pass(HEARTBEAT - Duration::from_millis(1));
+    assert!(cluster.publish(2).is_none());
+    cluster.pass(Duration::from_millis(2));
+    assert_eq!((waits(&cluster), cluster.view(0).commit), (vec![0, 0], cluster.view(0).op));
+}
+
+/// Of five two are away, and the link between two backups is cut: a quorum of answers never comes.
+#[test]
+fn h23_where_a_quorum_does_not_answer_one_will_do_after_a_while() {
+    let mut cluster = ready(5);
+    [3, 4].into_iter().for_each(|at| cluster.crash(at));
+    cluster.cut.extend(links(1, 2));
+    restart(&mut cluster, 1);
+    cluster.pass(HEARTBEAT * 5);
+    assert_eq!(waits(&cluster), [0, 1, 0]);
+    cluster.pass(HEARTBEAT * 11);
+    assert_eq!(waits(&cluster), [0, 0, 0]);
+    cluster.pass(LONG);
+    cluster.register();
+    publish(&mut cluster, 2);
+}
+
+/// Who counts for nothing may begin anew as often as it likes: what it said before is not held against it.
+#[test]
+fn h23_a_standby_that_begins_anew_is_no_older_disk() {
+    let mut cluster = ready(3);
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    (0..4).for_each(|_| restart(&mut cluster, 3));
+    cluster.pass(MOMENT);
+    cluster.format_to_join(3);
+    cluster.start(3);
+    cluster.pass(MOMENT);
+    restart(&mut cluster, 3);
+    cluster.pass(MOMENT);
+    assert_eq!((cluster.outside[3].stopped, cluster.view(3).status), (None, Status::Normal));
+}
+
+/// Two processes under one id: the older one is told when it is heard after the newer, and ends.
+#[test]
+fn h23_of_two_processes_under_one_id_the_older_one_ends() {
+    let mut cluster = ready(3);
+    restart(&mut cluster, 1);
+    cluster.pass(MOMENT);
+    cluster.collect();
+    // As its first process would say it.
+    cluster.forge(1, 0, Command::Ping, |frame| frame.header.flags = 1.into());
+    let told: Vec<_> = cluster.collect().into_iter().filter(|(_, to, _)| *to == replica(1)).collect();
+    let [(_, _, pong)] = told.as_slice() else { panic!("one answer: {told:?}") };
+    assert_eq!(
+        (pong.header.command(), pong.body().first_chunk()),
+        (Command::Pong, Some(&2_u64.to_le_bytes()))
+    );
+    let mut tell = |heard: &[u8]| {
+        let mut said = cluster.outside[1].pool.draft(heard.len()).expect("pool");
+        said.extend(heard).unwrap();
+        cluster.forge(0, 1, Command::Pong, |frame| frame.payload = Some(said.seal()));
+        cluster.outside[1].stopped
+    };
+    // The newer one learns nothing new from that; and who says what can't be is not believed.
+    assert_eq!(tell(pong.body()), None);
+    assert_eq!(tell(&[0xFF; 40]), None);
+    assert_eq!(tell(&[1; 39]), None);
+    let later: Vec<u8> = [3_u64, 0, 0, 0, 0].iter().flat_map(|field| field.to_le_bytes()).collect();
+    assert_eq!(tell(&later), Some(Fatal::FileOlder));
+}
+
+/// One of the others heard of the process that ran on the newer state of its file, and one did not. What the second says
+/// does not let it go on.
+#[test]
+fn h23_who_was_told_that_its_file_is_older_waits_for_nobody_who_does_not_know() {
+    let mut cluster = Cluster::new(3).with_room();
+    cluster.pass(Duration::from_millis(200));
+    let older = cluster.outside[1].disk.clone();
+    cluster.cut = vec![(replica(1), replica(2)), (replica(2), replica(1))];
+    cluster.crash(1);
+    cluster.start(1);
+    cluster.pass(Duration::from_millis(200));
+    cluster.cut.clear();
+    cluster.put_back(1, older);
+    cluster.pass(Duration::from_millis(500));
+    assert_eq!(cluster.outside[1].stopped, Some(Fatal::FileOlder));
+    assert!(cluster.replica(1).recall_waits_for() > 0);
+}

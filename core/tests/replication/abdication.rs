@@ -1,0 +1,405 @@
+//! What is promised of a primary that gives up, and of those who take over.
+
+use std::time::Duration;
+
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::membership::Change;
+use tigerchat_core::types::{Address, ReplicaId};
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::vsr::view::abdication::Abdication;
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+
+fn ready() -> Cluster {
+    let mut cluster = Cluster::new(3).with_room();
+    cluster.pass(Duration::from_millis(200));
+    cluster
+}
+
+/// Lets time pass, and looks at all that is sent meanwhile.
+fn watch(cluster: &mut Cluster, time: Duration, mut see: impl FnMut(&Address, &Address, &Frame)) {
+    for _ in 0..time.as_millis() {
+        cluster.only_time(Duration::from_millis(1));
+        cluster.now.wall.0 += 1_000_000;
+        while let frames = cluster.collect()
+            && !frames.is_empty()
+        {
+            for (from, to, frame) in frames {
+                see(&from, &to, &frame);
+                cluster.deliver(from, to, frame);
+            }
+            while (0..cluster.nodes.len()).any(|at| cluster.complete_one(at)) {}
+        }
+    }
+}
+
+/// How many heartbeats replica 0 sends.
+fn heartbeats(cluster: &mut Cluster, time: Duration) -> usize {
+    let mut count = 0;
+    watch(cluster, time, |from, _, frame| {
+        count += usize::from(*from == replica(0) && frame.header.command() == Command::Commit);
+    });
+    count
+}
+
+/// Whoever hears nobody does harm by sounding alive; whose clock is off serves until another one takes over.
+#[test]
+fn who_gives_up_falls_silent_only_if_it_does_harm_by_sounding_alive() {
+    for (why, silent) in [(Abdication::HearsNobody, true), (Abdication::Clock, false)] {
+        let mut cluster = ready();
+        // Nobody learns that it asks for the next view, so it goes on asking.
+        cluster.lost = vec![Command::StartViewChange];
+        match why {
+            Abdication::Clock => cluster.clocks.push((0, 90_000)),
+            _ => cluster.cut.extend([(replica(1), replica(0)), (replica(2), replica(0))]),
+        }
+        for _ in 0..3_000 {
+            cluster.pass(Duration::from_millis(1));
+            if cluster.replica(0).abdications()[why as usize] > 0 {
+                break;
+            }
+        }
+        assert_eq!(cluster.replica(0).abdications()[why as usize], 1, "{why}");
+        assert_eq!(
+            cluster.view(0).status,
+            Status::Normal,
+            "{why}: it asks, and leads until somebody else does"
+        );
+        assert_eq!(heartbeats(&mut cluster, Duration::from_millis(100)) == 0, silent, "{why}");
+    }
+}
+
+/// Whoever looks for the time that a message took finds it where it went.
+#[test]
+fn the_time_of_an_entry_is_told_by_stages() {
+    let mut cluster = ready();
+    let before = cluster.replica(0).stages();
+    cluster.stalled = vec![1, 2];
+    assert_eq!(cluster.publish(1), None, "no quorum writes");
+    let [_, _, entries, ..] = cluster.replica(0).loads();
+    assert_eq!((entries.what, entries.holds), ("entries in flight", 1));
+    cluster.pass(Duration::from_millis(7));
+    cluster.stalled.clear();
+    cluster.pass(Duration::from_millis(5));
+    let after = cluster.replica(0).stages();
+    assert_eq!((after.entries - before.entries, after.requests - before.requests), (1, 1));
+    assert_eq!(after.quorum - before.quorum, 8_000_000, "the disks go on a millisecond later");
+    assert_eq!(after.commit - before.commit, 0, "executed in the turn that heard of it");
+    assert_eq!(cluster.replica(0).loads()[2].holds, 0);
+}
+
+/// Two that ask at the same time again and again would be in each other's way for ever.
+#[test]
+fn what_is_asked_again_is_asked_at_irregular_intervals() {
+    let mut cluster = ready();
+    cluster.lost = vec![Command::StartViewChange];
+    cluster.crash(0);
+    let mut asked: Vec<u32> = Vec::new();
+    for now in 0..2_000 {
+        watch(&mut cluster, Duration::from_millis(1), |from, to, frame| {
+            let asks = frame.header.command() == Command::StartViewChange;
+            if asks && (*from, *to) == (replica(1), replica(2)) {
+                asked.push(now);
+            }
+        });
+    }
+    let gaps: std::collections::BTreeSet<u32> = asked.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert!(asked.len() > 10 && gaps.len() > 3, "asked at {asked:?}");
+}
+
+/// A replica that was told how its view began, and is not yet through with that, is asked to come to the next.
+#[test]
+fn who_is_about_to_begin_a_view_comes_along_to_the_next() {
+    let mut cluster = ready();
+    let head = cluster.view(2).op;
+    cluster.crash(2);
+    let layout = cluster.config.layout;
+    let slot = layout.slot_offset(u32::try_from(head).unwrap());
+    cluster.outside[2].disk[usize::try_from(slot).unwrap() + 200] ^= 1;
+    cluster.lost = vec![Command::StartView];
+    cluster.start(2);
+    cluster.settle();
+    assert_eq!((cluster.view(2).status, cluster.view(2).view), (Status::RecoveringHead, 0));
+    cluster.stalled = vec![2];
+    cluster.lost.clear();
+    for _ in 0..200 {
+        cluster.pass(Duration::from_millis(1));
+        if cluster.view(2).status == Status::ViewChange {
+            break;
+        }
+    }
+    assert_eq!((cluster.view(2).status, cluster.view(2).view), (Status::ViewChange, 0));
+    cluster.forge(1, 2, Command::StartViewChange, |frame| frame.header.op = 1.into());
+    assert_eq!(cluster.view(2).primary, ReplicaId(1), "two are a quorum");
+    cluster.stalled.clear();
+    cluster.settle();
+    assert_eq!(cluster.view(2).view, 1);
+}
+
+/// A session that a new primary never heard of ends too, and whoever asks with one that is gone is told.
+#[test]
+fn leases_go_on_with_the_next_primary() {
+    let mut cluster = ready();
+    let session = cluster.session;
+    assert_eq!(cluster.hand_over(1), None);
+    cluster.pass(Duration::from_millis(100));
+    assert_eq!(cluster.primary(), Some(1));
+    let told = |cluster: &Cluster, of: u64| {
+        let evicts =
+            |frame: &&Frame| frame.header.command() == Command::Eviction && frame.header.a.get() == of;
+        cluster.to_edge.iter().filter(evicts).count()
+    };
+    // Nothing was committed in its view yet.
+    cluster.session = session + 999;
+    cluster.ping();
+    assert_eq!((told(&cluster, session), told(&cluster, session + 999)), (0, 1));
+    cluster.pass(Duration::from_secs(8));
+    assert_eq!(told(&cluster, session), 1);
+}
+
+/// Who was deposed keeps nothing of what it was asked for as primary.
+#[test]
+fn what_waited_for_a_primary_is_gone_with_its_view() {
+    let mut cluster = ready();
+    for other in [1, 2] {
+        cluster.cut.extend([(replica(0), replica(other)), (replica(other), replica(0))]);
+    }
+    let mut query = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
+    query.header.flags = 1.into();
+    query.seal(Address::Edge(EDGE), replica(0), 1, 7_000);
+    cluster.deliver(Address::Edge(EDGE), replica(0), query);
+    assert_eq!(cluster.publish(1), None);
+    let waits = |cluster: &Cluster| {
+        let of =
+            ["requests that wait", "requests in flight", "entries in flight", "leases", "reads that wait"];
+        let loads = cluster.replica(0).loads();
+        of.map(|what| loads.iter().find(|load| load.what == what).expect("there is one").holds)
+    };
+    assert_eq!(waits(&cluster), [0, 1, 1, 1, 1]);
+    cluster.pass(Duration::from_secs(1));
+    assert!(cluster.primary().is_some_and(|primary| primary != 0));
+    cluster.cut.clear();
+    cluster.pass(Duration::from_secs(1));
+    assert_eq!((cluster.statuses(), waits(&cluster)), (vec![Status::Normal; 3], [0; 5]));
+}
+
+/// Whoever hears of a newer view asks its primary first.
+#[test]
+fn a_newer_view_is_asked_for_at_its_primary_first() {
+    for (view, primary) in [(3, 3), (4, 4), (7, 2)] {
+        let mut cluster = Cluster::new(5);
+        cluster.pass(Duration::from_millis(200));
+        cluster.forge(0, 1, Command::Commit, |frame| frame.header.view = view.into());
+        let asked: Vec<Address> = cluster
+            .collect()
+            .into_iter()
+            .filter(|(_, _, frame)| frame.header.command() == Command::RequestStartView)
+            .map(|(_, to, _)| to)
+            .collect();
+        assert_eq!(asked, [replica(primary)], "view {view}");
+    }
+}
+
+/// What somebody sends who was asked says that it has the entry. That it leads, heartbeats and its own prepares say alone.
+#[test]
+fn h18_an_answer_is_no_sign_of_life_of_a_primary() {
+    let mut cluster = ready();
+    cluster.publish(1).expect("acknowledged");
+    let op = cluster.view(0).op;
+    cluster.forge(2, 0, Command::RequestPrepare, |frame| {
+        (frame.header.op, frame.header.flags) = (op.into(), 1.into());
+    });
+    let mut answers = cluster.collect();
+    answers.retain(|(_, _, frame)| frame.header.command() == Command::Prepare);
+    assert_eq!(answers.len(), 1);
+    let (from, to, answer) = answers.remove(0);
+    cluster.lost = vec![Command::Commit, Command::StartViewChange];
+    for _ in 0..40 {
+        cluster.pass(Duration::from_millis(10));
+        cluster.deliver(from, to, answer.clone());
+    }
+    assert!(cluster.replica(2).marks().has(Mark::AskPrimarySilent));
+}
+
+/// Else the next one who misses its primary for a moment would make a quorum with it.
+#[test]
+fn h17_who_hears_its_primary_again_asks_for_no_other_any_more() {
+    let mut cluster = ready();
+    cluster.cut.push((replica(0), replica(2)));
+    cluster.pass(Duration::from_millis(400));
+    assert!(cluster.replica(2).marks().has(Mark::AskPrimarySilent));
+    cluster.cut.clear();
+    cluster.pass(Duration::from_millis(30));
+    let mut asked = 0;
+    watch(&mut cluster, Duration::from_millis(600), |_, _, frame| {
+        asked += usize::from(frame.header.command() == Command::StartViewChange);
+    });
+    assert_eq!((asked, cluster.view(0).view), (0, 0));
+}
+
+/// Of a view that it has not seen nobody says how it began.
+#[test]
+fn who_is_asked_how_a_view_began_says_it_of_its_own_unless_that_is_an_older_one() {
+    let mut cluster = ready();
+    assert_eq!(cluster.hand_over(1), None);
+    cluster.pass(Duration::from_millis(50));
+    for (wanted, answers) in [(0_u64, 1), (1, 1), (2, 0)] {
+        cluster.forge(2, 1, Command::RequestStartView, |frame| frame.header.op = wanted.into());
+        let said = cluster.collect();
+        let said = said.iter().filter(|(_, _, frame)| frame.header.command() == Command::StartView);
+        assert_eq!(said.count(), answers, "of view {wanted}");
+    }
+}
+
+/// A change has to wait until an entry of this view is committed. If one is under way, none is made for it.
+#[test]
+fn h57_a_change_waits_for_what_is_in_flight_and_for_nothing_else() {
+    for in_flight in [true, false] {
+        let mut cluster = ready();
+        assert_eq!(cluster.hand_over(1), None);
+        cluster.pass(Duration::from_millis(150));
+        let head = cluster.view(1).op;
+        cluster.log_held = vec![0, 2];
+        if in_flight {
+            assert_eq!(cluster.publish(1), None);
+        }
+        let change = Change::Standby { id: ReplicaId(3), address: Vec::new() };
+        assert_eq!(cluster.change_once(&change), Some(ErrorCode::PrimaryNotSettled));
+        assert_eq!(cluster.view(1).op, head + 1, "in flight: {in_flight}");
+    }
+}
+
+/// Who has no state serves no reads, and says so; its requests go on to who leads.
+#[test]
+fn h36_an_edge_hears_of_a_replica_that_it_has_lost_its_state() {
+    let mut cluster = crate::storage::disk_faults::ready(3, 40);
+    let is_normal = |cluster: &mut Cluster, at: usize| {
+        let mut frame =
+            Frame { header: FrameHeader::new(Command::PingClient, CLUSTER, SHARD), payload: None };
+        cluster.counter += 1;
+        frame.seal(Address::Edge(EDGE), replica(at), 1, cluster.counter);
+        cluster.to_edge.clear();
+        cluster.deliver(Address::Edge(EDGE), replica(at), frame);
+        cluster.settle();
+        let pong = cluster.to_edge.iter().find(|frame| frame.header.command() == Command::PongClient);
+        pong.expect("an answer").header.flags.get() & 1 == 1
+    };
+    cluster.crash(2);
+    let root = cluster.root_of(2);
+    cluster.outside[2].disk[root + 40] ^= 1;
+    cluster.lost = vec![Command::Block];
+    cluster.start(2);
+    cluster.pass(Duration::from_millis(200));
+    assert_eq!((cluster.view(2).status, cluster.view(2).state_lost), (Status::Normal, true));
+    assert!(!is_normal(&mut cluster, 2) && is_normal(&mut cluster, 1));
+    cluster.to_edge.clear();
+    let mut follow = Frame { header: FrameHeader::new(Command::Follow, CLUSTER, SHARD), payload: None };
+    follow.seal(Address::Edge(EDGE), replica(2), 1, 900_000);
+    cluster.deliver(Address::Edge(EDGE), replica(2), follow);
+    cluster.settle();
+    assert!(cluster.to_edge.is_empty(), "nor does it say what is committed");
+    cluster.lost.clear();
+    cluster.pass(Duration::from_secs(1));
+    assert!(is_normal(&mut cluster, 2));
+}
+
+/// It is not for want of room that a primary without the others gets no further.
+#[test]
+fn h35_who_is_alone_with_a_full_disk_waits_for_the_others_and_not_for_room() {
+    let mut cluster = ready();
+    (cluster.full, cluster.full_takes_nothing) = (vec![0], true);
+    for other in [1, 2] {
+        cluster.cut.extend([(replica(0), replica(other)), (replica(other), replica(0))]);
+    }
+    assert_eq!(cluster.publish(1), None);
+    cluster.pass(Duration::from_millis(900));
+    let waits = cluster.replica(0).waits_for();
+    assert!(waits.contains("for a quorum of op") && !waits.contains("room on the disks"), "{waits}");
+}
+
+/// What a replica asked for once, and wants no more, is no vote for whoever asks much later.
+#[test]
+fn h17_an_old_vote_makes_no_quorum_with_a_new_one() {
+    let mut cluster = ready();
+    for (who, time) in [(2, 400), (1, 400)] {
+        cluster.cut.push((replica(0), replica(who)));
+        cluster.pass(Duration::from_millis(time));
+        assert!(cluster.replica(who).marks().has(Mark::AskPrimarySilent));
+        cluster.cut.clear();
+        cluster.pass(Duration::from_secs(2));
+        assert_eq!((cluster.statuses(), cluster.view(1).view), (vec![Status::Normal; 3], 0), "{who} asked");
+    }
+}
+
+/// The word to the one who is to lead got lost: it is said again long before the hand-over is given up.
+#[test]
+fn h58_who_is_to_lead_is_told_again() {
+    let mut cluster = ready();
+    assert_eq!(cluster.hand_over(1), None);
+    cluster.wire.retain(|(_, to, _)| *to != replica(1));
+    cluster.pass(Duration::from_millis(70));
+    assert_eq!(cluster.primary(), Some(1));
+}
+
+/// Nothing was committed for long, as nobody said anything. That is no reason to give up the first entry at once.
+#[test]
+fn h19_an_entry_has_its_time_however_long_nothing_was_said() {
+    let mut cluster = ready();
+    cluster.pass(Duration::from_secs(4));
+    cluster.log_held = vec![1, 2];
+    assert_eq!(cluster.publish(1), None);
+    cluster.pass(Duration::from_millis(300));
+    cluster.log_held.clear();
+    cluster.settle();
+    assert_eq!((cluster.view(0).view, cluster.replica(0).abdications().iter().sum::<u64>()), (0, 0));
+    assert_eq!(cluster.view(0).commit, cluster.view(0).op);
+}
+
+/// The others have a log of one entry that everybody begins with.
+#[test]
+fn a_shard_to_which_nobody_wrote_anything_changes_its_primary_too() {
+    let mut cluster = Cluster::new(3);
+    cluster.pass(Duration::from_millis(200));
+    cluster.crash(0);
+    cluster.pass(Duration::from_millis(600));
+    assert_eq!((cluster.primary(), cluster.view(1).op), (Some(1), 0));
+}
+
+/// Of five, of whom two have to have an entry, two may begin alone.
+#[test]
+fn as_many_clocks_do_for_the_first_entry_as_have_to_have_it() {
+    let mut cluster = Cluster::with_copies(5, 2);
+    for away in 2..5 {
+        cluster.cut.extend([(replica(away), replica(0)), (replica(0), replica(away))]);
+    }
+    let mut cluster = cluster.formatted_anew();
+    cluster.pass(Duration::from_millis(150));
+    cluster.register();
+    assert_eq!(cluster.view(0).commit, 1);
+}
+
+/// Where clocks agree no more, time goes on from the last entry at the pace of whoever leads, also if that is another one.
+#[test]
+fn h60_the_next_primary_takes_time_on_from_where_the_last_one_was() {
+    let mut cluster = ready();
+    cluster.clocks = vec![(1, -400_000), (2, 400_000)];
+    cluster.pass(Duration::from_secs(12));
+    cluster.register();
+    let before = cluster.publish(1).expect("served").time;
+    cluster.pass(Duration::from_secs(2));
+    assert_eq!(cluster.hand_over(2), None);
+    cluster.pass(Duration::from_millis(50));
+    let after = cluster.publish(2).expect("served").time;
+    assert!((2_000_000_000..2_200_000_000).contains(&(after - before)), "{} ns", after - before);
+}
+
+#[test]
+fn how_many_voters_are_heard_counts_who_says_it() {
+    let mut cluster = ready();
+    let heard = |cluster: &Cluster| cluster.replica(0).quorum_heard(Duration::from_millis(300));
+    assert_eq!(heard(&cluster), (3, 2));
+    cluster.crash(2);
+    cluster.pass(Duration::from_millis(400));
+    assert_eq!(heard(&cluster), (2, 2));
+}

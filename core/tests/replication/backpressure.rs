@@ -1,0 +1,277 @@
+//! Room in the log beside checkpoints (`core/src/vsr/log/backpressure.rs`): entries wait for the work of checkpoints a little at a time,
+//! not all at once at the end; and for no work that stands still, nor for that of fewer than a quorum needs.
+
+use std::time::Duration;
+
+use tigerchat_core::io::DiskOp;
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader, RequestKind};
+use tigerchat_core::wire::frame::Command;
+
+use crate::support::cluster::{Cluster, say};
+use zerocopy::IntoBytes as _;
+
+const SLOTS: u32 = 64;
+const INTERVAL: u64 = 32;
+
+/// What lies in the grid: blocks of a checkpoint.
+fn is_block(cluster: &Cluster, op: &DiskOp) -> bool {
+    matches!(op, DiskOp::Write { offset, .. } if *offset >= cluster.config.layout.hot_size())
+}
+
+/// Does everything that is to be done at this moment, but for blocks of those replicas.
+fn settle_but_blocks(cluster: &mut Cluster, of: &[usize]) {
+    loop {
+        let mut idle = true;
+        for at in 0..cluster.nodes.len() {
+            while let Some(nth) = cluster.outside[at]
+                .submitted
+                .iter()
+                .position(|op| !of.contains(&at) || !is_block(cluster, op))
+            {
+                idle = false;
+                let op = cluster.outside[at].submitted.remove(nth);
+                let event = cluster.complete(at, op);
+                cluster.turn(at, Some(event));
+            }
+            let sent: Vec<_> = cluster.outside[at].sent.drain(..).collect();
+            cluster.wire.extend(sent);
+        }
+        while let Some((from, to, frame)) = cluster.wire.pop_front() {
+            idle = false;
+            cluster.deliver(from, to, frame);
+        }
+        if idle {
+            return;
+        }
+    }
+}
+
+/// Asks for one more entry; says how far the log goes then.
+fn prepare_one(cluster: &mut Cluster, slow: &[usize]) -> u64 {
+    let number = cluster.view(0).op + 1;
+    let (key, body) = (cluster.key(number), "long ".repeat(190));
+    let mut bytes = Vec::new();
+    say(key, &body).encode(&mut bytes).unwrap();
+    cluster.number += 1;
+    cluster.post_request(RequestKind::Commands, &bytes);
+    settle_but_blocks(cluster, slow);
+    cluster.view(0).op
+}
+
+/// A shard whose first checkpoint is about to be made: one op more, and the work begins.
+fn about_to_work(replicas: u8) -> Cluster {
+    let mut cluster = Cluster::with_slots(replicas, SLOTS);
+    cluster.register();
+    cluster.open_room();
+    while cluster.view(0).op < INTERVAL {
+        prepare_one(&mut cluster, &[]);
+    }
+    cluster
+}
+
+/// No commit waits for a checkpoint's blocks: they are made when all that a turn has to say and to write is on its way.
+#[test]
+fn what_a_turn_says_leaves_before_blocks_are_made() {
+    let mut cluster = about_to_work(1);
+    let mut made = 0;
+    for number in 0..INTERVAL / 2 {
+        let mut bytes = Vec::new();
+        say(cluster.key(number), "short").encode(&mut bytes).unwrap();
+        cluster.number += 1;
+        cluster.post_request(RequestKind::Commands, &bytes);
+        let frames = cluster.collect();
+        frames.into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
+        loop {
+            let before = cluster.outside[0].submitted.len().saturating_sub(1);
+            if !cluster.complete_one(0) {
+                break;
+            }
+            let ops = &cluster.outside[0].submitted;
+            let (said, worked) = ops[before..].split_at(cluster.outside[0].left.unwrap() - before);
+            let blocks = |ops: &[DiskOp]| ops.iter().filter(|op| is_block(&cluster, op)).count();
+            assert_eq!(blocks(said), 0, "blocks before what op {} had to say", cluster.view(0).commit);
+            made += blocks(worked);
+        }
+    }
+    assert!(made > 8, "{made} blocks were made");
+}
+
+/// Goes on until no entry is made any more; the requests that wait are as many as the window has room for.
+fn until_held(cluster: &mut Cluster, slow: &[usize]) -> u64 {
+    for _ in 0..INTERVAL {
+        let before = cluster.view(0).op;
+        if prepare_one(cluster, slow) == before {
+            return before;
+        }
+    }
+    panic!("entries were never held: {:?}", cluster.view(0));
+}
+
+#[test]
+fn entries_wait_for_the_work_and_go_on_with_each_part_of_it() {
+    let mut cluster = about_to_work(1);
+    let mut head = until_held(&mut cluster, &[0]);
+    let wall = 2 * INTERVAL;
+    assert!((INTERVAL + INTERVAL / 4..wall).contains(&head), "held at {head}, before the wall {wall}");
+    assert!(cluster.replica(0).marks().has(Mark::EntriesHeld));
+    let mut steps = 0;
+    while cluster.view(0).checkpoint == 0 {
+        // Some of its blocks are written: room for what waits, and for a little more.
+        for _ in 0..2 {
+            cluster.complete_one(0);
+        }
+        settle_but_blocks(&mut cluster, &[0]);
+        let now = cluster.view(0).op;
+        assert!(now >= head && now <= head + INTERVAL / 2, "{head}, then {now}");
+        steps += usize::from(now > head);
+        head = now;
+        cluster.only_time(Duration::from_millis(30));
+    }
+    assert!(steps > 0, "it went on while the work did");
+}
+
+#[test]
+fn work_that_stands_still_is_waited_for_no_longer() {
+    let mut cluster = about_to_work(1);
+    let head = until_held(&mut cluster, &[0]);
+    cluster.only_time(Duration::from_millis(300));
+    settle_but_blocks(&mut cluster, &[0]);
+    assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
+    assert_eq!(cluster.view(0).checkpoint, 0);
+}
+
+#[test]
+fn one_slow_backup_holds_nobody_and_two_do() {
+    let mut cluster = about_to_work(3);
+    for _ in 0..INTERVAL - 4 {
+        prepare_one(&mut cluster, &[2]);
+    }
+    assert!(!cluster.replica(0).marks().has(Mark::EntriesHeld), "a quorum has room");
+    let mut cluster = about_to_work(3);
+    let head = until_held(&mut cluster, &[1, 2]);
+    assert!(cluster.replica(0).marks().has(Mark::EntriesHeld));
+    assert!(head < 2 * INTERVAL, "{head}");
+    // One of them goes on, says so by itself, and that is a quorum.
+    settle_but_blocks(&mut cluster, &[2]);
+    cluster.only_time(Duration::from_millis(30));
+    settle_but_blocks(&mut cluster, &[2]);
+    assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
+}
+
+/// That there is room again is said once; if it gets lost, entries wait a moment and no longer.
+#[test]
+fn room_of_which_the_word_got_lost_holds_nobody_for_long() {
+    let mut cluster = about_to_work(3);
+    let head = until_held(&mut cluster, &[1, 2]);
+    for at in [1, 2] {
+        while cluster.complete_one(at) {}
+        cluster.outside[at].sent.clear();
+    }
+    settle_but_blocks(&mut cluster, &[]);
+    assert_eq!(cluster.view(0).op, head, "nobody said anything");
+    cluster.only_time(Duration::from_millis(300));
+    settle_but_blocks(&mut cluster, &[]);
+    assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
+}
+
+/// What a peer says of its checkpoint is a number like any other.
+#[test]
+fn h49_a_peer_that_claims_any_checkpoint_stops_nothing() {
+    let mut cluster = Cluster::new(3).with_room();
+    // What they had room for counts no more; what follows is all that is known of them.
+    cluster.only_time(Duration::from_millis(300));
+    cluster.collect();
+    for peer in [1, 2] {
+        cluster.forge(peer, 0, Command::Ping, |frame| {
+            (frame.header.flags, frame.header.a) = (1.into(), u64::MAX.into());
+        });
+    }
+    assert_eq!(cluster.publish(1).expect("acknowledged").seq, 1);
+}
+
+/// An entry's header comes without its entry, and says of itself what its sender likes.
+#[test]
+fn h49_a_peer_whose_headers_count_as_far_as_numbers_go_stops_nothing() {
+    let mut cluster = Cluster::new(3).with_room();
+    let pool = cluster.outside[0].pool.clone();
+    let payload = |bytes: &[u8]| {
+        let mut draft = pool.draft(bytes.len()).expect("pool");
+        draft.extend(bytes).unwrap();
+        Some(draft.seal())
+    };
+    let mut header = cluster.replica(0).header(1).expect("in the log");
+    header.op = u64::MAX.into();
+    let headers = [header.as_bytes(), header.as_bytes()].concat();
+    let suffix = [&[0; 32], &headers[..]].concat();
+    cluster.forge(1, 0, Command::Headers, |frame| frame.payload = payload(&headers));
+    for (from, to, command) in [(0, 1, Command::DoViewChange), (1, 2, Command::StartView)] {
+        cluster.forge(from, to, command, |frame| {
+            (frame.header.view, frame.payload) = (1.into(), payload(&suffix));
+        });
+    }
+    assert_eq!((0..3).map(|at| cluster.view(at).view).max(), Some(0));
+    assert_eq!(cluster.publish(1).expect("acknowledged").seq, 1);
+}
+
+/// An entry that is dated at the end of all time would leave none for what follows it.
+#[test]
+fn h49_a_peer_that_dates_entries_as_late_as_numbers_go_stops_nothing() {
+    let mut cluster = Cluster::new(3).with_room();
+    cluster.pass(Duration::from_millis(50));
+    let head = cluster.view(1).op;
+    let last = cluster.replica(0).header(head).expect("in the log");
+    let (op, parent, size) = ((head + 1).into(), last.digest(), u32::try_from(ENTRY_HEADER).unwrap().into());
+    let late = EntryHeader { op, parent, size, body: Digest::of(&[]), timestamp: u64::MAX.into(), ..last };
+    let pool = cluster.outside[0].pool.clone();
+    let payload = |parts: &[&[u8]]| {
+        let mut draft = pool.draft(1024).expect("pool");
+        parts.iter().for_each(|part| draft.extend(part).unwrap());
+        Some(draft.seal())
+    };
+    cluster.forge(0, 1, Command::Prepare, |frame| {
+        (frame.header.op, frame.header.flags, frame.payload) = (op, 2.into(), payload(&[late.as_bytes()]));
+    });
+    cluster.forge(1, 2, Command::StartView, |frame| {
+        (frame.header.view, frame.header.op) = (1.into(), op);
+        frame.payload = payload(&[&[0; 32], late.as_bytes(), last.as_bytes()]);
+    });
+    cluster.settle();
+    assert_eq!([1, 2].map(|at| (cluster.view(at).op, cluster.view(at).view)), [(head, 0); 2]);
+    cluster.crash(0);
+    cluster.pass(Duration::from_secs(3));
+    cluster.register();
+    assert_eq!(cluster.publish(1).expect("acknowledged").seq, 1);
+}
+
+/// What a merge of many runs reads as it begins is spread over ops, like what it writes.
+#[test]
+fn no_op_waits_for_all_that_a_merge_reads() {
+    const RUNS: u32 = 8;
+    let mut cluster = Cluster::with_slots(1, 512);
+    (cluster.config.layout.blocks_max, cluster.config.limits.fan_out) = (8_192, RUNS);
+    let mut cluster = cluster.formatted_anew().with_room();
+    let (body, mut reads) = ("long ".repeat(100), Vec::new());
+    for number in 1..u64::from(RUNS + 2) * 256 {
+        let mut command = Vec::new();
+        say(cluster.key(number), &body).encode(&mut command).unwrap();
+        cluster.number += 1;
+        cluster.post_request(RequestKind::Commands, &command);
+        let (from, to, request) = cluster.wire.pop_back().expect("posted");
+        cluster.deliver(from, to, request);
+        let mut count = 0;
+        while let Some(op) = cluster.outside[0].submitted.first() {
+            count += u32::from(matches!(op, DiskOp::Read { .. }));
+            cluster.complete_one(0);
+        }
+        reads.push(count);
+        // Of one millisecond only so many keys are remembered.
+        cluster.now.wall.0 += 100_000;
+        cluster.settle();
+        cluster.to_edge.clear();
+    }
+    reads.retain(|count| *count > 0);
+    assert!(reads.iter().sum::<u32>() >= 3 * RUNS, "{reads:?}");
+    assert!(reads[0] <= 4 && reads[1..].iter().all(|count| *count <= 2), "{reads:?}");
+    assert!(!cluster.replica(0).marks().has(Mark::CheckpointAwaited), "nobody waited");
+}

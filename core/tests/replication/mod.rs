@@ -1,0 +1,17 @@
+//! Tests of the normal case, view changes and log repair.
+
+mod abdication;
+mod backpressure;
+mod failure_detection;
+mod guarantees;
+mod hazards;
+mod leader_transfer;
+mod log_repair;
+mod log_state;
+mod normal;
+mod overload;
+mod partitions;
+mod pool_exhaustion;
+mod replay;
+mod stages;
+mod timestamps;

@@ -1,0 +1,292 @@
+//! What is promised of a replica that is asked for more than it can do: every queue stays within its bound (I21), and
+//! whoever found no room is served when it asks again.
+
+use std::time::Duration;
+
+use crate::support::cluster::{CLUSTER, Cluster, SHARD, replica, say};
+use tigerchat_core::io::Event;
+use tigerchat_core::pool::Pool;
+use tigerchat_core::types::{Address, EdgeId, TenantId};
+use tigerchat_core::vsr::edges::sessions::NO_ROOM;
+use tigerchat_core::vsr::replica::{Ignored, pool_classes};
+use tigerchat_core::wire::chat::{Command as ChatCommand, OUTCOME};
+use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+use zerocopy::IntoBytes as _;
+
+/// Edges beside that of the cluster, each with its session and window.
+struct Edges {
+    cluster: Cluster,
+    pool: Pool,
+    frames: u64,
+}
+
+impl Edges {
+    fn new() -> Self {
+        let cluster = Cluster::new(3);
+        let pool = Pool::new(&pool_classes(&cluster.config, 8));
+        Self { cluster, pool, frames: 0 }
+    }
+
+    /// Brings a request before the primary; what it sends thereupon stays on the wire.
+    fn ask(&mut self, edge: u64, session: u64, number: u64, commands: &[u8]) {
+        let kind = if session == 0 { RequestKind::Register } else { RequestKind::Commands };
+        let request = RequestHeader {
+            client: edge.into(),
+            session: session.into(),
+            number: number.into(),
+            size: u32::try_from(commands.len()).unwrap().into(),
+            kind: (kind as u32).into(),
+            digest: RequestHeader::digest_of(commands).into(),
+        };
+        let mut draft = self.pool.draft(REQUEST_HEADER + commands.len()).expect("pool");
+        draft.extend(&[request.as_bytes(), commands].concat()).unwrap();
+        let header = FrameHeader::new(Command::Request, CLUSTER, SHARD);
+        let mut frame = Frame { header, payload: Some(draft.seal()) };
+        self.frames += 1;
+        let from = Address::Edge(EdgeId(edge));
+        frame.seal(from, replica(0), 1, self.frames);
+        self.cluster.deliver(from, replica(0), frame);
+    }
+
+    fn publish(&mut self, edge: u64, session: u64, number: u64) {
+        let (key, body) = (self.cluster.key(edge * 100 + number), "x".repeat(300));
+        let mut commands = Vec::new();
+        say(key, &body).encode(&mut commands).unwrap();
+        self.ask(edge, session, number, &commands);
+    }
+
+    /// The requests that wait and those in flight, and how many of both there may be.
+    fn requests(&self) -> (usize, usize) {
+        let [waiting, flying, ..] = self.cluster.replica(0).loads();
+        assert_eq!((waiting.what, flying.what), ("requests that wait", "requests in flight"));
+        assert_eq!(waiting.limit, flying.limit);
+        (waiting.holds + flying.holds, flying.limit)
+    }
+
+    fn refused(&self) -> u64 {
+        self.cluster.replica(0).ignored()[Ignored::NoRoom as usize]
+    }
+
+    /// A backup acknowledges the log of replica 0 up to an op, and what follows from that is lost.
+    fn acknowledge(&mut self, op: u64) {
+        while self.cluster.complete_one(0) {}
+        let half = self.cluster.replica(0).header(op).expect("known").digest().half();
+        let view = self.cluster.view(0).view;
+        self.cluster.forge(1, 0, Command::PrepareOk, |frame| {
+            (frame.header.view, frame.header.op) = (view.into(), op.into());
+            frame.header.a = u64::try_from(half & u128::from(u64::MAX)).unwrap().into();
+            frame.header.b = u64::try_from(half >> 64).unwrap().into();
+        });
+        self.cluster.collect();
+    }
+}
+
+/// A session that is evicted leaves its requests behind in flight. There is no room for all of its successor's beside
+/// them; as soon as they are executed there is.
+#[test]
+fn requests_in_flight_stay_within_the_windows_of_all_sessions_also_when_one_is_evicted() {
+    let mut edges = Edges::new();
+    edges.cluster.pass(Duration::from_secs(5));
+    let (sessions, window) =
+        (u64::from(edges.cluster.config.sessions), u64::from(edges.cluster.config.window));
+    let limit = usize::try_from(sessions * window).unwrap();
+    let known: Vec<(u64, u64)> = (1..=sessions)
+        .map(|edge| {
+            edges.ask(edge, 0, 0, &[]);
+            edges.cluster.settle();
+            (edge, edges.cluster.view(0).commit)
+        })
+        .collect();
+    let before = edges.cluster.view(0).commit;
+    // One edge more, as another one's process ends, and behind its register all that the others may ask for.
+    let newcomer = sessions + 1;
+    edges.cluster.turn(0, Some(Event::PeerReset(Address::Edge(EdgeId(1)))));
+    edges.ask(newcomer, 0, 0, &[]);
+    for number in 1..=window {
+        for (edge, session) in &known {
+            edges.publish(*edge, *session, number);
+            edges.cluster.collect();
+        }
+    }
+    assert_eq!(
+        (edges.requests(), edges.refused()),
+        ((limit, limit), 1),
+        "the register takes the room of one"
+    );
+    edges.acknowledge(before + 1);
+    assert_eq!((edges.cluster.view(0).commit, edges.requests()), (before + 1, (limit - 1, limit)));
+    for number in 1..=window {
+        edges.publish(newcomer, before + 1, number);
+        edges.cluster.collect();
+        assert_eq!(edges.requests(), (limit, limit), "number {number}");
+    }
+    assert_eq!(edges.refused(), 2, "after the second none is the next one");
+    let head = edges.cluster.view(0).op;
+    edges.acknowledge(head);
+    for number in 1..=window {
+        edges.publish(newcomer, before + 1, number);
+        edges.cluster.collect();
+    }
+    edges.acknowledge(head + 1);
+    let head = edges.cluster.view(0).op;
+    edges.acknowledge(head);
+    assert_eq!((edges.requests(), edges.refused()), ((0, limit), 2), "nobody is refused twice");
+}
+
+/// A backup that has fallen behind hears new entries all the time. What it lacks comes in any order, and is kept before them.
+#[test]
+fn h20_what_is_new_does_not_crowd_out_what_is_missing() {
+    let mut cluster = Cluster::with_slots(3, 64);
+    cluster.pass(Duration::from_millis(150));
+    cluster.register();
+    cluster.open_room();
+    cluster.pass(Duration::from_millis(100));
+    let head = cluster.view(2).op;
+    (cluster.cut, cluster.missed) =
+        (vec![(replica(0), replica(2)), (replica(1), replica(2))], Some(Vec::new()));
+    (1..=20).for_each(|number| assert!(cluster.publish(number).is_some()));
+    cluster.cut.clear();
+    let prepares = cluster.missed.take().expect("wanted");
+    let of = |op: u64| {
+        let is_it =
+            |frame: &&Frame| frame.header.command() == Command::Prepare && frame.header.op.get() == op;
+        prepares.iter().find(is_it).expect("it was sent").clone()
+    };
+    let new = head + 10..=head + 20;
+    let missing = [head + 3, head + 2, head + 2, head + 4, head + 1];
+    for op in new.chain(missing) {
+        cluster.deliver(replica(0), replica(2), of(op));
+    }
+    assert_eq!(cluster.view(2).op, head + 4);
+}
+
+/// Who does not lead says who does, rather than nothing.
+#[test]
+fn a_read_for_the_primary_that_comes_to_another_is_answered_with_who_leads() {
+    let mut cluster = Cluster::new(3);
+    cluster.pass(Duration::from_millis(150));
+    cluster.to_edge.clear();
+    let (from, to) = (Address::Edge(EdgeId(5)), replica(1));
+    let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
+    frame.header.flags = tigerchat_core::vsr::LINEARIZABLE.into();
+    cluster.counter += 1;
+    frame.seal(from, to, 1, cluster.counter);
+    cluster.deliver(from, to, frame);
+    cluster.settle();
+    let said: Vec<_> =
+        cluster.to_edge.iter().map(|frame| (frame.header.command(), frame.header.a.get())).collect();
+    assert_eq!(said, [(Command::PongClient, 0)]);
+}
+
+/// Who asks for a block waits for it, or for word that it is not there: which one, the answer says.
+#[test]
+fn a_block_that_is_not_here_is_said_to_be_gone_by_its_name() {
+    let mut cluster = crate::storage::disk_faults::ready(3, 20);
+    cluster.pass(Duration::from_millis(150));
+    cluster.collect();
+    let checkpoint = cluster.view(0).checkpoint;
+    assert!(checkpoint > 0);
+    let name = [&5_u64.to_le_bytes()[..], &[7; 32]].concat();
+    let mut names = cluster.outside[1].pool.draft(name.len()).expect("a buffer");
+    names.extend(&name).expect("it fits");
+    cluster.forge(1, 0, Command::RequestBlocks, |frame| frame.payload = Some(names.seal()));
+    while cluster.complete_one(0) {}
+    let said = cluster.collect();
+    let gone = said.iter().find(|(_, _, frame)| frame.header.command() == Command::Block).expect("an answer");
+    assert_eq!((gone.1, gone.2.header.flags.get(), gone.2.body()), (replica(1), 1, &name[..]));
+    assert_eq!(
+        gone.2.header.op.get(),
+        checkpoint,
+        "where a newer checkpoint took its place, that is the one to ask for"
+    );
+}
+
+/// Beside all others that are heard there is no room for a newcomer, until one of them has been silent for half of its lease.
+#[test]
+fn h45_a_session_makes_room_once_its_edge_was_silent_for_half_a_lease() {
+    let mut edges = Edges::new();
+    edges.cluster.pass(Duration::from_millis(150));
+    for edge in 1..=edges.cluster.config.sessions {
+        edges.ask(edge.into(), 0, 0, &[]);
+        edges.cluster.settle();
+    }
+    let has_one = |edges: &Edges| edges.cluster.replica(0).sessions().of_client(99).is_some();
+    for (ms, room) in [(2_499, false), (1, true)] {
+        edges.cluster.pass(Duration::from_millis(ms));
+        edges.ask(99, 0, 0, &[]);
+        edges.cluster.settle();
+        assert_eq!(has_one(&edges), room);
+    }
+}
+
+/// There is room for one more, and two come at once: whose register is executed last hears that there is none.
+#[test]
+fn h45_who_finds_no_room_any_more_when_its_register_is_executed_is_told() {
+    let mut edges = Edges::new();
+    edges.cluster.pass(Duration::from_millis(150));
+    let sessions = u64::from(edges.cluster.config.sessions);
+    for edge in 1..sessions {
+        edges.ask(edge, 0, 0, &[]);
+        edges.cluster.settle();
+    }
+    edges.cluster.to_edge.clear();
+    edges.ask(sessions, 0, 0, &[]);
+    edges.ask(sessions + 1, 0, 0, &[]);
+    edges.cluster.settle();
+    let told: Vec<_> = edges
+        .cluster
+        .to_edge
+        .iter()
+        .map(|frame| (frame.header.command(), frame.header.flags.get()))
+        .collect();
+    assert_eq!(told, [(Command::Reply, 0), (Command::Eviction, NO_ROOM)]);
+}
+
+/// A request of many small commands fits into an entry, and what would be answered to it into no reply.
+#[test]
+fn h49_a_request_is_refused_whose_reply_would_be_too_long() {
+    let mut cluster = Cluster::new(3).with_room();
+    let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
+    let most = cluster.config.layout.entry_max() / OUTCOME;
+    let head = cluster.view(0).op;
+    assert_eq!(cluster.request(&vec![open; most + 1]), None);
+    assert_eq!(cluster.view(0).op, head);
+    assert_eq!(cluster.replica(0).ignored()[Ignored::Malformed as usize], 1);
+    cluster.number -= 1;
+    assert_eq!(cluster.request(&vec![open; most]).map(|outcomes| outcomes.len()), Some(most));
+}
+
+/// Of all that peers ask for at once so much is read, and no more: the others ask again.
+#[test]
+fn h55_peers_that_ask_for_many_blocks_take_no_more_buffers_than_there_are_for_them() {
+    let mut cluster = crate::storage::disk_faults::ready(3, 20);
+    cluster.collect();
+    for first in (1..=40_u64).step_by(8) {
+        let names = (first..first + 8).flat_map(|address| [&address.to_le_bytes()[..], &[7; 32]].concat());
+        let names: Vec<u8> = names.collect();
+        let mut draft = cluster.outside[1].pool.draft(names.len()).expect("a buffer");
+        draft.extend(&names).expect("it fits");
+        cluster.forge(1, 0, Command::RequestBlocks, |frame| frame.payload = Some(draft.seal()));
+    }
+    let of_blocks =
+        cluster.replica(0).loads().into_iter().find(|load| load.what == "blocks being read for peers");
+    let of_blocks = of_blocks.expect("it is one of them");
+    assert_eq!(of_blocks.holds, of_blocks.limit);
+}
+
+/// Blocks can't be written for now, the log has room, and nobody waits for anything.
+#[test]
+fn h35_disks_that_refuse_what_nobody_waits_for_are_no_reason_to_refuse_anybody() {
+    let mut cluster = crate::storage::disk_faults::ready(3, 1);
+    cluster.full = vec![0, 1, 2];
+    while cluster.view(0).op < 10 {
+        assert!(cluster.publish(10 + cluster.view(0).op).is_some());
+    }
+    cluster.pass(Duration::from_millis(600));
+    assert!(cluster.replica(0).is_checkpointing(), "it gets no further");
+    cluster.to_edge.clear();
+    cluster.ping();
+    let pong = cluster.to_edge.iter().find(|frame| frame.header.command() == Command::PongClient);
+    assert_eq!(pong.expect("an answer").header.flags.get(), 1, "normal, and neither full nor alone");
+}

@@ -1,0 +1,155 @@
+//! Frames that somebody records and says again to whom they were for (H60; `docs/protocol.md`, "What is said again").
+
+use std::time::Duration;
+
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::membership::Change;
+use tigerchat_core::types::Address;
+use tigerchat_core::vsr::replica::{Ignored, Status};
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+
+const MOMENT: Duration = Duration::from_millis(150);
+const AGAIN: Duration = Duration::from_millis(50);
+
+type Said = (Address, Address, Frame);
+
+/// A shard that serves, with message 1.
+fn ready(hears_once: bool) -> Cluster {
+    let cluster = Cluster::new(3);
+    let mut cluster = if hears_once { cluster.hearing_once() } else { cluster };
+    cluster.pass(MOMENT);
+    cluster.register();
+    cluster.open_room();
+    cluster.publish(1).expect("acknowledged");
+    cluster.pass(MOMENT);
+    cluster
+}
+
+/// Says all of them again every 50 ms.
+fn say_again(cluster: &mut Cluster, said: &[Said], time: Duration) {
+    for _ in 0..time.as_millis() / AGAIN.as_millis() {
+        said.iter().for_each(|(from, to, frame)| cluster.deliver(*from, *to, frame.clone()));
+        cluster.pass(AGAIN);
+    }
+}
+
+fn restart(cluster: &mut Cluster, at: usize) {
+    cluster.crash(at);
+    cluster.start(at);
+    cluster.pass(MOMENT);
+}
+
+/// ```text
+/// replica 0 (primary)            somebody              replicas 1 and 2
+///  │─ commit ───────────────────────┼───────────────────▶│
+///  ✕                                │─ the same ────────▶│ every 50 ms: the primary is heard, and nobody takes over
+/// ```
+#[test]
+fn h60_what_a_dead_primary_said_does_not_keep_its_place() {
+    for hears_once in [true, false] {
+        let mut cluster = ready(hears_once);
+        let mut said = Vec::new();
+        while said.is_empty() {
+            cluster.only_time(Duration::from_millis(1));
+            said = cluster.collect();
+            said.retain(|(from, _, frame)| *from == replica(0) && frame.header.command() == Command::Commit);
+        }
+        assert_eq!(said.len(), 2, "both backups are told");
+        cluster.crash(0);
+        say_again(&mut cluster, &said, Duration::from_secs(2));
+        assert_eq!(cluster.primary().is_some(), hears_once);
+        if hears_once {
+            assert!(cluster.replica(1).ignored()[Ignored::SaidAgain as usize] > 30);
+            assert!(cluster.publish(2).is_some());
+        }
+    }
+}
+
+/// The users of an edge that is gone are not present for as long as somebody says its last ping again.
+#[test]
+fn h60_what_a_dead_edge_said_does_not_keep_its_session() {
+    for hears_once in [true, false] {
+        let mut cluster = ready(hears_once);
+        let (from, to) = (Address::Edge(EDGE), replica(0));
+        let mut frame =
+            Frame { header: FrameHeader::new(Command::PingClient, CLUSTER, SHARD), payload: None };
+        frame.header.a = cluster.session.into();
+        cluster.counter += 1;
+        frame.seal(from, to, 1, cluster.counter);
+        say_again(&mut cluster, &[(from, to, frame)], Duration::from_secs(7));
+        assert_eq!(cluster.replica(0).sessions().of_client(EDGE.0).is_none(), hears_once);
+    }
+}
+
+/// A standby may begin anew under its id: its processes are counted from one on again, as are their frames.
+#[test]
+fn h60_a_standby_that_begins_anew_is_heard() {
+    for starts in [1, 5] {
+        let mut cluster = ready(true);
+        let id = cluster.join();
+        assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+        (1..starts).for_each(|_| restart(&mut cluster, 3));
+        cluster.pass(Duration::from_secs(1));
+        cluster.format_to_join(3);
+        cluster.start(3);
+        cluster.pass(MOMENT);
+        assert_eq!(cluster.change(&Change::Promote { id }), None, "it acknowledges the log");
+        cluster.crash(2);
+        cluster.crash(1);
+        assert_eq!(cluster.publish(2), None, "two of four are no quorum");
+    }
+}
+
+/// An older state of a disk was started more often than its own, and was refused: its own counts as ever.
+#[test]
+fn h60_a_disk_is_heard_after_an_older_one_ran_in_its_place() {
+    let mut cluster = ready(true);
+    let older = cluster.outside[1].disk.clone();
+    assert_eq!(cluster.hand_over(2), None);
+    cluster.pass(MOMENT);
+    let newest = std::mem::replace(&mut cluster.outside[1].disk, older);
+    (0..5).for_each(|_| restart(&mut cluster, 1));
+    assert!(cluster.outside[1].stopped.is_some());
+    cluster.crash(1);
+    cluster.outside[1].disk = newest;
+    restart(&mut cluster, 1);
+    assert_eq!(cluster.view(1).status, Status::Normal);
+    cluster.crash(0);
+    assert!(cluster.publish(2).is_some(), "it makes the quorum");
+}
+
+/// A standby begins anew under its id, and has an incarnation that there was. What somebody recorded of the disk before says
+/// nothing of the new one, which has no log yet. (Found by the simulator with an older disk: seed 25205971.)
+#[test]
+fn h60_what_was_said_from_a_disk_that_is_gone_does_not_speak_for_the_next_one() {
+    let mut cluster = ready(true);
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    for number in 2..=11 {
+        cluster.publish(number).expect("acknowledged");
+    }
+    cluster.pass(Duration::from_secs(3));
+    let mut said: Vec<Said> = Vec::new();
+    while said.is_empty() {
+        cluster.only_time(Duration::from_millis(1));
+        for (from, to, frame) in cluster.collect() {
+            if (from, to, frame.header.command()) == (replica(3), replica(0), Command::Ping) {
+                said.push((from, to, frame.clone()));
+            }
+            cluster.deliver(from, to, frame);
+        }
+        cluster.settle();
+    }
+    cluster.lost = vec![Command::Prepare];
+    cluster.format_to_join(3);
+    cluster.start(3);
+    cluster.pass(Duration::from_secs(1));
+    let promote = Change::Promote { id };
+    assert_eq!(cluster.change_once(&promote), Some(ErrorCode::NotCaughtUp));
+    assert_eq!(said[0].2.header.incarnation.get(), cluster.replica(3).incarnation());
+    said.into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
+    assert_eq!(cluster.change_once(&promote), Some(ErrorCode::NotCaughtUp));
+    cluster.lost.clear();
+    assert_eq!(cluster.change(&promote), None, "it has the log by now");
+}

@@ -1,0 +1,124 @@
+//! Replicas compare their checkpoints (`core/src/vsr/checkpoint/divergence.rs`).
+
+use std::time::Duration;
+
+use crate::support::cluster::{Cluster, replica};
+use tigerchat_core::io::Fatal;
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::wire::frame::Command;
+
+const SLOTS: u32 = 16;
+
+/// All made the checkpoint of this op, and the next one will be so many ops later.
+fn ready(replicas: u8) -> (Cluster, u64) {
+    let mut cluster = Cluster::with_slots(replicas, SLOTS).with_room();
+    (1..=10).for_each(|number| assert!(cluster.publish(number).is_some()));
+    cluster.pass(Duration::from_millis(400));
+    let op = cluster.view(0).checkpoint;
+    assert!(op > 0 && (0..replicas.into()).all(|at| cluster.view(at).checkpoint == op));
+    (cluster, op)
+}
+
+/// Replica `from` says that its state after `op` is another one.
+fn differs(cluster: &mut Cluster, from: usize, op: u64, root: u128) {
+    cluster.forge(from, 2, Command::Checkpoint, |frame| {
+        frame.header.op = op.into();
+        frame.header.nonce = root.into();
+    });
+}
+
+#[test]
+fn h39_whose_state_is_another_one_than_that_of_a_majority_ends() {
+    let (mut cluster, op) = ready(3);
+    differs(&mut cluster, 0, op, 7);
+    assert_eq!(cluster.outside[2].stopped, None, "one against one: nobody knows who is right");
+    differs(&mut cluster, 1, op, 8);
+    assert_eq!(cluster.outside[2].stopped, None, "three states, and no majority");
+    differs(&mut cluster, 1, op, 7);
+    assert_eq!(cluster.outside[2].stopped, Some(Fatal::StateDiffers));
+    assert!(Fatal::StateDiffers.to_string().contains("17018 state_differs"));
+}
+
+/// Those who were further may say so before it gets there.
+#[test]
+fn h39_what_others_said_of_a_later_op_is_held_against_it_when_it_comes() {
+    let (mut cluster, op) = ready(3);
+    let next = op + u64::from(SLOTS / 2);
+    [0, 1].iter().for_each(|from| differs(&mut cluster, *from, next, 7));
+    assert_eq!(cluster.outside[2].stopped, None);
+    // The others must not say what they really have.
+    cluster.lost.push(Command::Checkpoint);
+    for number in 11..=20 {
+        cluster.publish(number);
+    }
+    cluster.pass(Duration::from_millis(400));
+    assert_eq!(cluster.outside[2].stopped, Some(Fatal::StateDiffers));
+}
+
+/// Of five, whose others do not agree either.
+#[test]
+fn h39_of_several_other_states_that_of_the_majority_counts() {
+    let (mut cluster, op) = ready(5);
+    let next = op + u64::from(SLOTS / 2);
+    [(0, 9), (1, 7), (3, 7), (4, 7)]
+        .iter()
+        .for_each(|(from, root)| differs(&mut cluster, *from, next, *root));
+    cluster.lost.push(Command::Checkpoint);
+    for number in 11..=20 {
+        cluster.publish(number);
+    }
+    cluster.pass(Duration::from_millis(400));
+    assert_eq!(cluster.outside[2].stopped, Some(Fatal::StateDiffers));
+}
+
+/// Who has another state, and was heard by nobody when it said so, hears of it from those who answer.
+#[test]
+fn h39_who_tells_of_another_state_is_answered_once() {
+    let (mut cluster, op) = ready(3);
+    cluster.collect();
+    differs(&mut cluster, 0, op, 7);
+    let answers = |cluster: &mut Cluster| {
+        let mut said = cluster.collect();
+        said.retain(|(from, _, frame)| *from == replica(2) && frame.header.command() == Command::Checkpoint);
+        said
+    };
+    let said = answers(&mut cluster);
+    assert_eq!(said.len(), 1);
+    let (_, to, frame) = &said[0];
+    assert_eq!((*to, frame.header.op.get(), frame.header.flags.get()), (replica(0), op, 1));
+    cluster.forge(0, 2, Command::Checkpoint, |frame| {
+        (frame.header.op, frame.header.nonce, frame.header.flags) = (op.into(), 7.into(), 1.into());
+    });
+    assert!(answers(&mut cluster).is_empty(), "an answer is not answered");
+}
+
+#[test]
+fn equal_states_are_told_and_nothing_comes_of_it() {
+    let (mut cluster, _) = ready(3);
+    cluster.crash(2);
+    cluster.start(2);
+    (11..=40).for_each(|number| assert!(cluster.publish(number).is_some()));
+    cluster.pass(Duration::from_millis(400));
+    for at in 0..3 {
+        assert_eq!(cluster.outside[at].stopped, None);
+        assert!(!cluster.replica(at).marks().has(Mark::StateDiffers));
+    }
+    (cluster.missed, cluster.lost) = (Some(Vec::new()), vec![Command::Checkpoint]);
+    (41..=48).for_each(|number| assert!(cluster.publish(number).is_some()));
+    cluster.pass(Duration::from_millis(400));
+    let told = cluster.missed.take().expect("wanted");
+    let mut said: Vec<_> =
+        told.iter().map(|frame| (frame.header.op.get(), frame.header.nonce.get())).collect();
+    assert_eq!(said.len(), 6, "each tells both others of one checkpoint");
+    said.dedup();
+    assert_eq!(said.len(), 1, "of the same");
+}
+
+#[test]
+fn h39_half_of_the_voters_is_no_majority() {
+    let (mut cluster, op) = ready(4);
+    [0, 1].iter().for_each(|from| differs(&mut cluster, *from, op, 7));
+    assert_eq!(cluster.outside[2].stopped, None, "two against two");
+    differs(&mut cluster, 3, op, 7);
+    assert_eq!(cluster.outside[2].stopped, Some(Fatal::StateDiffers));
+}

@@ -1,0 +1,424 @@
+//! What a replica says of its own disk after an erasure is so: looked for in every byte of it.
+
+use std::time::Duration;
+
+use crate::storage::grid::taken;
+use crate::support::cluster::{CLUSTER, Cluster, EDGE, SCRUB_CYCLE, SHARD, replica, say};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::machine::Machine as _;
+use tigerchat_core::offline::{Stopped, verify};
+use tigerchat_core::types::{Address, TenantId};
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::wire::chat::{Command as ChatCommand, Erase, Key, Outcome};
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+use tigerchat_core::wire::retention::Retain;
+
+const WORD: &[u8] = b"the-secret.";
+const SLOTS: u32 = 16;
+
+fn erase<'a>(key: Key, of: Key, epoch: u64, seq: u64, now: bool) -> ChatCommand<'a> {
+    let (tenant, room, user) = (TenantId(1), "general", "ada");
+    ChatCommand::Erase(Erase { tenant, room, user, key, epoch, seq, author: user, of, salt: [5; 16], now })
+}
+
+fn holds(cluster: &Cluster, at: usize) -> bool {
+    cluster.outside[at].disk.windows(WORD.len()).any(|window| window == WORD)
+}
+
+/// A shard with a secret in it, of which the entry reaches into the second sector of its slot. Its key, and where it is.
+fn with_secret(before: u64) -> (Cluster, Key, u64, u64) {
+    with_secret_in(Cluster::with_slots(3, SLOTS), before)
+}
+
+fn with_secret_in(mut cluster: Cluster, before: u64) -> (Cluster, Key, u64, u64) {
+    cluster.pass(Duration::from_millis(50));
+    cluster.register();
+    cluster.open_room();
+    for number in 1..=before {
+        cluster.publish(number).expect("acknowledged");
+    }
+    let filler = "x".repeat(900);
+    let secret = String::from_utf8(WORD.repeat(60)).unwrap();
+    let key = cluster.key(1_000);
+    let mut said: Vec<_> = (2_000..2_004).map(|number| say(cluster.key(number), &filler)).collect();
+    said.push(say(key, &secret));
+    let outcome = *cluster.request(&said).expect("acknowledged").last().unwrap();
+    assert_eq!(outcome.error, None);
+    (cluster, key, outcome.epoch, outcome.seq)
+}
+
+/// Publishes until all replicas say that they are clean; whoever says so is.
+fn until_clean(cluster: &mut Cluster, op: u64, most: u64) -> u64 {
+    for number in 1..=most {
+        // Refused in a full shard, and an op all the same.
+        let key = cluster.key(10_000 + op * 1_000 + number);
+        cluster.request(&[say(key, "more")]).expect("answered");
+        cluster.pass(Duration::from_millis(20));
+        let mut all = true;
+        for at in 0..3 {
+            let says = cluster.nodes[at].is_some() && cluster.replica(at).cleared() >= op;
+            assert!(!says || !holds(cluster, at), "replica {at} says that it is clean as of op {op}");
+            all &= says;
+        }
+        if all {
+            return number;
+        }
+    }
+    panic!("not clean within {most} ops");
+}
+
+#[test]
+fn a_replica_that_says_it_is_clean_is() {
+    for (before, behind, restart) in
+        [(0, 0, None), (3, 1, None), (0, 7, None), (5, 30, None), (2, 60, None), (4, 20, Some(1))]
+    {
+        let (mut cluster, of, epoch, seq) = with_secret(before);
+        for number in 0..behind {
+            cluster.publish(5_000 + number).expect("acknowledged");
+        }
+        cluster.pass(Duration::from_millis(50));
+        assert!((0..3).all(|at| holds(&cluster, at)), "it is there before");
+        let key = cluster.key(9_000);
+        let done = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
+        assert_eq!(done.error, None);
+        if let Some(at) = restart {
+            cluster.crash(at);
+            cluster.start(at);
+            cluster.pass(Duration::from_millis(500));
+        }
+        // The rest of the interval, that of the erasure's checkpoint, that of the wipe's, and when it is named.
+        let ops = until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
+        assert!(ops >= u64::from(SLOTS / 2), "it is not said before it can be so");
+    }
+}
+
+/// Whether any follower that lacks ops is sent the secret, from whichever op on it asks.
+fn is_sent(cluster: &mut Cluster) -> bool {
+    let (primary, commit) = (cluster.primary().unwrap(), cluster.view(0).commit);
+    (1..=commit).any(|from| {
+        let mut frame = Frame { header: FrameHeader::new(Command::Follow, CLUSTER, SHARD), payload: None };
+        (frame.header.op, frame.header.nonce) = (from.into(), 9.into());
+        frame.seal(Address::Edge(EDGE), replica(primary), 1, 1_000_000 + commit * 1_000 + from);
+        cluster.to_edge.clear();
+        cluster.deliver(Address::Edge(EDGE), replica(primary), frame);
+        cluster.settle();
+        let shows = |frame: &Frame| frame.body().windows(WORD.len()).any(|window| window == WORD);
+        cluster.to_edge.iter().any(|frame| frame.header.command() == Command::Committed && shows(frame))
+    })
+}
+
+#[test]
+fn who_follows_is_not_sent_what_was_erased_since() {
+    let (mut cluster, of, epoch, seq) = with_secret(3);
+    cluster.pass(Duration::from_millis(50));
+    assert!(is_sent(&mut cluster), "it is there before");
+    let key = cluster.key(9_000);
+    let done = cluster.request(&[erase(key, of, epoch, seq, false)]).unwrap()[0];
+    assert_eq!(done.error, None);
+    cluster.pass(Duration::from_millis(50));
+    assert!(!is_sent(&mut cluster));
+}
+
+#[test]
+fn without_a_hurry_it_is_gone_within_the_bound() {
+    let (mut cluster, of, epoch, seq) = with_secret(3);
+    for number in 0..40 {
+        cluster.publish(5_000 + number).expect("acknowledged");
+    }
+    let key = cluster.key(9_000);
+    let done = cluster.request(&[erase(key, of, epoch, seq, false)]).unwrap()[0];
+    assert_eq!(done.error, None);
+    until_clean(&mut cluster, done.op, 130 * u64::from(SLOTS / 2));
+}
+
+/// What retention removes lies in blocks until these are merged; not if it was erased before. (Found by the simulator:
+/// a message of a block of checkpoint 5 was erased by op 47 and removed by op 50, so nobody rewrote the block; checkpoint
+/// 6 wiped what was free, and all five replicas said that they were clean, with the message in a block in
+/// use. With no other erasure nobody ever said so.)
+#[test]
+fn what_retention_removes_right_after_its_erasure_is_gone_too() {
+    for behind in [0, 3, 20] {
+        let mut small = Cluster::with_slots(3, SLOTS);
+        small.config.limits.room_messages = 10;
+        let (mut cluster, of, epoch, seq) = with_secret_in(small.formatted_anew(), 3);
+        for _ in 0..behind {
+            // Nothing is said in the room: the secret is to be there still.
+            cluster.request(&[]).expect("acknowledged");
+        }
+        let key = cluster.key(9_000);
+        let done = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
+        assert_eq!(done.error, None);
+        for two in 0..2 {
+            let keys = (9_001..9_007).map(|number| cluster.key(number + 10 * two));
+            let said: Vec<_> = keys.map(|key| say(key, "x")).collect();
+            cluster.request(&said).expect("acknowledged");
+        }
+        until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
+    }
+}
+
+/// A rule removes a message that was never erased: it lies in blocks in use until a merge or a sweep comes by, and nobody can
+/// read any more whose it was. The operator has it gone all the same.
+#[test]
+fn what_retention_removed_long_ago_is_gone_once_it_is_erased() {
+    let mut few = Cluster::with_slots(3, SLOTS);
+    few.config.limits.room_messages = 200;
+    let (mut cluster, of, epoch, seq) = with_secret_in(few.formatted_anew(), 150);
+    for number in 0..50 {
+        let keys: [Key; 4] = core::array::from_fn(|at| cluster.key(3_000 + number * 4 + at as u64));
+        cluster.request(&keys.map(|key| say(key, "x"))).expect("acknowledged");
+    }
+    let first = seq + 1;
+    assert!((0..3).all(|at| holds(&cluster, at)), "it is there before, and gone from the room");
+    let (key, operator) = (cluster.key(9_000), erase(cluster.key(9_001), Key([0; 16]), epoch, seq, true));
+    let unread = cluster.request(&[erase(key, of, 0, seq, true)]).unwrap()[0];
+    assert_eq!((unread.error, unread.seq), (Some(ErrorCode::PositionGone), first));
+    let ChatCommand::Erase(operator) = operator else { unreachable!("it was just made") };
+    let operator = Erase { user: "operator", author: "", ..operator };
+    let done = cluster.request(&[ChatCommand::Erase(operator)]).unwrap()[0];
+    assert_eq!(done.error, None);
+    until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
+}
+
+/// Says long things until all that is said is refused for want of room, in eight intervals in a row.
+fn fill(cluster: &mut Cluster) {
+    let mut refused = 0;
+    for number in 0..5_000 {
+        cluster.ping();
+        cluster.pass(Duration::from_millis(2));
+        let (key, body) = (cluster.key(100_000 + number), "long ".repeat(190));
+        let outcome = cluster.request(&[say(key, &body)]).expect("answered")[0];
+        assert!(outcome.error.is_none_or(|error| error == ErrorCode::StorageFull), "{outcome:?}");
+        refused = if outcome.error.is_some() { refused + 1 } else { 0 };
+        if refused == 4 * SLOTS {
+            return;
+        }
+    }
+    panic!("it never filled up");
+}
+
+/// A grid of so few blocks that it is filled soon.
+fn small() -> Cluster {
+    let mut small = Cluster::with_slots(3, SLOTS);
+    small.config.layout.blocks_max = 600;
+    small.formatted_anew()
+}
+
+/// Erasing takes room: for its entry, and for blocks that are made anew. That is set aside, or what must go would stay until
+/// somebody lets other things go.
+#[test]
+fn h35_a_full_shard_erases_and_the_bytes_are_gone_within_the_bound() {
+    let (mut cluster, of, epoch, seq) = with_secret_in(small(), 3);
+    fill(&mut cluster);
+    cluster.pass(Duration::from_millis(50));
+    assert!((0..3).all(|at| holds(&cluster, at)), "it is there before");
+    let key = cluster.key(9_000);
+    let done = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
+    assert_eq!(done.error, None);
+    until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
+    // One after the other, each in an interval of its own, and as many as there may be.
+    for number in 0..30 {
+        let said = seq - 1 - number % 3;
+        let (key, of) = (cluster.key(9_100 + number), cluster.key(2_003 - number % 3));
+        let done = cluster.request(&[erase(key, of, epoch, said, false)]).unwrap()[0];
+        assert_eq!(done.error, None, "erasure {number}");
+        for _ in 0..SLOTS / 2 {
+            cluster.pass(Duration::from_millis(2));
+            cluster.request(&[]).expect("answered");
+        }
+        cluster.ping();
+    }
+    assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
+}
+
+/// A secret is erased while one replica is away for so long that it takes over a checkpoint when it comes back. Who that is,
+/// and the op of the erasure.
+///
+/// So much is said after the secret that merges leave it in many blocks, and so much of that is removed meanwhile that these
+/// blocks are not soon needed again.
+fn erased_while_one_is_away() -> (Cluster, usize, u64) {
+    let (mut cluster, of, epoch, seq) = with_secret(3);
+    for number in 0..400 {
+        cluster.pass(Duration::from_millis(2));
+        let (key, body) = (cluster.key(10_000 + number), "long ".repeat(190));
+        cluster.request(&[say(key, &body)]).expect("acknowledged");
+    }
+    cluster.pass(Duration::from_millis(50));
+    let away = (0..3).find(|at| cluster.primary() != Some(*at)).unwrap();
+    cluster.crash(away);
+    let key = cluster.key(9_000);
+    let done = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
+    assert_eq!(done.error, None);
+    let (tenant, user) = (TenantId(1), "operator");
+    let retain = Retain { tenant, room: "general", user, messages: Some(1), age_s: None };
+    assert_eq!(cluster.request(&[ChatCommand::Retain(retain)]).unwrap()[0].error, None);
+    for number in 0..100 {
+        cluster.publish(6_000 + number).expect("acknowledged");
+        cluster.pass(Duration::from_millis(2));
+    }
+    assert!(holds(&cluster, away));
+    (cluster, away, done.op)
+}
+
+/// Its free blocks have what the others wiped, and nobody may ever erase anything again: so it does away with it by itself,
+/// within a cycle of scrubbing, however often it is ended meanwhile.
+#[test]
+fn who_was_away_rids_its_disk_by_itself_of_what_was_erased_meanwhile() {
+    for ends in [0, 2] {
+        let (mut cluster, away, op) = erased_while_one_is_away();
+        for _ in 0..ends {
+            cluster.start(away);
+            // Long enough for a checkpoint, and not for all blocks.
+            for number in 0..12 {
+                cluster.publish(7_000 + number).expect("acknowledged");
+                cluster.pass(Duration::from_millis(20));
+            }
+            assert!(cluster.replica(away).cleared() < op, "it can't have come by all blocks");
+            cluster.crash(away);
+        }
+        cluster.start(away);
+        let looks = 2 * SCRUB_CYCLE.as_millis() / 50;
+        let says = (0..looks).any(|number| {
+            cluster.publish(8_000 + number as u64).expect("acknowledged");
+            cluster.pass(Duration::from_millis(50));
+            cluster.replica(away).cleared() >= op
+        });
+        assert!(says, "it is not clean after two cycles");
+        assert!(cluster.replica(away).marks().has(Mark::FreeBlocksWiped));
+        assert!(!holds(&cluster, away));
+        assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
+    }
+}
+
+/// With an erasure more it need not wait for that.
+#[test]
+fn who_was_away_is_clean_as_soon_as_the_others_when_something_is_erased_again() {
+    let (mut cluster, away, op) = erased_while_one_is_away();
+    cluster.start(away);
+    cluster.pass(Duration::from_millis(500));
+    for number in 0..10 {
+        cluster.publish(7_000 + number).expect("acknowledged");
+        cluster.pass(Duration::from_millis(20));
+        let says = cluster.replica(away).cleared() >= op;
+        assert!(!says || !holds(&cluster, away));
+    }
+    let (key, of) = (cluster.key(9_001), cluster.key(2_000));
+    let room = cluster.replica(0).machine().room(TenantId(1), "general").expect("it is there");
+    let (epoch, seq) = (room.epoch, 4);
+    let again = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
+    assert_eq!(again.error, None);
+    until_clean(&mut cluster, again.op, 5 * u64::from(SLOTS / 2));
+}
+
+/// A request, for as long as it takes: entries wait for the work of checkpoints.
+fn insist(cluster: &mut Cluster, commands: &[ChatCommand<'_>]) -> Vec<Outcome> {
+    cluster.number += 1;
+    let mut again = (0..100).filter_map(|_| {
+        cluster.pass(Duration::from_millis(10));
+        cluster.again(commands)
+    });
+    again.next().expect("acknowledged")
+}
+
+/// Says so many messages and has them erased, in two ops. The error of the last erasure, if it has one.
+fn say_and_erase(cluster: &mut Cluster, number: u64, count: u64) -> Option<ErrorCode> {
+    let keys: Vec<Key> = (0..2 * count).map(|at| cluster.key(number * 100 + at)).collect();
+    let (of, keys) = keys.split_at(keys.len() / 2);
+    let said: Vec<_> = of.iter().map(|key| say(*key, "not for long")).collect();
+    let said = insist(cluster, &said);
+    let erased = keys.iter().zip(of).zip(&said);
+    let erased: Vec<_> =
+        erased.map(|((key, of), said)| erase(*key, *of, said.epoch, said.seq, false)).collect();
+    insist(cluster, &erased).last().expect("some").error
+}
+
+/// How many erasures there may be follows from those that checkpoints have done. A replica stops in the second interval
+/// behind its checkpoint: who reads its file decides as it did, though nobody makes the checkpoint between.
+#[test]
+fn h39_a_stopped_replicas_file_shows_the_history_that_was() {
+    let mut cluster = Cluster::with_slots(3, SLOTS);
+    let interval = cluster.config.layout.interval();
+    cluster.pass(Duration::from_millis(50));
+    cluster.register();
+    cluster.open_room();
+    let mut number = 0;
+    let mut up_to_the_next = |cluster: &mut Cluster| {
+        while !cluster.view(1).commit.is_multiple_of(interval) {
+            number += 1;
+            let key = cluster.key(number);
+            insist(cluster, &[say(key, "here to stay")]);
+        }
+        cluster.view(1).commit
+    };
+    up_to_the_next(&mut cluster);
+    assert_eq!(say_and_erase(&mut cluster, 100, 10), None);
+    let checkpoint = up_to_the_next(&mut cluster);
+    assert_eq!(say_and_erase(&mut cluster, 101, 5), None);
+    cluster.pass(Duration::from_millis(300));
+    // No block is written any more.
+    cluster.full.push(1);
+    up_to_the_next(&mut cluster);
+    assert_eq!(say_and_erase(&mut cluster, 102, 7), None);
+    cluster.pass(Duration::from_millis(100));
+    let view = cluster.view(1);
+    assert_eq!(view.checkpoint, checkpoint);
+    assert!(view.commit > checkpoint + interval + 1, "{view:?}");
+    let disk = &cluster.outside[1].disk;
+    let mut read = |offset, into: &mut [u8]| {
+        let from = usize::try_from(offset).unwrap();
+        into.copy_from_slice(&disk[from..from + into.len()]);
+        true
+    };
+    let stopped = Stopped::read(&mut read).expect("a whole file");
+    assert_eq!(stopped.executed(), view.commit);
+    let mut state = Vec::new();
+    stopped.chat().encode(&mut state);
+    assert!(state == cluster.state(1), "what it shows is what was");
+    let named = stopped.references().count() as u64;
+    assert_eq!(verify(&mut read).map(|verified| verified.whole), Ok(named));
+}
+
+/// Which entries lie in its log a replica knows from writing them, or, after a start, from having looked at each: so it can
+/// say again that it is clean, though nobody writes anything more.
+#[test]
+fn h41_a_replica_that_restarts_says_again_that_it_is_clean_once_it_has_looked() {
+    let (mut cluster, of, epoch, seq) = with_secret(3);
+    let key = cluster.key(9_000);
+    let done = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
+    until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
+    cluster.crash(1);
+    cluster.start(1);
+    // The next checkpoint, in half of the log.
+    (1..=u64::from(SLOTS / 2)).for_each(|number| assert!(cluster.publish(20_000 + number).is_some()));
+    cluster.pass(Duration::from_millis(10));
+    assert!(cluster.replica(1).cleared() < done.op, "it can't know yet");
+    cluster.pass(2 * SCRUB_CYCLE);
+    assert!(cluster.replica(1).cleared() >= done.op, "{}", cluster.replica(1).cleared());
+}
+
+/// Zeros over what reads as zeros would take the room again.
+#[test]
+fn a_wipe_passes_over_what_was_given_back_to_the_file_system() {
+    let (mut cluster, _, _, _) = with_secret(1);
+    let say_all = |cluster: &mut Cluster, numbers: std::ops::Range<u64>| {
+        for number in numbers {
+            cluster.ping();
+            let key = cluster.key(number);
+            insist(cluster, &[say(key, &"long ".repeat(190))]);
+            cluster.pass(Duration::from_millis(20));
+        }
+    };
+    say_all(&mut cluster, 3_000..3_600);
+    let most = taken(&cluster, 0);
+    let retain = Retain { tenant: TenantId(1), room: "", user: "operator", messages: Some(5), age_s: None };
+    insist(&mut cluster, &[ChatCommand::Retain(retain)]);
+    say_all(&mut cluster, 4_000..4_150);
+    let left = taken(&cluster, 0);
+    assert!(left * 2 < most, "{left} of {most} blocks are left");
+    let (of, key) = (cluster.key(5_000), cluster.key(5_001));
+    let said = insist(&mut cluster, &[say(of, "regretted")])[0];
+    let done = insist(&mut cluster, &[erase(key, of, said.epoch, said.seq, true)])[0];
+    assert_eq!(done.error, None);
+    until_clean(&mut cluster, done.op, 200);
+    assert!(taken(&cluster, 0) * 2 < most, "{} blocks after the wipe, {left} before", taken(&cluster, 0));
+}

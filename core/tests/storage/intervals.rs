@@ -1,0 +1,120 @@
+//! Intervals end by ops or by bytes, whatever comes first (`docs/storage.md`, "Intervals").
+
+use std::time::Duration;
+
+use crate::support::cluster::{Cluster, say};
+use tigerchat_core::offline::Stopped;
+use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
+use tigerchat_core::wire::chat::Command as ChatCommand;
+use tigerchat_core::wire::entry::Digest;
+
+const SLOTS: u32 = 16;
+
+fn ready() -> Cluster {
+    Cluster::with_slots(3, SLOTS).with_room()
+}
+
+/// An entry of which six are an interval, where eight ops would be one. Says whether it was answered in time.
+fn asks_much(cluster: &mut Cluster, number: u64) -> bool {
+    let body = "long ".repeat(190);
+    let commands: Vec<ChatCommand<'_>> =
+        (0..6).map(|one| say(cluster.key(number * 6 + one), &body)).collect();
+    let mut outcomes = cluster.request(&commands);
+    for _ in 0..3 {
+        cluster.pass(Duration::from_millis(50));
+        outcomes = outcomes.or_else(|| {
+            cluster.pass(Duration::from_millis(400));
+            cluster.again(&commands)
+        });
+    }
+    outcomes.is_some_and(|outcomes| outcomes.iter().all(|outcome| outcome.error.is_none()))
+}
+
+fn say_much(cluster: &mut Cluster, number: u64) {
+    assert!(asks_much(cluster, number));
+}
+
+fn checkpoint(cluster: &Cluster, at: usize) -> (u64, Digest) {
+    let view = cluster.view(at);
+    (view.checkpoint, view.checkpoint_digest)
+}
+
+/// One replica is restarted after each entry: it counts the bytes of an interval anew, and ends it with the same op.
+#[test]
+fn h39_an_interval_ends_with_the_same_op_for_who_was_restarted_in_it() {
+    let mut cluster = ready();
+    let mut ended = Vec::new();
+    for number in 0..40 {
+        say_much(&mut cluster, number);
+        cluster.crash(2);
+        cluster.start(2);
+        cluster.pass(Duration::from_millis(400));
+        cluster.ping();
+        let (op, digest) = checkpoint(&cluster, 0);
+        assert_eq!([1, 2].map(|at| checkpoint(&cluster, at)), [(op, digest); 2]);
+        if ended.last() != Some(&op) {
+            ended.push(op);
+        }
+    }
+    let by_bytes = ended.windows(2).filter(|pair| pair[1] - pair[0] < u64::from(SLOTS / 2)).count();
+    assert!(by_bytes >= 5, "{ended:?}");
+}
+
+/// Who acknowledged an op behind the end of an interval has the checkpoint before the last one: the next work overwrites what
+/// that one released. Replica 1 can't write blocks, and its log has room for more than two intervals by far.
+#[test]
+fn h36_nothing_is_acknowledged_behind_the_second_end_after_a_checkpoint() {
+    let mut cluster = ready();
+    cluster.crash(2);
+    cluster.blocks_held = vec![1];
+    let (held, _) = checkpoint(&cluster, 1);
+    let said = (0..u64::from(SLOTS)).take_while(|number| asks_much(&mut cluster, *number)).count() as u64;
+    let (made, _) = checkpoint(&cluster, 0);
+    assert_eq!(checkpoint(&cluster, 1).0, held);
+    assert!((held + 1..held + 8).contains(&made), "the first interval ends by bytes: {made}");
+    let committed = cluster.view(0).commit;
+    assert_eq!(committed, made + 6, "answered: {said}");
+
+    cluster.blocks_held.clear();
+    cluster.pass(Duration::from_millis(400));
+    say_much(&mut cluster, said + 1);
+    assert!(checkpoint(&cluster, 1).0 > held);
+}
+
+/// Small entries end an interval by their number.
+#[test]
+fn an_interval_has_no_more_ops_than_half_the_log() {
+    let mut cluster = ready();
+    for number in 1..=20 {
+        cluster.publish(number).expect("acknowledged");
+        cluster.pass(Duration::from_millis(50));
+        assert_eq!(checkpoint(&cluster, 0).0, cluster.view(0).commit.saturating_sub(1) / 8 * 8);
+    }
+}
+
+/// The log of a file may go on beyond the second end of an interval. What follows from a checkpoint there is not known
+/// without its blocks: who only reads the file stops before, and shows no history that never was.
+#[test]
+fn a_stopped_file_is_executed_to_the_second_end_of_an_interval() {
+    let mut cluster = ready();
+    let first = cluster.outside[1].disk[..SUPERBLOCK_ZONE].to_vec();
+    let mut ends = vec![0];
+    for number in 0..13 {
+        say_much(&mut cluster, number);
+        let (op, _) = checkpoint(&cluster, 1);
+        if ends.last() != Some(&op) {
+            ends.push(op);
+        }
+    }
+    assert!(ends.len() >= 3 && cluster.view(1).op <= u64::from(SLOTS), "{ends:?}");
+    // As if no checkpoint had been named since.
+    let mut disk = cluster.outside[1].disk.clone();
+    disk[..SUPERBLOCK_ZONE].copy_from_slice(&first);
+    let mut read = |offset: u64, into: &mut [u8]| {
+        let from = usize::try_from(offset).unwrap();
+        disk.get(from..from + into.len()).map(|bytes| into.copy_from_slice(bytes)).is_some()
+    };
+    let stopped = Stopped::read(&mut read).expect("a whole file");
+    assert_eq!(stopped.executed(), ends[2]);
+    assert_eq!(stopped.log().count() as u64, cluster.view(1).op, "the rest is shown as entries");
+}

@@ -1,0 +1,230 @@
+//! Another key for the data file of a replica that runs: all of it goes over, whatever ends the process meanwhile and
+//! whatever is written beside it, and then the key before is gone.
+
+use std::time::Duration;
+
+use crate::support::cipher::Key;
+use crate::support::cluster::{Cluster, SCRUB_CYCLE};
+use tigerchat_core::io::{DiskOp, Event};
+use tigerchat_core::machine::Machine as _;
+use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_ZONE};
+use tigerchat_core::store::sector::{self, Found, Stamp, Zone};
+use tigerchat_core::store::superblock::Superblock;
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+
+/// The kind in the tokens of reads that look for the key before.
+const TO_RESEAL: u64 = 17;
+
+fn ready(replicas: u8, messages: u64) -> Cluster {
+    let mut cluster = Cluster::with_slots(replicas, 16).sealed().with_room();
+    for number in 1..=messages {
+        cluster.publish(number).expect("acknowledged");
+    }
+    cluster.pass(Duration::from_millis(600));
+    cluster
+}
+
+/// What `key rotate --begin` does to the file of a replica that is down.
+fn begin(cluster: &mut Cluster, at: usize) {
+    cluster.crash(at);
+    let disk = &mut cluster.outside[at].disk;
+    let old = Superblock::open(disk).unwrap();
+    let both = Key::of(&old.envelope.unwrap()).next();
+    let (sequence, parent) = (old.sequence + 1, old.digest());
+    let new = Superblock { sequence, parent, envelope: Some(both.envelope()), ..old };
+    disk[..SUPERBLOCK_ZONE].copy_from_slice(&new.zone());
+    cluster.start(at);
+}
+
+/// What each sector behind the superblock is under a key.
+fn seen(cluster: &Cluster, at: usize, key: &Key) -> Vec<Found> {
+    let disk = &cluster.outside[at].disk;
+    let hot = cluster.config.layout.hot_size();
+    let one = |(offset, sector): (u64, &[u8])| {
+        let place = cluster.config.place(if offset < hot { Zone::Wal } else { Zone::Grid });
+        sector::open(place.under(Some(key)), offset, sector, &mut Vec::new())
+    };
+    let offsets = (SUPERBLOCK_ZONE as u64..).step_by(SECTOR);
+    offsets.zip(disk[SUPERBLOCK_ZONE..].chunks(SECTOR)).map(one).collect()
+}
+
+fn count(seen: &[Found], is: impl Fn(&Found) -> bool) -> usize {
+    seen.iter().filter(|found| is(found)).count()
+}
+
+fn is_valid(found: &Found) -> bool {
+    matches!(found, Found::Valid(_))
+}
+
+fn is_rotating(cluster: &Cluster, at: usize) -> bool {
+    cluster.replica(at).rotation().is_some()
+}
+
+/// Of one replica of three, and of one that has nobody to repair it from.
+#[test]
+fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_key_before_goes() {
+    for replicas in [3, 1] {
+        let mut cluster = ready(replicas, 120);
+        let at = usize::from(replicas) - 1;
+        let before = seen(&cluster, at, &Key::new(1));
+        assert!(count(&before, is_valid) > 40 && !is_rotating(&cluster, at));
+        begin(&mut cluster, at);
+        // Until it serves again.
+        let mut passed = Duration::from_millis(200);
+        cluster.pass(passed);
+        while is_rotating(&cluster, at) {
+            // Ops go on, and with them checkpoints.
+            if passed.as_millis().is_multiple_of(200) {
+                cluster.ping();
+                cluster.publish(121 + passed.as_millis() as u64 / 200).expect("acknowledged");
+            }
+            cluster.pass(Duration::from_millis(20));
+            passed += Duration::from_millis(20);
+            assert!(passed < 2 * SCRUB_CYCLE, "{}", cluster.replica(at).rotation().unwrap());
+        }
+        assert!(cluster.replica(at).marks().has(Mark::KeyGone));
+        let envelope = Superblock::open(&cluster.outside[at].disk).unwrap().envelope;
+        assert_eq!(envelope, Some(Key::new(2).envelope()));
+        assert_eq!(count(&seen(&cluster, at, &Key::new(1)), is_valid), 0, "the key before opens nothing");
+        let after = seen(&cluster, at, &Key::new(2));
+        assert_eq!(count(&after, |found| *found == Found::Corrupt), 0);
+        let blank = |found: &(&Found, &Found)| *found.1 == Found::Blank && *found.0 != Found::Blank;
+        assert_eq!(before.iter().zip(&after).filter(blank).count(), 0, "blank is never written");
+        // Under the new key alone.
+        cluster.publish(9_000).expect("acknowledged");
+        cluster.pass(Duration::from_millis(600));
+        let state = cluster.state(at);
+        cluster.crash(at);
+        cluster.start(at);
+        cluster.pass(Duration::from_millis(600));
+        assert!(cluster.state(at) == state && !is_rotating(&cluster, at), "{replicas} replicas");
+        assert_eq!(cluster.replica(at).scrubbed().rotten, 0);
+    }
+}
+
+/// A block of a transfer that came to nothing lies behind all that the checkpoint knows of, under the key before too. (Found by the
+/// simulator: seed 12024520.)
+#[test]
+fn h41_what_lies_behind_the_last_checkpoint_goes_over_to_the_new_key_too() {
+    let mut cluster = ready(1, 60);
+    let grid = cluster.config.layout.grid();
+    let offset = grid.offset_of(cluster.replica(0).machine().forest().high_water() + 20);
+    let place = cluster.config.place(Zone::Grid);
+    let stamp = Stamp { op: 1, view: 0, witness: 0, index: 0 };
+    let (outside, first) = (&mut cluster.outside[0], usize::try_from(offset).unwrap());
+    let image = outside.part(offset, SECTOR);
+    sector::seal(place.under(Some(&Key::new(1))), offset, stamp, b"left behind", image);
+    outside.written = outside.written.max(offset + grid.block_bytes() as u64);
+    assert!(is_valid(&seen(&cluster, 0, &Key::new(1))[(first - SUPERBLOCK_ZONE) / SECTOR]));
+    begin(&mut cluster, 0);
+    cluster.pass(2 * SCRUB_CYCLE);
+    assert!(!is_rotating(&cluster, 0));
+    assert_eq!(count(&seen(&cluster, 0, &Key::new(1)), is_valid), 0, "the key before opens nothing");
+}
+
+/// Of a replica that nobody could help, at every disk operation, with each kind of what a power cut leaves of writes.
+#[test]
+fn h41_a_crash_anywhere_in_a_rotation_of_a_running_replica_costs_nothing_and_it_goes_on() {
+    let keeps: [fn(usize, usize) -> bool; 4] =
+        [|_, _| false, |_, _| true, |_, sector| sector % 2 == 0, |write, sector| (write + sector) % 2 == 1];
+    let mut cluster = ready(1, 30);
+    let state = cluster.state(0);
+    let (mut interrupted, mut ended) = (0, 0);
+    for (round, operations) in (0..).step_by(9).enumerate() {
+        begin(&mut cluster, 0);
+        cluster.pass(Duration::from_millis(100));
+        let key = Key::of(&Superblock::open(&cluster.outside[0].disk).unwrap().envelope.unwrap());
+        let valid = count(&seen(&cluster, 0, &key), is_valid);
+        let mut left = operations;
+        while left > 0 && is_rotating(&cluster, 0) {
+            cluster.only_time(Duration::from_millis(1));
+            while left > 0 && cluster.complete_one(0) {
+                left -= 1;
+            }
+        }
+        *(if is_rotating(&cluster, 0) { &mut interrupted } else { &mut ended }) += 1;
+        cluster.lose_power(0, keeps[round % keeps.len()]);
+        let named = Key::of(&Superblock::open(&cluster.outside[0].disk).unwrap().envelope.unwrap());
+        assert_eq!(count(&seen(&cluster, 0, &named), is_valid), valid, "after {operations} operations");
+        cluster.start(0);
+        cluster.pass(2 * SCRUB_CYCLE);
+        assert!(!is_rotating(&cluster, 0) && cluster.state(0) == state, "after {operations} operations");
+        assert_eq!(cluster.replica(0).scrubbed().rotten, 0, "after {operations} operations");
+        if ended == keeps.len() {
+            assert!(interrupted > 10, "{interrupted} interrupted");
+            return;
+        }
+    }
+}
+
+/// Completes what was held back.
+fn release(cluster: &mut Cluster, events: Vec<Event>) {
+    events.into_iter().for_each(|event| cluster.turn(0, Some(event)));
+    cluster.settle();
+    cluster.pass(Duration::from_millis(200));
+}
+
+/// All slots are written while one was read, and then what was read there is of no use.
+#[test]
+fn h41_what_was_written_since_a_part_was_read_is_not_written_over() {
+    let mut cluster = ready(1, 30);
+    begin(&mut cluster, 0);
+    cluster.pass(Duration::from_millis(20));
+    let hot = cluster.config.layout.hot_size();
+    // Scrubbing reads slots too, and has tokens of its own.
+    let is_to_reseal = |op: &mut DiskOp| matches!(op, DiskOp::Read { token, offset, .. } if token.0 >> 32 == TO_RESEAL && *offset < hot);
+    let mut held = Vec::new();
+    while held.is_empty() {
+        cluster.only_time(Duration::from_millis(1));
+        held.extend(cluster.outside[0].submitted.extract_if(.., is_to_reseal));
+        cluster.settle();
+    }
+    let events = held.into_iter().map(|op| cluster.complete(0, op)).collect();
+    for number in 31..=30 + u64::from(cluster.config.layout.wal_slots) {
+        cluster.publish(number).expect("acknowledged");
+    }
+    release(&mut cluster, events);
+    assert!(cluster.replica(0).marks().has(Mark::ResealOvertaken));
+    // What is written over is found by scrubbing.
+    cluster.pass(SCRUB_CYCLE);
+    assert_eq!(cluster.replica(0).scrubbed().rotten, 0);
+}
+
+/// An entry waits for its slot, which is being sealed anew, and for nothing else.
+#[test]
+fn h41_nothing_is_written_where_a_part_is_being_sealed_anew() {
+    let mut cluster = ready(1, 30);
+    begin(&mut cluster, 0);
+    cluster.pass(Duration::from_millis(20));
+    let hot = cluster.config.layout.hot_size();
+    // Entries are written so that they are durable.
+    let is_resealed =
+        |op: &mut DiskOp| matches!(op, DiskOp::Write { offset, durable: false, .. } if *offset < hot);
+    let mut held = Vec::new();
+    while held.is_empty() {
+        cluster.only_time(Duration::from_millis(1));
+        while held.is_empty() && cluster.complete_one(0) {
+            held.extend(cluster.outside[0].submitted.extract_if(.., is_resealed));
+        }
+    }
+    let last = (31..=60).find(|number| cluster.publish(*number).is_none()).expect("one has to wait");
+    assert!(last <= 30 + u64::from(cluster.config.layout.wal_slots));
+    cluster.pass(Duration::from_millis(100));
+    let (op, commit) = (cluster.view(0).op, cluster.view(0).commit);
+    assert_eq!(op, commit + 1);
+    let events = held.into_iter().map(|op| cluster.complete(0, op)).collect();
+    release(&mut cluster, events);
+    assert_eq!(cluster.view(0).commit, op);
+    let state = cluster.state(0);
+    cluster.crash(0);
+    cluster.start(0);
+    cluster.pass(Duration::from_millis(600));
+    assert!(cluster.state(0) == state);
+}
+
+#[test]
+fn h42_all_that_a_replica_writes_behind_its_superblock_is_under_its_key() {
+    let cluster = ready(1, 40);
+    assert!(cluster.view(0).checkpoint > 0);
+    assert_eq!(count(&seen(&cluster, 0, &Key::new(1)), |found| *found == Found::Corrupt), 0);
+}

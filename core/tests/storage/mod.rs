@@ -1,0 +1,13 @@
+//! Tests of a replica's use of its data file.
+
+mod checkpoints;
+pub(crate) mod disk_faults;
+mod divergence;
+mod erase;
+mod grid;
+mod intervals;
+mod key_rotation;
+pub(crate) mod offline;
+mod retention;
+mod scrubbing;
+mod state_transfer;

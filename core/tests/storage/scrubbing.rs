@@ -1,0 +1,165 @@
+//! What rots where nobody reads it is found and mended (H30).
+
+use std::time::Duration;
+
+use crate::storage::disk_faults::{ready, ready_of, slot_at};
+use crate::support::cluster::{Cluster, SCRUB_CYCLE, replica};
+use tigerchat_core::store::layout::{SUPERBLOCK_COPIES, SUPERBLOCK_ZONE};
+use tigerchat_core::store::superblock::Superblock;
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::frame::Command;
+
+const LONG: Duration = Duration::from_secs(3);
+
+/// Who began uncertain of its head takes part again by another way than the others: what rots there is looked for all the same.
+#[test]
+fn h30_a_replica_that_was_uncertain_of_its_head_scrubs_too() {
+    let mut cluster = ready(3, 4);
+    let next = slot_at(&cluster, cluster.view(1).op + 1);
+    cluster.crash(1);
+    cluster.outside[1].disk[next.start + 300] ^= 1;
+    cluster.start(1);
+    cluster.pass(LONG);
+    assert!(cluster.replica(1).marks().has(Mark::RecoverCorruptNext), "it was uncertain");
+    assert_eq!(cluster.view(1).status, Status::Normal);
+    cluster.pass(SCRUB_CYCLE);
+    let scrubbed = cluster.replica(1).scrubbed();
+    assert!(scrubbed.logs > 0 && scrubbed.entries > 0, "{scrubbed:?}");
+}
+
+/// An entry that was executed rots where it lies, and the replica learns of it when nobody is there to ask. Then the
+/// primary is gone, and the new view counts again what is durable from the checkpoint on: it needs the entry long before
+/// scrubbing would ask for it again. (Found by reading.)
+#[test]
+fn h30_what_rotted_below_the_commit_is_had_again_for_a_new_view() {
+    let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
+    // So long ago that no replica has it in memory.
+    let slot = 3;
+    assert!(
+        cluster.view(1).checkpoint == 0
+            && cluster.view(1).commit > 3 + 2 * u64::from(cluster.config.pipeline)
+    );
+    let offset = usize::try_from(cluster.config.layout.slot_offset(slot)).unwrap();
+    cluster.outside[1].disk[offset + 200] ^= 8;
+    for other in [0, 2] {
+        cluster.cut.extend([(replica(1), replica(other)), (replica(other), replica(1))]);
+    }
+    while cluster.replica(1).scrubbed().rotten == 0 {
+        cluster.pass(Duration::from_millis(20));
+    }
+    cluster.crash(0);
+    cluster.cut.clear();
+    let mut waited = 0;
+    while cluster.primary().is_none_or(|leads| leads == 0) {
+        cluster.pass(Duration::from_millis(20));
+        waited += 20;
+        assert!(waited < 1_500, "{}, {}", cluster.replica(1).waits_for(), cluster.replica(2).waits_for());
+    }
+    cluster.register();
+    cluster.publish(27).expect("two are a quorum");
+}
+
+/// The same while the primary lives: an answer that does not come is no reason to wait for the next cycle. (Found by the
+/// simulator: seed 24402053 asked once, somebody who was cut off.)
+#[test]
+fn h30_what_rotted_is_asked_for_until_it_is_back() {
+    for op in [3, 26] {
+        let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
+        cluster.pass(LONG);
+        let offset = usize::try_from(cluster.config.layout.slot_offset(op)).unwrap();
+        let before = cluster.outside[1].disk[offset..offset + 4032].to_vec();
+        cluster.outside[1].disk[offset + 200] ^= 8;
+        for other in [0, 2] {
+            cluster.cut.extend([(replica(1), replica(other)), (replica(other), replica(1))]);
+        }
+        while cluster.replica(1).scrubbed().rotten == 0 {
+            cluster.pass(Duration::from_millis(20));
+        }
+        cluster.pass(Duration::from_millis(20));
+        let is_back = |cluster: &Cluster| cluster.outside[1].disk[offset..offset + 4032] == before;
+        assert_eq!(
+            is_back(&cluster),
+            op == 26,
+            "the newest is in memory still, and nobody is to be asked for it"
+        );
+        cluster.cut.clear();
+        cluster.pass(Duration::from_millis(500));
+        assert!(is_back(&cluster), "op {op}: {:?}", cluster.replica(1).scrubbed());
+    }
+}
+
+/// One of four is enough to write them anew: the next one that rots would be the second.
+#[test]
+fn h30_a_single_rotten_copy_of_the_superblock_is_written_anew() {
+    for copy in 0..SUPERBLOCK_COPIES {
+        let mut cluster = ready(1, 4);
+        cluster.pass(LONG);
+        let at = usize::try_from(Superblock::copy_offset(copy)).unwrap() + 100;
+        cluster.outside[0].disk[at] ^= 1;
+        let rotten = |cluster: &Cluster| {
+            let zone = &cluster.outside[0].disk[..SUPERBLOCK_ZONE];
+            Superblock::open(zone).expect("three are whole").rotten_copies(zone)
+        };
+        assert_eq!(rotten(&cluster), [copy]);
+        cluster.pass(2 * SCRUB_CYCLE);
+        assert_eq!(rotten(&cluster), [0; 0], "copy {copy}");
+    }
+}
+
+/// Two entries rot while nobody is there to ask: it asks for both.
+#[test]
+fn h30_of_several_that_rotted_all_are_had_again() {
+    let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
+    cluster.pass(LONG);
+    let places = [3, 7].map(|op| usize::try_from(cluster.config.layout.slot_offset(op)).unwrap() + 200);
+    let whole = cluster.outside[1].disk.clone();
+    places.iter().for_each(|at| cluster.outside[1].disk[*at] ^= 8);
+    for other in [0, 2] {
+        cluster.cut.extend([(replica(1), replica(other)), (replica(other), replica(1))]);
+    }
+    while cluster.replica(1).scrubbed().rotten < 2 {
+        cluster.pass(Duration::from_millis(20));
+    }
+    cluster.cut.clear();
+    cluster.pass(Duration::from_millis(500));
+    assert!(places.iter().all(|at| cluster.outside[1].disk[*at] == whole[*at]));
+}
+
+/// Who is asked for an entry and finds it rotten need not wait for the next cycle to have it again.
+#[test]
+fn h34_an_entry_that_a_peer_could_not_be_given_is_mended() {
+    let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
+    cluster.pass(LONG);
+    let (op, view) = (3, cluster.view(1).view);
+    let at = usize::try_from(cluster.config.layout.slot_offset(3)).unwrap() + 200;
+    let whole = cluster.outside[1].disk[at];
+    cluster.outside[1].disk[at] ^= 8;
+    let half = cluster.replica(1).header(op).expect("known").digest().half();
+    cluster.forge(2, 1, Command::RequestPrepare, |frame| {
+        (frame.header.view, frame.header.op) = (view.into(), op.into());
+        frame.header.a = u64::try_from(half & u128::from(u64::MAX)).unwrap().into();
+        frame.header.b = u64::try_from(half >> 64).unwrap().into();
+    });
+    cluster.pass(Duration::from_millis(100));
+    assert_eq!(cluster.outside[1].disk[at], whole);
+}
+
+/// Two ask for an entry that has to be read first: it is read once, and both get it.
+#[test]
+fn an_entry_that_is_being_read_goes_to_all_who_ask_for_it() {
+    let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
+    let (op, view) = (3, cluster.view(0).view);
+    cluster.collect();
+    for from in [1, 2] {
+        cluster.forge(from, 0, Command::RequestPrepare, |frame| {
+            (frame.header.view, frame.header.op, frame.header.flags) = (view.into(), op.into(), 1.into());
+        });
+    }
+    assert_eq!(cluster.outside[0].submitted.len(), 1);
+    while cluster.complete_one(0) {}
+    let mut given: Vec<_> =
+        cluster.collect().into_iter().map(|(_, to, frame)| (to, frame.header.op.get())).collect();
+    given.sort_unstable();
+    assert_eq!(given, [(replica(1), op), (replica(2), op)]);
+}

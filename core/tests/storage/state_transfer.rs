@@ -1,0 +1,354 @@
+//! State transfers that do not go as they should: who gave the checkpoint is gone, or what was given up is needed once more.
+
+use std::time::Duration;
+
+use crate::storage::disk_faults::{assert_agree, isolate, ready, ready_of};
+use crate::support::cluster::{Cluster, EDGE, replica, say};
+use tigerchat_core::io::DiskOp;
+use tigerchat_core::shard::membership::Change;
+use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_ZONE};
+use tigerchat_core::store::superblock::Superblock;
+use tigerchat_core::types::Address;
+use tigerchat_core::vsr::diagnostics::marks::Mark;
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::frame::Command;
+
+const LONG: Duration = Duration::from_secs(3);
+
+/// Until the log of replica 0, who leads, ends in this op.
+fn publish_to(cluster: &mut Cluster, op: u64) {
+    while cluster.view(0).op < op {
+        let number = 50_000 + cluster.view(0).op;
+        cluster.publish(number).expect("acknowledged");
+    }
+}
+
+/// Whatever it was given so far lies where nothing of the state at op 0 does. (Found by the simulator: all who could have
+/// had a checkpoint took their own for lost, and asked for one of op 0, of which nobody has a block.)
+#[test]
+fn h37_who_began_a_transfer_at_op_0_still_has_the_state_at_op_0() {
+    let mut cluster = ready(3, 2);
+    cluster.crash(2);
+    for number in 3..=56 {
+        let (key, body) = (cluster.key(number), number.to_string().repeat(300));
+        cluster.request(&[say(key, &body)]).expect("two are a quorum");
+    }
+    cluster.start(2);
+    let mut blocks = 0;
+    while blocks < 4 {
+        while (0..3).any(|at| cluster.complete_one(at)) {}
+        for (from, to, frame) in cluster.collect() {
+            blocks += usize::from(frame.header.command() == Command::Block && to == replica(2));
+            cluster.deliver(from, to, frame);
+        }
+        cluster.only_time(Duration::from_millis(1));
+    }
+    while cluster.complete_one(2) {}
+    let view = cluster.view(2);
+    assert!(view.transferring && !view.state_lost && view.checkpoint == 0, "{view:?}");
+    (0..3).for_each(|at| cluster.crash(at));
+    cluster.start(2);
+    cluster.pass(LONG);
+    let view = cluster.view(2);
+    assert!(view.transferring && !view.state_lost && view.checkpoint == 0, "{view:?}");
+    (0..2).for_each(|at| cluster.start(at));
+    cluster.pass(LONG);
+    assert_agree(&cluster);
+}
+
+/// Replica 0 alone has a checkpoint, and its log begins there, so that replica 2 asks for it. Then it is gone: before it
+/// answers, or in the midst. Replica 1 has all of the log, and can't commit (nor make a checkpoint) without replica 2.
+fn takes_a_checkpoint_whose_only_holder_goes(messages: u64, given: usize) {
+    let mut cluster = ready(3, messages);
+    let (executed, checkpoint) = (messages + 2, messages + 6);
+    assert_eq!(cluster.view(2).commit, executed);
+    isolate(&mut cluster, 2);
+    for number in messages + 1..=messages + 4 {
+        cluster.publish(number).expect("two are a quorum");
+    }
+    cluster.pass(Duration::from_millis(30));
+    // With the entry after it the checkpoint is made; that this one is committed nobody else hears.
+    cluster.lost = vec![Command::Commit, Command::Ping, Command::Pong];
+    cluster.publish(messages + 5).expect("two are a quorum");
+    cluster.pass(Duration::from_millis(60));
+    let (first, second) = (cluster.view(0), cluster.view(1));
+    assert_eq!((first.checkpoint, second.commit, second.op), (checkpoint, checkpoint, checkpoint + 1));
+    cluster.crash(0);
+    cluster.cut.clear();
+    cluster.lost = vec![Command::Prepare, Command::PrepareOk];
+    while cluster.primary().is_none() {
+        cluster.pass(Duration::from_millis(1));
+    }
+    cluster.start(0);
+    let mut blocks = 0;
+    let mut asked = false;
+    while !asked || blocks < given {
+        while (0..3).any(|at| cluster.complete_one(at)) {}
+        for (from, to, frame) in cluster.collect() {
+            asked |= (from, frame.header.command()) == (replica(2), Command::RequestBlocks);
+            let block = frame.header.command() == Command::Block && to == replica(2);
+            blocks += usize::from(block);
+            if !block || blocks <= given {
+                cluster.deliver(from, to, frame);
+            }
+        }
+        cluster.only_time(Duration::from_millis(1));
+    }
+    cluster.crash(0);
+    cluster.lost.clear();
+    cluster.pass(LONG * 3);
+    cluster.register();
+    let (waits, next) = (cluster.replica(2).waits_for(), messages + 6);
+    let seq = cluster.publish(next).map(|outcome| outcome.seq);
+    assert_eq!(seq, Some(next), "{messages} messages, {given} blocks: {waits}");
+    cluster.start(0);
+    cluster.pass(LONG);
+    assert_agree(&cluster);
+}
+
+#[test]
+fn h37_who_takes_a_checkpoint_when_its_only_holder_goes_turns_to_the_log() {
+    [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(2, given));
+}
+
+/// The same an interval later: what replica 2 gives up for the transfer is a checkpoint, and what it has executed since.
+/// The one that replica 1 offers is as old as its own.
+#[test]
+fn h37_who_gave_up_its_state_takes_one_that_is_as_old_as_its_own_checkpoint() {
+    [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(10, given));
+}
+
+/// Replica 2 has executed the op of which the first checkpoint is to be made when it is cut off, and keeps that state until
+/// it has another: of which there is a checkpoint already. (Found by the simulator: seed 5638.)
+#[test]
+fn h37_a_checkpoint_that_was_due_is_not_made_of_the_state_that_was_taken_over() {
+    let mut cluster = ready(3, 6);
+    assert_eq!((cluster.view(2).commit, cluster.view(2).checkpoint), (8, 0));
+    isolate(&mut cluster, 2);
+    for number in 7..=45 {
+        cluster.publish(number).expect("two are a quorum");
+    }
+    cluster.cut.clear();
+    // It hears that the logs of the others begin later before it hears what is committed.
+    let (head, checkpoint) = (cluster.view(0).op, cluster.view(0).checkpoint);
+    cluster.forge(0, 2, Command::Ping, |frame| {
+        (frame.header.op, frame.header.flags) = (head.into(), 1.into());
+        (frame.header.a, frame.header.b) = (checkpoint.into(), checkpoint.into());
+    });
+    cluster.pass(LONG);
+    assert!(cluster.view(2).checkpoint > 8);
+    cluster.publish(46).expect("acknowledged");
+    cluster.pass(LONG);
+    assert_agree(&cluster);
+}
+
+/// Replica 2 is still in view 0 as it takes over a checkpoint of view 1, with or without knowing where its log ends. What is
+/// committed there it says in no older view, where others may have other entries under the same ops.
+#[test]
+fn h07_who_takes_over_a_checkpoint_of_a_newer_view_says_nothing_of_its_commits_in_the_older_one() {
+    for uncertain in [false, true] {
+        let mut cluster = ready(3, 10);
+        isolate(&mut cluster, 2);
+        assert_eq!(cluster.hand_over(1), None);
+        cluster.pass(Duration::from_millis(100));
+        for number in 11..=50 {
+            cluster.publish(number).expect("two are a quorum");
+        }
+        let (before, ahead) = (cluster.view(2).commit_max, cluster.view(1));
+        assert_eq!((cluster.view(2).view, ahead.view, ahead.checkpoint > before), (0, 1, true));
+        cluster.collect();
+        cluster.cut.clear();
+        if uncertain {
+            lose_state_and_head(&mut cluster, 2);
+        } else {
+            // It hears that the logs of the others begin later before it hears of their view.
+            cluster.forge(1, 2, Command::Ping, |frame| {
+                (frame.header.op, frame.header.flags) = (ahead.op.into(), 1.into());
+                (frame.header.a, frame.header.b) = (ahead.checkpoint.into(), ahead.checkpoint.into());
+            });
+        }
+        let mut taken = false;
+        for _ in 0..500 {
+            cluster.only_time(Duration::from_millis(1));
+            while (0..3).any(|at| cluster.complete_one(at)) {}
+            for (from, to, frame) in cluster.collect() {
+                if from == replica(2) && frame.header.view.get() == 0 && to != Address::Edge(EDGE) {
+                    let said = frame.header.commit.get();
+                    assert!(
+                        said <= before,
+                        "{:?} says {said}, uncertain: {uncertain}",
+                        frame.header.command()
+                    );
+                }
+                cluster.deliver(from, to, frame);
+            }
+            taken |= cluster.replica(2).marks().has(Mark::TransferDone);
+        }
+        assert!(taken, "uncertain: {uncertain}");
+        cluster.pass(LONG);
+        assert_agree(&cluster);
+    }
+}
+
+/// Its checkpoint can't be read when it starts again, nor what lies where its log ends.
+fn lose_state_and_head(cluster: &mut Cluster, at: usize) {
+    let next = cluster.view(at).op + 1;
+    cluster.crash(at);
+    let (layout, root) = (cluster.config.layout, cluster.root_of(at));
+    let slot = u32::try_from(next % u64::from(layout.wal_slots)).unwrap();
+    let slot = usize::try_from(layout.slot_offset(slot)).unwrap();
+    let disk = &mut cluster.outside[at].disk;
+    disk[root + 9] ^= 1;
+    disk[slot..slot + SECTOR].fill(0x55);
+    cluster.start(at);
+    while cluster.complete_one(at) {}
+    assert_eq!((cluster.view(at).status, cluster.view(at).state_lost), (Status::RecoveringHead, true));
+}
+
+/// Each answer that is lost is asked for again; what was lost long ago says nothing of what is missing now.
+#[test]
+fn h20_answers_that_get_lost_now_and_then_are_no_reason_to_give_up_a_good_state() {
+    let mut large = Cluster::with_slots(3, 256);
+    large.config.layout.blocks_max = 4_096;
+    let mut cluster = ready_of(large.formatted_anew(), 2);
+    cluster.crash(2);
+    cluster.pass(Duration::from_millis(100));
+    for number in 3..=200 {
+        cluster.publish(number).expect("two are a quorum");
+    }
+    cluster.pass(LONG);
+    cluster.start(2);
+    let mut answers = 0;
+    while cluster.view(2).commit < cluster.view(0).commit {
+        cluster.only_time(Duration::from_millis(1));
+        loop {
+            while (0..3).any(|at| cluster.complete_one(at)) {}
+            let frames = cluster.collect();
+            if frames.is_empty() {
+                break;
+            }
+            for (from, to, frame) in frames {
+                answers += u32::from(frame.header.command() == Command::Prepare);
+                if frame.header.command() != Command::Prepare || !answers.is_multiple_of(5) {
+                    cluster.deliver(from, to, frame);
+                }
+            }
+        }
+        assert!(!cluster.replica(2).marks().has(Mark::TransferGivenUp), "at {:?}", cluster.view(2));
+        assert!(answers < 2_000, "it does not get on: {:?}", cluster.view(2));
+    }
+    assert!(answers > 200, "from the log: {answers}");
+}
+
+/// A replica has executed up to where a checkpoint is due, and its log has no room for what the others have: the op behind it,
+/// with which the checkpoint would begin, is beyond its reach. It makes the checkpoint, or takes the same one of a peer.
+/// (Found by the simulator: seeds 22595 and 23839.)
+#[test]
+fn h20_a_full_log_gets_room_before_the_next_op_is_executed() {
+    let mut cluster = Cluster::with_slots(3, 16);
+    cluster.register();
+    cluster.open_room();
+    let mut number = 0;
+    let mut publish_until = |cluster: &mut Cluster, commit: u64| {
+        while cluster.view(0).commit < commit {
+            number += 1;
+            cluster.publish(number).expect("acknowledged");
+        }
+    };
+    publish_until(&mut cluster, 8);
+    cluster.pass(Duration::from_millis(50));
+    assert_eq!(cluster.view(2).commit, 8);
+    for other in [0, 1] {
+        cluster.cut.extend([(replica(other), replica(2)), (replica(2), replica(other))]);
+    }
+    publish_until(&mut cluster, 16);
+    cluster.lost = vec![Command::PrepareOk];
+    assert_eq!(cluster.publish(1_000), None);
+    assert_eq!((cluster.view(1).op, cluster.view(1).checkpoint, cluster.view(2).checkpoint), (17, 8, 0));
+    cluster.crash(0);
+    (cluster.lost, cluster.cut) = (Vec::new(), Vec::new());
+    cluster.pass(Duration::from_secs(3));
+    cluster.publish(1_001).expect("two of three serve");
+}
+
+/// A peer that has restarted has its log from its checkpoint on, and others have more of it. (Found by reading.)
+#[test]
+fn h20_one_log_that_does_not_reach_back_is_no_reason_to_give_up_a_good_state() {
+    let mut cluster = ready_of(Cluster::with_slots(3, 64), 2);
+    cluster.crash(2);
+    cluster.pass(Duration::from_millis(100));
+    let mut number = 2;
+    while cluster.view(0).checkpoint <= cluster.view(0).commit / 2 {
+        number += 1;
+        cluster.publish(number).expect("two are a quorum");
+    }
+    cluster.pass(LONG);
+    let primary = cluster.primary().expect("it serves");
+    cluster.crash(1 - primary);
+    cluster.start(1 - primary);
+    cluster.pass(LONG);
+    cluster.start(2);
+    cluster.pass(LONG);
+    assert_eq!(cluster.state(2), cluster.state(primary));
+    let marks = cluster.replica(2).marks();
+    assert!(!marks.has(Mark::TransferBehind) && !marks.has(Mark::TransferGivenUp));
+}
+
+/// A transfer may bring newer members than the superblock names that goes with it, and end before the next one is written.
+#[test]
+fn h31_a_start_writes_nothing_before_what_it_has_read_is_surely_on_the_disk() {
+    let mut cluster = ready(3, 10);
+    let first = cluster.replica(1).members().clone();
+    let id = cluster.join();
+    assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
+    (11..=50).for_each(|number| assert!(cluster.publish(number).is_some()));
+    cluster.pass(LONG);
+    cluster.crash(1);
+    let superblock = Superblock::open(&cluster.outside[1].disk).unwrap();
+    let between = Superblock { members: first.clone(), ..superblock };
+    cluster.outside[1].disk[..SUPERBLOCK_ZONE].copy_from_slice(&between.zone());
+    cluster.start(1);
+    while !cluster.outside[1].submitted.iter().any(|op| matches!(op, DiskOp::Sync { .. })) {
+        let writes = cluster.outside[1].submitted.iter().filter(|op| matches!(op, DiskOp::Write { .. }));
+        assert_eq!(writes.count(), 0);
+        assert!(cluster.complete_one(1), "it never flushes");
+    }
+    cluster.pass(LONG);
+    assert!(cluster.replica(1).members().number > first.number);
+    assert_agree(&cluster);
+}
+
+/// What it needs next is in the logs of the others still. That what it has is not in memory yet is no reason to take a state.
+#[test]
+fn h20_who_comes_back_with_a_log_that_goes_on_in_those_of_the_others_takes_no_state() {
+    let mut cluster = ready(3, 1);
+    publish_to(&mut cluster, 23);
+    cluster.pass(Duration::from_millis(50));
+    assert_eq!((cluster.view(2).checkpoint, cluster.view(2).op), (16, 23));
+    cluster.crash(2);
+    cluster.pass(Duration::from_millis(500));
+    publish_to(&mut cluster, 38);
+    cluster.start(2);
+    cluster.pass(Duration::from_secs(1));
+    assert!(!cluster.replica(2).marks().has(Mark::TransferDone));
+    assert_agree(&cluster);
+}
+
+/// Its log begins with the entry of the checkpoint that it took over, which is nowhere in its slots.
+#[test]
+fn h27_who_has_taken_a_checkpoint_shows_its_entry_as_one_that_it_has() {
+    let mut cluster = ready(3, 1);
+    cluster.crash(2);
+    publish_to(&mut cluster, 41);
+    cluster.pass(Duration::from_millis(300));
+    cluster.lost = vec![Command::Prepare];
+    cluster.start(2);
+    cluster.pass(Duration::from_millis(300));
+    assert_eq!((cluster.view(2).checkpoint, cluster.view(2).op), (40, 40));
+    (cluster.missed, cluster.lost) = (Some(Vec::new()), vec![Command::Prepare, Command::DoViewChange]);
+    cluster.crash(0);
+    cluster.pass(Duration::from_millis(300));
+    let said = cluster.missed.take().expect("wanted");
+    let said = said.iter().find(|frame| frame.header.op.get() == 40).expect("it votes");
+    assert_eq!(said.body()[..32], [&1_u128.to_le_bytes()[..], &[0; 16]].concat(), "present, and not missing");
+}

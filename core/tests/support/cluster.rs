@@ -1,0 +1,789 @@
+//! A cluster in one thread: three nodes with memory disks, frames delivered in order, time moved by hand.
+//! Enough to look at one behaviour at a time; worlds in which things break are `io-sim`'s.
+
+#![allow(dead_code, reason = "each test uses another part of it")]
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::io::*;
+use tigerchat_core::machine::Machine as _;
+use tigerchat_core::node::{Node, NodeEvent};
+use tigerchat_core::pool::{Message, Pool};
+use tigerchat_core::shard::membership::{Change, Members};
+use tigerchat_core::store::home::Home;
+use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
+use tigerchat_core::store::sealing::Sealing;
+use tigerchat_core::store::superblock::{OpenError, Superblock};
+use tigerchat_core::types::*;
+use tigerchat_core::vsr::lifecycle::upgrade::Releases;
+use tigerchat_core::vsr::replica::{Replica, ShardConfig, Start, Status, Timeouts, View, pool_classes};
+use tigerchat_core::wire::chat::{Command as ChatCommand, Key, Outcome, Publish};
+use tigerchat_core::wire::codec::Reader;
+use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+use zerocopy::IntoBytes;
+
+use super::cipher::Key as NodeKey;
+use super::page_cache::{Cache, reach};
+
+pub(crate) const CLUSTER: ClusterId = ClusterId(0xC1);
+pub(crate) const SHARD: ShardId = ShardId(1);
+pub(crate) const EDGE: EdgeId = EdgeId(77);
+const FILE: FileId = FileId(0);
+/// All of a disk is read within this.
+pub(crate) const SCRUB_CYCLE: Duration = Duration::from_secs(5);
+
+pub(crate) struct Outside {
+    pub(crate) now: Now,
+    /// What a read finds: also what is not durable.
+    pub(crate) disk: Vec<u8>,
+    cache: Cache,
+    /// As long is the file: so far it was written to.
+    pub(crate) written: u64,
+    pub(crate) pool: Pool,
+    pub(crate) sent: VecDeque<(Address, Address, Frame)>,
+    pub(crate) submitted: Vec<DiskOp>,
+    /// How many of these there were when the last turn let go of what it had to say.
+    pub(crate) left: Option<usize>,
+    pub(crate) stopped: Option<Fatal>,
+}
+
+/// Whether two writes have a sector in common for which they have different stamps.
+fn differ((one, written): (u64, &Message), (other, also): (u64, &Message)) -> bool {
+    let stamped = |offset: u64, data: &Message| -> Vec<(u64, Vec<u8>)> {
+        let stamps = data.chunks(SECTOR).map(|sector| sector[SECTOR - 32..SECTOR - 8].to_vec());
+        (offset..).step_by(SECTOR).zip(stamps).collect()
+    };
+    let is_apart = one + written.len() as u64 <= other || other + also.len() as u64 <= one;
+    let also = if is_apart { Vec::new() } else { stamped(other, also) };
+    let clash = |(at, stamp)| also.iter().any(|(place, other)| *place == at && *other != stamp);
+    !is_apart && stamped(one, written).into_iter().any(clash)
+}
+
+impl Clock for Outside {
+    fn now(&self) -> Now {
+        self.now
+    }
+}
+impl Network for Outside {
+    fn send(&mut self, from: Address, to: Address, frame: Frame) {
+        self.sent.push_back((from, to, frame));
+    }
+}
+impl Storage for Outside {
+    /// They are carried out in any order: of two writes to one place that say different things nobody knows which stays.
+    fn submit(&mut self, _: FileId, op: DiskOp) {
+        if let DiskOp::Write { offset, data, .. } = &op {
+            let clash = |other: &DiskOp| matches!(other, DiskOp::Write { offset: at, data: other, .. } if differ((*offset, data), (*at, other)));
+            assert!(!self.submitted.iter().any(clash), "two writes to {offset} are on their way");
+        }
+        self.submitted.push(op);
+    }
+    fn turn_ended(&mut self) {
+        self.left.get_or_insert(self.submitted.len());
+    }
+}
+impl Clients for Outside {
+    fn send(&mut self, _: ConnectionId, _: Message) {}
+    fn close(&mut self, _: ConnectionId, _: CloseCode) {}
+}
+impl Io for Outside {
+    fn clients(&mut self) -> &mut dyn Clients {
+        self
+    }
+    fn stop(&mut self, _: FileId, why: Fatal) {
+        self.stopped = Some(why);
+    }
+}
+
+pub(crate) struct Cluster {
+    pub(crate) nodes: Vec<Option<Node>>,
+    pub(crate) outside: Vec<Outside>,
+    pub(crate) config: ShardConfig,
+    pub(crate) wire: VecDeque<(Address, Address, Frame)>,
+    pub(crate) now: Now,
+    /// Links that are cut, one way.
+    pub(crate) cut: Vec<(Address, Address)>,
+    /// What is not carried, if somebody wants to know: it holds buffers.
+    pub(crate) missed: Option<Vec<Frame>>,
+    /// Frames that no link carries.
+    pub(crate) lost: Vec<Command>,
+    pub(crate) to_edge: Vec<Frame>,
+    /// Disks that stand still while everything else goes on.
+    pub(crate) stalled: Vec<usize>,
+    /// Nodes whose superblock is not written while everything else is.
+    pub(crate) superblock_held: Vec<usize>,
+    /// Nodes whose log is not written while everything else is.
+    pub(crate) log_held: Vec<usize>,
+    /// Nodes whose blocks are not written while everything else is.
+    pub(crate) blocks_held: Vec<usize>,
+    /// Nodes whose disks can't grow: the log has its place, blocks have none.
+    pub(crate) full: Vec<usize>,
+    /// They write nothing in its place either.
+    pub(crate) full_takes_nothing: bool,
+    /// By how many milliseconds wall clocks are ahead, by node.
+    pub(crate) clocks: Vec<(usize, i64)>,
+    /// Where the file of a node lies, if its process looks.
+    pub(crate) homes: Vec<(usize, Home)>,
+    /// How often each of the first voters got a new file: what a process draws on one is not what it drew before.
+    pub(crate) formats: Vec<u8>,
+    /// What each node's binary runs.
+    pub(crate) binaries: Vec<Releases>,
+    /// Whether what is said again means nothing. Frames that a test makes itself are counted by nobody.
+    pub(crate) hears_once: bool,
+    pub(crate) counter: u64,
+    pub(crate) session: u64,
+    pub(crate) number: u64,
+    /// Called with true before and with false after each turn of a node.
+    pub(crate) around_turn: fn(bool),
+}
+
+/// What a power cut decides about: how many sectors each write has that no flush has covered, in order.
+pub(crate) struct AtStake {
+    pub(crate) written: Vec<usize>,
+    pub(crate) on_their_way: Vec<usize>,
+}
+
+pub(crate) fn replica(at: usize) -> Address {
+    Address::Replica { shard: SHARD, replica: ReplicaId(at as u16) }
+}
+
+impl Outside {
+    /// So many bytes of the disk from an offset on, whether anybody wrote there or not.
+    pub(crate) fn part(&mut self, offset: u64, len: usize) -> &mut [u8] {
+        let from = usize::try_from(offset).unwrap();
+        reach(&mut self.disk, from + len);
+        &mut self.disk[from..from + len]
+    }
+
+    fn members(&self) -> Members {
+        Superblock::open(&self.disk).unwrap().members
+    }
+
+    fn formatted(config: &ShardConfig, replica: ReplicaId, members: Members, now: Now) -> Self {
+        Self::on(&Superblock::born(ShardConfig { replica, ..config.clone() }, members), now)
+    }
+
+    fn on(superblock: &Superblock, now: Now) -> Self {
+        let config = &superblock.config;
+        let mut disk = vec![0; usize::try_from(config.layout.hot_size()).unwrap()];
+        disk[..SUPERBLOCK_ZONE].copy_from_slice(&superblock.zone());
+        let pool = Pool::lazy(&pool_classes(config, 8));
+        let (cache, sent, submitted) = (Cache::default(), VecDeque::new(), Vec::new());
+        let written = SUPERBLOCK_ZONE as u64;
+        Self { now, disk, cache, written, pool, sent, submitted, left: None, stopped: None }
+    }
+}
+
+impl Cluster {
+    pub(crate) fn new(replicas: u8) -> Self {
+        Self::with_slots(replicas, 32)
+    }
+
+    pub(crate) fn with_slots(replicas: u8, wal_slots: u32) -> Self {
+        Self::of(&Members::first(replicas, replicas / 2 + 1).unwrap(), wal_slots, Limits::tiny())
+    }
+
+    /// Three replicas that track so many present users at most.
+    pub(crate) fn with_present(present: u32) -> Self {
+        Self::of(&Members::first(3, 2).unwrap(), 32, Limits { present, ..Limits::tiny() })
+    }
+
+    /// With so many copies of each entry, and as many votes for a view as that takes.
+    pub(crate) fn with_copies(replicas: u8, copies: u8) -> Self {
+        Self::of(&Members::first(replicas, copies).unwrap(), 32, Limits::tiny())
+    }
+
+    fn of(members: &Members, wal_slots: u32, limits: Limits) -> Self {
+        let replicas = members.quorums().replicas;
+        let config = ShardConfig {
+            cluster: CLUSTER,
+            shard: SHARD,
+            replica: ReplicaId(0),
+            pipeline: 4,
+            sessions: 4,
+            window: 4,
+            layout: Layout { wal_slots, slot_sectors: 2, block_sectors: 2, blocks_max: 1024, grid_step: 16 },
+            limits,
+        };
+        let now = Now { mono: Instant(1_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
+        let outside = (0..replicas)
+            .map(|at| Outside::formatted(&config, ReplicaId(u16::from(at)), members.clone(), now))
+            .collect();
+        let mut cluster = Self {
+            nodes: (0..replicas).map(|_| None).collect(),
+            outside,
+            config,
+            wire: VecDeque::new(),
+            now,
+            cut: Vec::new(),
+            missed: None,
+            lost: Vec::new(),
+            to_edge: Vec::new(),
+            stalled: Vec::new(),
+            superblock_held: Vec::new(),
+            log_held: Vec::new(),
+            blocks_held: Vec::new(),
+            full: Vec::new(),
+            full_takes_nothing: false,
+            clocks: Vec::new(),
+            homes: Vec::new(),
+            formats: vec![0; usize::from(replicas)],
+            binaries: vec![Releases::OURS; usize::from(replicas)],
+            hears_once: false,
+            counter: 0,
+            session: 0,
+            number: 0,
+            around_turn: |_| {},
+        };
+        for at in 0..usize::from(replicas) {
+            cluster.start(at);
+        }
+        cluster.settle();
+        cluster
+    }
+
+    /// The same cluster with a primary, a session and a room.
+    pub(crate) fn with_room(mut self) -> Self {
+        self.pass(Duration::from_millis(50));
+        self.register();
+        self.open_room();
+        self
+    }
+
+    /// A new shard: its files are as `format` makes them, and none of its replicas was ever started.
+    pub(crate) fn unborn(replicas: u8) -> Self {
+        let mut cluster = Self::new(replicas);
+        (0..usize::from(replicas)).for_each(|at| cluster.format(at));
+        cluster
+    }
+
+    /// Gives a node a new file, as `format` makes it for one of the first voters. Its process is gone.
+    pub(crate) fn format(&mut self, at: usize) {
+        let voters = u8::try_from(self.formats.len()).unwrap();
+        self.put(at, Members::first(voters, voters / 2 + 1).unwrap());
+    }
+
+    /// The same of a file that is made to join.
+    pub(crate) fn format_to_join(&mut self, at: usize) {
+        self.put(at, Members::unknown());
+    }
+
+    pub(crate) fn put(&mut self, at: usize, members: Members) {
+        self.crash(at);
+        let config = ShardConfig { replica: ReplicaId(at as u16), ..self.config.clone() };
+        self.outside[at] = Outside::on(&Superblock::format(config, members), self.now);
+        self.formats.get_mut(at).into_iter().for_each(|formats| *formats += 1);
+    }
+
+    /// The same cluster as processes outside are started: what is said again means nothing.
+    pub(crate) fn hearing_once(self) -> Self {
+        Self { hears_once: true, ..self }.formatted_anew()
+    }
+
+    /// The same cluster on new files, for a configuration that was changed.
+    pub(crate) fn formatted_anew(mut self) -> Self {
+        for at in 0..self.nodes.len() {
+            self.crash(at);
+            let members = self.outside[at].members();
+            self.outside[at] = Outside::formatted(&self.config, ReplicaId(at as u16), members, self.now);
+        }
+        (0..self.nodes.len()).for_each(|at| self.start(at));
+        self.settle();
+        self
+    }
+
+    /// The same cluster on new files that are sealed, each with its key 1.
+    pub(crate) fn sealed(mut self) -> Self {
+        for at in 0..self.nodes.len() {
+            self.crash(at);
+            let config = ShardConfig { replica: ReplicaId(at as u16), ..self.config.clone() };
+            let envelope = Some(NodeKey::new(1).envelope());
+            let superblock = Superblock { envelope, ..Superblock::born(config, self.outside[at].members()) };
+            self.outside[at] = Outside::on(&superblock, self.now);
+        }
+        (0..self.nodes.len()).for_each(|at| self.start(at));
+        self.settle();
+        self
+    }
+
+    pub(crate) fn start(&mut self, at: usize) {
+        self.try_start(at).unwrap();
+    }
+
+    pub(crate) fn try_start(&mut self, at: usize) -> Result<(), OpenError> {
+        let now = self.time_of(at);
+        let outside = &mut self.outside[at];
+        outside.now = now;
+        let mut effects = Vec::new();
+        let zone = outside.disk[..SUPERBLOCK_ZONE].to_vec();
+        let machine = Chat::new(self.config.limits, &self.config.layout);
+        let timeouts = Timeouts { scrub_cycle: SCRUB_CYCLE, ..Timeouts::default() };
+        let mut seed = [at as u8 + 1 + 16 * self.formats.get(at).unwrap_or(&0); 32];
+        if at >= self.formats.len() {
+            // Each disk that joins draws an id of its own.
+            seed[..8].copy_from_slice(&now.mono.0.to_le_bytes());
+        }
+        let home = self.homes.iter().find(|(of, _)| *of == at).map(|(_, home)| *home);
+        let envelope = Superblock::open(&zone)?.envelope;
+        let sealing = envelope.map(|envelope| Arc::new(NodeKey::of(&envelope)) as Arc<dyn Sealing>);
+        let (binary, hears_once) = (self.binaries[at], self.hears_once);
+        let file_size = outside.written;
+        let start =
+            Start { timeouts, binary, sealing, home, hears_once, file_size, ..Start::with_seed(seed) };
+        let pool = outside.pool.clone();
+        let replica = Replica::open(&zone, machine, pool, start, now, &mut effects)?;
+        let mut node = Node::new();
+        node.add_replica(FILE, replica, effects, outside);
+        self.nodes[at] = Some(node);
+        self.outside[at].stopped = None;
+        Ok(())
+    }
+
+    /// Starts a replica of the next id whose file was made to join.
+    pub(crate) fn join(&mut self) -> ReplicaId {
+        let (at, id) = (self.nodes.len(), ReplicaId(self.nodes.len() as u16));
+        self.outside.push(Outside::formatted(&self.config, id, Members::unknown(), self.now));
+        self.nodes.push(None);
+        self.binaries.push(self.binaries[0]);
+        self.start(at);
+        self.settle();
+        id
+    }
+
+    /// Asks the primary for a change of members once. Its error, if it has one.
+    pub(crate) fn change_once(&mut self, change: &Change) -> Option<ErrorCode> {
+        self.to_edge.clear();
+        if !self.post_change(change) {
+            return Some(ErrorCode::NoLeader);
+        }
+        self.settle();
+        let answer = self.to_edge.iter().find(|frame| frame.header.command() == Command::Members)?;
+        ErrorCode::from_code(u32::try_from(answer.header.a.get()).unwrap())
+    }
+
+    /// Puts the question for it on the wire to the primary, if there is one.
+    pub(crate) fn post_change(&mut self, change: &Change) -> bool {
+        let Some(primary) = self.primary() else { return false };
+        let mut frame =
+            Frame { header: FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD), payload: None };
+        let bytes = change.encode();
+        let mut draft = self.outside[primary].pool.draft(bytes.len()).expect("pool");
+        draft.extend(&bytes).unwrap();
+        frame.payload = Some(draft.seal());
+        frame.header.op = u64::from(self.replica(primary).members().number).into();
+        self.counter += 1;
+        frame.seal(Address::Edge(EDGE), replica(primary), 1, self.counter);
+        self.wire.push_back((Address::Edge(EDGE), replica(primary), frame));
+        true
+    }
+
+    /// Asks the primary to give the lead to `target`. Its error, if it has one.
+    pub(crate) fn hand_over(&mut self, target: usize) -> Option<ErrorCode> {
+        let Some(primary) = self.primary() else { return Some(ErrorCode::NoLeader) };
+        let mut frame = Frame { header: FrameHeader::new(Command::HandOver, CLUSTER, SHARD), payload: None };
+        frame.header.a = (target as u64 + 1).into();
+        self.counter += 1;
+        frame.seal(Address::Edge(EDGE), replica(primary), 1, self.counter);
+        self.to_edge.clear();
+        self.wire.push_back((Address::Edge(EDGE), replica(primary), frame));
+        let (from, to, frame) = self.wire.pop_back().expect("just put there");
+        self.deliver(from, to, frame);
+        let frames = self.collect();
+        let answer = frames.iter().rfind(|(_, to, frame)| {
+            frame.header.command() == Command::HandOver && *to == Address::Edge(EDGE)
+        });
+        let error = answer.map(|(_, _, frame)| frame.header.a.get()).expect("answered at once");
+        self.wire.extend(frames);
+        ErrorCode::from_code(u32::try_from(error).unwrap())
+    }
+
+    /// The same, again while its error is one that passes.
+    pub(crate) fn change(&mut self, change: &Change) -> Option<ErrorCode> {
+        let mut error = None;
+        for _ in 0..40 {
+            error = self.change_once(change);
+            if error.is_none_or(|error| !error.entry().temporary) {
+                break;
+            }
+            self.pass(Duration::from_millis(50));
+        }
+        self.pass(Duration::from_millis(100));
+        error
+    }
+
+    /// Its process ends, and another one starts on an older state of its disk.
+    pub(crate) fn put_back(&mut self, at: usize, older: Vec<u8>) {
+        self.crash(at);
+        self.outside[at].disk = older;
+        self.start(at);
+    }
+
+    /// The process is gone, and with it what was on its way to the disk. What was written is there, flushed or not.
+    pub(crate) fn crash(&mut self, at: usize) {
+        self.nodes[at] = None;
+        self.outside[at].submitted.clear();
+        self.outside[at].sent.clear();
+    }
+
+    /// The power is gone: of what no flush has covered, and of what was on its way, the disk has the sectors that `keeps`
+    /// names, by their write (in order, from 0 on) and their place in it.
+    pub(crate) fn lose_power(&mut self, at: usize, keeps: impl Fn(usize, usize) -> bool) {
+        let Outside { disk, cache, submitted, .. } = &mut self.outside[at];
+        for op in submitted.drain(..) {
+            if let DiskOp::Write { offset, data, .. } = op {
+                cache.write(disk, usize::try_from(offset).unwrap(), &data, false);
+            }
+        }
+        cache.cut(disk, keeps);
+        self.crash(at);
+    }
+
+    pub(crate) fn at_stake(&self, at: usize) -> AtStake {
+        let on_their_way = self.outside[at].submitted.iter().filter_map(|op| match op {
+            DiskOp::Write { data, .. } => Some(data.len() / SECTOR),
+            _ => None,
+        });
+        AtStake { written: self.outside[at].cache.unflushed(), on_their_way: on_their_way.collect() }
+    }
+
+    pub(crate) fn view(&self, at: usize) -> View {
+        self.nodes[at].as_ref().unwrap().replica(FILE).unwrap().observe()
+    }
+
+    /// Where the root of the checkpoint that its superblock names lies in a node's file.
+    pub(crate) fn root_of(&self, at: usize) -> usize {
+        let root = Superblock::open(&self.outside[at].disk).unwrap().checkpoint.root;
+        usize::try_from(self.config.layout.grid().offset_of(root.address)).unwrap()
+    }
+
+    pub(crate) fn replica(&self, at: usize) -> &Replica<Chat> {
+        self.nodes[at].as_ref().unwrap().replica(FILE).unwrap()
+    }
+
+    pub(crate) fn state(&self, at: usize) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.replica(at).machine().encode(&mut bytes);
+        bytes
+    }
+
+    /// What a node's clocks show.
+    fn time_of(&self, at: usize) -> Now {
+        let ahead = self.clocks.iter().find(|(of, _)| *of == at).map_or(0, |(_, ahead)| *ahead);
+        let wall = self.now.wall.0.checked_add_signed(ahead * 1_000_000).expect("after 1970");
+        Now { wall: UnixNanos(wall), ..self.now }
+    }
+
+    pub(crate) fn turn(&mut self, at: usize, event: Option<Event>) {
+        (self.outside[at].now, self.outside[at].left) = (self.time_of(at), None);
+        let Some(node) = &mut self.nodes[at] else { return };
+        (self.around_turn)(true);
+        node.turn(&mut self.outside[at], event.into_iter().map(|event| NodeEvent::Replica(FILE, event)));
+        (self.around_turn)(false);
+        // Whatever comes in, every queue keeps to its limit (I21).
+        let loads = node.replica(FILE).into_iter().flat_map(Replica::loads);
+        loads.for_each(|load| assert!(load.holds <= load.limit, "replica {at}: {load:?}"));
+        // A checkpoint may be about to write where room is given back.
+        let discards = self.outside[at].submitted.iter().any(|op| matches!(op, DiskOp::Discard { .. }));
+        let works = node.replica(FILE).is_some_and(Replica::is_checkpointing);
+        assert!(!(discards && works), "replica {at} gives room back while it makes a checkpoint");
+    }
+
+    /// The process is told to stop.
+    pub(crate) fn shut_down(&mut self, at: usize) {
+        self.outside[at].now = self.time_of(at);
+        if let Some(node) = &mut self.nodes[at] {
+            node.give_up_lead(&mut self.outside[at]);
+        }
+    }
+
+    /// Takes what the nodes have sent off the wire, undelivered.
+    pub(crate) fn collect(&mut self) -> Vec<(Address, Address, Frame)> {
+        for at in 0..self.nodes.len() {
+            self.wire.extend(self.outside[at].sent.drain(..));
+        }
+        self.wire.drain(..).collect()
+    }
+
+    /// Delivers all frames and those that follow from them; disks stand still.
+    pub(crate) fn settle_frames(&mut self) {
+        loop {
+            let frames = self.collect();
+            if frames.is_empty() {
+                return;
+            }
+            frames.into_iter().for_each(|(from, to, frame)| self.deliver(from, to, frame));
+        }
+    }
+
+    /// Completes one disk operation of a node; false when there is none.
+    pub(crate) fn complete_one(&mut self, at: usize) -> bool {
+        if self.outside[at].submitted.is_empty() {
+            return false;
+        }
+        let op = self.outside[at].submitted.remove(0);
+        let event = self.complete(at, op);
+        self.turn(at, Some(event));
+        true
+    }
+
+    /// A frame as a peer would make it.
+    pub(crate) fn forge(&mut self, from: usize, to: usize, command: Command, set: impl FnOnce(&mut Frame)) {
+        let mut frame = Frame { header: FrameHeader::new(command, CLUSTER, SHARD), payload: None };
+        set(&mut frame);
+        self.counter += 1;
+        frame.seal(replica(from), replica(to), 1, self.counter);
+        self.deliver(replica(from), replica(to), frame);
+    }
+
+    /// Lets time pass for the nodes while frames and disks stand still.
+    pub(crate) fn only_time(&mut self, time: Duration) {
+        for _ in 0..time.as_millis() {
+            self.now.mono.0 += 1_000_000;
+            for at in 0..self.nodes.len() {
+                self.turn(at, None);
+            }
+        }
+    }
+
+    /// The first disk operation of a node that is not held back.
+    fn next_op(&self, at: usize) -> Option<usize> {
+        let hot = self.config.layout.hot_size();
+        let is_held = |op: &DiskOp| match op {
+            DiskOp::Write { offset, .. } if *offset < SUPERBLOCK_ZONE as u64 => {
+                self.superblock_held.contains(&at)
+            }
+            DiskOp::Write { offset, .. } if *offset < hot => self.log_held.contains(&at),
+            DiskOp::Write { .. } => self.blocks_held.contains(&at),
+            DiskOp::Read { .. } | DiskOp::Sync { .. } | DiskOp::Discard { .. } => false,
+        };
+        let submitted = self.outside[at].submitted.iter();
+        submitted.take_while(|_| !self.stalled.contains(&at)).position(|op| !is_held(op))
+    }
+
+    /// Delivers and completes until nothing is left to do at this moment.
+    pub(crate) fn settle(&mut self) {
+        for _ in 0..100_000 {
+            let mut idle = true;
+            for at in 0..self.nodes.len() {
+                while let Some(next) = self.next_op(at) {
+                    idle = false;
+                    let op = self.outside[at].submitted.remove(next);
+                    let event = self.complete(at, op);
+                    self.turn(at, Some(event));
+                }
+                self.wire.extend(self.outside[at].sent.drain(..));
+            }
+            while let Some((from, to, frame)) = self.wire.pop_front() {
+                idle = false;
+                self.deliver(from, to, frame);
+            }
+            if idle {
+                return;
+            }
+        }
+        panic!("the cluster never settles");
+    }
+
+    pub(crate) fn complete(&mut self, at: usize, op: DiskOp) -> Event {
+        if let DiskOp::Write { token, offset, .. } = op
+            && self.full.contains(&at)
+            && (self.full_takes_nothing || offset >= self.config.layout.hot_size())
+        {
+            return Event::Stored { token, result: Err(DiskError::Full) };
+        }
+        let Outside { disk, cache, written, .. } = &mut self.outside[at];
+        let (token, read) = match op {
+            DiskOp::Read { token, offset, mut into } => {
+                let from = usize::try_from(offset).unwrap();
+                let len = into.len();
+                reach(disk, from + len);
+                into.bytes_mut().copy_from_slice(&disk[from..from + len]);
+                (token, Some(into.seal()))
+            }
+            DiskOp::Write { token, offset, data, durable } => {
+                *written = (*written).max(offset + data.len() as u64);
+                cache.write(disk, usize::try_from(offset).unwrap(), &data, durable);
+                (token, None)
+            }
+            DiskOp::Sync { token } => {
+                cache.flush();
+                (token, None)
+            }
+            DiskOp::Discard { token, offset, len } => {
+                let zeros = vec![0; usize::try_from(len).unwrap()];
+                cache.write(disk, usize::try_from(offset).unwrap(), &zeros, false);
+                (token, None)
+            }
+        };
+        Event::Stored { token, result: Ok(read) }
+    }
+
+    pub(crate) fn deliver(&mut self, from: Address, to: Address, frame: Frame) {
+        if self.cut.contains(&(from, to)) || self.lost.contains(&frame.header.command()) {
+            self.missed.iter_mut().for_each(|missed| missed.push(frame.clone()));
+            return;
+        }
+        match to {
+            Address::Edge(_) => self.to_edge.push(frame),
+            Address::Replica { replica, .. } => {
+                let at = usize::from(replica.0);
+                if at >= self.nodes.len() {
+                    return;
+                }
+                let header =
+                    FrameHeader::decode(frame.header.as_bytes().try_into().unwrap(), 1 << 20).unwrap();
+                let payload = frame.payload.map(|payload| {
+                    let mut draft = self.outside[at].pool.draft(payload.len()).expect("pool");
+                    draft.extend(&payload).unwrap();
+                    draft.seal()
+                });
+                let frame = Frame::join(header, payload).unwrap();
+                self.turn(at, Some(Event::Received { from, frame }));
+            }
+        }
+    }
+
+    /// Lets time pass, a millisecond at a time.
+    pub(crate) fn pass(&mut self, time: Duration) {
+        for _ in 0..time.as_millis() {
+            self.now.mono.0 += 1_000_000;
+            self.now.wall.0 += 1_000_000;
+            for at in 0..self.nodes.len() {
+                self.turn(at, None);
+            }
+            self.settle();
+        }
+    }
+
+    pub(crate) fn primary(&self) -> Option<usize> {
+        let live = (0..self.nodes.len()).filter(|at| self.nodes[*at].is_some());
+        live.filter(|at| self.view(*at).is_primary).max_by_key(|at| self.view(*at).view)
+    }
+
+    pub(crate) fn send_request(&mut self, kind: RequestKind, commands: &[u8]) {
+        self.post_request(kind, commands);
+        self.settle();
+    }
+
+    /// Puts a request on the wire to the primary, if there is one.
+    pub(crate) fn post_request(&mut self, kind: RequestKind, commands: &[u8]) {
+        let request = RequestHeader {
+            client: EDGE.0.into(),
+            session: if kind == RequestKind::Register { 0 } else { self.session }.into(),
+            number: if kind == RequestKind::Register { 0 } else { self.number }.into(),
+            size: u32::try_from(commands.len()).unwrap().into(),
+            kind: (kind as u32).into(),
+            digest: RequestHeader::digest_of(commands).into(),
+        };
+        let payload = [request.as_bytes(), commands].concat();
+        let Some(primary) = self.primary() else { return };
+        let Some(mut draft) = self.outside[primary].pool.draft(REQUEST_HEADER + commands.len()) else {
+            return;
+        };
+        draft.extend(&payload).unwrap();
+        let mut frame =
+            Frame { header: FrameHeader::new(Command::Request, CLUSTER, SHARD), payload: Some(draft.seal()) };
+        self.counter += 1;
+        frame.seal(Address::Edge(EDGE), replica(primary), 1, self.counter);
+        self.wire.push_back((Address::Edge(EDGE), replica(primary), frame));
+    }
+
+    /// Renews the session's lease.
+    pub(crate) fn ping(&mut self) {
+        let Some(primary) = self.primary() else { return };
+        let mut frame =
+            Frame { header: FrameHeader::new(Command::PingClient, CLUSTER, SHARD), payload: None };
+        frame.header.a = self.session.into();
+        self.counter += 1;
+        frame.seal(Address::Edge(EDGE), replica(primary), 1, self.counter);
+        self.wire.push_back((Address::Edge(EDGE), replica(primary), frame));
+        self.settle();
+    }
+
+    /// Asks a node for something that nobody has; whether it answers at once.
+    pub(crate) fn is_answered(&mut self, at: usize, flags: u16) -> bool {
+        let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
+        self.counter += 1;
+        frame.header.nonce = u128::from(self.counter).into();
+        frame.header.flags = flags.into();
+        frame.seal(Address::Edge(EDGE), replica(at), 1, self.counter);
+        self.to_edge.clear();
+        self.deliver(Address::Edge(EDGE), replica(at), frame);
+        self.settle();
+        let nonce = u128::from(self.counter);
+        let answers =
+            |frame: &Frame| frame.header.command() == Command::Answer && frame.header.nonce == nonce;
+        self.to_edge.iter().any(answers)
+    }
+
+    pub(crate) fn register(&mut self) {
+        self.send_request(RequestKind::Register, &[]);
+        let reply = self.to_edge.iter().rev().find(|frame| frame.header.command() == Command::Reply).unwrap();
+        let session = reply.header.b.get();
+        if session != self.session {
+            (self.session, self.number) = (session, 0);
+        }
+    }
+
+    /// Sends the next request with these commands; `None` when nobody answers.
+    pub(crate) fn request(&mut self, commands: &[ChatCommand<'_>]) -> Option<Vec<Outcome>> {
+        self.number += 1;
+        self.again(commands)
+    }
+
+    pub(crate) fn again(&mut self, commands: &[ChatCommand<'_>]) -> Option<Vec<Outcome>> {
+        let mut bytes = Vec::new();
+        commands.iter().for_each(|command| command.encode(&mut bytes).unwrap());
+        self.to_edge.clear();
+        self.send_request(RequestKind::Commands, &bytes);
+        let reply = self
+            .to_edge
+            .iter()
+            .find(|frame| frame.header.command() == Command::Reply && frame.header.a.get() == self.number)?;
+        let mut reader = Reader::new(reply.body());
+        Some((0..commands.len()).map(|_| Outcome::decode(&mut reader).unwrap()).collect())
+    }
+
+    pub(crate) fn key(&self, number: u64) -> Key {
+        let mut random = [0; 10];
+        random[..8].copy_from_slice(&number.to_be_bytes());
+        Key::new(self.now.wall.0 / 1_000_000, random)
+    }
+
+    pub(crate) fn open_room(&mut self) {
+        let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
+        assert_eq!(self.request(&[open]).unwrap()[0].error, None);
+    }
+
+    pub(crate) fn publish(&mut self, number: u64) -> Option<Outcome> {
+        let body = number.to_string();
+        let publish = say(self.key(number), &body);
+        let outcome = self.request(&[publish])?[0];
+        assert_ne!(outcome.error, Some(ErrorCode::StorageFull), "the test's grid is too small for it");
+        Some(outcome)
+    }
+
+    pub(crate) fn statuses(&self) -> Vec<Status> {
+        (0..self.nodes.len()).map(|at| self.view(at).status).collect()
+    }
+}
+
+pub(crate) fn say(key: Key, body: &str) -> ChatCommand<'_> {
+    ChatCommand::Publish(Publish {
+        tenant: TenantId(1),
+        room: "general",
+        user: "ada",
+        key,
+        kind: 1,
+        parent: 0,
+        expect_seq: None,
+        salt: [7; 16],
+        content_type: "text/plain",
+        body: body.as_bytes(),
+    })
+}

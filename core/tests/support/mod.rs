@@ -1,0 +1,6 @@
+//! Test harnesses: a cluster and an edge on in-memory disks and links.
+
+pub(crate) mod cipher;
+pub(crate) mod cluster;
+pub(crate) mod gateway;
+pub(crate) mod page_cache;

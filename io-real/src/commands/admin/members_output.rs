@@ -1,0 +1,189 @@
+//! What an operator is shown of the members: a line for each, or one JSON object.
+//!
+//! The one law: **nobody is said to lead who can't**: who answers knows whom its view names, and that one may have given up
+//! the lead, or be about to hear that it leads.
+
+use serde_json::{Value, json};
+use tigerchat_core::shard::membership::{Member, Role};
+use tigerchat_core::types::ReplicaId;
+
+use super::{Answer, Known, Operator, SILENT};
+
+impl Known {
+    fn is_heard(&self) -> bool {
+        self.silent.is_some_and(|silent| silent < SILENT)
+    }
+}
+
+impl Answer {
+    /// How many voters are heard.
+    fn heard(&self) -> usize {
+        let members = self.members.list().iter().zip(&self.known);
+        members.filter(|(member, known)| member.role == Role::Voter && known.is_heard()).count()
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.heard() >= usize::from(self.members.quorums().replication)
+    }
+
+    /// Who leads: whoever says so, or whom the one that answers follows.
+    fn leader(&self) -> Option<ReplicaId> {
+        let can_lead = self.unborn.is_none() && self.has_quorum();
+        let mut members = self.members.ids().zip(&self.known);
+        let is_heard = members.any(|(id, known)| id == self.primary && known.is_heard());
+        let is_said = self.is_primary || self.primary != self.by;
+        (can_lead && is_heard && is_said).then_some(self.primary)
+    }
+
+    fn role(&self, member: &Member) -> &'static str {
+        match member.role {
+            Role::Voter if self.leader() == Some(member.id) => "primary",
+            Role::Voter => "voter",
+            Role::Standby => "standby",
+            Role::Successor => "successor",
+        }
+    }
+
+    /// How far a member has the log; only a primary knows that of others.
+    fn acknowledged(&self, member: &Member, known: &Known) -> Option<u64> {
+        (self.is_primary || member.id == self.by).then_some(known.acknowledged)
+    }
+
+    fn state(&self, member: &Member, known: &Known) -> String {
+        let Some(silent) = known.silent else { return "not heard".into() };
+        if !known.is_heard() {
+            return format!("silent for {} s", silent.as_secs());
+        }
+        let acknowledged = match self.acknowledged(member, known) {
+            None => "acknowledged: not known".into(),
+            Some(0) => "acknowledged nothing yet".into(),
+            Some(op) => format!("acknowledged op {op}"),
+        };
+        format!("{acknowledged}  heard {} ms ago  runs release {}", silent.as_millis(), known.runs)
+    }
+
+    /// What else there is to say: why nothing is written, or why little is known.
+    fn remark(&self) -> Option<String> {
+        let quorums = self.members.quorums();
+        if let Some(missing) = &self.unborn {
+            let waits = waits_for(missing);
+            return Some(format!(
+                "no primary yet: a new shard begins when all its replicas run, and {waits}"
+            ));
+        }
+        if !self.has_quorum() {
+            return Some(format!(
+                "no quorum: {} of {} voters are heard, and {} are needed: nothing is written until others are back",
+                self.heard(),
+                quorums.replicas,
+                quorums.replication
+            ));
+        }
+        (!self.is_primary).then(|| {
+            format!("no primary answered: this is what replica {} knows, which does not lead", self.by.0)
+        })
+    }
+}
+
+fn waits_for(missing: &[ReplicaId]) -> String {
+    let ids: Vec<String> = missing.iter().map(|id| id.0.to_string()).collect();
+    if ids.is_empty() { "is about to".into() } else { format!("waits for {}", ids.join(", ")) }
+}
+
+impl Operator {
+    /// Where a member is reached. The shard itself knows that only of those that joined it later.
+    fn place(&self, member: &Member) -> Option<String> {
+        self.at(member.id).map(|at| at.socket.to_string())
+    }
+
+    pub(super) fn show(&self, answer: &Answer) {
+        let quorums = answer.members.quorums();
+        println!(
+            "members {}: view {}, op {} committed, {} copies and {} votes of {} voters, release {}",
+            answer.members.number,
+            answer.view,
+            answer.commit,
+            quorums.replication,
+            quorums.view_change,
+            quorums.replicas,
+            answer.release
+        );
+        for (member, known) in answer.members.list().iter().zip(&answer.known) {
+            let (role, state) = (answer.role(member), answer.state(member, known));
+            let place = self.place(member).unwrap_or_else(|| "address not among --replicas".into());
+            println!("replica {}  {role:<9}  {state}  {place}", member.id.0);
+        }
+        if let Some(remark) = answer.remark() {
+            println!("{remark}");
+        }
+    }
+
+    pub(super) fn as_json(&self, answer: &Answer) -> Value {
+        let members = answer.members.list().iter().zip(&answer.known).map(|(member, known)| {
+            json!({
+                "replica": member.id.0,
+                "role": answer.role(member),
+                "acknowledged": answer.acknowledged(member, known),
+                "silent_ms": known.silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
+                "runs_release": known.runs,
+                "address": self.place(member),
+            })
+        });
+        let quorums = answer.members.quorums();
+        json!({
+            "cluster": self.cluster.to_string(),
+            "config": answer.members.number,
+            "view": answer.view,
+            "commit": answer.commit,
+            "release": answer.release,
+            "voters": quorums.replicas,
+            "copies": quorums.replication,
+            "votes": quorums.view_change,
+            "primary": answer.leader().map(|id| id.0),
+            "quorum": answer.has_quorum(),
+            "waits_for": answer.unborn.as_ref().map(|missing| missing.iter().map(|id| id.0).collect::<Vec<_>>()),
+            "replicas": members.collect::<Vec<_>>(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tigerchat_core::shard::membership::Members;
+
+    use super::*;
+
+    /// What one of three says in a view that names `primary`.
+    fn said(by: u16, primary: u16, is_primary: bool) -> Answer {
+        let heard = Known { acknowledged: 0, runs: 1, silent: Some(Duration::ZERO) };
+        let members = Members::first(3, 2).expect("a majority");
+        Answer {
+            members,
+            known: vec![heard; 3],
+            release: 1,
+            cleared: 0,
+            by: ReplicaId(by),
+            primary: ReplicaId(primary),
+            is_primary,
+            unborn: None,
+            view: u64::from(primary),
+            commit: 7,
+            error: None,
+        }
+    }
+
+    #[test]
+    fn who_only_follows_is_not_believed_to_know_what_others_have() {
+        let (of_primary, of_backup) = (said(0, 0, true), said(1, 0, false));
+        assert_eq!((of_primary.leader(), of_backup.leader()), (Some(ReplicaId(0)), Some(ReplicaId(0))));
+        let other = &of_primary.members.list()[2];
+        assert!(of_primary.state(other, &of_primary.known[2]).starts_with("acknowledged nothing yet"));
+        assert!(of_backup.state(other, &of_backup.known[2]).starts_with("acknowledged: not known"));
+        assert_eq!(of_primary.remark(), None);
+        assert!(of_backup.remark().expect("a remark").contains("what replica 1 knows"));
+        // Its view names it, and it does not say that it leads.
+        assert_eq!(said(1, 1, false).leader(), None);
+    }
+}

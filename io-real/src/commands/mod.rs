@@ -1,0 +1,13 @@
+//! The subcommands of `tigerchat`.
+
+pub mod admin;
+pub mod backup;
+pub mod bench;
+pub mod dev;
+pub mod export;
+pub mod inspect;
+pub mod key;
+pub mod misplaced;
+pub mod moved;
+pub mod sign;
+pub mod verify;

@@ -1,0 +1,4 @@
+//! Encryption keys and signing keys.
+
+pub mod keys;
+pub mod signing;

@@ -1,0 +1,5 @@
+//! Sockets, and the links between nodes.
+
+pub mod frame_decoder;
+pub mod peers;
+pub mod sockets;

@@ -1,0 +1,257 @@
+//! A row on its way: a cluster with its clients, rounds of a fault, and the judgement at the end.
+
+use std::collections::BTreeSet;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use crate::cases::Row;
+use crate::cluster::{Cluster, REPLICAS, Standing};
+use crate::measured::Measured;
+use crate::traffic::{Client, PATIENCE, ROOM, Told, Traffic, wait_until, words_of};
+
+/// Messages before the first fault: so that there are checkpoints, and a log that has gone round.
+const WARM_UP: usize = 400;
+/// How long a cluster is watched after it is whole again.
+const AFTERWARDS: Duration = Duration::from_millis(50);
+
+pub struct Stage {
+    pub cluster: Cluster,
+    traffic: Traffic,
+    standing: Standing,
+    /// Messages in flight at each fault.
+    in_flight: Vec<u64>,
+    measured: Measured,
+}
+
+/// What came of a row.
+#[derive(Default)]
+pub struct Outcome {
+    pub rounds: usize,
+    pub acknowledged: usize,
+    pub lost: usize,
+    pub doubled: usize,
+    /// From each fault to the first acknowledgement of a message that was sent after it.
+    pub without_service: Vec<Duration>,
+    /// The longest time without an acknowledgement in all rounds, healing included.
+    pub longest_pause: Duration,
+    /// Messages in flight at each fault.
+    pub in_flight: Vec<u64>,
+    pub measured: Measured,
+    pub failed: Option<String>,
+}
+
+impl Stage {
+    fn start(row: &Row) -> Self {
+        let cluster = Cluster::start(row.name, REPLICAS, row.proxied, "dev", row.scrub_cycle);
+        let traffic = Traffic::start(&cluster);
+        let (standing, measured) = (Standing::default(), Measured::default());
+        Self { cluster, traffic, standing, in_flight: Vec::new(), measured }
+    }
+
+    fn warm_up(&mut self) {
+        for _ in 0..WARM_UP / 50 {
+            self.traffic.fill_window();
+        }
+        wait_until("messages are acknowledged", || self.traffic.count() >= WARM_UP);
+        self.settle();
+    }
+
+    pub fn primary(&self) -> usize {
+        self.standing.primary().expect("settled")
+    }
+
+    /// One of those who do not lead.
+    pub fn backup(&self, which: usize) -> usize {
+        let primary = self.primary();
+        let backups: Vec<usize> = self.cluster.alive().into_iter().filter(|one| *one != primary).collect();
+        backups[which % backups.len()]
+    }
+
+    /// As of the last time that the cluster was whole.
+    pub fn committed(&self) -> u64 {
+        self.standing.committed
+    }
+
+    pub fn fault(&mut self, does: impl FnOnce(&mut Cluster)) -> Instant {
+        self.fault_by(|stage| does(&mut stage.cluster))
+    }
+
+    /// Does it with a window of messages in flight. Returns when.
+    pub fn fault_by(&mut self, does: impl FnOnce(&mut Self)) -> Instant {
+        self.traffic.fill_window();
+        self.in_flight.push(self.traffic.in_flight());
+        let at = Instant::now();
+        does(self);
+        at
+    }
+
+    /// Publishes so many with a full window, which stays full until it is `relieved`.
+    pub fn load(&self, messages: usize) {
+        self.traffic.keep_full(true);
+        let goal = self.traffic.count() + messages;
+        wait_until("messages are acknowledged", || self.traffic.count() >= goal);
+    }
+
+    /// Publishes with a full window until another than this one leads.
+    pub fn load_until_replaced(&self, primary: usize) {
+        self.traffic.keep_full(true);
+        wait_until("another replica leads", || {
+            let members = self.cluster.standing().members;
+            members.iter().any(|member| member.role == "primary" && member.id != primary)
+        });
+        self.relieve();
+    }
+
+    /// Waits until what is new is refused for want of room. Nothing is acknowledged then, and what was is read by all.
+    pub fn refuses_and_reads(&self) {
+        self.traffic.wait_for_refusal();
+        let acknowledged = self.traffic.count();
+        for edge in &self.cluster.edges {
+            let mut reader = Client::connect(*edge, &self.cluster.token);
+            let newest = json!({"room": ROOM, "limit": 1, "consistency": "linearizable"});
+            reader.send(&json!({"id": 2, "history": newest}));
+            let head: usize = reader.wait_for("history")["head"].as_str().unwrap().parse().unwrap();
+            assert!(head >= acknowledged, "{acknowledged} are acknowledged, {head} can be read");
+        }
+        assert_eq!(self.traffic.count(), acknowledged, "acknowledged without room for it");
+    }
+
+    /// How long so many messages take with a full window, which stays full until it is `relieved`.
+    pub fn time(&self, messages: usize) -> Duration {
+        let began = Instant::now();
+        self.load(messages);
+        began.elapsed()
+    }
+
+    /// Gives the lead to this replica, with a full window, and notes how long messages took before and meanwhile.
+    pub fn hand_over(&mut self, to: usize, before: usize) -> Instant {
+        let began = Instant::now();
+        self.load(before);
+        let (mut took, mut ended) = (Duration::ZERO, began);
+        let at = self.fault(|cluster| {
+            took = cluster.transfer_leader(to);
+            ended = Instant::now();
+        });
+        self.hold(ended, Duration::from_millis(50));
+        let latencies =
+            [(began, at), (ended - took, ended)].map(|(from, until)| self.traffic.latencies(from, until));
+        self.measured.add_hand_over(latencies, took);
+        at
+    }
+
+    /// Compares how long the same number of messages took with all replicas and without one.
+    pub fn compare(&mut self, all: Duration, without_one: Duration) {
+        self.measured.add_throughput(all, without_one);
+    }
+
+    pub fn relieve(&self) {
+        self.traffic.keep_full(false);
+    }
+
+    /// Waits until there is service again, and leaves everything as it is for a while.
+    pub fn hold(&self, fault: Instant, time: Duration) {
+        wait_until("service is back", || self.traffic.first_after(fault).is_some());
+        sleep(time);
+    }
+
+    /// Waits until somebody leads, all vote, and each has what is committed now.
+    fn settle(&mut self) {
+        let began = Instant::now();
+        let mut goal = None;
+        loop {
+            self.standing = self.cluster.standing();
+            let members = &self.standing.members;
+            let leads = members.iter().any(|member| member.role == "primary");
+            let vote = members.iter().filter(|member| ["primary", "voter"].contains(&member.role.as_str()));
+            if leads && vote.count() == REPLICAS {
+                let goal = *goal.get_or_insert(self.standing.committed);
+                // What a process said before it was killed is not what the next one has.
+                if members.iter().all(|member| member.heard > began && member.acknowledged >= goal) {
+                    return;
+                }
+            }
+            assert!(began.elapsed() < PATIENCE, "not whole within {PATIENCE:?}: {:?}", self.standing);
+            sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+/// All rounds of a row, and what is left at the end.
+pub fn play(row: &Row, rounds: usize) -> Outcome {
+    let mut outcome = Outcome::default();
+    let mut stage = Stage::start(row);
+    let played = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        stage.warm_up();
+        for round in 0..rounds {
+            let fault = (row.round)(&mut stage, round);
+            stage.settle();
+            sleep(AFTERWARDS);
+            let until = Instant::now();
+            outcome.without_service.push(stage.traffic.first_after(fault).expect("waited for"));
+            outcome.longest_pause = outcome.longest_pause.max(stage.traffic.longest_pause(fault, until));
+            outcome.rounds += 1;
+        }
+    }));
+    outcome.in_flight.clone_from(&stage.in_flight);
+    stage.measured.set_refused(stage.traffic.refused());
+    outcome.measured = std::mem::take(&mut stage.measured);
+    if let Err(panic) = played {
+        outcome.failed = Some(format!("{}\n{}", words_of(&*panic), stage.cluster.said()));
+        return outcome;
+    }
+    let Stage { mut cluster, traffic, .. } = stage;
+    match traffic.finish() {
+        Ok(told) => judge(&mut cluster, &told, &mut outcome),
+        Err(why) => outcome.failed = Some(why),
+    }
+    if let Some(why) = &mut outcome.failed {
+        *why = format!("{why}\n{}", cluster.said());
+    }
+    outcome
+}
+
+/// Every acknowledged message once, in its place, in the log of every replica and in what the subscriber saw.
+fn judge(cluster: &mut Cluster, told: &Told, outcome: &mut Outcome) {
+    outcome.acknowledged = told.acknowledged.len();
+    cluster.stop_edges();
+    let mut lost = BTreeSet::new();
+    let mut doubled: BTreeSet<u64> = BTreeSet::new();
+    let mut look = |log: &[u64]| {
+        let mut once = BTreeSet::new();
+        doubled.extend(log.iter().filter(|number| !once.insert(**number)));
+        let place = |seq: u64| log.get(usize::try_from(seq - 1).unwrap());
+        let gone = told.acknowledged.iter().filter(|one| place(one.seq) != Some(&one.number));
+        lost.extend(gone.map(|one| one.number));
+    };
+    let in_order = told.seen.iter().zip(1..).all(|((seq, _), expected)| *seq == expected);
+    let seen: Vec<u64> = told.seen.iter().map(|(_, number)| *number).collect();
+    look(&seen);
+    if !in_order {
+        outcome.failed = Some("the subscriber missed an event, or saw one twice or out of order".into());
+    }
+    for replica in cluster.alive() {
+        match final_log(cluster, replica, seen.len()) {
+            Ok(log) => {
+                look(&log);
+                if log != seen {
+                    outcome.failed =
+                        Some(format!("the log of replica {replica} is not what the subscriber saw"));
+                }
+            }
+            Err(why) => outcome.failed = Some(format!("replica {replica}: {why}")),
+        }
+    }
+    (outcome.lost, outcome.doubled) = (lost.len(), doubled.len());
+}
+
+/// One that was started last may still be catching up: its file is looked at until it has everything.
+fn final_log(cluster: &mut Cluster, replica: usize, len: usize) -> Result<Vec<u64>, String> {
+    let began = Instant::now();
+    while began.elapsed() < PATIENCE && cluster.log_of(replica, ROOM).is_ok_and(|log| log.len() < len) {
+        sleep(Duration::from_millis(50));
+    }
+    cluster.kill(replica);
+    cluster.log_of(replica, ROOM)
+}

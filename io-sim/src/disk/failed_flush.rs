@@ -1,0 +1,97 @@
+//! What a flush that failed leaves behind: sectors that the cache shows and nobody will ever write.
+//!
+//! The one law: **no later flush makes up for one that failed.** A kernel that could not write a page calls it clean and keeps
+//! it all the same: the next flush has nothing to do and succeeds, a process that starts again reads what it wrote, and a
+//! power cut takes it (H31). So whoever opens a file is rid of such pages before he reads: [`Disk::open`].
+
+use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_ZONE};
+
+use super::Disk;
+use crate::world::random::Ppm;
+
+/// Of the sectors that a failed flush covered; the others were written before it failed.
+const FORSAKEN: Ppm = 500_000;
+
+impl Disk {
+    /// A flush of all writes up to this number has failed.
+    pub(super) fn forsake(&mut self, up_to: u64) {
+        let Self { cells, dirty, forsaken, random, .. } = self;
+        dirty.retain(|at| {
+            let cell = &mut cells[*at];
+            let covered = cell.cached.iter().take_while(|(write, _)| *write <= up_to).count();
+            if covered > 0 && random.chance(FORSAKEN) {
+                cell.forsaken = cell.cached.drain(..covered).next_back().map(|(_, sector)| sector);
+                forsaken.insert(*at);
+            }
+            !cell.cached.is_empty()
+        });
+        self.settle(up_to);
+    }
+
+    /// As `io-real` opens a file: from now on a read shows what is on the disk, or what the next flush will write.
+    pub fn open(&mut self) {
+        self.drop_forsaken();
+        let copies = self.damaged.range_mut(..SUPERBLOCK_ZONE / SECTOR);
+        copies.for_each(|(_, harm)| harm.met = true);
+    }
+
+    pub(super) fn drop_forsaken(&mut self) {
+        for at in std::mem::take(&mut self.forsaken) {
+            self.cells[at].forsaken = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tigerchat_core::io::{DiskError, DiskOp, Token};
+    use tigerchat_core::types::Instant;
+
+    use super::super::tests::Bench;
+    use super::super::{Done, Step};
+    use crate::faults::DiskErrors;
+
+    /// Writes four sectors whose flush fails; what a process then reads that starts again.
+    fn after_a_failed_flush(bench: &mut Bench) -> Vec<u8> {
+        let durable = bench.submit(4, 1, true);
+        bench.finish(durable);
+        bench.disk.faults =
+            Some(DiskErrors { read: 0, misdirected_read: 0, write: 0, flush: crate::world::random::ALWAYS });
+        let ticket = bench.submit(4, 2, true);
+        assert!(matches!(bench.disk.step(Instant(0), ticket), Some(Step::Wait(_))));
+        let Some(Step::Done(Done { result, .. })) = bench.disk.step(Instant(0), ticket) else {
+            panic!("it ends")
+        };
+        assert!(matches!(result, Err(DiskError::Fsync)));
+        bench.disk.faults = None;
+        bench.disk.process_ended();
+        bench.read(4)
+    }
+
+    #[test]
+    fn h31_what_a_failed_flush_left_is_read_and_made_durable_by_no_other() {
+        let mut lost = 0;
+        for seed in 0..50 {
+            let mut bench = Bench::new(seed);
+            assert_eq!(after_a_failed_flush(&mut bench), [2; 4], "it looks whole");
+            let (sync, _) = bench.disk.submit(Instant(0), DiskOp::Sync { token: Token(2) });
+            bench.finish(sync);
+            assert_eq!(bench.read(4), [2; 4]);
+            bench.disk.power_lost();
+            lost += bench.read(4).iter().filter(|sector| **sector == 1).count();
+        }
+        assert!((50..150).contains(&lost), "some were written before it failed: {lost}");
+    }
+
+    #[test]
+    fn h31_who_opens_a_file_reads_what_a_power_cut_leaves() {
+        for seed in 0..50 {
+            let mut bench = Bench::new(seed);
+            after_a_failed_flush(&mut bench);
+            bench.disk.open();
+            let read = bench.read(4);
+            bench.disk.power_lost();
+            assert_eq!(bench.read(4), read);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The sectors of a disk, each in all its versions. A world writes a small part of what its files may grow to: the rest takes
+//! no memory.
+
+use std::ops::{Index, IndexMut};
+
+use crate::disk::sector::Sector;
+
+#[derive(Debug, Default)]
+pub(super) struct Cell {
+    pub(super) durable: Option<Sector>,
+    /// What was durable before that.
+    pub(super) before: Option<Sector>,
+    /// What reads see instead, and no flush writes.
+    pub(super) forsaken: Option<Sector>,
+    /// Newer versions by the number of their write, ascending.
+    pub(super) cached: Vec<(u64, Sector)>,
+}
+
+impl Cell {
+    pub(super) fn is_written(&self) -> bool {
+        self.durable.is_some() || !self.cached.is_empty()
+    }
+
+    /// What a read finds.
+    pub(super) fn shown(&self) -> Option<&Sector> {
+        let newest = self.cached.last().map(|(_, sector)| sector);
+        newest.or(self.forsaken.as_ref()).or(self.durable.as_ref())
+    }
+
+    pub(super) fn is_shown_as(&self, sector: &Sector) -> bool {
+        self.shown().is_some_and(|shown| shown.stamp() == sector.stamp())
+    }
+}
+
+static BLANK: Cell = Cell { durable: None, before: None, forsaken: None, cached: Vec::new() };
+
+#[derive(Debug)]
+pub(super) struct Cells {
+    /// Up to the last one that was ever changed.
+    touched: Vec<Cell>,
+    len: usize,
+}
+
+impl Cells {
+    pub(super) fn blank(len: usize) -> Self {
+        Self { touched: Vec::new(), len }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// From the first one on; all behind these are blank.
+    pub(super) fn touched(&self) -> impl Iterator<Item = &Cell> {
+        self.touched.iter()
+    }
+
+    /// None is written from this one on.
+    pub(super) fn reach(&self) -> usize {
+        self.touched.iter().rposition(Cell::is_written).map_or(0, |last| last + 1)
+    }
+}
+
+impl Index<usize> for Cells {
+    type Output = Cell;
+
+    fn index(&self, at: usize) -> &Cell {
+        assert!(at < self.len, "nothing is read behind the end");
+        self.touched.get(at).unwrap_or(&BLANK)
+    }
+}
+
+impl IndexMut<usize> for Cells {
+    fn index_mut(&mut self, at: usize) -> &mut Cell {
+        assert!(at < self.len, "nothing is written behind the end");
+        if at >= self.touched.len() {
+            self.touched.resize_with(at + 1, Cell::default);
+        }
+        &mut self.touched[at]
+    }
+}

@@ -1,0 +1,71 @@
+//! A disk as it was once: what a snapshot of its volume holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Cells, Disk, Harm};
+use crate::disk::sector::Sector;
+use tigerchat_core::store::layout::SECTOR;
+
+/// What was durable, and what was wrong with it.
+#[derive(Debug)]
+pub struct Image {
+    sectors: Vec<Option<Sector>>,
+    damaged: BTreeMap<usize, Harm>,
+    lost: BTreeSet<usize>,
+    unreadable: BTreeSet<usize>,
+}
+
+impl Image {
+    /// The first bytes of the file.
+    #[must_use]
+    pub fn beginning(&self, bytes: usize) -> Vec<u8> {
+        let mut read = vec![0; bytes];
+        for (sector, into) in self.sectors.iter().zip(read.chunks_mut(SECTOR)) {
+            if let Some(sector) = sector {
+                sector.read(into);
+            }
+        }
+        read
+    }
+}
+
+impl Disk {
+    /// As after a loss of power at this moment that keeps nothing but what was flushed.
+    #[must_use]
+    pub fn image(&self) -> Image {
+        let sectors = self.cells.touched().map(|cell| cell.durable.clone()).collect();
+        let (damaged, lost, unreadable) = (self.damaged.clone(), self.lost.clone(), self.unreadable.clone());
+        Image { sectors, damaged, lost, unreadable }
+    }
+
+    /// It is as it was then. No process runs on it.
+    pub fn put_back(&mut self, image: Image) {
+        self.cells = Cells::blank(self.cells.len());
+        for (at, durable) in image.sectors.into_iter().enumerate() {
+            self.cells[at].durable = durable;
+        }
+        self.replaced = BTreeSet::new();
+        (self.damaged, self.lost, self.unreadable) = (image.damaged, image.lost, image.unreadable);
+        (self.dirty, self.astray, self.recent, self.forsaken) = Default::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::Bench;
+
+    #[test]
+    fn a_snapshot_that_is_put_back_is_the_disk_as_it_was_flushed() {
+        let mut bench = Bench::new(1);
+        let ticket = bench.submit(2, 1, true);
+        bench.finish(ticket);
+        let ticket = bench.submit(1, 2, false);
+        bench.finish(ticket);
+        let image = bench.disk.image();
+        let ticket = bench.submit(4, 3, true);
+        bench.finish(ticket);
+        assert_eq!(bench.read(4), [3; 4]);
+        bench.disk.put_back(image);
+        assert_eq!(bench.read(4), [1, 1, 0, 0]);
+    }
+}

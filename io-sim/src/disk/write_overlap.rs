@@ -1,0 +1,66 @@
+//! Writes to one place that are on their way at the same time.
+//!
+//! The one law: **operations end in any order** (`core/src/io.rs`), so of two writes that say different things of one sector
+//! nobody knows which stays. Whoever submits the second before the first has ended relies on an order that nobody promised.
+
+use tigerchat_core::io::DiskOp;
+use tigerchat_core::store::layout::SECTOR;
+
+use super::{Disk, Work, sector_at};
+use crate::disk::sector::Sector;
+
+impl Disk {
+    /// # Panics
+    /// When another write to the same sectors is on its way, under other stamps.
+    pub(super) fn must_not_clash(&self, op: &DiskOp) {
+        let (offset, len) = match op {
+            DiskOp::Write { offset, data, .. } => (*offset, data.len() as u64),
+            DiskOp::Discard { offset, len, .. } => (*offset, *len),
+            DiskOp::Read { .. } | DiskOp::Sync { .. } => return,
+        };
+        let is_beside = |other: u64, also: u64| offset + len <= other || other + also <= offset;
+        let is_discarding = matches!(op, DiskOp::Discard { .. });
+        for work in self.in_flight.values() {
+            let clear = match work {
+                Work::Discard { offset: other, len: also, .. } => is_beside(*other, *also),
+                Work::Write { offset: other, data, .. } if is_discarding => {
+                    is_beside(*other, data.len() as u64)
+                }
+                _ => true,
+            };
+            assert!(clear, "what is discarded at {offset} is written too");
+        }
+        let DiskOp::Write { offset, data, .. } = op else { return };
+        let first = sector_at(*offset);
+        for work in self.in_flight.values() {
+            let Work::Write { offset: other, data: also, .. } = work else { continue };
+            let other = sector_at(*other);
+            let common = first.max(other)..(first + data.len() / SECTOR).min(other + also.len() / SECTOR);
+            for at in common {
+                let stamp = |bytes: &[u8], from| Sector::of(&bytes[(at - from) * SECTOR..][..SECTOR]).stamp();
+                let (one, two) = (stamp(data, first), stamp(also, other));
+                assert_eq!(one, two, "two writes to sector {at} are on their way");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::Bench;
+
+    #[test]
+    #[should_panic(expected = "two writes to sector")]
+    fn two_writes_of_different_things_to_one_place_are_an_error() {
+        let mut bench = Bench::new(1);
+        bench.submit(2, 1, false);
+        bench.submit(1, 2, false);
+    }
+
+    #[test]
+    fn the_same_thing_may_be_written_twice_and_others_beside_it() {
+        let mut bench = Bench::new(1);
+        bench.submit(2, 1, false);
+        bench.submit(2, 1, false);
+    }
+}

@@ -1,0 +1,560 @@
+//! Hard stories, played on purpose: each world of a drill has one, and nothing else goes wrong in it.
+//!
+//! What takes five things in a row is met by chance in one world of ten thousand, or in none. Most of these stories were bugs
+//! once, found by such a world, by enumeration or by reading. Here links, disks and processes follow the story, step by step,
+//! while latencies, disks, users and what is on its way at each moment are as chance has them.
+//!
+//! The one law: **a drill decides what happens to replicas, and never what they make of it.** A step that waits for something
+//! that does not come ends the story: the world is healed, and judged like any other.
+
+mod malformed_edge;
+mod scripts;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tigerchat_core::shard::membership::Change;
+use tigerchat_core::types::{Address, Instant, ReplicaId};
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::frame::{Command, FrameHeader};
+use zerocopy::FromBytes;
+
+use crate::disk::Once;
+use crate::faults::{Changes, Damage, Drawn, Work};
+use crate::nemesis::Trouble;
+use crate::nemesis::crash_points::Zone;
+use crate::nemesis::fault_atlas::Harm;
+use crate::observe::history::What;
+use crate::observe::trace;
+use crate::operator::membership::id_of;
+use crate::world::network::Place;
+use crate::world::process::Bytes;
+use crate::world::random::{Ppm, Random};
+use crate::world::{Event, World};
+
+use malformed_edge::Stranger;
+use scripts::STORIES;
+
+/// In a story, from this number on: edges.
+const EDGE: Place = 100;
+
+/// Something that happens, or that the story waits for. Places are numbers of replicas: 0 leads as the story begins.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// No frame from the first to the second.
+    Cut(&'static [(Place, Place)]),
+    /// Nothing between these and those.
+    Part(&'static [Place], &'static [Place]),
+    /// All links are there again.
+    Join,
+    /// Frames of these commands are lost, and of no others.
+    Lose(&'static [Command]),
+    /// Writes to this zone do not end on these disks.
+    Hold(Zone, &'static [Place]),
+    /// They end up in the disk's cache, and no further.
+    HoldFlush(Zone, &'static [Place]),
+    /// All writes go on.
+    LetGo,
+    /// This disk fails to read, once each, the entries behind the one so many behind the one that was noted.
+    FailBehind(Place, u64, Once),
+    Fall(&'static [Place]),
+    PowerCut(Place),
+    Rise(&'static [Place]),
+    /// It does not come back, whatever happens.
+    Away(Place),
+    /// Another disk takes the place of its own, made to join.
+    Replace(Place),
+    /// Remembers where a replica stands.
+    Note(Place),
+    /// The disk lost the write of the entry so many behind the one that was noted.
+    LoseEntry(Place, u64),
+    /// The same entry rots.
+    RotEntry(Place, u64),
+    /// So many blocks rot that a start finds no state.
+    RotState(Place),
+    /// The last frame of this command from the first to the second is remembered,
+    Remember(Command, Place, Place),
+    /// and heard again.
+    Again,
+    /// An operator asks for it until the members are others.
+    Change(To),
+    /// An operator asks for it until it is under way.
+    Propose(To),
+    /// Somebody is to lead, and is asked until it does.
+    Lead(Place),
+    /// Somebody is to lead, and is asked once.
+    Offer(Place),
+    /// Somebody at this edge reads what is newest.
+    Read(Place),
+    /// An edge of another make says something.
+    Strange,
+    /// Connections between processes break, links are slow, and others lead: so many times.
+    Shake(u32),
+    /// The same steps, so many times.
+    Often(u32, &'static [Step]),
+    Until(Sight),
+    /// At least and at most so many milliseconds.
+    Pass(u64, u64),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum To {
+    Standby(u16),
+    Promote(u16),
+    Remove(u16),
+    /// The second takes the place of the first, which is gone, as the operator thinks.
+    Replace(u16, u16),
+}
+
+/// What a story waits for; "noted" is what the last [`Step::Note`] saw.
+#[derive(Clone, Copy, Debug)]
+enum Sight {
+    /// Its log reaches so far behind the noted op.
+    Head(Place, u64),
+    /// So much behind the noted op is committed, as somebody knows.
+    Committed(u64),
+    /// It knows that so much is committed.
+    Knows(Place, u64),
+    /// Somebody leads a newer view than the noted one.
+    NewLeader,
+    /// It is on its way to a newer view, or in it.
+    Beyond(Place),
+    /// It takes part, and its log reaches so far.
+    Told(Place, u64),
+    /// It has executed the last op of an interval, and has nothing behind it.
+    AtEnd(Place),
+    /// Its checkpoint is newer than that of the other one.
+    Ahead(Place, Place),
+    /// It takes over a checkpoint.
+    Transferring(Place),
+    /// It has heard of newer members than there were before the last change.
+    Members(Place),
+}
+
+/// See the module.
+struct Story {
+    name: &'static str,
+    /// What the world has to be like.
+    shape: fn(&mut Drawn),
+    /// Whose disk may be damaged.
+    victim: Option<u8>,
+    steps: &'static [Step],
+}
+
+/// A story under way.
+#[derive(Debug, Default)]
+pub(crate) struct Drill {
+    number: usize,
+    /// Those that are left, the next one last.
+    steps: Vec<Step>,
+    /// When the step began.
+    since: Instant,
+    noted: Noted,
+    links: Vec<(Place, Place)>,
+    lost: &'static [Command],
+    held: Vec<(Place, Zone)>,
+    unflushed: Vec<(Place, Zone)>,
+    away: BTreeSet<Place>,
+    shaken: u32,
+    stranger: Stranger,
+    refrain: Option<Refrain>,
+    is_whole: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Noted {
+    op: u64,
+    view: u64,
+    members: u32,
+}
+
+/// A frame that is to be heard again.
+#[derive(Debug)]
+struct Refrain {
+    command: Command,
+    from: Place,
+    to: Place,
+    said: Option<Bytes>,
+}
+
+/// How often it is looked whether something has come, and for how long it is waited for.
+const LOOK: Duration = Duration::from_micros(300);
+const PATIENCE: Duration = Duration::from_millis(2_500);
+/// Calls that follow a story: whether the world goes on.
+const AFTERWARDS: u32 = 60;
+/// Ops that everybody has executed as a story begins.
+const BEGUN: u64 = 6;
+/// How often an operator asks again.
+const AGAIN: Duration = Duration::from_millis(3);
+/// After so long in the mean something that was not drawn would come by itself: never, in a world.
+const NEVER: Duration = Duration::from_secs(1_000_000);
+
+/// Of all stories.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    STORIES.iter().map(|story| story.name)
+}
+
+/// Which story a world plays, if it plays one.
+pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<usize> {
+    let mut random = Random::new(seed, "drill", 0);
+    random.chance(chance).then(|| random.index(STORIES.len()))
+}
+
+/// A world for a story: small, calm, and busy for as long as it takes.
+pub(crate) fn set_up(mut calm: Drawn, number: usize) -> Drawn {
+    let story = &STORIES[number];
+    calm.drill = Some(number);
+    calm.faulty_for = Duration::from_secs(8);
+    let Work { think, burst, users, line, hostile, operations, .. } = &mut calm.work;
+    (*users, *line, *hostile) = (6, false, false);
+    *operations = 700;
+    (*think, *burst) = (Duration::from_millis(40), 2);
+    (calm.shape.replicas, calm.shape.replication_quorum) = (3, 2);
+    (calm.shape.pipeline, calm.shape.spare_blocks, calm.shape.sessions) = (8, 0, 8);
+    (calm.shape.wal_slots, calm.shape.window) = (64, 8);
+    (story.shape)(&mut calm);
+    if let Some(victim) = story.victim {
+        let (victims, kinds) = (vec![victim], vec![Harm::Superblock]);
+        calm.damage = Some(Damage { every: NEVER, victims, at_crash: 0, kinds });
+    }
+    calm
+}
+
+/// Members that a story changes.
+fn with_spares(drawn: &mut Drawn, spares: u8) {
+    drawn.members = Some(Changes { every: NEVER, spares, lost_disk: 0, least_voters: 1 });
+}
+
+impl Drill {
+    pub(crate) fn keeps_away(&self, place: Place) -> bool {
+        self.away.contains(&place)
+    }
+
+    /// A frame leaves, perhaps for somebody who has no process.
+    pub(crate) fn hear(&mut self, from: Place, to: Address, command: Command, bytes: &Bytes) {
+        self.stranger.hear(to, command, bytes);
+        let Some(refrain) = &mut self.refrain else { return };
+        let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(refrain.to));
+        // What names its object means the same at any time.
+        let names = FrameHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| header.a.get() != 0);
+        if names && is_to && (from, command) == (refrain.from, refrain.command) {
+            refrain.said = Some(bytes.clone());
+        }
+    }
+
+    pub(crate) fn loses(&self, command: Command) -> bool {
+        self.lost.contains(&command)
+    }
+
+    /// The story, and whether every step of it was taken.
+    pub(crate) fn told(&self) -> Option<(&'static str, bool)> {
+        (self.since > Instant(0)).then(|| (STORIES[self.number].name, self.is_whole))
+    }
+
+    /// Whether a write to this zone, which its disk has in its cache or not, is to wait.
+    pub(crate) fn holds(&self, place: Place, zone: Option<Zone>, is_cached: impl Fn() -> bool) -> bool {
+        let is_in = |list: &[(Place, Zone)]| zone.is_some_and(|zone| list.contains(&(place, zone)));
+        is_in(&self.held) || (is_in(&self.unflushed) && is_cached())
+    }
+}
+
+impl World<'_> {
+    pub(crate) fn begin_drill(&mut self) {
+        if let Some(number) = self.drawn.drill {
+            self.drill.number = number;
+            self.drill.steps = STORIES[number].steps.iter().rev().copied().collect();
+            self.see(|| trace::Sight::Trouble {
+                number: 0,
+                kind: format!("the story {}", STORIES[number].name),
+            });
+            let at = self.now.after(Duration::from_millis(self.random.within(50..=150)));
+            self.schedule(at, Event::Trouble(Trouble::Drill));
+        }
+    }
+
+    /// The next steps, until one has to wait.
+    pub(crate) fn go_on_with_drill(&mut self) {
+        if self.drill.since == Instant(0) {
+            if !self.is_served_by_the_first() && self.now < Instant(0).after(PATIENCE) {
+                return self.schedule(self.now.after(LOOK), Event::Trouble(Trouble::Drill));
+            }
+            self.drill.since = self.now;
+        }
+        while let Some(step) = self.drill.steps.last().copied() {
+            if let Step::Often(times, steps) = step {
+                self.drill.steps.pop();
+                (0..times).for_each(|_| self.drill.steps.extend(steps.iter().rev()));
+                continue;
+            }
+            let waits = self.take(step);
+            let is_late = waits.is_some() && self.now.since(self.drill.since) > PATIENCE;
+            if waits.is_none() || is_late {
+                self.observe(What::Step { step: format!("{step:?}"), taken: !is_late });
+            }
+            if is_late {
+                break;
+            }
+            let Some(wait) = waits else {
+                self.drill.steps.pop();
+                self.drill.since = self.now;
+                continue;
+            };
+            return self.schedule(self.now.after(wait), Event::Trouble(Trouble::Drill));
+        }
+        self.drill.is_whole = self.drill.steps.is_empty();
+        self.end_drill();
+    }
+
+    /// Everybody has executed something, and replica 0 leads.
+    fn is_served_by_the_first(&self) -> bool {
+        let mut voters = (0..usize::from(self.drawn.shape.replicas)).map(|place| self.view_of(place));
+        self.primary() == Some(0) && voters.all(|view| view.is_some_and(|view| view.commit >= BEGUN))
+    }
+
+    /// What was held, cut and silenced goes on; then all is healed.
+    fn end_drill(&mut self) {
+        self.join();
+        self.drill.lost = &[];
+        self.let_go();
+        self.users.left = self.users.left.min(AFTERWARDS);
+        self.heal();
+    }
+
+    /// Takes a step. Says after how long it is to be looked at again, unless it is over.
+    fn take(&mut self, step: Step) -> Option<Duration> {
+        match step {
+            Step::Cut(links) => {
+                let links: Vec<_> = links.iter().map(|(from, to)| (self.who(*from), self.who(*to))).collect();
+                self.cut_for_drill(links);
+            }
+            Step::Part(these, those) => {
+                let pairs = these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other)));
+                let pairs = pairs.map(|(one, other)| (self.who(one), self.who(other)));
+                let links = pairs.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
+                self.cut_for_drill(links);
+            }
+            Step::Join => self.join(),
+            Step::Lose(commands) => self.drill.lost = commands,
+            Step::Hold(zone, places) => self.drill.held.extend(places.iter().map(|place| (*place, zone))),
+            Step::HoldFlush(zone, places) => {
+                self.drill.unflushed.extend(places.iter().map(|place| (*place, zone)));
+            }
+            Step::LetGo => self.let_go(),
+            Step::FailBehind(place, behind, how) => {
+                self.fail_behind(place, self.drill.noted.op + behind, how);
+            }
+            Step::Fall(places) => places.iter().for_each(|place| self.crash(*place, false)),
+            Step::PowerCut(place) => self.crash(place, true),
+            Step::Rise(places) => places.iter().for_each(|place| self.rise(*place)),
+            Step::Away(place) => {
+                self.crash(place, false);
+                self.drill.away.insert(place);
+            }
+            Step::Replace(place) => self.replace_disk(place),
+            Step::Note(place) => {
+                let Some(view) = self.view_of(place) else { return Some(LOOK) };
+                let members = self.newest_members().map_or(0, |members| members.number);
+                self.drill.noted = Noted { op: view.op, view: view.view, members };
+            }
+            Step::LoseEntry(place, behind) => self.lose_entry(place, self.drill.noted.op + behind),
+            Step::RotEntry(place, behind) => self.rot_entry(place, self.drill.noted.op + behind),
+            Step::RotState(place) => self.rot_state(place),
+            Step::Remember(command, from, to) => {
+                self.drill.refrain = Some(Refrain { command, from, to, said: None });
+            }
+            Step::Again => self.say_refrain(),
+            Step::Read(edge) => self.somebody_reads(self.who(edge)),
+            Step::Change(to) => return self.change_members(to),
+            Step::Propose(to) => return self.propose(to),
+            Step::Lead(place) => return self.let_lead(place),
+            // Whether anything comes of it is for the steps that follow.
+            Step::Offer(place) => drop(self.hand_over(Some(place))),
+            Step::Strange => self.hear_stranger(),
+            Step::Shake(times) => return self.shake(times),
+            Step::Often(..) => unreachable!("its steps are taken"),
+            Step::Until(sight) => return (!self.is_so(sight)).then_some(LOOK),
+            Step::Pass(least, most) => {
+                // Asked anew as long as it lasts: so about the mean, and chance has its part.
+                let passed = self.now.since(self.drill.since);
+                let (least, most) = (Duration::from_millis(least), Duration::from_millis(most));
+                let goes_on = passed < least || (passed < most && self.random.chance(PASSES_ON));
+                return goes_on.then(|| (most / 16).max(LOOK));
+            }
+        }
+        None
+    }
+
+    fn who(&self, place: Place) -> Place {
+        if place < EDGE { place } else { self.replicas() + place - EDGE }
+    }
+
+    fn cut_for_drill(&mut self, links: Vec<(Place, Place)>) {
+        self.set_cut(&links, true);
+        self.drill.links.extend(links);
+    }
+
+    fn join(&mut self) {
+        let links = std::mem::take(&mut self.drill.links);
+        self.set_cut(&links, false);
+    }
+
+    fn let_go(&mut self) {
+        self.drill.held.clear();
+        self.drill.unflushed.clear();
+    }
+
+    fn rise(&mut self, place: Place) {
+        if !self.processes[place].is_up() {
+            self.start(place);
+        }
+    }
+
+    fn is_so(&self, sight: Sight) -> bool {
+        let Noted { op, view, .. } = self.drill.noted;
+        let of = |place: Place| self.view_of(place);
+        let is =
+            |place: Place, is: &dyn Fn(tigerchat_core::vsr::replica::View) -> bool| of(place).is_some_and(is);
+        match sight {
+            Sight::Head(place, behind) => is(place, &|now| now.op >= op + behind),
+            Sight::Committed(behind) => {
+                (0..self.replicas()).any(|place| is(place, &|now| now.commit >= op + behind))
+            }
+            Sight::Knows(place, behind) => is(place, &|now| now.commit_max >= op + behind),
+            Sight::NewLeader => self.primary().is_some_and(|place| is(place, &|now| now.view > view)),
+            Sight::Beyond(place) => is(place, &|now| now.view > view),
+            Sight::Told(place, behind) => {
+                is(place, &|now| now.status == Status::Normal && now.op >= op + behind)
+            }
+            Sight::AtEnd(place) => {
+                let interval = self.layout().interval();
+                is(place, &|now| now.commit > 0 && now.commit % interval == 0 && now.op == now.commit)
+            }
+            Sight::Ahead(place, other) => {
+                is(place, &|now| of(other).is_some_and(|other| now.checkpoint > other.checkpoint))
+            }
+            Sight::Transferring(place) => is(place, &|now| now.transferring),
+            Sight::Members(place) => {
+                self.replica(place).is_some_and(|one| one.members().number > self.drill.noted.members)
+            }
+        }
+    }
+
+    fn let_lead(&mut self, place: Place) -> Option<Duration> {
+        if self.primary() == Some(place) {
+            return None;
+        }
+        // Refused as long as it can't be.
+        let _ = self.hand_over(Some(place));
+        Some(AGAIN)
+    }
+
+    fn change_members(&mut self, to: To) -> Option<Duration> {
+        let now = self.newest_members().map_or(0, |members| members.number);
+        if self.now == self.drill.since {
+            self.drill.noted.members = now;
+        }
+        if now > self.drill.noted.members {
+            return None;
+        }
+        self.ask_whoever_leads(to);
+        Some(AGAIN)
+    }
+
+    fn propose(&mut self, to: To) -> Option<Duration> {
+        let is_changing =
+            |place| self.replica(place).is_some_and(tigerchat_core::vsr::replica::Replica::is_changing);
+        if self.primary().is_some_and(is_changing) {
+            return None;
+        }
+        self.ask_whoever_leads(to);
+        Some(LOOK)
+    }
+
+    fn ask_whoever_leads(&mut self, to: To) {
+        let change = match to {
+            To::Standby(id) => Change::Standby { id: ReplicaId(id), address: Vec::new() },
+            To::Promote(id) => Change::Promote { id: ReplicaId(id) },
+            To::Remove(id) => Change::Remove { id: ReplicaId(id) },
+            To::Replace(lost, id) => {
+                Change::Replace { lost: ReplicaId(lost), id: ReplicaId(id), address: Vec::new() }
+            }
+        };
+        if let (Some(primary), Some(members)) = (self.primary(), self.newest_members().cloned()) {
+            self.ask_for(&change, &members, primary);
+        }
+    }
+
+    fn say_refrain(&mut self) {
+        let Some(Refrain { command, from, to, said: Some(bytes) }) = &self.drill.refrain else { return };
+        let (command, from, to, bytes) = (*command, *from, *to, bytes.clone());
+        self.schedule(self.now, Event::Arrival { from, to, command, bytes, connection: None, number: 0 });
+    }
+
+    /// An operator puts a new disk in the place of a lost one, under the same id.
+    fn replace_disk(&mut self, place: Place) {
+        self.crash(place, true);
+        self.lost.insert(place);
+        self.anew = Some(place);
+        self.format_anew(place);
+        self.observe(What::Replaced { replica: id_of(place) });
+    }
+
+    /// Something small goes wrong between replicas, and is over soon.
+    fn shake(&mut self, times: u32) -> Option<Duration> {
+        if self.drill.shaken == times {
+            return None;
+        }
+        self.drill.shaken += 1;
+        self.join();
+        let replicas = self.replicas();
+        let (one, other) = (self.random.index(replicas), self.random.index(replicas));
+        let soon = self.now.after(Duration::from_millis(self.random.within(2..=40)));
+        match self.random.below(7) {
+            5 => self.fall_and_rise(one, false),
+            6 => self.fall_and_rise(one, true),
+            0 => {
+                let _ = self.hand_over(Some(one));
+            }
+            1 => self.cut_for_drill(self.links_between(&[one])),
+            2 => self.network.slow_down(one, other, soon, 60),
+            3 => self.cut_for_drill(vec![(one, other)]),
+            _ => (0..replicas).for_each(|to| self.network.slow_down(one, to, soon, 60)),
+        }
+        Some(Duration::from_micros(self.random.within(300..=25_000)))
+    }
+
+    pub(crate) fn is_drilling(&self) -> bool {
+        self.drawn.drill.is_some() && !self.healed
+    }
+}
+
+/// Of the looks at a time that has lasted long enough.
+const PASSES_ON: Ppm = 850_000;
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+
+    use super::*;
+    use crate::{Plan, Recipe};
+
+    /// A story that waits for what never comes shows nothing. One in eight is to get to its end; where few of ten did, that may
+    /// be chance, so more worlds are asked before the story is blamed.
+    #[test]
+    fn every_story_is_played_to_its_end_by_some_worlds() {
+        for (number, story) in STORIES.iter().enumerate() {
+            let recipes = (0..).map(|seed| Recipe::of(&Plan::DRILLS, seed));
+            let (mut worlds, mut whole) = (0, 0);
+            for recipe in recipes.filter(|recipe| recipe.drawn().drill == Some(number)).take(50) {
+                let mut observer = |_: &crate::observe::history::Observation| ControlFlow::Continue(());
+                let report = crate::run_recipe(&recipe, &mut observer, None);
+                worlds += 1;
+                whole += u32::from(report.story.is_some_and(|(_, whole)| whole));
+                if worlds >= 10 && whole * 8 >= worlds {
+                    break;
+                }
+            }
+            assert!(whole * 8 >= worlds, "{}: {whole} of {worlds} worlds got to the end", story.name);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! An operator's mistake: a disk is lost, and another one is formatted in its place under the old id (H23).
+//!
+//! The one law: **who was formatted anew is let in by nobody.** It ends as soon as it hears of a history, and stays away,
+//! or is replaced by the operator who changes members. That it takes part in nothing is seen by the checkers: whatever it
+//! said of its position would be behind what its id said before.
+
+use std::time::Duration;
+
+use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
+use tigerchat_core::store::superblock::{Birth, Superblock};
+use tigerchat_core::types::ReplicaId;
+
+use crate::nemesis::Trouble;
+use crate::nemesis::fault_atlas::may_be_lost;
+use crate::world::World;
+use crate::world::network::Place;
+use crate::world::random::{Ppm, Random};
+use crate::world::setup::formatted;
+
+/// When the mistake is made in a world that has one.
+pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
+    let mut random = Random::new(seed, "reformat", 0);
+    random.chance(chance).then(|| Duration::from_millis(random.within(100..=1_000)))
+}
+
+impl World<'_> {
+    /// A disk is lost and formatted anew, once in a world, and as soon as the atlas allows it.
+    pub(crate) fn some_reformat(&mut self) {
+        let Some(every) = self.drawn.reformat.filter(|_| self.lost.is_empty()) else { return };
+        let among = self.who_may_lose_its_disk();
+        if among.is_empty() {
+            return self.trouble_after(every, Trouble::Reformat);
+        }
+        let place = *self.random.pick(&among);
+        self.crash(place, true);
+        self.lost.insert(place);
+        self.anew = Some(place);
+        self.format_anew(place);
+        let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
+        self.start_after(place, delay);
+    }
+
+    /// Another disk is where its own was.
+    pub(crate) fn format_anew(&mut self, place: Place) {
+        let zone = formatted(place, &self.config, &self.drawn, self.processes[place].sealing.as_deref());
+        self.processes[place].disk.as_mut().expect("a replica's").replace(&zone);
+    }
+
+    /// Whose disk may be lost as a whole now.
+    pub(crate) fn who_may_lose_its_disk(&self) -> Vec<Place> {
+        let Some(members) = self.newest_members().filter(|_| self.has_begun()) else { return Vec::new() };
+        let first = 0..usize::from(self.drawn.shape.replicas);
+        let is_voter =
+            |place: &Place| members.is_voter(ReplicaId(u16::try_from(*place).expect("few replicas")));
+        match &self.drawn.members {
+            Some(changes) if changes.lost_disk == 0 || !self.may_lose_disk(members) => Vec::new(),
+            Some(_) => first.filter(is_voter).filter(|place| Some(*place) != self.primary()).collect(),
+            None => first.filter(|place| may_be_lost(&self.drawn, *place)).collect(),
+        }
+    }
+
+    /// Whether all first voters were born: before, none of them may be missing for good. What is on its way to a disk may be
+    /// lost, and what has got there its process may not know yet: that would still tell a new disk that nothing had begun.
+    pub(crate) fn has_begun(&self) -> bool {
+        let is_born = |place: Place| {
+            let disk = self.processes[place].disk.as_ref().expect("a replica's");
+            let says_so = |zone: &[u8]| {
+                let mut copies = Superblock::read_copies(zone).into_iter().flatten().peekable();
+                copies.peek().is_some() && copies.all(|copy| copy.birth == Birth::Born)
+            };
+            let takes_part = !self.processes[place].is_up() || self.watches[place].stance().is_some();
+            takes_part
+                && says_so(&disk.beginning(SUPERBLOCK_ZONE))
+                && says_so(&disk.image().beginning(SUPERBLOCK_ZONE))
+        };
+        (0..usize::from(self.drawn.shape.replicas)).all(is_born)
+    }
+}

@@ -1,0 +1,174 @@
+//! An acknowledgement that is heard again when it stands for another entry: the primary forgets what it had sent and not
+//! written, leads again, and makes others of the same numbers.
+//!
+//! ```text
+//! alone    the primary, whose disk stands still, and a witness: it acknowledges entries that are nowhere else
+//! returns  the primary loses power, and comes back to the others without these entries; whoever leads gives it the lead
+//! leads    it is alone again, with new entries, and hears what the witness had said
+//! falls    whoever is left makes the log: what was committed is in it
+//! ```
+//!
+//! This is what tells an acknowledgement of an entry from one of a number (H08). Chance does it in no seed of 20,000.
+
+use std::time::Duration;
+
+use tigerchat_core::types::Instant;
+use tigerchat_core::wire::frame::Command;
+
+use crate::nemesis::Trouble;
+use crate::report::Fate;
+use crate::world::network::Place;
+use crate::world::process::Bytes;
+use crate::world::random::{Ppm, Random};
+use crate::world::{Event, World};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Alone,
+    Returns,
+    Leads,
+    Falls,
+}
+
+/// One under way.
+#[derive(Debug)]
+pub(crate) struct Echo {
+    since: Instant,
+    stage: Stage,
+    primary: Place,
+    witness: Place,
+    /// The view in which the witness acknowledges.
+    view: u64,
+    links: Vec<(Place, Place)>,
+    said: Vec<Bytes>,
+}
+
+/// How many worlds have it.
+const WORLDS: Ppm = 300_000;
+/// A view change and a hand-over that take longer come to nothing here.
+const PATIENCE: Duration = Duration::from_millis(600);
+/// How often it is looked who leads.
+const LOOK: Duration = Duration::from_millis(2);
+/// Acknowledgements that are remembered: more than there are entries in flight.
+const REMEMBERED: usize = 8;
+
+/// Mean time from one to the next, where there are any.
+pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
+    let random = &mut Random::new(seed, "echoes", 0);
+    let drawn = random.chance(WORLDS) && random.chance(chance);
+    drawn.then(|| Duration::from_millis(random.within(150..=700)))
+}
+
+impl World<'_> {
+    /// Of members that change nobody here knows who leads next.
+    pub(crate) fn begin_echo(&mut self) {
+        let Some(every) = self.drawn.echoes else { return };
+        self.trouble_after(every, Trouble::Echo);
+        let replicas = self.replicas();
+        let fixed = replicas == usize::from(self.drawn.shape.replicas) && replicas > 2;
+        let possible = fixed && self.echo.is_none() && self.drawn.shape.quorums().replication > 1;
+        let Some(primary) = self.primary().filter(|_| possible) else { return };
+        let Some(view) = self.view_of(primary).map(|view| view.view) else { return };
+        // Who leads next is not to be waited for.
+        let witness = (primary + 2 + self.random.index(replicas - 2)) % replicas;
+        let links = self.links_between(&[primary, witness]);
+        self.set_cut(&links, true);
+        self.stall(primary, PATIENCE);
+        let (since, said) = (self.now, Vec::new());
+        self.echo = Some(Echo { since, stage: Stage::Alone, primary, witness, view, links, said });
+        let lasting = Duration::from_millis(self.random.within(3..=15));
+        self.schedule(self.now.after(lasting), Event::Trouble(Trouble::EchoGoesOn(since)));
+    }
+
+    /// Links of replicas between some and the others.
+    pub(crate) fn links_between(&self, some: &[Place]) -> Vec<(Place, Place)> {
+        let others = || (0..self.replicas()).filter(|place| !some.contains(place));
+        some.iter().flat_map(|one| others().flat_map(|other| [(*one, other), (other, *one)])).collect()
+    }
+
+    /// A frame leaves.
+    pub(crate) fn remember_for_echo(&mut self, from: Place, to: Place, command: Command, bytes: &Bytes) {
+        let Some(echo) = &mut self.echo else { return };
+        let meant = command == Command::PrepareOk && (from, to) == (echo.witness, echo.primary);
+        if meant && echo.stage == Stage::Alone {
+            if echo.said.len() == REMEMBERED {
+                echo.said.remove(0);
+            }
+            echo.said.push(bytes.clone());
+        }
+    }
+
+    pub(crate) fn go_on_with_echo(&mut self, since: Instant) {
+        let Some(mut echo) = self.echo.take_if(|echo| echo.since == since) else { return };
+        let next = match echo.stage {
+            Stage::Alone => Some(self.primary_returns(&mut echo)),
+            Stage::Returns => self.primary_leads_again(&mut echo),
+            Stage::Leads => Some(self.witness_is_heard_again(&mut echo)),
+            Stage::Falls => {
+                self.crash(echo.primary, false);
+                let away = Duration::from_millis(self.random.within(150..=400));
+                self.start_after(echo.primary, away);
+                None
+            }
+        };
+        match next {
+            Some(after) => {
+                self.echo = Some(echo);
+                self.schedule(self.now.after(after), Event::Trouble(Trouble::EchoGoesOn(since)));
+            }
+            None => self.set_cut(&echo.links, false),
+        }
+    }
+
+    /// Without what it had not written. Until it leads nobody is asked for anything, so that no other entries are made.
+    fn primary_returns(&mut self, echo: &mut Echo) -> Duration {
+        self.set_cut(&echo.links, false);
+        self.crash(echo.primary, true);
+        self.stall(echo.primary, Duration::ZERO);
+        self.start_after(echo.primary, Duration::from_micros(100));
+        echo.links = self.links_between(&[echo.witness]);
+        let edges = self.replicas()..self.processes.len();
+        let others = (0..self.replicas()).filter(|place| *place != echo.primary);
+        echo.links.extend(
+            others.flat_map(|place| edges.clone().flat_map(move |edge| [(place, edge), (edge, place)])),
+        );
+        self.set_cut(&echo.links, true);
+        echo.stage = Stage::Returns;
+        LOOK
+    }
+
+    fn primary_leads_again(&mut self, echo: &mut Echo) -> Option<Duration> {
+        if self.now.since(echo.since) > PATIENCE {
+            return None;
+        }
+        let newer = |place: &Place| self.view_of(*place).is_some_and(|view| view.view > echo.view);
+        match self.primary().filter(newer) {
+            Some(place) if place == echo.primary => {
+                self.set_cut(&echo.links, false);
+                echo.links = self.links_between(&[echo.primary]);
+                self.set_cut(&echo.links, true);
+                echo.stage = Stage::Leads;
+                Some(Duration::from_millis(self.random.within(3..=15)))
+            }
+            // Refused until it has executed what earlier views left: then it is asked again.
+            Some(_) => {
+                let _ = self.hand_over(Some(echo.primary));
+                Some(LOOK)
+            }
+            None => Some(LOOK),
+        }
+    }
+
+    fn witness_is_heard_again(&mut self, echo: &mut Echo) -> Duration {
+        let (from, to, command) = (echo.witness, echo.primary, Command::PrepareOk);
+        self.set_cut(&[(from, to)], false);
+        echo.links.retain(|link| *link != (from, to));
+        for bytes in echo.said.drain(..) {
+            let at = self.soon(Duration::from_millis(1));
+            let number = self.see_sent((from, to), command, bytes.len(), (Fate::Replayed, Some(at)));
+            self.schedule(at, Event::Arrival { from, to, command, bytes, connection: None, number });
+        }
+        echo.stage = Stage::Falls;
+        Duration::from_millis(self.random.within(3..=10))
+    }
+}

@@ -1,0 +1,606 @@
+//! What the disks say, beside what replicas say: who has an entry that counts as committed, whether a frame claims more than
+//! its sender's disk would say after a loss of power, and whether a checkpoint is whole there as the superblock names it.
+//!
+//! The one law: **of what is durable the disks are asked, never a replica's memory.** Nothing is kept up to date on the
+//! way: only when somebody claims something new, the sectors that it is about are looked at. Judging is for checkers.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use tigerchat_core::io::DiskOp;
+use tigerchat_core::machine::Machine as _;
+use tigerchat_core::shard::membership::Members;
+use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_COPY_SECTORS, SUPERBLOCK_ZONE};
+use tigerchat_core::store::sector::{self, Zone, sectors_for};
+use tigerchat_core::store::slot::{self, SlotFound};
+use tigerchat_core::store::superblock::Superblock;
+use tigerchat_core::types::{Address, ReplicaId};
+use tigerchat_core::vsr::replica::{Status, View};
+use tigerchat_core::wire::entry::{ENTRY_HEADER, EntryHeader};
+use tigerchat_core::wire::frame::{Command, FrameHeader};
+use zerocopy::FromBytes;
+
+use crate::disk::{Disk, Left};
+use crate::observe::history::What;
+use crate::operator::membership::id_of;
+use crate::world::network::Place;
+use crate::world::{CLUSTER, SHARD, World};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Evidence {
+    /// Of each op that some replica executed, from op 1 on, what its entry looks like on a disk.
+    executed: Vec<Option<Trace>>,
+    /// What each replica said since it started.
+    said: Vec<Said>,
+    /// In which view each last acknowledged the log, and up to which op: that binds it over restarts.
+    bound: Vec<(u64, u64)>,
+    /// In which view each entry of that log was made: of an op, one primary makes one entry in a view.
+    bound_to: Vec<BTreeMap<u64, u64>>,
+    /// What each of them may miss.
+    had: Vec<Had>,
+    /// The checkpoints that were named on each disk.
+    named: Vec<u64>,
+    /// The checkpoint of each replica, and up to which op it acknowledged the log with it.
+    leaned: Vec<(u64, u64)>,
+}
+
+/// An entry in the log of a disk.
+#[derive(Clone, Copy, Debug)]
+struct Trace {
+    op: u64,
+    view: u64,
+    sectors: usize,
+}
+
+impl Trace {
+    fn of(header: &EntryHeader) -> Self {
+        let sectors = sectors_for(header.size.get() as usize);
+        Self { op: header.op.get(), view: header.view.get(), sectors }
+    }
+}
+
+/// What a replica had when its disk last did something wrong: that it may miss, and nothing that came later.
+#[derive(Clone, Copy, Debug, Default)]
+struct Had {
+    /// The highest op that was ever in its log, or under its checkpoint.
+    head: u64,
+    /// How often its disk had done something wrong when last looked at, and the head at the last time.
+    wrongs: u64,
+    at_last: u64,
+}
+
+impl Had {
+    /// After a turn: what the disk did since the one before may have cost what was there by then.
+    fn look(&mut self, wrongs: u64, head: u64, state_lost: bool) {
+        (self.at_last, self.wrongs) = (self.may_miss(wrongs), wrongs);
+        self.head = self.head.max(head);
+        if state_lost {
+            // The harm may be older than the checkpoint that it makes worthless.
+            self.at_last = self.head;
+        }
+    }
+
+    /// Up to which op entries may be missing.
+    fn may_miss(&self, wrongs: u64) -> u64 {
+        if wrongs > self.wrongs { self.head } else { self.at_last }
+    }
+}
+
+/// Up to which op a disk needs no log; read once for a look at several entries.
+type Covered = OnceCell<u64>;
+
+/// What [`durable_superblock`] says of a disk; read once for all that is asked of one claim.
+type Read = OnceCell<Option<Superblock>>;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Said {
+    incarnation: u64,
+    view: u64,
+    log_view: u64,
+    /// Up to which op it acknowledged the log of which view.
+    acknowledged: (u64, u64),
+}
+
+impl Evidence {
+    pub(crate) fn new(replicas: usize) -> Self {
+        let (said, had) = (vec![Said::default(); replicas], vec![Had::default(); replicas]);
+        let bound = vec![(0, 0); replicas];
+        Self {
+            executed: Vec::new(),
+            said,
+            bound,
+            bound_to: vec![BTreeMap::new(); replicas],
+            had,
+            named: vec![0; replicas],
+            leaned: vec![(0, 0); replicas],
+        }
+    }
+}
+
+impl World<'_> {
+    /// After a turn of a replica: notes what it has. Of a disk that is lost only what it had counts.
+    pub(crate) fn note_what_it_has(&mut self, place: Place) {
+        let Some(View { op, state_lost, .. }) = self.view_of(place) else { return };
+        if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(&place)) {
+            self.evidence.had[place].look(disk.wrongs(), op, state_lost);
+        }
+    }
+
+    /// After a turn of a replica: tells of the ops that nobody had executed before who has them.
+    pub(crate) fn look_for_executed(&mut self, place: Place) {
+        let known = self.evidence.executed.len() as u64;
+        let Some(replica) = self.replica(place) else { return };
+        let newest = replica.observe().commit;
+        if newest <= known {
+            return;
+        }
+        let new = (known + 1..=newest).map(|op| Some(Trace::of(&replica.committed(op)?.0)));
+        let new: Vec<_> = new.collect();
+        self.evidence.executed.extend(new);
+        // What was durable once may have been written over: as often as a log is, all of it is looked for again, and the
+        // one before, which only checkpoints have.
+        let slots = u64::from(self.layout().wal_slots);
+        let again = newest / slots > known / slots;
+        let first = if again { newest.saturating_sub(slots + 1) } else { known };
+        let covered = vec![Covered::new(); self.replicas()];
+        (first + 1..=newest).for_each(|op| self.tell_holders(op, newest, &covered));
+    }
+
+    /// Ops that some replica has executed.
+    pub(crate) fn executed(&self) -> usize {
+        self.evidence.executed.len()
+    }
+
+    fn tell_holders(&mut self, op: u64, newest: u64, covered: &[Covered]) {
+        let at = usize::try_from(op - 1).expect("few ops");
+        let Some(trace) = self.evidence.executed[at] else { return };
+        let (mut whole, mut harmed) = (Vec::new(), Vec::new());
+        for (place, covered) in covered.iter().enumerate() {
+            match self.left_of(place, &trace, covered) {
+                Left::Whole => whole.push(id_of(place)),
+                Left::Harmed => harmed.push(id_of(place)),
+                Left::Nothing => {}
+            }
+        }
+        self.observe(What::OnDisks { op, newest, whole, harmed });
+    }
+
+    /// What a loss of power would leave of an entry on a replica's disk: in its log, or as a part of its checkpoint.
+    fn left_of(&self, place: Place, trace: &Trace, covered: &Covered) -> Left {
+        let is_gone = self.lost.contains(&place) && self.anew != Some(place);
+        let disk = self.processes[place].disk.as_ref().filter(|_| !is_gone);
+        match disk.map_or(Left::Nothing, |disk| self.left_on(disk, place, trace, covered)) {
+            Left::Whole => Left::Whole,
+            // What is missing, and what was never whole on a sector that was harmed before.
+            _ if trace.op > self.may_miss(place) => Left::Nothing,
+            _ => Left::Harmed,
+        }
+    }
+
+    fn left_on(&self, disk: &Disk, place: Place, trace: &Trace, covered: &Covered) -> Left {
+        let layout = self.layout();
+        let slot = u32::try_from(trace.op % u64::from(layout.wal_slots)).expect("few slots");
+        let first = usize::try_from(layout.slot_offset(slot)).expect("small") / SECTOR;
+        let left = disk.leaves(first, trace.sectors, (trace.op, trace.view));
+        // No replica writes over what it does not know to be under its checkpoint: only then the superblock is read. Nor does it
+        // matter what rots there. (Seed 33017013: a slot that had rotten before a peer's state was taken over.)
+        let may_hold = left != Left::Whole && self.watches[place].checkpoint() >= trace.op;
+        if may_hold && *covered.get_or_init(|| covered_by(disk)) >= trace.op { Left::Whole } else { left }
+    }
+
+    /// Up to which op entries may be missing on a disk because of what it did, or because it is gone.
+    fn may_miss(&self, place: Place) -> u64 {
+        let had = &self.evidence.had[place];
+        match &self.processes[place].disk {
+            _ if self.lost.contains(&place) => had.head,
+            Some(disk) if self.is_victim(place) => had.may_miss(disk.wrongs()),
+            _ => 0,
+        }
+    }
+
+    /// Whether the atlas lets this disk lose of its log and its checkpoint what it likes.
+    fn is_victim(&self, place: Place) -> bool {
+        let victims = self.drawn.damage.as_ref().map(|damage| &damage.victims);
+        victims.is_some_and(|victims| victims.iter().any(|victim| usize::from(*victim) == place))
+    }
+
+    /// A frame leaves a replica for another one: tells what it claims, if that is new. For an edge a view is a hint, by which
+    /// it looks for the primary.
+    pub(crate) fn hear_claim(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
+        let said = self.evidence.said.get(place).filter(|_| matches!(to, Address::Replica { .. }));
+        let Some(said) = said.copied() else { return };
+        let Ok((header, payload)) = FrameHeader::ref_from_prefix(bytes) else { return };
+        let (incarnation, view) = (header.incarnation.get(), header.view.get());
+        let said =
+            if said.incarnation == incarnation { said } else { Said { incarnation, ..Said::default() } };
+        let log_view = match command {
+            // Who says these is normal in the view.
+            Command::PrepareOk | Command::Commit | Command::StartView => view,
+            Command::DoViewChange => header.a.get(),
+            _ => 0,
+        };
+        let read = Read::new();
+        let mut now = Said { view: said.view.max(view), log_view: said.log_view.max(log_view), ..said };
+        let missing = match command {
+            Command::PrepareOk => {
+                now.acknowledged = (view, header.op.get());
+                self.evidence.bound[place] = self.evidence.bound[place].max(now.acknowledged);
+                self.note_bound_to(place, said.acknowledged, now.acknowledged);
+                self.lean(place, self.watches[place].checkpoint(), header.op.get());
+                self.missing_of_log(place, said.acknowledged, now.acknowledged)
+            }
+            Command::DoViewChange | Command::StartView => self.missing_of_suffix(place, payload, &read),
+            _ => None,
+        };
+        // What is said of a log that may be chosen is told each time.
+        let is_new =
+            command == Command::DoViewChange || (now.view, now.log_view) != (said.view, said.log_view);
+        let denied =
+            if command == Command::DoViewChange { self.denied(place, header, payload, &read) } else { None };
+        self.evidence.said[place] = now;
+        if is_new || missing.is_some() {
+            let disk = self.superblock(place, &read).map(|superblock| (superblock.view, superblock.log_view));
+            let replica = id_of(place);
+            self.observe(What::Claimed { replica, command, view, log_view, disk, missing, denied });
+        }
+    }
+
+    /// Which entries are acknowledged, as far as that is new.
+    fn note_bound_to(&mut self, place: Place, before: (u64, u64), now: (u64, u64)) {
+        let from = if before.0 == now.0 { before.1 } else { 0 };
+        let Some(replica) = self.replica(place) else { return };
+        let made = |op| Some((op, replica.header(op)?.view.get()));
+        let made: Vec<_> = (from + 1..=now.1).filter_map(made).collect();
+        self.evidence.bound_to[place].extend(made);
+    }
+
+    /// An acknowledgement leans on the checkpoint that its sender has (H36): tells how far the one before was leaned on.
+    fn lean(&mut self, place: Place, checkpoint: u64, op: u64) {
+        let leaned = &mut self.evidence.leaned[place];
+        if leaned.0 == checkpoint {
+            leaned.1 = leaned.1.max(op);
+            return;
+        }
+        let (checkpoint, op) = std::mem::replace(leaned, (checkpoint, op));
+        if op > 0 {
+            self.observe(What::Leaned { replica: id_of(place), checkpoint, op });
+        }
+    }
+
+    /// At the end: the same of those that nobody leaned on another one after.
+    pub(crate) fn tell_leaned(&mut self) {
+        (0..self.replicas()).for_each(|place| self.lean(place, u64::MAX, 0));
+    }
+
+    fn superblock<'a>(&self, place: Place, read: &'a Read) -> Option<&'a Superblock> {
+        let disk = self.processes[place].disk.as_ref();
+        read.get_or_init(|| disk.and_then(durable_superblock)).as_ref()
+    }
+
+    /// What a do_view_change says was never here, and may be left out of the log because of that: entries with a nack, and all
+    /// beyond its head. None of them may be one that its sender acknowledged in the view whose log it has, whatever its disk
+    /// did since. (Of an older view's log another one may have taken the place; and so may a checkpoint that was made in a newer
+    /// view: seed 1968; or the log of a newer view, which was chosen for one that never began, or was on its way in: seed 20962.)
+    fn denied(&self, place: Place, header: &FrameHeader, payload: &[u8], read: &Read) -> Option<u64> {
+        let (log_view, acknowledged) = self.evidence.bound[place];
+        let head = header.op.get();
+        if log_view != header.a.get() || self.lost.contains(&place) {
+            return None;
+        }
+        if self.superblock(place, read)?.checkpoint.header.view.get() > log_view {
+            return None;
+        }
+        let newest = EntryHeader::ref_from_bytes(payload.get(32..32 + ENTRY_HEADER)?).ok()?;
+        if newest.view.get() > log_view {
+            return None;
+        }
+        let nacks = u128::from_le_bytes(*payload.get(16..)?.first_chunk()?);
+        let nacked = (0..128).filter(|at| nacks >> at & 1 == 1).filter_map(|at| head.checked_sub(at));
+        let is_given_up = || self.may_have_given_up(place, (log_view, head + 1), header.view.get());
+        let beyond = (head < acknowledged && !is_given_up()).then_some(head + 1);
+        let denied = nacked.filter(|op| *op <= acknowledged).min().or(beyond)?;
+        let is_its_own = (1..=denied).all(|op| self.view_on_disk(place, op) <= log_view);
+        // The newer log may begin with entries that are older than ours (seed 25402051).
+        (is_its_own && !self.is_of_newer_log(place, denied, log_view)).then_some(denied)
+    }
+
+    /// Whether a replica was to lead a view since, and may have left an entry out of its log: so many others, who take part in that
+    /// log no more, never acknowledged it that it can't be committed. If that view never began, the next one is told of the shorter
+    /// log. (Seed 34023646.)
+    fn may_have_given_up(&self, place: Place, (log_view, op): (u64, u64), view: u64) -> bool {
+        let Some(members) = self.replica(place).map(|replica| replica.members()) else { return false };
+        let was_to_lead = (log_view + 1..view).any(|view| members.primary_of(view) == id_of(place));
+        let view_of = |id: ReplicaId| {
+            let disk = self.superblock(usize::from(id.0), &Read::new()).map(|superblock| superblock.view);
+            disk.map(|view| (view, self.evidence.bound[usize::from(id.0)]))
+        };
+        was_to_lead && can_not_be_committed(members, (log_view, op), view_of)
+    }
+
+    /// The view of an op's entry in the log of a disk, or of a part of one, the newest of them; 0: it is not there. (Seed
+    /// 25214428: of an entry of the newer log the second sector was written.)
+    fn view_on_disk(&self, place: Place, op: u64) -> u64 {
+        let layout = self.layout();
+        let slot = u32::try_from(op % u64::from(layout.wal_slots)).expect("few slots");
+        let first = usize::try_from(layout.slot_offset(slot)).expect("small") / SECTOR;
+        let Some(disk) = &self.processes[place].disk else { return 0 };
+        let found = (first..first + layout.slot_sectors as usize).filter_map(|at| disk.entry_at(at));
+        found.filter(|(of, _)| *of == op).map(|(_, view)| view).max().unwrap_or(0)
+    }
+
+    /// Of the log that is acknowledged, as far as that is new, the first entry that is not durable.
+    fn missing_of_log(&self, place: Place, before: (u64, u64), now: (u64, u64)) -> Option<u64> {
+        let replica = self.replica(place)?;
+        let standing = replica.observe();
+        if standing.status != Status::Normal || standing.view != now.0 {
+            // The log became another one in the same turn.
+            return None;
+        }
+        if standing.state_lost {
+            // Its log goes on from what it does not have (H36).
+            return Some(standing.checkpoint);
+        }
+        let covered = Covered::new();
+        let from = if before.0 == now.0 { before.1.max(standing.checkpoint) } else { standing.checkpoint };
+        (from + 1..=now.1).find(|op| {
+            let header = replica.header(*op);
+            header.is_some_and(|header| self.left_of(place, &Trace::of(&header), &covered) == Left::Nothing)
+        })
+    }
+
+    /// The same of the entries that a suffix says are there. What is under a checkpoint that was named once is committed, and
+    /// may be called so while a peer's takes its place.
+    fn missing_of_suffix(&self, place: Place, payload: &[u8], read: &Read) -> Option<u64> {
+        let (present, headers) = payload.split_first_chunk::<16>()?;
+        let present = u128::from_le_bytes(*present);
+        let headers = headers.get(16..)?.chunks_exact(ENTRY_HEADER).enumerate();
+        let headers = headers.filter(|(at, _)| present >> at & 1 == 1);
+        let traces =
+            headers.filter_map(|(_, header)| Some(Trace::of(EntryHeader::ref_from_bytes(header).ok()?)));
+        self.processes[place].disk.as_ref()?;
+        let nothing = Covered::from(0);
+        let named = || self.superblock(place, read).map_or(0, |superblock| superblock.checkpoint.op());
+        let mut missing = traces
+            .filter(|trace| self.left_of(place, trace, &nothing) == Left::Nothing && trace.op > named());
+        missing.next().map(|trace| trace.op)
+    }
+
+    /// Of the log above its checkpoint, the entries that a healed replica does not have whole on its own disk.
+    pub(crate) fn entries_missing(&self, place: Place, above: u64, up_to: u64) -> Vec<u64> {
+        let covered = Covered::from(0);
+        let traces = self.evidence.executed.iter().flatten();
+        let traces = traces.filter(|trace| (above + 1..=up_to).contains(&trace.op));
+        let is_left = |trace: &Trace| self.left_of(place, trace, &covered) == Left::Whole;
+        let missing = traces.filter(|trace| !is_left(trace) && !self.has_entry(place, trace));
+        missing.map(|trace| trace.op).collect()
+    }
+
+    /// Whether an entry can be read from what is durable, whatever was done to it. Who wrote it anew, because the disk refused to
+    /// read it, has it still when the disk loses that write. (Seed 25107265.)
+    fn has_entry(&self, place: Place, trace: &Trace) -> bool {
+        let read = |disk: &Disk, first: usize, into: &mut [u8]| disk.read_durable(first, into);
+        let found = self.entry_on(place, trace.op, read);
+        found.is_some_and(|header| (header.op.get(), header.view.get()) == (trace.op, trace.view))
+    }
+
+    /// The entry in an op's slot of a disk, if it is whole there.
+    fn entry_on(&self, place: Place, op: u64, read: impl Fn(&Disk, usize, &mut [u8])) -> Option<EntryHeader> {
+        let (process, layout) = (&self.processes[place], self.layout());
+        let disk = process.disk.as_ref()?;
+        let slot = u32::try_from(op % u64::from(layout.wal_slots)).expect("few slots");
+        let offset = layout.slot_offset(slot);
+        let mut bytes = vec![0; layout.slot_sectors as usize * SECTOR];
+        disk.read_now(offset, &mut bytes).ok()?;
+        read(disk, usize::try_from(offset).expect("small") / SECTOR, &mut bytes);
+        let log =
+            sector::Place { cluster: CLUSTER, shard: SHARD, zone: Zone::Wal, sealing: process.sealing() };
+        match slot::examine(log, &layout, offset, &bytes, &mut Vec::new()) {
+            SlotFound::Entry { header, .. } => Some(header),
+            _ => None,
+        }
+    }
+
+    /// Whether the entry of an op on a disk is not the one that was acknowledged, and belongs to the log of a newer view, as what
+    /// follows it there says: each names the one before it, up to one that was made in such a view.
+    fn is_of_newer_log(&self, place: Place, op: u64, log_view: u64) -> bool {
+        let mut last: Option<EntryHeader> = None;
+        for op in op..op + u64::from(self.layout().wal_slots) {
+            let next = self.entry_on(place, op, |_, _, _| {}).filter(|next| next.op.get() == op);
+            let Some(next) = next.filter(|next| last.is_none_or(|last| next.parent == last.digest())) else {
+                return false;
+            };
+            let is_acknowledged = self.evidence.bound_to[place].get(&op) == Some(&next.view.get());
+            if last.is_none() && is_acknowledged {
+                return false;
+            }
+            if next.view.get() > log_view {
+                return true;
+            }
+            last = Some(next);
+        }
+        false
+    }
+
+    /// A write is given to a disk: tells of a superblock that names another checkpoint than the one before whether all
+    /// blocks of that are durable. From now on a loss of power may leave it, and nothing of what is volatile.
+    pub(crate) fn look_for_blocks(&mut self, place: Place, op: &DiskOp) {
+        let DiskOp::Write { offset, data, .. } = op else { return };
+        let Some(replica) = self.replica(place).filter(|_| *offset < SUPERBLOCK_ZONE as u64) else { return };
+        let (named, forest) = (self.evidence.named[place], replica.machine().forest());
+        let transferring = replica.observe().transferring;
+        if !transferring && forest.newest().is_none_or(|newest| newest.number <= named) {
+            return;
+        }
+        let copy = usize::try_from(*offset).expect("checked above") / Superblock::COPY;
+        let Ok(superblock) = Superblock::read_copy(copy, data) else { return };
+        let number = superblock.checkpoint.number;
+        if superblock.transferring || number <= named {
+            return;
+        }
+        let Some(disk) = &self.processes[place].disk else { return };
+        let grid = self.layout().grid();
+        let first = usize::try_from(grid.offset).expect("small") / SECTOR;
+        let block_of = |sector: usize| (sector - first) as u64 / u64::from(grid.block_sectors) + 1;
+        // Of a transfer every block counts: nothing else is written meanwhile.
+        let is_named = |sector: &usize| transferring || forest.free_set().is_referenced(block_of(*sector));
+        let volatile = disk.volatile(first..usize::MAX).into_iter().filter(is_named).count();
+        self.evidence.named[place] = number;
+        self.observe(What::Named { replica: id_of(place), op: superblock.checkpoint.op(), volatile });
+    }
+}
+
+/// The superblock that a disk would have after a loss of power, at worst: of copies that are being replaced nothing. The
+/// first two that agree are enough, as nothing is said before all do.
+fn durable_superblock(disk: &Disk) -> Option<Superblock> {
+    let mut image = vec![0; Superblock::COPY];
+    let mut newest: Option<Superblock> = None;
+    for copy in 0..SUPERBLOCK_COPIES {
+        disk.read_durable(copy * SUPERBLOCK_COPY_SECTORS, &mut image);
+        let Ok(read) = Superblock::read_copy(copy, &image) else { continue };
+        match &newest {
+            Some(before) if before.sequence == read.sequence => return newest,
+            Some(before) if before.sequence > read.sequence => {}
+            _ => newest = Some(read),
+        }
+    }
+    newest
+}
+
+/// Whether too few are left who may have acknowledged an entry in the log of a view. `said`: the view on a replica's disk, and in
+/// which view it acknowledged the log last, up to which op.
+fn can_not_be_committed(
+    members: &Members,
+    (log_view, op): (u64, u64),
+    said: impl Fn(ReplicaId) -> Option<(u64, (u64, u64))>,
+) -> bool {
+    let never_will = |id: &ReplicaId| {
+        // Who led that log counted itself, and told nobody.
+        *id != members.primary_of(log_view)
+            && said(*id).is_some_and(|(view, bound)| view > log_view && bound < (log_view, op))
+    };
+    let quorums = members.quorums();
+    members.voters().filter(never_will).count() > usize::from(quorums.replicas - quorums.replication)
+}
+
+/// The op of the checkpoint that a disk would have then; zero: none.
+fn covered_by(disk: &Disk) -> u64 {
+    let superblock = durable_superblock(disk).filter(|superblock| !superblock.transferring);
+    superblock.map_or(0, |superblock| superblock.checkpoint.op())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+    use std::time::Duration;
+
+    use tigerchat_core::types::Instant;
+
+    use super::*;
+    use crate::faults::{Damage, Drawn};
+    use crate::observe::history::Observation;
+    use crate::{Plan, Recipe};
+
+    /// Replica 2 of three falls for good, after something was done to its disk. The others go on without it.
+    fn others_go_on_after(harm: fn(&mut World<'_>)) {
+        let is_fit = |drawn: &Drawn| drawn.replicas() == 3 && drawn.shape.quorums().replication == 2;
+        let mut drawn = (0..).map(|seed| Plan::CALM.draw(seed)).find(is_fit).expect("there are many");
+        let every = Duration::from_secs(1);
+        drawn.damage = Some(Damage { every, victims: vec![2], at_crash: 0, kinds: Vec::new() });
+        let mut observer = |_: &Observation| ControlFlow::Continue(());
+        let mut world = World::new(drawn, 1, &mut observer);
+        world.begin_users();
+        world.run_until(Instant(150_000_000));
+        let had = world.view_of(2).expect("it is up").op;
+        harm(&mut world);
+        world.crash(2, true);
+        world.run_until(Instant(1_500_000_000));
+        let executed = world.evidence.executed.iter().flatten();
+        let (before, later): (Vec<&Trace>, Vec<&Trace>) = executed.partition(|trace| trace.op <= had);
+        let left = |trace: &&Trace| world.left_of(2, trace, &Covered::new());
+        assert!(before.len() > 5 && before.iter().all(|trace| left(trace) != Left::Nothing));
+        assert!(later.len() > 5 && later.iter().all(|trace| left(trace) == Left::Nothing));
+        world.close();
+    }
+
+    /// Of five, whom replica 2 led in view 2, where entry 7 was made; three copies commit it.
+    #[test]
+    fn an_entry_is_excused_only_where_no_quorum_can_have_it() {
+        let members = Members::first(5, 3).unwrap();
+        let excused = |said: [(u64, (u64, u64)); 5]| {
+            can_not_be_committed(&members, (2, 7), |id| Some(said[usize::from(id.0)]))
+        };
+        let (had, never) = ((3, (2, 7)), (3, (2, 6)));
+        assert!(
+            excused([never, never, never, had, never]),
+            "two copies at most: its primary's, and one more"
+        );
+        assert!(!excused([never, never, never, had, had]), "its primary may be the third");
+        assert!(
+            !excused([never, never, never, had, (2, (2, 6))]),
+            "who is still in that view may yet have it"
+        );
+    }
+
+    #[test]
+    fn what_is_in_the_checkpoint_may_rot_in_the_log() {
+        let is_fit = |drawn: &Drawn| drawn.replicas() == 3 && !drawn.shape.sealed;
+        let drawn = (0..).map(|seed| Plan::CALM.draw(seed)).find(is_fit).expect("there are many");
+        let mut observer = |_: &Observation| ControlFlow::Continue(());
+        let mut world = World::new(drawn, 1, &mut observer);
+        world.begin_users();
+        while world.view_of(0).is_none_or(|view| view.checkpoint == 0) {
+            world.run_until(Instant(world.now.0 + 10_000_000));
+        }
+        let op = world.view_of(0).expect("it is up").checkpoint;
+        let trace = *world.evidence.executed.iter().flatten().find(|trace| trace.op == op).expect("executed");
+        let layout = world.layout();
+        let slot = u32::try_from(op % u64::from(layout.wal_slots)).unwrap();
+        let first = usize::try_from(layout.slot_offset(slot)).unwrap() / SECTOR;
+        assert!(world.processes[0].disk.as_mut().unwrap().rot(first, 5));
+        assert_eq!(world.left_of(0, &trace, &Covered::new()), Left::Whole);
+        world.close();
+    }
+
+    #[test]
+    fn a_disk_that_did_something_wrong_is_no_excuse_for_what_came_later() {
+        others_go_on_after(|world| {
+            let (layout, disk) = (world.layout(), world.processes[2].disk.as_mut().expect("a replica's"));
+            let first = usize::try_from(layout.slot_offset(1)).expect("small") / SECTOR;
+            assert!(disk.rot(first, 0x301));
+        });
+    }
+
+    #[test]
+    fn a_disk_that_is_lost_counts_for_nothing_that_came_later() {
+        others_go_on_after(|world| assert!(world.lost.insert(2)));
+    }
+
+    /// What is never looked at breaks no promise.
+    #[test]
+    fn disks_are_asked_in_every_world_and_read_as_a_whole_in_some() {
+        let is_scrubbed = |recipe: &Recipe| {
+            let drawn = recipe.drawn();
+            drawn.shape.scrub_cycle <= crate::observe::disk_audit::CYCLE_MOST && drawn.drill.is_none()
+        };
+        let recipes = (0..1_000).map(|seed| Recipe::of(&Plan::SWARM, seed)).filter(is_scrubbed);
+        // What is claimed is told when it is new: not in a world that stays in its first view.
+        let (mut audited, mut claimed) = (0, 0);
+        for recipe in recipes.take(8) {
+            let mut asked = [0; 2];
+            let mut observer = |seen: &Observation| {
+                match seen.what {
+                    What::OnDisks { .. } => asked[0] += 1,
+                    What::Claimed { .. } => claimed += 1,
+                    What::Named { .. } => asked[1] += 1,
+                    What::Audited { .. } => audited += 1,
+                    _ => {}
+                }
+                ControlFlow::Continue(())
+            };
+            crate::run_recipe(&recipe, &mut observer, None);
+            assert!(asked.iter().all(|times| *times > 0), "seed {}: {asked:?}", recipe.seed);
+        }
+        assert!(audited > 0 && claimed > 0, "{audited} {claimed}");
+    }
+}

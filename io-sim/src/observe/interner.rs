@@ -1,0 +1,116 @@
+//! Messages as users see them: one that many see, on several pages and at the end on each replica, is kept once.
+//!
+//! The one law: **only what is equal, to the last field, is taken for the same.** Whoever compares two sights then finds most
+//! of them in one place, and has nothing to read; a message that differs anywhere remains one of its own.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tigerchat_core::wire::entry::Digest;
+
+use crate::observe::history::{SeenMessage, What};
+use crate::workload::client_codec;
+use crate::world::World;
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sights {
+    /// What was seen last under each chain value, which hardly ever stands for two messages: for one before and after its
+    /// erasure, or where something is wrong.
+    known: BTreeMap<Digest, Arc<SeenMessage>>,
+    /// By their bytes, pushes with a message as they were understood, and its op. Each goes to all who follow a room, now or
+    /// when they catch up.
+    pushes: BTreeMap<Arc<[u8]>, (u64, Arc<SeenMessage>)>,
+}
+
+impl Sights {
+    /// The one that is known already, if it is equal.
+    pub(crate) fn share(&mut self, message: SeenMessage) -> Arc<SeenMessage> {
+        match self.known.get(&message.chain) {
+            Some(known) if **known == message => known.clone(),
+            _ => {
+                let message = Arc::new(message);
+                self.known.insert(message.chain, message.clone());
+                message
+            }
+        }
+    }
+
+    /// The message of a push that came before in these very bytes, and its op.
+    pub(crate) fn heard(&self, payload: &[u8]) -> Option<(u64, Arc<SeenMessage>)> {
+        self.pushes.get(payload).cloned()
+    }
+
+    pub(crate) fn hear(&mut self, payload: &[u8], op: u64, message: SeenMessage) -> Arc<SeenMessage> {
+        let message = self.share(message);
+        self.pushes.insert(payload.into(), (op, message.clone()));
+        message
+    }
+}
+
+impl World<'_> {
+    pub(crate) fn on_push(&mut self, user: usize, push: client_codec::Push<'_>, payload: &[u8]) {
+        if let Some(message) = push.event {
+            let op = message.op;
+            let message = self.users.sights.hear(payload, op, message.seen(push.room));
+            self.on_message(user, op, message);
+        } else if push.resync.is_some() {
+            self.end_subscription(user, push.room.to_owned());
+        }
+    }
+
+    pub(crate) fn on_message(&mut self, user: usize, op: u64, message: Arc<SeenMessage>) {
+        self.saw(user, op);
+        let one = &mut self.users.users[user];
+        if let Some(it) = one.subscriptions.get_mut(&message.room) {
+            it.next = message.seq + 1;
+        }
+        let user = one.id;
+        self.observe(What::Delivered { user, message });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tigerchat_core::wire::chat::Key;
+
+    use super::*;
+
+    fn message(seq: u64) -> SeenMessage {
+        SeenMessage {
+            room: "general".into(),
+            epoch: 1,
+            seq,
+            time: seq,
+            author: "alice".into(),
+            key: Key([7; 16]),
+            kind: 1,
+            parent: 0,
+            thread_seq: 0,
+            content_type: "text/plain".into(),
+            salt: [5; 16],
+            chain: Digest::of(&seq.to_le_bytes()),
+            erased: None,
+            body: b"Hello".to_vec(),
+        }
+    }
+
+    #[test]
+    fn equal_messages_are_one_and_a_forged_one_stays_another() {
+        let mut sights = Sights::default();
+        let first = sights.share(message(1));
+        assert!(Arc::ptr_eq(&first, &sights.share(message(1))));
+        let forged = sights.share(SeenMessage { body: b"hello".to_vec(), ..message(1) });
+        assert_eq!((&forged.body[..], &first.body[..]), (&b"hello"[..], &b"Hello"[..]));
+        assert_eq!(*sights.share(message(1)), *first);
+    }
+
+    #[test]
+    fn a_push_is_known_by_all_its_bytes() {
+        let mut sights = Sights::default();
+        let pushed = sights.hear(b"a push", 7, message(1));
+        let (op, again) = sights.heard(b"a push").expect("it came before");
+        assert!(op == 7 && Arc::ptr_eq(&pushed, &again));
+        assert_eq!((sights.heard(b"a pusH"), sights.heard(b"a pus")), (None, None));
+    }
+}

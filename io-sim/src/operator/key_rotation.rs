@@ -1,0 +1,210 @@
+//! Another key for the disk of a replica that is down, as `tigerchat key rotate` gives it one, by the code that it runs: all
+//! of it, or a beginning that the replica goes on with as it runs.
+//!
+//! The one law: **whatever interrupts it, the replica starts with the keys that its superblock names**, and reads what it
+//! wrote before; that it forgot nothing is for the checkers, as ever. And where the superblock names one key, nothing is left
+//! under those before.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tigerchat_core::io::DiskError;
+use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_ZONE};
+use tigerchat_core::store::rotation::{self, DataFile, Failed};
+use tigerchat_core::store::sealing::Sealing as _;
+use tigerchat_core::store::superblock::Superblock;
+
+use crate::disk::Disk;
+use crate::world::World;
+use crate::world::cipher::{Rotated, StandIn};
+use crate::world::network::Place;
+use crate::world::random::Ppm;
+
+/// Of the restarts in worlds with sealed disks; and of those of a replica that was killed as it wrote its superblock: what is
+/// read of that is not on the disk yet.
+const ROTATED: Ppm = 200_000;
+const ROTATED_AS_IT_WROTE: Ppm = 600_000;
+
+/// How a change of keys may end before it is through.
+struct Interruptions {
+    /// Left to the replica.
+    begun: Ppm,
+    /// Of the others; and of these the ones that are a power cut.
+    interrupted: Ppm,
+    power_lost: Ppm,
+    /// Writes until then.
+    written: (u64, u64),
+}
+
+/// More writes than all replacements of the superblock are.
+const AT_ANY_TIME: Interruptions =
+    Interruptions { begun: 500_000, interrupted: 400_000, power_lost: 500_000, written: (0, 60) };
+/// As the first two copies are written and not flushed.
+const AS_IT_WROTE: Interruptions =
+    Interruptions { begun: 200_000, interrupted: 800_000, power_lost: 800_000, written: (2, 2) };
+
+/// Who starts with two keys looks at all of its disk within this: worlds are short.
+pub(crate) const ROTATING_CYCLE: Duration = Duration::from_secs(1);
+
+/// The disk of a process that is down.
+struct Offline<'a> {
+    disk: &'a mut Disk,
+    /// What is written has to be sealed by this.
+    sealing: StandIn,
+    /// Writes until the tool is killed.
+    left: u64,
+}
+
+impl DataFile for Offline<'_> {
+    fn size(&mut self) -> Result<u64, DiskError> {
+        // Beyond that nothing is found under any key.
+        Ok(self.disk.reach())
+    }
+
+    fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), DiskError> {
+        self.disk.read_now(offset, into)
+    }
+
+    fn write(&mut self, offset: u64, sectors: &[u8]) -> Result<(), DiskError> {
+        self.left = self.left.checked_sub(1).ok_or(DiskError::Write)?;
+        let sealed = offset < SUPERBLOCK_ZONE as u64 || self.sealing.sealed(sectors);
+        assert!(sealed, "a rotation writes in the clear at {offset}");
+        self.disk.write_now(offset, sectors);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        self.left = self.left.checked_sub(1).ok_or(DiskError::Fsync)?;
+        self.disk.flush_now();
+        Ok(())
+    }
+}
+
+impl World<'_> {
+    /// All disks of a world have one ledger.
+    pub(crate) fn rotated(&self) -> Rotated {
+        let sealing = self.processes.iter().find_map(|process| process.sealing.as_ref());
+        sealing.map(|sealing| sealing.ledger().rotated()).unwrap_or_default()
+    }
+
+    /// Before a start that is not the first: perhaps the disk is given another key meanwhile, or a part of it.
+    pub(crate) fn rotate_key(&mut self, place: Place) {
+        if !self.drawn.shape.rotates {
+            return;
+        }
+        self.read_keys(place);
+        let process = &mut self.processes[place];
+        let (Some(sealing), Some(disk)) = (process.sealing.clone(), &mut process.disk) else { return };
+        // What a disk lost is not to be written as if it were what was there last.
+        if process.life < 2 || disk.has_lost_write(..) {
+            return;
+        }
+        let ledger = Arc::clone(sealing.ledger());
+        let was_writing = disk.is_being_written(0..SUPERBLOCK_ZONE / SECTOR);
+        let (begins, left, power) = {
+            let mut random = ledger.rotations.lock().expect("one thread");
+            if !random.chance(if was_writing { ROTATED_AS_IT_WROTE } else { ROTATED }) {
+                return;
+            }
+            let Interruptions { begun, interrupted, written, power_lost } =
+                if was_writing { AS_IT_WROTE } else { AT_ANY_TIME };
+            let begins = random.chance(begun);
+            let left =
+                if random.chance(interrupted) { random.within(written.0..=written.1) } else { u64::MAX };
+            (begins, left, random.chance(power_lost))
+        };
+        let resumes = sealing.before().is_some();
+        let both = if resumes { (*sealing).clone() } else { sealing.next() };
+        let left = if begins { u64::MAX } else { left };
+        let mut file = Offline { disk, sealing: both.clone(), left };
+        let done = if resumes { Ok(()) } else { rotation::replace(&mut file, both.envelope()).map(|_| ()) };
+        let finish =
+            |()| if begins { Ok(()) } else { rotation::finish(&mut file, &both, &mut |_, _| {}).map(|_| ()) };
+        let done = done.and_then(finish);
+        let mut rotated = ledger.rotated.lock().expect("one thread");
+        match done {
+            Ok(()) if begins => rotated.begun += u64::from(!resumes),
+            Ok(()) => {
+                rotated.whole += 1;
+                rotated.resumed += u64::from(resumes);
+            }
+            Err(Failed::Disk(DiskError::Write | DiskError::Fsync)) => {
+                rotated.interrupted += 1;
+                if power {
+                    rotated.power_lost += 1;
+                    disk.power_lost();
+                }
+            }
+            // All copies of a superblock were never unreadable at once; so this is an error of ours.
+            Err(error) => panic!("the key of replica {place} can't be changed: {error}"),
+        }
+        drop(rotated);
+        process.sealing = Some(Arc::new(both));
+        self.read_keys(place);
+    }
+
+    /// At the end: what replicas did with their keys since they started last.
+    pub(crate) fn audit_keys(&mut self) {
+        (0..self.processes.len()).for_each(|place| self.read_keys(place));
+    }
+
+    /// Whoever opens a file uses the keys that its superblock names. Those need not be the ones of the start before:
+    /// a power cut brings back an older superblock, if a rotation was killed before it was flushed and nothing was
+    /// flushed since.
+    pub(crate) fn read_keys(&mut self, place: Place) {
+        let process = &mut self.processes[place];
+        let (Some(sealing), Some(disk)) = (&process.sealing, &process.disk) else { return };
+        let zone = disk.beginning(SUPERBLOCK_ZONE);
+        let named = Superblock::open(&zone).expect("a superblock is there after any interruption").envelope;
+        let fits = sealing.so_far().find(|candidate| Some(candidate.envelope()) == named);
+        let fits = fits.expect("the superblock names keys that the disk had");
+        if sealing.before().is_some() && fits.before().is_none() && sealing.check() == fits.check() {
+            fits.ledger().rotated.lock().expect("one thread").while_running += 1;
+            // What can't be read, or was lost, may be under any key.
+            let left = disk.versions().filter(|sector| disk.wrongs() == 0 && fits.is_older(sector)).count();
+            assert_eq!(
+                left, 0,
+                "sectors of replica {place} are under a key that its superblock does not name"
+            );
+        }
+        process.sealing = Some(Arc::new(fits));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+
+    use super::*;
+    use crate::{Plan, Recipe};
+
+    /// What the tool does while a world goes on, in worlds enough for all of it. The checkers of `vopr` look at what
+    /// becomes of such worlds; here they only have to become quiet and agree.
+    #[test]
+    fn h41_keys_change_while_replicas_are_down_and_while_they_run_wholly_in_part_and_again() {
+        let mut seen = Rotated::default();
+        let mut worlds = 0;
+        for seed in 0..400 {
+            let recipe = Recipe::of(&Plan::SWARM, seed);
+            if !recipe.drawn().shape.sealed || !recipe.drawn().somebody_falls() {
+                continue;
+            }
+            worlds += 1;
+            let mut observer = |_: &crate::observe::history::Observation| ControlFlow::Continue(());
+            let report = crate::run_recipe(&recipe, &mut observer, None);
+            assert!(report.end.is_some(), "seed {seed} became quiet");
+            let Rotated { whole, interrupted, power_lost, resumed, begun, while_running } = report.rotated;
+            seen.whole += whole;
+            seen.interrupted += interrupted;
+            seen.power_lost += power_lost;
+            seen.resumed += resumed;
+            seen.begun += begun;
+            seen.while_running += while_running;
+            let offline = seen.whole > 5 && seen.interrupted > 5 && seen.power_lost > 1 && seen.resumed > 0;
+            if offline && seen.begun > 5 && seen.while_running > 5 {
+                return;
+            }
+        }
+        panic!("in {worlds} worlds: {seen:?}");
+    }
+}

@@ -1,0 +1,145 @@
+//! An operator who changes the members while everything else goes wrong: adds standbys, promotes them, removes
+//! replicas, loses disks and has them replaced.
+//!
+//! He asks the primary over the lines of some edge, as often as he likes, and sees all replicas at once; whether a change
+//! can be made is the primary's business. What he takes care of himself is not to lose more disks than the shard can bear.
+
+use std::collections::BTreeSet;
+
+use tigerchat_core::pool::{Class, Pool};
+use tigerchat_core::shard::membership::{Change, Members, Role};
+use tigerchat_core::types::{Address, EdgeId, ReplicaId};
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+use zerocopy::IntoBytes;
+
+use crate::nemesis::Trouble;
+use crate::world::network::Place;
+use crate::world::{CLUSTER, SHARD, World};
+
+const OPERATOR: Address = Address::Edge(EdgeId(2));
+
+impl World<'_> {
+    pub(crate) fn operate(&mut self) {
+        let Some(knobs) = self.drawn.members.clone() else { return };
+        self.trouble_after(knobs.every, Trouble::Operate);
+        let Some(primary) = self.primary() else { return };
+        let Some(members) = self.newest_members().cloned() else { return };
+        if self.random.chance(knobs.lost_disk) && self.may_lose_disk(&members) {
+            self.lose_disk(&members);
+        }
+        self.ask_for_some_change(&members, primary, knobs.least_voters);
+    }
+
+    /// A view has just begun, and not everybody is in it.
+    pub(crate) fn operate_at_new_view(&mut self) {
+        let Some(least) = self.drawn.members.as_ref().map(|knobs| knobs.least_voters) else { return };
+        if let (Some(primary), Some(members)) = (self.primary(), self.newest_members().cloned()) {
+            self.ask_for_some_change(&members, primary, least);
+        }
+    }
+
+    /// Who is no member yet is to become a standby. Whether there is anybody.
+    pub(crate) fn admit_somebody(&mut self, primary: Place) -> bool {
+        let Some(members) = self.newest_members().cloned() else { return false };
+        let spare = self.spare(&members);
+        if let Some(id) = spare {
+            self.ask_for(&Change::Standby { id, address: Vec::new() }, &members, primary);
+        }
+        spare.is_some()
+    }
+
+    /// A standby is to have a vote.
+    pub(crate) fn promote_somebody(&mut self, primary: Place) {
+        let Some(members) = self.newest_members().cloned() else { return };
+        let waiting = members.list().iter().find(|one| one.role == Role::Standby).map(|one| one.id);
+        if let Some(id) = waiting {
+            self.ask_for(&Change::Promote { id }, &members, primary);
+        }
+    }
+
+    fn ask_for_some_change(&mut self, members: &Members, primary: Place, least_voters: u8) {
+        if let Some(change) = self.some_change(members, usize::from(least_voters)) {
+            self.ask_for(&change, members, primary);
+        }
+    }
+
+    /// The members with the highest number by whom anybody acts.
+    pub(crate) fn newest_members(&self) -> Option<&Members> {
+        let all = (0..self.replicas()).filter_map(|place| Some(self.replica(place)?.members()));
+        all.filter(|members| !members.is_unknown()).max_by_key(|members| members.number)
+    }
+
+    /// Healed replicas that are members: what is to converge.
+    pub(crate) fn core_members(&self) -> BTreeSet<Place> {
+        let Some(members) = self.newest_members() else { return self.core.clone() };
+        let ids: BTreeSet<Place> = members.ids().map(|id| usize::from(id.0)).collect();
+        self.core.intersection(&ids).copied().collect()
+    }
+
+    /// All voters are up and act by the same members, none is lost, and no change is under way.
+    pub(crate) fn may_lose_disk(&self, members: &Members) -> bool {
+        let settled = |id: ReplicaId| {
+            self.replica(usize::from(id.0))
+                .is_some_and(|replica| replica.members().number == members.number && !replica.is_changing())
+        };
+        members.quorums().tolerated() > 0
+            && members.voters().all(settled)
+            && self.lost.iter().all(|place| members.get(id_of(*place)).is_none())
+    }
+
+    /// Any voter's, also that of whoever leads.
+    fn lose_disk(&mut self, members: &Members) {
+        let voters: Vec<Place> = members.voters().map(|id| usize::from(id.0)).collect();
+        let place = *self.random.pick(&voters);
+        self.crash(place, true);
+        self.lost.insert(place);
+    }
+
+    /// Who was never a member.
+    fn spare(&self, members: &Members) -> Option<ReplicaId> {
+        let joining = usize::from(self.drawn.shape.replicas)..self.replicas();
+        joining.map(id_of).find(|id| *id > members.highest)
+    }
+
+    fn some_change(&mut self, members: &Members, least_voters: usize) -> Option<Change> {
+        let spare = self.spare(members);
+        let address = Vec::new();
+        let lost = self.lost.iter().map(|place| id_of(*place)).find(|id| members.is_voter(*id));
+        if let Some(lost) = lost {
+            return Some(match spare {
+                Some(id) => Change::Replace { lost, id, address },
+                None => Change::Remove { id: lost },
+            });
+        }
+        let waiting: Vec<ReplicaId> =
+            members.list().iter().filter(|one| one.role != Role::Voter).map(|one| one.id).collect();
+        match self.random.below(3) {
+            0 => spare.map(|id| Change::Standby { id, address }),
+            1 => (!waiting.is_empty()).then(|| Change::Promote { id: *self.random.pick(&waiting) }),
+            // Who has no vote may always go.
+            _ => {
+                let enough = members.voters().count() > least_voters;
+                let may_go = if enough { members.ids().collect() } else { waiting };
+                (!may_go.is_empty()).then(|| Change::Remove { id: *self.random.pick(&may_go) })
+            }
+        }
+    }
+
+    pub(crate) fn ask_for(&mut self, change: &Change, members: &Members, primary: Place) {
+        let pool = Pool::new(&[Class { size: 256, count: 1 }]);
+        let mut payload = pool.draft(256).expect("its only buffer");
+        payload.extend(&change.encode()).expect("a change is short");
+        let header = FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD);
+        let mut frame = Frame { header, payload: Some(payload.seal()) };
+        frame.header.op = u64::from(members.number).into();
+        let to = Address::Replica { shard: SHARD, replica: id_of(primary) };
+        frame.seal(OPERATOR, to, 1, self.events);
+        let bytes = [frame.header.as_bytes(), frame.body()].concat();
+        let beside = self.replicas() + self.random.index(self.edges());
+        self.send(beside, to, Command::Reconfigure, bytes.into());
+    }
+}
+
+pub(crate) fn id_of(place: Place) -> ReplicaId {
+    ReplicaId(u16::try_from(place).expect("few replicas"))
+}

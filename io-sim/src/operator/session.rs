@@ -1,0 +1,93 @@
+//! Somebody who is no edge and has a session of his own all the same: an operator who has something executed.
+//!
+//! He asks the primary over the lines of some edge, or those of a replica where that edge does not reach it, and learns what came of it from what the primary has executed. The one
+//! law: **a request keeps its number until he knows that it was executed**: in its session it is executed once.
+
+use tigerchat_core::pool::{Class, Pool};
+use tigerchat_core::types::{Address, EdgeId};
+use tigerchat_core::vsr::edges::sessions::Sessions;
+use tigerchat_core::wire::entry::{RequestHeader, RequestKind};
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+use zerocopy::IntoBytes;
+
+use crate::operator::membership::id_of;
+use crate::world::network::Place;
+use crate::world::{CLUSTER, SHARD, World};
+
+/// How far he is with what he wants executed.
+#[derive(Debug)]
+pub(crate) struct Errand {
+    client: EdgeId,
+    /// In which session and under which number it was asked for last.
+    asked: Option<(u64, u64)>,
+    /// The same of the last one that was executed: a primary may not know of it yet.
+    done: Option<(u64, u64)>,
+}
+
+/// What he is to do next.
+#[derive(Debug)]
+pub(crate) enum Next {
+    /// To say this, in that session and under that number.
+    Say(RequestKind, (u64, u64)),
+    /// Nothing: it was executed, and these are the outcomes, if they are still known.
+    Executed(Vec<u8>),
+}
+
+impl Errand {
+    pub(crate) fn of(client: EdgeId) -> Self {
+        Self { client, asked: None, done: None }
+    }
+
+    /// Looks at the sessions that the primary has.
+    pub(crate) fn next(&mut self, sessions: &Sessions) -> Next {
+        let Some(known) = sessions.of_client(self.client.0) else {
+            return Next::Say(RequestKind::Register, (0, 0));
+        };
+        let (session, executed) = (known.session, known.number);
+        let of_this =
+            |one: Option<(u64, u64)>| one.filter(|(of, _)| *of == session).map(|(_, number)| number);
+        let (asked, done) = (of_this(self.asked), of_this(self.done));
+        let number = asked.unwrap_or_else(|| done.unwrap_or(executed) + 1);
+        if number <= executed {
+            (self.asked, self.done) = (None, Some((session, number)));
+            return Next::Executed(
+                known.reply(number).map(|reply| reply.outcomes.clone()).unwrap_or_default(),
+            );
+        }
+        self.asked = Some((session, number));
+        Next::Say(RequestKind::Commands, (session, number))
+    }
+}
+
+impl World<'_> {
+    /// Says it to the primary, over the lines of an edge if that reaches it.
+    pub(crate) fn say_as(
+        &mut self,
+        errand: &Errand,
+        (beside, primary): (Place, Place),
+        (kind, (session, number)): (RequestKind, (u64, u64)),
+        commands: &[u8],
+    ) {
+        let commands = if kind == RequestKind::Register { &[] } else { commands };
+        let header = RequestHeader {
+            client: errand.client.0.into(),
+            session: session.into(),
+            number: number.into(),
+            size: u32::try_from(commands.len()).expect("one command").into(),
+            kind: (kind as u32).into(),
+            digest: RequestHeader::digest_of(commands).into(),
+        };
+        let payload = [header.as_bytes(), commands].concat();
+        let pool = Pool::new(&[Class { size: 512, count: 1 }]);
+        let mut draft = pool.draft(payload.len()).expect("its only buffer");
+        draft.extend(&payload).expect("a command is short");
+        let header = FrameHeader::new(Command::Request, CLUSTER, SHARD);
+        let mut frame = Frame { header, payload: Some(draft.seal()) };
+        let to = Address::Replica { shard: SHARD, replica: id_of(primary) };
+        frame.seal(Address::Edge(errand.client), to, 1, self.events);
+        let bytes = [frame.header.as_bytes(), frame.body()].concat();
+        let other = self.core.iter().copied().find(|place| *place != primary);
+        let beside = other.filter(|_| self.network.is_cut(beside, primary)).unwrap_or(beside);
+        self.send(beside, to, Command::Request, bytes.into());
+    }
+}

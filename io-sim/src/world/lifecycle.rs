@@ -1,0 +1,121 @@
+//! Processes begin and end.
+//!
+//! The one law: **whoever ends takes nothing with it but what its disk has**: its buffers come home, and each start is a life
+//! of its own.
+
+use std::time::Duration;
+
+use tigerchat_core::edge::Edge;
+use tigerchat_core::io::Fatal;
+use tigerchat_core::node::Node;
+use tigerchat_core::types::{Address, EdgeId};
+
+use crate::disk::Disk;
+use crate::observe::history::What;
+use crate::world::network::Place;
+use crate::world::process::{self, Role, Trap, TrapAt};
+use crate::world::setup::edge_config;
+use crate::world::{Event, SHARD, World};
+
+/// A process whose disk failed is started again after so long.
+const AGAIN: Duration = Duration::from_millis(5);
+
+impl World<'_> {
+    /// Starts a process that is down.
+    pub fn start(&mut self, place: Place) {
+        if self.lost.contains(&place) && self.anew != Some(place) {
+            return;
+        }
+        let now = self.processes[place].skew.read(self.now);
+        let seed: [u8; 32] = self.random.bytes();
+        let edge = EdgeId(self.random.u64() | 1);
+        self.processes[place].life += 1;
+        let mut node = Node::new();
+        let acts = match self.processes[place].role {
+            Role::Replica(id) => {
+                self.processes[place].disk.as_mut().expect("replicas have disks").open();
+                self.rotate_key(place);
+                let (replica, effects) = self.open(place, seed, now);
+                self.processes[place].address = Some(Address::Replica { shard: SHARD, replica: id });
+                process::add_replica(&mut node, replica, effects, now)
+            }
+            Role::Edge(_) => {
+                let process = &mut self.processes[place];
+                let config = edge_config(edge, &self.drawn);
+                node.set_edge(Edge::new(config, process.pool.clone(), seed, now));
+                process.address = Some(Address::Edge(edge));
+                Vec::new()
+            }
+        };
+        self.processes[place].node = Some(node);
+        if let Role::Replica(replica) = self.processes[place].role {
+            self.watches[place].restarted();
+            self.observe(What::Started { replica });
+            self.tell_clock(place);
+        }
+        self.after_turn(place, acts);
+        self.plan_turn(place, self.now);
+    }
+
+    /// Ends a process without a word.
+    pub fn crash(&mut self, place: Place, power: bool) {
+        let Some(address) = self.processes[place].address else { return };
+        self.crashes += 1;
+        self.queue.forget_turn(place);
+        if let Some(leak) = self.processes[place].end(power) {
+            self.leak.get_or_insert(leak);
+        }
+        match self.processes[place].role {
+            Role::Replica(replica) => self.observe(What::Crashed { replica, power }),
+            Role::Edge(_) => self.edge_gone(place),
+        }
+        for other in 0..self.processes.len() {
+            // A machine without power resets nobody's connections.
+            if other != place && !power && self.processes[other].is_up() && self.network.is_up(place, other) {
+                let at = self.soon(Duration::from_millis(2));
+                self.schedule(at, Event::Reset { place: other, peer: place, address });
+            }
+        }
+        self.take_older_disk_away();
+    }
+
+    /// Lets a crash happen at a point of a process's coming turns.
+    pub fn set_trap(&mut self, place: Place, at: TrapAt, power: bool) {
+        if self.processes[place].is_up() {
+            self.processes[place].trap = Some(Trap { at, power });
+        }
+    }
+
+    /// Starts a process after a while, unless somebody else does before.
+    pub fn start_after(&mut self, place: Place, delay: Duration) {
+        let life = self.processes[place].life;
+        self.schedule(self.now.after(delay), Event::Start { place, life });
+    }
+
+    /// Ends all processes and says whether every buffer came home.
+    pub fn close(&mut self) {
+        for process in &mut self.processes {
+            if let Some(leak) = process.end(false) {
+                self.leak.get_or_insert(leak);
+            }
+        }
+    }
+
+    /// A replica gives up: after a flush that failed, or alone with a damaged disk.
+    pub(crate) fn stop(&mut self, place: Place, why: Fatal) {
+        if matches!(why, Fatal::Release(_)) {
+            self.end_of_old_binary(place);
+            return self.set_trap(place, TrapAt::Effects(0), false);
+        }
+        let failed = self.processes[place].disk.as_ref().is_some_and(Disk::flush_failed);
+        let refused = matches!(why, Fatal::FormattedAnew | Fatal::FileOlder);
+        let anew = refused && self.anew.take_if(|anew| *anew == place).is_some();
+        let expected = anew || why == Fatal::Removed || (why == Fatal::FsyncFailed && failed);
+        assert!(expected, "replica {place} stopped: {why:?}");
+        if failed && self.healed && self.core.contains(&place) {
+            // Its disk failed just before it was healed, and nothing else would start it any more. (Seed 4004509.)
+            self.start_after(place, AGAIN);
+        }
+        self.set_trap(place, TrapAt::Effects(0), false);
+    }
+}

@@ -1,0 +1,740 @@
+//! The world: one queue of events, and the processes, links, disks and users that they happen to.
+//!
+//! The one law: **events happen in the order of (virtual time, sequence number), and nothing happens outside of
+//! one.** Nothing ticks while nothing happens: an idle minute costs nothing.
+
+pub mod cipher;
+pub mod clock;
+pub mod connections;
+pub(crate) mod lifecycle;
+pub mod network;
+pub mod process;
+pub(crate) mod queue;
+pub mod random;
+pub(crate) mod setup;
+
+use std::collections::BTreeSet;
+use std::ops::{ControlFlow, Range};
+use std::time::Duration;
+
+use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::io::DiskOp;
+use tigerchat_core::pool::Pool;
+use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
+use tigerchat_core::types::{Address, ClusterId, EdgeId, Instant, ShardId};
+use tigerchat_core::vsr::diagnostics::marks::Marks;
+use tigerchat_core::vsr::replica::{Replica, ShardConfig, Status, View};
+use tigerchat_core::wire::entry::Digest;
+use tigerchat_core::wire::frame::{Command, FRAME_HEADER};
+
+use crate::Observer;
+use crate::disk::{Disk, DiskCounts, Done, Step, Ticket};
+use crate::drills::Drill;
+use crate::faults::Drawn;
+use crate::nemesis::Trouble;
+use crate::nemesis::crash_points::{Aim, Point, Side, Struck, Zone};
+use crate::nemesis::disk_rollback::Snapshot;
+use crate::nemesis::frame_injection::Outsider;
+use crate::nemesis::staged::abandoned_view::Heirs;
+use crate::nemesis::staged::stale_ack::Echo;
+use crate::nemesis::staged::stale_primary::Deposed;
+use crate::observe::durability::Evidence;
+use crate::observe::history::{Final, Observation, What};
+use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
+use crate::observe::trace::{Sight, Spectator, Tell};
+use crate::operator::erase::Clearing;
+use crate::operator::retention::Keeper;
+use crate::report::Fate;
+use crate::workload::users::Users;
+use crate::world::cipher::Ledger;
+use crate::world::clock::{Skew, wall};
+use crate::world::connections::{Connections, Crossing};
+use crate::world::network::{Arriving, Network, Place};
+use crate::world::process::{Act, Bytes, Inbound, Process, Role, TrapAt};
+use crate::world::queue::Queue;
+use crate::world::random::Random;
+use crate::world::setup::{edge_classes, replica_process, shard_config};
+
+pub const CLUSTER: ClusterId = ClusterId(0x7167_6572_c4a7);
+pub const SHARD: ShardId = ShardId(1);
+/// How often it is looked whether a write may end that a drill holds.
+const HELD: Duration = Duration::from_millis(1);
+
+/// What happens.
+#[derive(Debug)]
+pub enum Event {
+    /// A process handles what came in, and its deadlines.
+    Turn(Place),
+    /// A frame reaches its receiver.
+    Arrival {
+        from: Place,
+        to: Place,
+        command: Command,
+        bytes: Bytes,
+        connection: Option<u32>,
+        /// For who watches.
+        number: u64,
+    },
+    Disk {
+        place: Place,
+        ticket: Ticket,
+        /// Where it becomes durable, if it is a write that does.
+        write: Option<Zone>,
+    },
+    /// A process learns that another is gone.
+    Reset {
+        place: Place,
+        peer: Place,
+        address: Address,
+    },
+    Start {
+        place: Place,
+        life: u64,
+    },
+    /// Somebody who missed the healing comes, once so many ops are executed, or time is up.
+    Latecomer {
+        place: Place,
+        goal: usize,
+        until: Instant,
+    },
+    /// Something arrives over a user's connection.
+    Crossing(Crossing),
+    /// A user wanted to be woken.
+    User(usize),
+    Trouble(Trouble),
+}
+
+/// See the module.
+pub struct World<'a> {
+    pub now: Instant,
+    pub drawn: Drawn,
+    pub processes: Vec<Process>,
+    pub network: Network,
+    pub users: Users,
+    pub(crate) connections: Connections,
+    /// For everything that goes wrong over time.
+    pub(crate) random: Random,
+    /// Faults have ended for these processes, for good.
+    pub(crate) core: BTreeSet<Place>,
+    pub(crate) healed: bool,
+    /// Replicas whose disks are gone.
+    pub(crate) lost: BTreeSet<Place>,
+    /// Of those the one that got a new disk under its old id, or an older one, until it is refused.
+    pub(crate) anew: Option<Place>,
+    pub(crate) snapshot: Option<Snapshot>,
+    /// That one's disk is the older one.
+    pub(crate) put_back: bool,
+    pub crashes: u64,
+    /// Operations that disks were given, but for those of replicas that start: each of these looks at its log once, however often
+    /// something ends it (seed 21012645).
+    disk_work: u64,
+    /// Aims that have not struck, and how often each did.
+    pub(crate) aims: Vec<Aim>,
+    /// Ops that were executed when trouble last came, and until when the next waits for more.
+    pub(crate) calm: (usize, Instant),
+    pub struck: Struck,
+    /// What all replicas reached, in all their lives.
+    pub marks: Marks,
+    pub(crate) deposed: Option<Deposed>,
+    pub(crate) echo: Option<Echo>,
+    pub(crate) drill: Drill,
+    pub(crate) heirs: Option<Heirs>,
+    pub(crate) outsider: Outsider,
+    pub(crate) clearing: Clearing,
+    pub(crate) keeper: Keeper,
+    /// Views in which some replica was normal.
+    pub views: BTreeSet<u64>,
+    /// How many of them there were when last looked at.
+    pub(crate) views_seen: usize,
+    /// Some log has an entry of the next release.
+    pub(crate) upgrade_met: bool,
+    pub leak: Option<String>,
+    /// The observer had enough.
+    pub stopped: bool,
+    pub events: u64,
+    /// Chained over all events; made a digest at the end.
+    trace: u64,
+    pub(crate) config: ShardConfig,
+    pub(crate) watches: Vec<Watch>,
+    pub(crate) evidence: Evidence,
+    edge_watches: Vec<EdgeWatch>,
+    pub(crate) queue: Queue,
+    arrivals: Vec<Arriving>,
+    pub(crate) spectator: Option<Spectator<'a>>,
+    /// Troubles that came by themselves, and those of them that happen; `None`: all.
+    pub(crate) troubles: u32,
+    pub(crate) only_troubles: Option<BTreeSet<u32>>,
+    observer: &'a mut Observer<'a>,
+}
+
+impl std::fmt::Debug for World<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "World(at {:?}, {} events)", self.now, self.events)
+    }
+}
+
+impl<'a> World<'a> {
+    /// A world in which every process is about to start.
+    #[must_use]
+    pub fn new(drawn: Drawn, seed: u64, observer: &'a mut Observer<'a>) -> Self {
+        let config = shard_config(&drawn.shape);
+        let mut random = Random::new(seed, "world", 0);
+        let ledger = Ledger::new(seed);
+        let replicas = drawn.replicas();
+        let places = replicas + usize::from(drawn.shape.edges);
+        let processes = (0..places)
+            .map(|place| {
+                let skew = Skew::draw(drawn.clocks.as_ref(), &mut random);
+                match place.checked_sub(replicas) {
+                    None => replica_process(place, &config, &drawn, skew, (seed, &ledger)),
+                    Some(edge) => Process::new(Role::Edge(edge), Pool::lazy(&edge_classes()), None, skew),
+                }
+            })
+            .collect();
+        let network = Network::new(places, &drawn, Random::new(seed, "network", 0));
+        let mut world = Self {
+            now: Instant(0),
+            users: Users::new(&drawn, seed),
+            aims: Vec::new(),
+            calm: (0, Instant(0)),
+            connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
+            drawn,
+            processes,
+            network,
+            random,
+            core: BTreeSet::new(),
+            healed: false,
+            lost: BTreeSet::new(),
+            anew: None,
+            snapshot: None,
+            put_back: false,
+            crashes: 0,
+            disk_work: 0,
+            struck: Struck::default(),
+            marks: Marks::default(),
+            deposed: None,
+            echo: None,
+            drill: Drill::default(),
+            heirs: None,
+            outsider: Outsider::default(),
+            clearing: Clearing::default(),
+            keeper: Keeper::new(seed),
+            views: BTreeSet::new(),
+            views_seen: 1,
+            upgrade_met: false,
+            leak: None,
+            stopped: false,
+            events: 0,
+            trace: seed,
+            config,
+            watches: std::iter::repeat_with(Watch::default).take(replicas).collect(),
+            evidence: Evidence::new(replicas),
+            edge_watches: std::iter::repeat_with(EdgeWatch::default).take(places - replicas).collect(),
+            queue: Queue::new(places),
+            arrivals: Vec::new(),
+            spectator: None,
+            troubles: 0,
+            only_troubles: None,
+            observer,
+        };
+        let binary = Self::first_binary(world.drawn.rolling.as_ref());
+        world.processes[..replicas].iter_mut().for_each(|process| process.binary = binary);
+        for place in 0..places {
+            let at = world.soon(Duration::from_millis(3));
+            world.schedule(at, Event::Start { place, life: 0 });
+        }
+        world
+    }
+
+    /// Lets somebody watch.
+    pub fn show(&mut self, tell: Tell<'a>) {
+        self.spectator = Some(Spectator::new(tell, self.processes.len()));
+    }
+
+    /// Lets everything happen until then, or until the observer has had enough.
+    pub fn run_until(&mut self, end: Instant) {
+        while !self.stopped
+            && let Some((at, event)) = self.queue.next_until(end)
+        {
+            self.now = at;
+            self.happen(event);
+            self.look_around();
+        }
+        self.now = self.now.max(end);
+    }
+
+    pub fn schedule(&mut self, at: Instant, event: Event) {
+        self.queue.push(at.max(self.now), event);
+    }
+
+    /// Some time from now on, within `most`.
+    pub fn soon(&mut self, most: Duration) -> Instant {
+        self.now.after(self.random.duration(&(Duration::ZERO..=most)))
+    }
+
+    /// Tells the observer.
+    pub fn observe(&mut self, what: What) {
+        if self.stopped {
+            return;
+        }
+        let seen = Observation { at: self.now, what };
+        self.stopped = (self.observer)(&seen) == ControlFlow::Break(());
+    }
+
+    #[must_use]
+    pub fn replicas(&self) -> usize {
+        self.drawn.replicas()
+    }
+
+    #[must_use]
+    pub fn edges(&self) -> usize {
+        usize::from(self.drawn.shape.edges)
+    }
+
+    /// Where a replica stands, if it is up.
+    #[must_use]
+    pub fn view_of(&self, place: Place) -> Option<View> {
+        Some(self.replica(place)?.observe())
+    }
+
+    pub(crate) fn replica(&self, place: Place) -> Option<&Replica<Chat>> {
+        self.processes[place].node.as_ref()?.replica(process::FILE)
+    }
+
+    /// Whether the healed replicas stand at the same op.
+    #[must_use]
+    pub fn has_converged(&self) -> bool {
+        let mut commits = self
+            .core_members()
+            .into_iter()
+            .map(|place| self.view_of(place).map(|view| (view.op, view.commit)));
+        let first = commits.next().flatten();
+        first.is_some_and(|(op, commit)| op == commit)
+            && commits.all(|other| other == first)
+            && self.has_moved_on()
+    }
+
+    /// Whether the healed replicas stand at the same op in a view that goes on, edges have nothing left to tell them and know
+    /// their sessions, and no session of an edge that is gone is left: while a view changes, nobody ends one. Nor does anybody wait
+    /// for a disk that stands still, and keep all that it is to write (seed 20026560).
+    #[must_use]
+    pub(crate) fn has_settled(&self) -> bool {
+        let is_there =
+            |client| self.processes.iter().any(|one| one.address == Some(Address::Edge(EdgeId(client))));
+        let mut members = self.core_members().into_iter().filter_map(|place| self.replica(place));
+        let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
+        self.has_converged()
+            && self.has_sound_primary()
+            && self.edges_know_their_sessions()
+            && edges.all(|edge| edge.is_idle())
+            && self.disks_go_on()
+            && members.all(|one| one.sessions().iter().all(|session| is_there(session.client)))
+    }
+
+    fn disks_go_on(&self) -> bool {
+        let disks = self.core_members().into_iter().filter_map(|place| self.processes[place].disk.as_ref());
+        disks.into_iter().all(|disk| disk.stalled_until <= self.now)
+    }
+
+    /// Whether the primary is one of those that are healed: another one may serve nobody, until the others notice.
+    pub(crate) fn has_sound_primary(&self) -> bool {
+        self.primary().is_some_and(|place| self.core.contains(&place))
+    }
+
+    /// The primary of the highest view, if it is up.
+    #[must_use]
+    pub fn primary(&self) -> Option<Place> {
+        let views = (0..self.replicas()).filter_map(|place| Some((self.view_of(place)?, place)));
+        views.filter(|(view, _)| view.is_primary).max_by_key(|(view, _)| view.view).map(|(_, place)| place)
+    }
+
+    /// What the given replicas hold, and who is connected where.
+    #[must_use]
+    pub fn end(&self, places: &BTreeSet<Place>) -> Final {
+        let (mut blocks, mut sights) = (self.all_blocks(), self.users.sights.clone());
+        let replicas = places.iter().filter_map(|place| match self.processes[*place].role {
+            Role::Replica(id) => Some(final_of(id, self.replica(*place)?, &mut blocks, &mut sights)),
+            Role::Edge(_) => None,
+        });
+        Final { replicas: replicas.collect(), connected: self.users.connected(&self.connections) }
+    }
+
+    /// What the history of replicas is read from: a block is the same on each disk, and damaged on some.
+    fn all_blocks(&self) -> DiskBlocks<'_> {
+        let disk = |place: Place| {
+            let process = &self.processes[place];
+            Some((process.disk.as_ref()?, process.sealing()))
+        };
+        DiskBlocks::new(self.layout(), (0..self.replicas()).filter_map(disk).collect())
+    }
+
+    /// For the report of a standstill.
+    pub(crate) fn tell_what_all_wait_for(&mut self) {
+        for place in 0..self.replicas() {
+            let Role::Replica(replica) = self.processes[place].role else { continue };
+            let what = self.replica(place).map_or_else(|| "down".to_owned(), Replica::waits_for);
+            self.observe(What::Waits { replica, what });
+        }
+    }
+
+    /// A digest over all events so far.
+    #[must_use]
+    pub fn digest(&self) -> Digest {
+        let mut bytes = [0; 24];
+        bytes[..8].copy_from_slice(&self.trace.to_le_bytes());
+        bytes[8..16].copy_from_slice(&self.events.to_le_bytes());
+        bytes[16..].copy_from_slice(&self.now.0.to_le_bytes());
+        Digest::of(&bytes)
+    }
+
+    /// Frames that found no buffer at their receiver.
+    #[must_use]
+    pub fn starved(&self) -> u64 {
+        self.processes.iter().map(|process| process.starved).sum()
+    }
+
+    fn happen(&mut self, event: Event) {
+        match event {
+            Event::Turn(place) => {
+                self.count(1, place as u64, self.processes[place].inbox.len() as u64);
+                self.turn(place);
+            }
+            Event::Arrival { from, to, command, bytes, connection, number } => {
+                self.count(2, (from as u64) << 32 | to as u64, beginning(&bytes));
+                let heard = self.network.carries(from, to, connection) && self.processes[to].is_up();
+                if heard && !self.arrives_at(to, Point::Receive(command)) {
+                    self.inform(to, Inbound::Frame { from, bytes });
+                } else {
+                    self.network.lost(command);
+                    self.see(|| Sight::Unheard { number });
+                }
+            }
+            Event::Disk { place, ticket, write } => self.on_disk(place, ticket, write),
+            Event::Reset { place, peer, address } => {
+                self.count(4, place as u64, peer as u64);
+                if !self.processes[peer].is_up() && self.network.is_up(peer, place) {
+                    self.inform(place, Inbound::Reset(address));
+                }
+            }
+            Event::Start { place, life } => {
+                if !self.processes[place].is_up() && self.processes[place].life == life {
+                    self.count(5, place as u64, life);
+                    self.start_in_trouble(place);
+                }
+            }
+            Event::Latecomer { place, goal, until } => self.look_for_latecomer(place, goal, until),
+            Event::Crossing(crossing) => {
+                self.count(6, crossing.connection.0, 0);
+                self.cross(crossing);
+            }
+            Event::User(user) => {
+                self.count(7, user as u64, 0);
+                self.wake_user(user);
+            }
+            Event::Trouble(trouble) => {
+                self.count(8, 0, 0);
+                self.make_trouble(trouble);
+            }
+        }
+    }
+
+    /// Chains an event into the trace.
+    fn count(&mut self, kind: u64, one: u64, two: u64) {
+        self.events += 1;
+        for word in [self.now.0, kind, one, two] {
+            // The finisher of SplitMix64 over the chain and the next word.
+            let mut mixed = (self.trace ^ word).wrapping_add(0x9E37_79B9_7F4A_7C15);
+            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+            self.trace = mixed ^ (mixed >> 31);
+        }
+    }
+
+    fn on_disk(&mut self, place: Place, ticket: Ticket, write: Option<Zone>) {
+        self.count(3, place as u64, 0);
+        let disk = self.processes[place].disk.as_ref();
+        let is_cached =
+            || disk.is_some_and(|disk| disk.is_being_written(zone_range(&self.config.layout, write)));
+        if self.drill.holds(place, write, is_cached) {
+            return self.schedule(self.now.after(HELD), Event::Disk { place, ticket, write });
+        }
+        let disk = self.processes[place].disk.as_mut().expect("only replicas have disks");
+        match disk.step(self.now, ticket) {
+            Some(Step::Wait(at)) => self.schedule(at, Event::Disk { place, ticket, write }),
+            Some(Step::Done(Done { token, result })) => {
+                let durable = write.filter(|_| result.is_ok());
+                if durable.is_none_or(|zone| !self.arrives_at(place, Point::Durable(zone))) {
+                    self.inform(place, Inbound::Stored { token, result });
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Puts something into a process's inbox. Things that come close together share a turn.
+    pub(crate) fn inform(&mut self, place: Place, inbound: Inbound) {
+        if self.processes[place].is_up() {
+            self.processes[place].inbox.push(inbound);
+            let at = self.soon(self.drawn.turn);
+            self.plan_turn(place, at);
+        }
+    }
+
+    pub(crate) fn plan_turn(&mut self, place: Place, at: Instant) {
+        self.queue.plan_turn(place, at.max(self.processes[place].paused_until).max(self.now));
+    }
+
+    /// Runs a turn that is not due, if the process is up and does not stand still. Says whether it did anything.
+    pub(crate) fn turn_now(&mut self, place: Place) -> bool {
+        let awake = self.processes[place].is_up() && self.processes[place].paused_until <= self.now;
+        awake && self.turn(place)
+    }
+
+    fn turn(&mut self, place: Place) -> bool {
+        let process = &mut self.processes[place];
+        if process.paused_until > self.now {
+            self.plan_turn(place, self.now);
+            return false;
+        }
+        let acts = process.turn(self.now);
+        let acted = acts.iter().any(|act| !matches!(act, Act::Flush));
+        for from in std::mem::take(&mut self.processes[place].refused) {
+            self.network.reset(from, place);
+        }
+        self.after_turn(place, acts);
+        acted
+    }
+
+    pub(crate) fn after_turn(&mut self, place: Place, acts: Vec<Act>) {
+        let became = self.watch(place);
+        became.iter().for_each(|point| self.meet(place, *point, Side::Before));
+        self.carry_out(place, acts);
+        became.iter().for_each(|point| self.meet(place, *point, Side::After));
+        self.turn_is_over(place);
+        if let Some(deadline) = self.processes[place].deadline() {
+            // A deadline that stays in the past must not stop time.
+            self.plan_turn(place, deadline.max(Instant(self.now.0 + 1_000)));
+        }
+    }
+
+    /// Looks at what a turn did to a replica. Returns what it became by it.
+    fn watch(&mut self, place: Place) -> Vec<Point> {
+        let Role::Replica(id) = self.processes[place].role else {
+            self.watch_edge(place);
+            return Vec::new();
+        };
+        let (mut seen, mut reached) = (Vec::new(), Marks::default());
+        let before = self.watches[place].stance();
+        let sound = self.processes[place].disk.as_ref().is_some_and(Disk::is_sound);
+        if let Some(replica) =
+            self.processes[place].node.as_ref().and_then(|node| node.replica(process::FILE))
+        {
+            self.marks.add(replica.marks());
+            reached = self.watches[place].reached(replica.marks());
+            // Until it was told what others heard, the replica of a disk that was put back stands for nothing.
+            if self.anew != Some(place) || replica.recall_waits_for() == 0 {
+                self.watches[place].look(id, replica, sound, &mut self.views, |what| seen.push(what));
+            }
+        }
+        seen.into_iter().for_each(|what| self.observe(what));
+        self.note_what_it_has(place);
+        self.look_for_executed(place);
+        self.perhaps_ambush_new_view();
+        self.meet_upgrade(place);
+        self.meet_branches(place, reached);
+        became(before, self.watches[place].stance())
+    }
+
+    fn watch_edge(&mut self, place: Place) {
+        let process = &self.processes[place];
+        let edge = process.node.as_ref().and_then(|node| node.edge());
+        let (Some(edge), Some(Address::Edge(id))) = (edge, process.address) else { return };
+        let mut seen = Vec::new();
+        let at = place - self.watches.len();
+        self.edge_watches[at].look(id, edge, |what| seen.push(what));
+        seen.into_iter().for_each(|what| self.observe(what));
+    }
+
+    /// Carries out what a turn wanted, until the process crashes.
+    fn carry_out(&mut self, place: Place, mut acts: Vec<Act>) {
+        for act in acts.drain(..) {
+            if let Some(trap) = self.processes[place].trap
+                && trap.at == TrapAt::Effects(0)
+            {
+                // What is left of the turn never happens; it goes before the process does, with its buffers.
+                break;
+            }
+            let point = self.point_of(&act);
+            if point.is_some_and(|point| self.springs_at(place, point, Side::Before)) {
+                break;
+            }
+            let sprung = self.spring(place, &act);
+            self.carry_out_one(place, act);
+            if sprung || point.is_some_and(|point| self.springs_at(place, point, Side::After)) {
+                break;
+            }
+        }
+        self.processes[place].recycle(acts);
+    }
+
+    /// Whether the process ends at this point.
+    fn springs_at(&mut self, place: Place, point: Point, side: Side) -> bool {
+        self.meet(place, point, side);
+        self.processes[place].trap.is_some_and(|trap| trap.at == TrapAt::Effects(0))
+    }
+
+    /// A process whose trap went off ends; the others have handled what came in.
+    fn turn_is_over(&mut self, place: Place) {
+        for point in std::mem::take(&mut self.processes[place].handled) {
+            self.meet(place, point, Side::After);
+        }
+        if let Some(trap) = self.processes[place].trap.filter(|trap| trap.at == TrapAt::Effects(0)) {
+            self.fall(place, trap.power);
+        }
+    }
+
+    /// Moves a trap on; says whether it goes off after this effect.
+    fn spring(&mut self, place: Place, act: &Act) -> bool {
+        let Some(trap) = &mut self.processes[place].trap else { return false };
+        let is_write = matches!(act, Act::Submit(DiskOp::Write { .. }));
+        let left = match &mut trap.at {
+            TrapAt::Effects(left) => left,
+            TrapAt::Sent(wanted, left) if matches!(act, Act::Send { command, .. } if command == wanted) => {
+                left
+            }
+            TrapAt::Written(left) if is_write => left,
+            TrapAt::Sent(..) | TrapAt::Written(_) => return false,
+        };
+        *left = left.saturating_sub(1);
+        if *left > 0 {
+            return false;
+        }
+        trap.at = TrapAt::Effects(0);
+        true
+    }
+
+    fn carry_out_one(&mut self, place: Place, act: Act) {
+        match act {
+            Act::Send { to, command, bytes } => {
+                self.hear_claim(place, to, command, &bytes);
+                self.send(place, to, command, bytes);
+                if command == Command::Reply {
+                    self.answered(place);
+                }
+            }
+            Act::Submit(op) => {
+                let write = zone_of(&self.config.layout, &op);
+                self.processes[place].must_seal(&op, write);
+                self.look_for_blocks(place, &op);
+                let disk = self.processes[place].disk.as_mut().expect("only replicas have disks");
+                let (ticket, at) = disk.submit(self.now, op);
+                self.disk_work += u64::from(self.watches[place].stance().is_some());
+                self.schedule(at, Event::Disk { place, ticket, write });
+            }
+            // Flushes begin as their writes are through.
+            Act::Flush => {}
+            Act::Client { to, bytes } => self.say_to_user(place, to, bytes),
+            Act::Close { to } => self.close_from_edge(place, to),
+            Act::Stop(why) => self.stop(place, why),
+        }
+    }
+
+    pub(crate) fn send(&mut self, from: Place, to: Address, command: Command, bytes: Bytes) {
+        // Outside, who gets a longer one closes the connection.
+        let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
+        assert!(payload <= most, "{command:?} carries {payload} bytes, and peers take {most}");
+        self.drill.hear(from, to, command, &bytes);
+        let Some(to) = self.place_of(to).filter(|_| !self.drill.loses(command)) else {
+            return self.network.lost(command);
+        };
+        if self.drawn.outsider.is_some() {
+            self.outsider.hear(from, to, &bytes);
+        }
+        self.remember_for_echo(from, to, command, &bytes);
+        let mut arrivals = std::mem::take(&mut self.arrivals);
+        let len = bytes.len();
+        if let Some(fate) = self.network.send(self.now, (from, to), command, bytes, &mut arrivals) {
+            self.see_sent((from, to), command, len, (fate, None));
+        }
+        for Arriving { at, bytes, connection, fate } in arrivals.drain(..) {
+            let number = self.see_sent((from, to), command, bytes.len(), (fate, Some(at)));
+            self.schedule(at, Event::Arrival { from, to, command, bytes, connection, number });
+        }
+        self.arrivals = arrivals;
+    }
+
+    /// Who has this address. Replicas keep theirs; an edge's dies with it.
+    fn place_of(&self, address: Address) -> Option<Place> {
+        match address {
+            Address::Replica { replica, .. } => {
+                Some(usize::from(replica.0)).filter(|place| *place < self.replicas())
+            }
+            Address::Edge(_) => self.processes.iter().position(|process| process.address == Some(address)),
+        }
+    }
+
+    pub(crate) fn limits(&self) -> Limits {
+        self.config.limits
+    }
+
+    pub(crate) fn layout(&self) -> Layout {
+        self.config.layout
+    }
+
+    /// Sectors damaged, repaired, and operations that failed, of all disks.
+    #[must_use]
+    pub fn disk_counts(&self) -> DiskCounts {
+        let disks = self.processes.iter().filter_map(|process| process.disk.as_ref());
+        disks.fold(DiskCounts::default(), |sum, disk| DiskCounts {
+            damaged: sum.damaged + disk.counts.damaged,
+            repaired: sum.repaired + disk.counts.repaired,
+            errors: sum.errors + disk.counts.errors,
+        })
+    }
+
+    /// Frames that were sent, and operations that disks were given.
+    pub(crate) fn effort(&self) -> (u64, u64) {
+        (self.network.counts().total(Fate::Sent), self.disk_work)
+    }
+
+    /// Tells by how much a replica's wall clock is off.
+    pub(crate) fn tell_clock(&mut self, place: Place) {
+        if let Role::Replica(replica) = self.processes[place].role {
+            let shown = self.processes[place].skew.read(self.now).wall;
+            let ahead = i128::from(shown.0) - i128::from(wall(self.now).0);
+            self.observe(What::Clock { replica, ahead: i64::try_from(ahead).expect("hours at most") });
+        }
+    }
+}
+
+/// The sectors of a zone in front of the grid; of others none.
+fn zone_range(layout: &Layout, zone: Option<Zone>) -> Range<usize> {
+    match zone {
+        Some(Zone::Superblock) => 0..SUPERBLOCK_ZONE / SECTOR,
+        Some(Zone::Log) => {
+            SUPERBLOCK_ZONE / SECTOR..usize::try_from(layout.hot_size()).expect("small") / SECTOR
+        }
+        Some(Zone::Grid) | None => 0..0,
+    }
+}
+
+/// Where a write becomes durable.
+pub(crate) fn zone_of(layout: &Layout, op: &DiskOp) -> Option<Zone> {
+    match op {
+        DiskOp::Write { offset, .. } => Some(Zone::of(layout, *offset)),
+        DiskOp::Read { .. } | DiskOp::Sync { .. } | DiskOp::Discard { .. } => None,
+    }
+}
+
+/// What a replica is now, and was not before.
+fn became(before: Option<(Status, bool)>, now: Option<(Status, bool)>) -> Vec<Point> {
+    let Some((status, leads)) = now.filter(|now| Some(*now) != before) else { return Vec::new() };
+    let new = before.is_none_or(|(before, _)| before != status);
+    let status = new.then_some(Point::Become(status));
+    status.into_iter().chain(leads.then_some(Point::Lead)).collect()
+}
+
+/// The first bytes of a frame: of its digest, unless there is less.
+fn beginning(bytes: &[u8]) -> u64 {
+    bytes.first_chunk().map_or(bytes.len() as u64, |digest| u64::from_le_bytes(*digest))
+}

@@ -1,0 +1,133 @@
+//! What is going to happen, in the order of (time, sequence number).
+//!
+//! The heap orders small keys; the events stay where they were put, because moving them about costs more than
+//! comparing them. A process has at most one turn to come, and that is moved nearer all the time: turns have places of
+//! their own beside the heap.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use tigerchat_core::types::Instant;
+
+use crate::world::Event;
+use crate::world::network::Place;
+
+/// When, the how manieth of all that were ever put here, and where it lies: one number, which is compared without a branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key(u128);
+
+impl Key {
+    const NEVER: Self = Self(u128::MAX);
+
+    fn at(self) -> Instant {
+        Instant((self.0 >> 64) as u64)
+    }
+
+    fn place(self) -> usize {
+        self.0 as u32 as usize
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Queue {
+    /// By process.
+    turns: Vec<Key>,
+    /// The first of them.
+    turn: Key,
+    order: BinaryHeap<Reverse<Key>>,
+    events: Vec<Option<Event>>,
+    /// Where nothing lies.
+    free: Vec<usize>,
+    sequence: u32,
+}
+
+impl Queue {
+    pub(crate) fn new(processes: usize) -> Self {
+        let (turns, turn) = (vec![Key::NEVER; processes], Key::NEVER);
+        Self { turns, turn, order: BinaryHeap::new(), events: Vec::new(), free: Vec::new(), sequence: 0 }
+    }
+
+    fn key(&mut self, at: Instant, place: usize) -> Key {
+        self.sequence = self.sequence.checked_add(1).expect("a world has less than 2^32 events");
+        Key(u128::from(at.0) << 64 | u128::from(self.sequence) << 32 | place as u128)
+    }
+
+    /// Lets a process have its turn then, or when it was to have it, whichever comes first.
+    pub(crate) fn plan_turn(&mut self, place: Place, at: Instant) {
+        let key = self.key(at, place);
+        self.turns[place] = self.turns[place].min(key);
+        self.turn = self.turn.min(key);
+    }
+
+    pub(crate) fn forget_turn(&mut self, place: Place) {
+        self.turns[place] = Key::NEVER;
+        self.turn = self.turns.iter().copied().fold(Key::NEVER, Key::min);
+    }
+
+    pub(crate) fn push(&mut self, at: Instant, event: Event) {
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            self.events.len() - 1
+        });
+        self.events[place] = Some(event);
+        let key = self.key(at, place);
+        self.order.push(Reverse(key));
+    }
+
+    /// Takes the next event, unless that comes after `end`.
+    pub(crate) fn next_until(&mut self, end: Instant) -> Option<(Instant, Event)> {
+        let next = self.order.peek().map_or(self.turn, |Reverse(event)| self.turn.min(*event));
+        if next == Key::NEVER || next.at() > end {
+            return None;
+        }
+        if next == self.turn {
+            self.forget_turn(next.place());
+            return Some((next.at(), Event::Turn(next.place())));
+        }
+        self.order.pop();
+        self.free.push(next.place());
+        Some((next.at(), self.events[next.place()].take().expect("each key names its event")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_come_by_time_and_at_one_time_as_they_were_put() {
+        let mut queue = Queue::new(0);
+        for (at, user) in [(5, 0), (3, 1), (5, 2), (9, 3)] {
+            queue.push(Instant(at), Event::User(user));
+        }
+        let mut came = Vec::new();
+        while let Some((at, event)) = queue.next_until(Instant(5)) {
+            let Event::User(user) = event else { panic!("only users were put here") };
+            came.push(user);
+            if user == 1 {
+                queue.push(at, Event::User(4));
+            }
+        }
+        assert_eq!(came, [1, 4, 0, 2]);
+        assert!(queue.next_until(Instant(8)).is_none() && queue.next_until(Instant(9)).is_some());
+    }
+
+    #[test]
+    fn a_turn_comes_once_and_in_its_order() {
+        let mut queue = Queue::new(3);
+        queue.plan_turn(1, Instant(7));
+        queue.push(Instant(5), Event::User(0));
+        queue.plan_turn(1, Instant(5));
+        queue.plan_turn(1, Instant(6));
+        queue.plan_turn(0, Instant(4));
+        queue.plan_turn(2, Instant(4));
+        queue.forget_turn(2);
+        let mut came = Vec::new();
+        while let Some((at, event)) = queue.next_until(Instant(9)) {
+            came.push((at.0, matches!(event, Event::Turn(_))));
+        }
+        assert_eq!(came, [(4, true), (5, false), (5, true)]);
+        queue.plan_turn(0, Instant(9));
+        assert!(queue.next_until(Instant(8)).is_none() && queue.next_until(Instant(9)).is_some());
+    }
+}

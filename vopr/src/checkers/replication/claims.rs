@@ -1,0 +1,130 @@
+//! Nothing is said that the sender's disk does not say (I07; H02, H03, H04, H10): as a frame leaves, a loss of power would leave
+//! its sender in that view, with the log of the view that it speaks for, and with every entry that it says it has. Nor does a
+//! do_view_change deny what its sender acknowledged, or call its log older than it is (H02, H27, H32).
+
+use io_sim::observe::history::{Final, Observation, Violation, What};
+use tigerchat_core::wire::frame::Command;
+
+use crate::checkers::{Checker, violated};
+
+const NAME: &str = "claims";
+
+#[derive(Debug, Default)]
+pub struct Claims;
+
+impl Checker for Claims {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
+        let What::Claimed { replica, command, view, log_view, disk, missing, denied } = seen.what else {
+            return Ok(());
+        };
+        let says =
+            |what: String| violated(NAME, format!("replica {} says {command:?}, and {what}", replica.0));
+        let Some((disk_view, disk_log_view)) = disk else {
+            return says("its disk has no superblock that could be opened".into());
+        };
+        if view > disk_view {
+            return says(format!("speaks of view {view}; its disk knows of view {disk_view}"));
+        }
+        if log_view > disk_log_view {
+            return says(format!(
+                "has the log of view {log_view}; its disk has that of view {disk_log_view}"
+            ));
+        }
+        if command == Command::DoViewChange && log_view < disk_log_view {
+            return says(format!(
+                "calls its log that of view {log_view}; it is that of view {disk_log_view}"
+            ));
+        }
+        if let Some(op) = denied {
+            return says(format!(
+                "never had op {op}, which it had acknowledged in the log of view {log_view}"
+            ));
+        }
+        missing.map_or(Ok(()), |op| says(format!("has op {op}, which is not durable on its disk")))
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkers::testing::Story;
+
+    fn changed(change: impl Fn(&mut What)) -> Story {
+        let mut story = Story::good();
+        assert_eq!(story.judge::<Claims>(), Ok(()));
+        story.change(|what| {
+            if matches!(what, What::Claimed { .. }) {
+                change(what);
+            }
+        });
+        story
+    }
+
+    #[test]
+    fn h03_a_view_that_is_said_before_it_is_durable_is_found() {
+        let story = changed(|what| {
+            if let What::Claimed { view, .. } = what {
+                *view += 1;
+            }
+        });
+        story.violates::<Claims>("says PrepareOk, and speaks of view 1; its disk knows of view 0");
+    }
+
+    #[test]
+    fn h10_a_log_that_is_said_before_it_is_durable_is_found() {
+        let story = changed(|what| {
+            if let What::Claimed { view, log_view, disk, .. } = what {
+                (*view, *log_view, *disk) = (1, 1, Some((1, 0)));
+            }
+        });
+        story.violates::<Claims>("has the log of view 1; its disk has that of view 0");
+    }
+
+    #[test]
+    fn h04_an_entry_that_is_acknowledged_before_it_is_durable_is_found() {
+        let story = changed(|what| {
+            if let What::Claimed { missing, .. } = what {
+                *missing = Some(3);
+            }
+        });
+        story.violates::<Claims>("replica 1 says PrepareOk, and has op 3, which is not durable on its disk");
+    }
+
+    #[test]
+    fn h02_a_log_that_is_called_older_than_it_is_is_found() {
+        let story = changed(|what| {
+            if let What::Claimed { command, view, disk, .. } = what {
+                (*command, *view, *disk) = (Command::DoViewChange, 2, Some((2, 1)));
+            }
+        });
+        story.violates::<Claims>("says DoViewChange, and calls its log that of view 0; it is that of view 1");
+    }
+
+    #[test]
+    fn h27_an_entry_that_was_acknowledged_and_is_denied_is_found() {
+        let story = changed(|what| {
+            if let What::Claimed { command, denied, .. } = what {
+                (*command, *denied) = (Command::DoViewChange, Some(3));
+            }
+        });
+        story.violates::<Claims>("never had op 3, which it had acknowledged in the log of view 0");
+    }
+
+    #[test]
+    fn a_replica_that_would_not_open_any_more_is_found() {
+        let story = changed(|what| {
+            if let What::Claimed { disk, .. } = what {
+                *disk = None;
+            }
+        });
+        story.violates::<Claims>("its disk has no superblock that could be opened");
+    }
+}

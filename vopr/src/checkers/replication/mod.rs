@@ -1,0 +1,15 @@
+//! Checkers of the replication protocol: safety, liveness and resource bounds.
+
+pub mod agreement;
+pub mod bounds;
+pub mod chain;
+pub mod claims;
+pub mod convergence;
+pub mod liveness;
+pub mod membership;
+pub mod release;
+pub mod service;
+pub mod storms;
+pub mod time;
+pub mod view;
+pub mod view_change;

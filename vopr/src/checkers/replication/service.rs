@@ -1,0 +1,161 @@
+//! A healed quorum serves soon (I20): once somebody waits for a publish, something new is committed within [`BOUND`]. Quiet
+//! comes much later than that, and whoever only waits for quiet never sees a replica that keeps the others waiting.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use io_sim::observe::history::{CallId, Final, Observation, Violation, What};
+use tigerchat_core::types::Instant;
+
+use crate::checkers::{Checker, violated};
+
+const NAME: &str = "service";
+
+/// Virtual time, from the healing on, that somebody waits until something new is committed: two attempts of the greatest
+/// patience, 4.8 s, which those have who tried in vain before.
+pub const BOUND: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub struct Service {
+    back: Back,
+}
+
+/// How the service comes back after the healing, and stays.
+#[derive(Debug, Default)]
+pub struct Back {
+    healed: bool,
+    waiting: BTreeSet<CallId>,
+    /// The highest op that was executed anywhere.
+    executed: u64,
+    /// Somebody has waited since then, and nothing was committed.
+    since: Option<Instant>,
+    /// From there to the first new commit.
+    pub took: Option<Duration>,
+    /// The same of the one that took longest.
+    longest: Duration,
+}
+
+impl Back {
+    pub fn observe(&mut self, seen: &Observation) {
+        match &seen.what {
+            What::Published { call, .. } => {
+                self.waiting.insert(*call);
+            }
+            What::Acknowledged { call, .. } | What::Refused { call, .. } => {
+                self.waiting.remove(call);
+            }
+            What::Healed { .. } => self.healed = true,
+            // What has no answer by now was given up by who asked: its connection broke.
+            What::Quiet => (self.healed, self.since) = (false, None),
+            What::Executed { op, .. } if *op > self.executed => {
+                self.executed = *op;
+                if let Some(since) = self.since.take() {
+                    let took = seen.at.since(since);
+                    self.took.get_or_insert(took);
+                    self.longest = self.longest.max(took);
+                }
+            }
+            _ => return,
+        }
+        if self.waiting.is_empty() {
+            // What was acknowledged needs no new op.
+            self.since = None;
+        } else if self.healed {
+            self.since.get_or_insert(seen.at);
+        }
+    }
+}
+
+impl Checker for Service {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
+        self.back.observe(seen);
+        let waits = self.back.since.map_or(Duration::ZERO, |since| seen.at.since(since));
+        if self.back.longest.max(waits) <= BOUND {
+            return Ok(());
+        }
+        let (waiting, bound) = (self.back.waiting.len(), BOUND.as_secs());
+        violated(
+            NAME,
+            format!("a healed quorum committed nothing for {bound} s while {waiting} publishes waited"),
+        )
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use io_sim::observe::history::UserId;
+    use tigerchat_core::types::ReplicaId;
+    use tigerchat_core::wire::chat::Key;
+
+    use super::*;
+    use crate::checkers::testing::Story;
+
+    /// A good history, and after its healing one more publish, which is executed so much later.
+    fn story(later: Duration) -> Story {
+        let mut story = Story::good();
+        let healed = story.at(|what| matches!(what, What::Healed { .. }));
+        story.remove(|what| matches!(what, What::Quiet));
+        story.publish(UserId(0), CallId(9), "general", "alice", Key([9; 16]), b"late");
+        let mut executed = story.copy(|what| matches!(what, What::Executed { op: 6, .. }));
+        if let What::Executed { op, .. } = &mut executed {
+            *op = 7;
+        }
+        story.push(executed);
+        let began = story.at(|what| matches!(what, What::Published { call: CallId(9), .. }));
+        assert!(began > healed);
+        story.delay(|what| matches!(what, What::Executed { op: 7, .. }), began.after(later));
+        story
+    }
+
+    #[test]
+    fn h20_a_healed_quorum_that_commits_nothing_for_too_long_is_found() {
+        assert_eq!(story(BOUND).judge::<Service>(), Ok(()));
+        let late = story(BOUND + Duration::from_nanos(1)).judge::<Service>().unwrap_err();
+        assert_eq!(late.what, "a healed quorum committed nothing for 10 s while 1 publishes waited");
+    }
+
+    #[test]
+    fn that_it_served_once_since_the_healing_is_no_excuse() {
+        let mut story = story(Duration::from_secs(1));
+        story.publish(UserId(0), CallId(10), "general", "alice", Key([10; 16]), b"later");
+        assert_eq!(story.judge::<Service>(), Ok(()));
+        let first = story.at(|what| matches!(what, What::Executed { op: 7, .. }));
+        let mut executed = story.copy(|what| matches!(what, What::Executed { op: 7, .. }));
+        if let What::Executed { op, .. } = &mut executed {
+            *op = 8;
+        }
+        story.push(executed);
+        story.delay(|what| matches!(what, What::Executed { op: 8, .. }), first.after(BOUND * 2));
+        assert!(story.judge::<Service>().is_err());
+    }
+
+    #[test]
+    fn it_is_found_while_other_things_happen_and_not_once_all_is_quiet() {
+        let instead = |what: What| {
+            let mut story = story(BOUND * 2);
+            story.change(|seen| {
+                if matches!(seen, What::Executed { op: 7, .. }) {
+                    *seen = what.clone();
+                }
+            });
+            story.judge::<Service>()
+        };
+        assert!(instead(What::Crashed { replica: ReplicaId(2), power: true }).is_err());
+        assert_eq!(instead(What::Quiet), Ok(()));
+    }
+
+    #[test]
+    fn where_nobody_waits_nothing_has_to_be_committed() {
+        let mut story = story(BOUND * 2);
+        story.remove(|what| matches!(what, What::Published { call: CallId(9), .. }));
+        assert_eq!(story.judge::<Service>(), Ok(()));
+    }
+}

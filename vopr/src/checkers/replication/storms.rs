@@ -1,0 +1,113 @@
+//! What a committed op costs is bounded, also in storms of retries and of edges that come back (I23): who sends again because
+//! others are slow makes them slower, and a shard that does so never recovers.
+
+use std::collections::BTreeSet;
+
+use io_sim::observe::history::{Final, Observation, Violation, What};
+
+use crate::checkers::{Checker, violated};
+
+const NAME: &str = "storms";
+
+/// Frames, and operations of all disks, for each committed op of a run, from its beginning until all is quiet.
+///
+/// Of 30,000 seeds the median took 40 and 13, the most 388 and 119; what a start reads of its log is none of it. Heartbeats and
+/// pings go on while nothing can be committed, and a world may be without service for long, so there is some room above that.
+/// In a storm each frame brings about more than one, and no factor is enough for long.
+pub const FRAMES: u64 = 600;
+pub const DISK: u64 = 300;
+
+/// What a run did to its log, and what that took.
+#[derive(Clone, Debug, Default)]
+pub struct Effort {
+    /// The highest op that was executed anywhere.
+    pub ops: u64,
+    /// Ops of which some replica has made a checkpoint.
+    pub checkpoints: BTreeSet<u64>,
+    pub frames: u64,
+    pub disk: u64,
+}
+
+impl Effort {
+    pub fn observe(&mut self, seen: &Observation) {
+        match seen.what {
+            What::Executed { op, .. } => self.ops = self.ops.max(op),
+            What::Checkpointed { op, .. } => {
+                self.checkpoints.insert(op);
+            }
+            What::Worked { frames, disk } => (self.frames, self.disk) = (frames, disk),
+            _ => {}
+        }
+    }
+
+    /// Of each committed op; of none as of one.
+    #[must_use]
+    pub fn of_an_op(&self, work: u64) -> u64 {
+        work / self.ops.max(1)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Storms {
+    effort: Effort,
+}
+
+impl Checker for Storms {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
+        self.effort.observe(seen);
+        if !matches!(seen.what, What::Worked { .. }) {
+            return Ok(());
+        }
+        let Effort { ops, frames, disk, .. } = self.effort;
+        for (work, what, bound) in [(frames, "frames", FRAMES), (disk, "disk operations", DISK)] {
+            if work > bound * ops.max(1) {
+                let of_one = self.effort.of_an_op(work);
+                return violated(
+                    NAME,
+                    format!("{ops} ops took {work} {what}: {of_one} for each, the bound is {bound}"),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkers::testing::Story;
+
+    /// The good history has six ops.
+    fn worked(frames: u64, disk: u64) -> Story {
+        let mut story = Story::good();
+        story.change(|what| {
+            if let What::Worked { frames: all, disk: operations } = what {
+                (*all, *operations) = (frames, disk);
+            }
+        });
+        story
+    }
+
+    #[test]
+    fn h60_a_storm_of_frames_or_of_disk_operations_is_found() {
+        assert_eq!(worked(6 * FRAMES, 6 * DISK).judge::<Storms>(), Ok(()));
+        worked(6 * FRAMES + 1, 0).violates::<Storms>("6 ops took");
+        worked(0, 6 * DISK + 1).violates::<Storms>("disk operations");
+    }
+
+    #[test]
+    fn a_run_that_commits_nothing_has_no_excuse() {
+        let mut story = worked(FRAMES + 1, 0);
+        assert_eq!(story.judge::<Storms>(), Ok(()));
+        story.remove(|what| matches!(what, What::Executed { .. }));
+        story.violates::<Storms>("0 ops took");
+    }
+}

@@ -1,0 +1,145 @@
+//! A checkpoint is whole on a disk before the superblock names it (H36, H37), and a disk that did nothing wrong gives back
+//! what was durable on it. Once all is quiet and was scrubbed, each healed replica has on its own disk all that it refers to, no
+//! block leaked, and none is in use twice (I13). Peers would make it good again, so that no other promise is broken.
+//!
+//! Nobody acknowledges an op behind the second checkpoint after its own: peers write over what that one had (I33, H36).
+
+use std::collections::BTreeSet;
+
+use io_sim::observe::history::{Final, Observation, Violation, What};
+use tigerchat_core::types::ReplicaId;
+
+use crate::checkers::{Checker, violated};
+
+const NAME: &str = "storage";
+
+#[derive(Debug, Default)]
+pub struct Storage {
+    /// The ops of all checkpoints that somebody made.
+    checkpoints: BTreeSet<u64>,
+    /// Who acknowledged the log up to which op, with the checkpoint of which.
+    leaned: Vec<(ReplicaId, u64, u64)>,
+}
+
+impl Checker for Storage {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
+        match &seen.what {
+            What::Checkpointed { op, .. } => {
+                self.checkpoints.insert(*op);
+                Ok(())
+            }
+            What::Leaned { replica, checkpoint, op } => {
+                self.leaned.push((*replica, *checkpoint, *op));
+                Ok(())
+            }
+            What::StateLost { replica, sound_disk: true } => violated(
+                NAME,
+                format!("the disk of replica {} is sound, and its checkpoint can't be read", replica.0),
+            ),
+            What::Named { replica, op, volatile } if *volatile > 0 => violated(
+                NAME,
+                format!(
+                    "replica {} names its checkpoint of op {op} while {volatile} sectors of it are not durable",
+                    replica.0
+                ),
+            ),
+            What::Audited { replica, damaged, fits, entries, .. } => {
+                let broken = [
+                    (*damaged > 0).then(|| format!("{damaged} blocks of its checkpoint are damaged")),
+                    (!fits)
+                        .then(|| "what its checkpoint names and what is free do not make up the grid".into()),
+                    entries.first().map(|op| format!("the entry of op {op} is not whole")),
+                ];
+                match broken.into_iter().flatten().next() {
+                    Some(what) => {
+                        violated(NAME, format!("at the end, on the disk of replica {}, {what}", replica.0))
+                    }
+                    None => Ok(()),
+                }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        for (replica, checkpoint, op) in &self.leaned {
+            if let Some(second) = self.checkpoints.range(checkpoint + 1..(*op).max(checkpoint + 1)).nth(1) {
+                let what = format!("acknowledged op {op} with its checkpoint of op {checkpoint}");
+                return violated(NAME, format!("replica {} {what}, behind that of op {second}", replica.0));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tigerchat_core::wire::entry::Digest;
+
+    use super::*;
+    use crate::checkers::testing::Story;
+
+    #[test]
+    fn h36_a_checkpoint_that_was_named_before_it_was_whole_is_found() {
+        let mut story = Story::good();
+        assert_eq!(story.judge::<Storage>(), Ok(()));
+        story.change(|what| {
+            if let What::StateLost { sound_disk, .. } = what {
+                *sound_disk = true;
+            }
+        });
+        story.violates::<Storage>("the disk of replica 2 is sound, and its checkpoint can't be read");
+    }
+
+    #[test]
+    fn h36_an_acknowledgement_behind_the_second_checkpoint_after_its_own_is_found() {
+        let with = |checkpoint, op| {
+            let mut story = Story::good();
+            let (replica, state) = (ReplicaId(0), Digest::ZERO);
+            story.push(What::Checkpointed { replica, op: 8, state });
+            story.push(What::Leaned { replica: ReplicaId(2), checkpoint, op });
+            story
+        };
+        // There are those of ops 4 and 8.
+        [(0, 8), (4, 99), (8, 99)].into_iter().for_each(|(checkpoint, op)| {
+            assert_eq!(with(checkpoint, op).judge::<Storage>(), Ok(()));
+        });
+        with(0, 9).violates::<Storage>(
+            "replica 2 acknowledged op 9 with its checkpoint of op 0, behind that of op 8",
+        );
+    }
+
+    #[test]
+    fn h37_a_checkpoint_that_is_named_before_its_blocks_are_durable_is_found() {
+        let mut story = Story::good();
+        story.change(|what| {
+            if let What::Named { volatile, .. } = what {
+                *volatile = 2;
+            }
+        });
+        story.violates::<Storage>(
+            "replica 0 names its checkpoint of op 4 while 2 sectors of it are not durable",
+        );
+    }
+
+    #[test]
+    fn h30_what_is_still_damaged_after_a_cycle_of_scrubbing_is_found() {
+        let audited = |change: fn(&mut usize, &mut bool, &mut Vec<u64>)| {
+            let mut story = Story::good();
+            story.change(|what| {
+                if let What::Audited { replica: ReplicaId(1), damaged, fits, entries, .. } = what {
+                    change(damaged, fits, entries);
+                }
+            });
+            story
+        };
+        audited(|damaged, _, _| *damaged = 3)
+            .violates::<Storage>("on the disk of replica 1, 3 blocks of its checkpoint are damaged");
+        audited(|_, fits, _| *fits = false).violates::<Storage>("what is free do not make up the grid");
+        audited(|_, _, entries| entries.push(6)).violates::<Storage>("the entry of op 6 is not whole");
+    }
+}

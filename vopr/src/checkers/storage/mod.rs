@@ -1,0 +1,12 @@
+//! Checkers of what is on disk: durability, checkpoints, erasure, retention and capacity.
+
+pub mod capacity;
+pub mod checkpoint;
+pub mod disk;
+pub mod durability;
+pub mod erasing;
+pub mod retention;
+
+// A path that release 0.1.0 published.
+#[doc(hidden)]
+pub use self::disk::Storage;

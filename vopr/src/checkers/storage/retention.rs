@@ -1,0 +1,322 @@
+//! What goes by itself goes by the rules of its time (`docs/storage.md`, "Retention"): no message is gone before some rule
+//! that was in force said so, and none is served for longer than the rule in force allows, by more than the documents say.
+//!
+//! How late it is for the shard nobody outside knows; but it knows of no later time than that of the latest entry that was
+//! executed, and of none before that of the newest message of the room that a page speaks of. A change of rules is in force
+//! at some time between its question and its answer: until then both the old and the new ones may be.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use io_sim::observe::history::{Final, Observation, SeenMessage, Violation, What};
+
+use crate::checkers::{Checker, Setup, violated};
+
+const NAME: &str = "retention";
+
+/// Parts of an age by which messages may be late: rooms of worlds remember six times, of which four are counted on.
+const PARTS: u32 = 4;
+/// Of the life of a room that had no such rule, when one is made: two of these parts, since what is remembered may be twice as
+/// wide.
+const OF_LIFE: u32 = 2;
+/// A part is never shorter than a second, and what the shard counts by are whole seconds.
+const SECOND: Duration = Duration::from_secs(1);
+/// A rule by which nothing goes; zero is none, and whoever is above decides.
+const FOREVER: u32 = u32::MAX;
+
+/// So many messages stay, and for so many seconds.
+#[derive(Clone, Copy, Debug, Default)]
+struct Rule {
+    messages: u32,
+    age_s: u32,
+}
+
+impl Rule {
+    fn or(self, above: Self) -> Self {
+        let or = |rule: u32, above| if rule == 0 { above } else { rule };
+        Self { messages: or(self.messages, above.messages), age_s: or(self.age_s, above.age_s) }
+    }
+
+    fn most(self) -> Option<u64> {
+        Some(self.messages).filter(|most| !matches!(*most, 0 | FOREVER)).map(u64::from)
+    }
+
+    fn age(self) -> Option<Duration> {
+        let age = Some(self.age_s).filter(|age| !matches!(*age, 0 | FOREVER));
+        age.map(|age| Duration::from_secs(age.into()))
+    }
+}
+
+/// Rules from one change to the next, by times of the log.
+#[derive(Clone, Debug, Default)]
+struct Period {
+    tenant: Rule,
+    rooms: BTreeMap<String, Rule>,
+    /// They are surely in force from then on. None: perhaps.
+    since: Option<Duration>,
+    /// They are surely not any more.
+    until: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub struct Retention {
+    shard: Rule,
+    /// Nothing ever goes by its age, and no rule changes: there is nothing to look at.
+    idle: bool,
+    periods: Vec<Period>,
+    /// When messages were said, by room and sequence.
+    said: BTreeMap<String, BTreeMap<u64, Duration>>,
+    /// The times of the first and of the latest entry that was executed.
+    first: Option<Duration>,
+    latest: Duration,
+}
+
+impl Retention {
+    #[must_use]
+    pub fn new(setup: Setup) -> Self {
+        Self {
+            shard: Rule { messages: setup.room_messages, age_s: setup.room_age_s },
+            idle: setup.room_age_s == 0 && !setup.rules_change,
+            periods: vec![Period { since: Some(Duration::ZERO), ..Period::default() }],
+            said: BTreeMap::new(),
+            first: None,
+            latest: Duration::ZERO,
+        }
+    }
+
+    fn saw(&mut self, message: &SeenMessage) {
+        if !self.said.contains_key(&message.room) {
+            self.said.insert(message.room.clone(), BTreeMap::new());
+        }
+        let room = self.said.get_mut(&message.room).expect("just put there");
+        room.insert(message.seq, Duration::from_nanos(message.time));
+    }
+
+    fn said(&self, room: &str, seq: u64) -> Option<Duration> {
+        self.said.get(room)?.get(&seq).copied()
+    }
+
+    fn rule(&self, period: &Period, room: &str) -> Rule {
+        period.rooms.get(room).copied().unwrap_or_default().or(period.tenant).or(self.shard)
+    }
+
+    /// A change is asked for: from now on it may be in force.
+    fn asked(&mut self, room: &str, messages: Option<u32>, age_s: Option<u32>) {
+        let mut next = self.periods.last().cloned().unwrap_or_default();
+        (next.since, next.until) = (None, None);
+        let rule =
+            if room.is_empty() { &mut next.tenant } else { next.rooms.entry(room.into()).or_default() };
+        rule.messages = messages.unwrap_or(rule.messages);
+        rule.age_s = age_s.unwrap_or(rule.age_s);
+        self.periods.push(next);
+    }
+
+    fn answered(&mut self, time: Option<u64>) {
+        match (time.map(Duration::from_nanos), &mut self.periods[..]) {
+            (Some(time), [.., before, last]) => (before.until, last.since) = (Some(time), Some(time)),
+            _ => drop(self.periods.pop()),
+        }
+    }
+
+    /// The head that a room had at most at that time, as far as its messages are known.
+    fn head_at(&self, room: &str, time: Duration) -> u64 {
+        let later = self.said.get(room).and_then(|said| said.iter().find(|(_, at)| **at > time));
+        later.map_or(u64::MAX, |(seq, _)| seq - 1)
+    }
+
+    /// Whether some rule that was in force in a period says that this message is gone.
+    fn may_be_gone(&self, period: &Period, (room, seq, head): (&str, u64, u64)) -> bool {
+        let rule = self.rule(period, room);
+        let by_number = rule.most().is_some_and(|most| {
+            seq + most <= head && period.until.is_none_or(|end| seq + most <= self.head_at(room, end))
+        });
+        let end = period.until.unwrap_or(self.latest);
+        // Of a message that nobody saw the time is not known.
+        by_number || rule.age().is_some_and(|age| self.said(room, seq).is_none_or(|said| said + age <= end))
+    }
+
+    /// Somebody says that a room has these messages.
+    fn room(&self, room: &str, first: u64, head: u64) -> Result<(), Violation> {
+        let gone = first.checked_sub(1).filter(|seq| *seq > 0);
+        if let Some(seq) = gone.filter(|seq| {
+            !self.periods.iter().rev().any(|period| self.may_be_gone(period, (room, *seq, head)))
+        }) {
+            let old = self.said(room, seq).map_or(Duration::ZERO, |said| self.latest.saturating_sub(said));
+            let rule = self.rule(self.periods.last().expect("there is always one"), room);
+            return violated(
+                NAME,
+                format!("message {seq} of room {room} is gone after {old:?}, and {rule:?} was promised"),
+            );
+        }
+        self.is_not_late(room, first, head)
+    }
+
+    fn is_not_late(&self, room: &str, first: u64, head: u64) -> Result<(), Violation> {
+        let period = self.periods.last().expect("there is always one");
+        let Some(newest) = self.said(room, head) else { return Ok(()) };
+        // Whoever answered has executed the newest message, and so what was before it.
+        let Some(since) = period.since.filter(|since| newest > *since) else { return Ok(()) };
+        let rule = self.rule(period, room);
+        if rule.most().is_some_and(|most| head + 1 > first + most) {
+            return violated(
+                NAME,
+                format!("messages {first} to {head} of room {room} are served, and {rule:?} is in force"),
+            );
+        }
+        let (Some(age), Some(oldest)) = (rule.age(), self.said(room, first)) else { return Ok(()) };
+        let life = match self.first {
+            Some(begins) if !since.is_zero() => since.saturating_sub(begins) / OF_LIFE,
+            _ => Duration::ZERO,
+        };
+        let late = whole_seconds(age / PARTS + life).max(SECOND) + SECOND;
+        let old = newest.saturating_sub(oldest);
+        if first < head && old > age + late {
+            return violated(
+                NAME,
+                format!("message {first} of room {room} is served after {old:?}, and goes after {age:?}"),
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Whole seconds, and none too few.
+fn whole_seconds(time: Duration) -> Duration {
+    let more = u64::from(time.subsec_nanos() > 0);
+    Duration::from_secs(time.as_secs() + more)
+}
+
+impl Checker for Retention {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
+        if self.idle {
+            return Ok(());
+        }
+        match &seen.what {
+            What::Executed { time, .. } => {
+                let time = Duration::from_nanos(*time);
+                self.first.get_or_insert(time);
+                self.latest = self.latest.max(time);
+            }
+            What::Retains { room, messages, age_s } => self.asked(room, *messages, *age_s),
+            What::Retained { time } => self.answered(*time),
+            What::Delivered { message, .. } => self.saw(message),
+            What::HistoryRead { room, first, head, messages, .. } => {
+                messages.iter().for_each(|message| self.saw(message));
+                return self.room(room, *first, *head);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(&mut self, end: &Final) -> Result<(), Violation> {
+        if self.idle {
+            return Ok(());
+        }
+        for room in end.replicas.iter().flat_map(|replica| &replica.rooms) {
+            room.messages.iter().for_each(|message| self.saw(message));
+            self.room(&room.room, room.first, room.head)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkers::testing::Story;
+
+    const ROOM: &str = "general";
+
+    /// In a good history the three messages of the room were said at the first, second and third microsecond.
+    fn with_times(times: [u64; 3]) -> Story {
+        let mut story = Story::good();
+        let time = move |message: &mut SeenMessage| {
+            message.time = times[usize::try_from(message.seq - 1).expect("three")] * 1_000_000_000;
+        };
+        story.change_with_chain(time);
+        story.change(|what| {
+            if let What::Executed { time, .. } = what {
+                *time = times[2] * 1_000_000_000;
+            }
+        });
+        story
+    }
+
+    /// The room is said to begin with its third message.
+    fn begins_late(story: &mut Story) {
+        story.change(|what| {
+            if let What::HistoryRead { first, messages, .. } = what {
+                (*first, *messages) = (3, messages.split_off(2));
+            }
+        });
+    }
+
+    #[test]
+    fn what_is_old_enough_may_be_gone() {
+        let mut story = with_times([1, 2, 4]);
+        begins_late(&mut story);
+        assert_eq!(story.judge::<Retention>(), Ok(()));
+    }
+
+    #[test]
+    fn what_is_gone_too_early_is_found() {
+        let mut story = with_times([1, 3, 4]);
+        begins_late(&mut story);
+        let sentence =
+            "message 2 of room general is gone after 1s, and Rule { messages: 0, age_s: 2 } was promised";
+        story.violates::<Retention>(sentence);
+    }
+
+    /// The same, and a rule is made by which it may go: asked for, and perhaps answered, before the page is read.
+    #[test]
+    fn what_goes_by_a_rule_that_may_be_in_force_is_rightly_gone() {
+        for (messages, age_s) in [(Some(1), None), (None, Some(1))] {
+            for answer in [None, Some(What::Retained { time: Some(4_500_000_000) })] {
+                let mut story = with_times([1, 3, 4]);
+                begins_late(&mut story);
+                let is_read = |what: &What| matches!(what, What::HistoryRead { .. });
+                story.insert_before(is_read, What::Retains { room: ROOM.into(), messages, age_s });
+                answer.into_iter().for_each(|answer| story.insert_before(is_read, answer));
+                assert_eq!(story.judge::<Retention>(), Ok(()));
+            }
+        }
+    }
+
+    #[test]
+    fn what_goes_by_a_rule_that_was_refused_or_is_of_another_room_is_found() {
+        for (room, answer) in [(ROOM, Some(What::Retained { time: None })), ("another", None)] {
+            let mut story = with_times([1, 3, 4]);
+            begins_late(&mut story);
+            let is_read = |what: &What| matches!(what, What::HistoryRead { .. });
+            story.insert_before(is_read, What::Retains { room: room.into(), messages: Some(1), age_s: None });
+            answer.into_iter().for_each(|answer| story.insert_before(is_read, answer));
+            story.violates::<Retention>(
+                "message 2 of room general is gone after 1s, and Rule { messages: 0, age_s: 2 } was promised",
+            );
+        }
+    }
+
+    #[test]
+    fn more_messages_than_a_rule_in_force_leaves_are_found() {
+        let mut story = with_times([1, 2, 4]);
+        let is_read = |what: &What| matches!(what, What::HistoryRead { .. });
+        story.insert_before(is_read, What::Retains { room: String::new(), messages: Some(2), age_s: None });
+        assert_eq!(story.judge::<Retention>(), Ok(()), "perhaps it is not in force yet");
+        story.insert_before(is_read, What::Retained { time: Some(3_000_000_000) });
+        story.violates::<Retention>(
+            "messages 1 to 3 of room general are served, and Rule { messages: 2, age_s: 2 } is in force",
+        );
+    }
+
+    #[test]
+    fn what_is_served_too_late_is_found() {
+        assert_eq!(with_times([1, 3, 5]).judge::<Retention>(), Ok(()));
+        let story = with_times([1, 3, 6]);
+        story.violates::<Retention>("message 1 of room general is served after 5s, and goes after 2s");
+    }
+}
