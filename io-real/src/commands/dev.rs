@@ -1,12 +1,16 @@
 //! A whole cluster in one process, on loopback: three replicas and an edge, each on a loop of its own, talking over
 //! real sockets, so that what it shows is honest.
 
+use std::fs::Permissions;
+use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use tempfile::TempDir;
 use tigerchat_core::node::Node;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
@@ -14,6 +18,7 @@ use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{ClusterId, ReplicaId};
 use tigerchat_core::vsr::replica::{Stages, Timeouts};
 
+use crate::cli;
 use crate::cli::parse::{At, numbered};
 use crate::disk::Mode;
 use crate::gateway::Site;
@@ -23,6 +28,41 @@ use crate::server::reactor::Stopper;
 /// Replicas of a development cluster.
 pub const REPLICAS: u16 = 3;
 const READY: Duration = Duration::from_secs(10);
+
+/// The demo page.
+const PAGE: &str = include_str!("../../page/index.html");
+
+pub fn run(args: &cli::Dev) -> Result<(), String> {
+    let started = Instant::now();
+    let temporary = args.ephemeral.then(temporary_folder).transpose()?;
+    let folder = temporary.as_ref().map_or(args.dir.as_path(), TempDir::path);
+    let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io)?;
+    launch::stop_on_signals(dev.stoppers())?;
+    let (ws, line) = (dev.ws, dev.line);
+    let replicas: String = dev.lines.iter().map(|line| format!("  {line}\n")).collect();
+    let ready = started.elapsed().as_millis();
+    // Whoever reads this may be gone (`dev | head`): that is no reason to stop.
+    let _ = write!(
+        std::io::stdout(),
+        "{replicas}\nTigerChat is ready after {ready} ms. Ctrl-C stops it.\n\n  open   http://{ws}/\n  curl   curl -H \
+         'Authorization: Bearer demo:curl' http://{ws}/v1/rpc -d '{{\"id\":1,\"room_open\":{{\"room\":\"general\"}}}}'\n  \
+         talk   nc {} {}      then: join general, send Hello, users, history, exit\n\n",
+        line.ip(),
+        line.port()
+    );
+    dev.join();
+    let _ = writeln!(std::io::stdout(), "stopped; nothing acknowledged is lost");
+    drop(temporary);
+    Ok(())
+}
+
+/// A folder that only its owner may enter, removed when it is dropped.
+pub fn temporary_folder() -> Result<TempDir, String> {
+    let folder =
+        tempfile::Builder::new().prefix("tigerchat-").permissions(Permissions::from_mode(0o700)).tempdir();
+    folder.map_err(|error| format!("cannot create a temporary folder: {error}"))
+}
 
 /// A running development cluster.
 #[derive(Debug)]
@@ -42,13 +82,7 @@ fn any_port() -> SocketAddr {
 
 impl Dev {
     /// Starts on what lies in `folder`, or formats it first.
-    pub fn start(
-        folder: &Path,
-        ws: SocketAddr,
-        line: SocketAddr,
-        mode: Mode,
-        page: &'static str,
-    ) -> Result<Self, String> {
+    pub fn start(folder: &Path, ws: SocketAddr, line: SocketAddr, mode: Mode) -> Result<Self, String> {
         let (ws, line) = (launch::bind(ws, "clients")?, launch::bind(line, "the line protocol")?);
         let address = |listener: &TcpListener| listener.local_addr().map_err(|error| error.to_string());
         let (ws_address, line_address) = (address(&ws)?, address(&line)?);
@@ -79,7 +113,7 @@ impl Dev {
             }));
         }
         let config = launch::shard_config(cluster, ReplicaId(0), Size::Dev);
-        let site = Site { page: Some(page), checked_port: Some(ws_address.port()) };
+        let site = Site { page: Some(PAGE), checked_port: Some(ws_address.port()) };
         let plan = EdgePlan {
             cluster,
             replicas: peers,

@@ -413,7 +413,7 @@ mod tests {
     /// Says so many messages, each in an op of its own.
     fn talk(folder: &Path, messages: u32) {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let dev = Dev::start(folder, any, any, Mode::Buffered, "").expect("it starts");
+        let dev = Dev::start(folder, any, any, Mode::Buffered).expect("it starts");
         let mut client = BufReader::new(TcpStream::connect(dev.line).expect("it listens"));
         let mut say = |line: &str, answer: &str| {
             client.get_mut().write_all(line.as_bytes()).expect("it reads");

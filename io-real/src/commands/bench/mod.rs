@@ -20,11 +20,10 @@ use serde_json::{Value, json};
 use tigerchat_core::vsr::replica::Stages;
 
 use crate::cli::Bench;
-use crate::commands::dev::Dev;
+use crate::commands::dev::{Dev, temporary_folder};
 use crate::disk::Mode;
 use crate::server::checkpoint_flag::Listener;
 use crate::server::launch;
-use crate::{PAGE, TemporaryFolder};
 
 use client::Client;
 
@@ -58,9 +57,9 @@ pub fn run(args: &Bench) -> Result<(), String> {
         let (edge, token, _) = target(args, Path::new(""))?;
         return pages::run(args, edge, &token);
     }
-    let folder = TemporaryFolder::new()?;
-    let flush = flush::measure(&folder.path)?;
-    let (edge, token, dev) = target(args, &folder.path)?;
+    let folder = temporary_folder()?;
+    let flush = flush::measure(folder.path())?;
+    let (edge, token, dev) = target(args, folder.path())?;
     if !args.json {
         println!(
             "flush: the second of three 4 KiB flushes at once: p50 {} us, p99 {} us",
@@ -103,7 +102,7 @@ fn target(args: &Bench, folder: &Path) -> Result<(SocketAddr, String, Option<Dev
         return Ok((edge, token.trim().into(), None));
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto, PAGE)?;
+    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto)?;
     Ok((dev.ws, "demo:bench".into(), Some(dev)))
 }
 
