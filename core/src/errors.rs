@@ -3,7 +3,7 @@
 //! Append-only: a number, once released, keeps its meaning for ever. `docs/errors.md` is generated from here
 //! (`cargo xtask errors`). Ranges: 10xxx general, 11xxx limits, 12xxx cluster, 13xxx writes, 14xxx positions,
 //! 15xxx content, 16xxx operations, 17xxx data files
-//! and their keys, 40xxx for applications. Zero is success and never shown.
+//! and their keys, 18xxx configuration, 19xxx peer links, 40xxx for applications. Zero is success and never shown.
 
 use core::fmt;
 
@@ -121,6 +121,25 @@ registry! {
     LogLost = 17016, "log_lost", false, "an entry of the log is damaged that may have been acknowledged, and the shard has no other replica that could have it", "what is whole can be had: `inspect` says which entries are not, `export` and `backup --without-damaged` read the others; `restore` makes a replica of that";
     CutShort = 17017, "cut_short", false, "the data file was cut short: it lacks some of its fixed part, which other replicas can't repair", "leave it stopped, and put another replica in its place (`replace-replica`); if the shard has no other replica, `restore` a backup";
     StateDiffers = 17018, "state_differs", false, "the state of this replica is another one than that of most others after the same entries of the log: its memory, its processor or its program did something wrong", "leave it stopped, test the memory of its machine, and put another replica in its place (`replace-replica`)";
+    ConfigUnreadable = 18001, "config_unreadable", false, "the configuration file cannot be read, or is not TOML", "correct the path or the line that is named; `tigerchat init` writes a configuration";
+    ConfigKeyUnknown = 18002, "config_key_unknown", false, "the configuration has a setting that does not exist", "correct or remove it; docs/reference/configuration.md lists the settings";
+    ConfigValueInvalid = 18003, "config_value_invalid", false, "a setting has a value of the wrong type or outside its range", "use a value in the range that is named";
+    ConfigKeyMissing = 18004, "config_key_missing", false, "a required setting is missing", "add it";
+    ConfigConflict = 18005, "config_conflict", false, "settings contradict each other, the node's key or its data file, or are unsafe together", "change one of the settings that are named";
+    TokensInvalid = 18006, "tokens_invalid", false, "the tokens file cannot be read, or has an invalid line", "correct the line that is named; `tigerchat token USER` prints a valid one";
+    CannotCreate = 18007, "cannot_create", false, "a file or folder exists already or cannot be written", "choose another path; existing files are never overwritten";
+    CannotListen = 18008, "cannot_listen", false, "an address cannot be resolved or bound", "stop the process that uses the port, or choose an address of this machine";
+    PeerKeyUnknown = 19001, "peer_key_unknown", false, "the peer's key is not in this node's configuration", "if the peer belongs to the cluster, add its key under [nodes] and send SIGHUP";
+    PeerOtherCluster = 19002, "peer_other_cluster", false, "the peer belongs to another cluster", "compare cluster.id and the addresses in both configurations";
+    PeerDistrustsUs = 19003, "peer_distrusts_us", false, "the peer does not accept this node's key", "add this node's key under [nodes] in the peer's configuration and send it SIGHUP";
+    PeerProtocol = 19004, "peer_protocol", false, "the peer does not speak the link protocol of this node", "check the address, and that both sides use the same peers.security and compatible releases";
+    PeerSignature = 19005, "peer_signature", false, "a frame has no valid signature for its link", "investigate the peer: it is faulty or compromised";
+    PeerReplay = 19006, "peer_replay", false, "the peer sent a batch of frames twice", "investigate the peer: it is faulty or compromised";
+    PeerAddress = 19007, "peer_address", false, "the peer is another node than expected, or a frame names a sender or receiver that does not belong to its link", "compare the addresses and replica ids under [nodes] in both configurations";
+    PeerRole = 19008, "peer_role", false, "the roles of the key do not allow the command", "run operator commands with the operator's configuration";
+    PeerNotLoopback = 19009, "peer_not_loopback", false, "plain peer links are allowed on loopback addresses only", "use `tigerchat init` and `tigerchat serve` to run on several machines";
+    PeerHandshake = 19010, "peer_handshake", true, "the handshake timed out, or too many handshakes are in progress", "check the network, and restrict the peer port to the cluster's hosts";
+    PeerUnreachable = 19011, "peer_unreachable", true, "the peer's address cannot be resolved or connected to", "check that the node runs, and that its peer port is open";
 }
 
 impl ErrorCode {

@@ -16,6 +16,7 @@ pub mod chat;
 pub mod edge;
 pub mod errors;
 pub mod io;
+pub mod link;
 pub mod machine;
 pub mod node;
 pub mod offline;

@@ -24,36 +24,17 @@ use crate::wire::frame::FrameHeader;
 const BITS: u64 = 64;
 const WORDS: usize = 16;
 
-/// Of one sender.
-#[derive(Debug)]
-struct Window {
-    /// The process that counts, and the latest that was ever heard.
-    incarnation: u64,
-    latest: u64,
-    /// The highest counter, and which of those up to it were heard: word by word, in a ring.
+/// The counters received so far, as a sliding window of bits.
+#[derive(Debug, Default)]
+pub(crate) struct Counters {
     newest: u64,
+    /// A ring of words that ends at the word of `newest`.
     seen: [u64; WORDS],
-    heard: Instant,
 }
 
-impl Window {
-    fn of(incarnation: u64) -> Self {
-        Self { incarnation, latest: incarnation, newest: 0, seen: [0; WORDS], heard: Instant::default() }
-    }
-
-    fn hear(&mut self, incarnation: u64, counter: u64, now: Instant) -> bool {
-        if incarnation > self.latest {
-            *self = Self::of(incarnation);
-        }
-        let counts = incarnation == self.incarnation && self.note(counter);
-        if counts {
-            self.heard = now;
-        }
-        counts
-    }
-
-    /// Whether this counter is a new one.
-    fn note(&mut self, counter: u64) -> bool {
+impl Counters {
+    /// Records a counter. Returns false if it was received before or is older than the window.
+    pub(crate) fn insert(&mut self, counter: u64) -> bool {
         let place = |word: u64| usize::try_from(word % WORDS as u64).expect("below WORDS");
         let (word, newest) = (counter / BITS, self.newest / BITS);
         if word + WORDS as u64 <= newest {
@@ -67,6 +48,33 @@ impl Window {
         let is_new = *seen & bit == 0;
         *seen |= bit;
         is_new
+    }
+}
+
+/// Of one sender.
+#[derive(Debug)]
+struct Window {
+    /// The process that counts, and the latest that was ever heard.
+    incarnation: u64,
+    latest: u64,
+    counters: Counters,
+    heard: Instant,
+}
+
+impl Window {
+    fn of(incarnation: u64) -> Self {
+        Self { incarnation, latest: incarnation, counters: Counters::default(), heard: Instant::default() }
+    }
+
+    fn hear(&mut self, incarnation: u64, counter: u64, now: Instant) -> bool {
+        if incarnation > self.latest {
+            *self = Self::of(incarnation);
+        }
+        let counts = incarnation == self.incarnation && self.counters.insert(counter);
+        if counts {
+            self.heard = now;
+        }
+        counts
     }
 }
 

@@ -31,6 +31,8 @@ const RANGES: &[(u32, &str)] = &[
     (15, "Content"),
     (16, "Operations"),
     (17, "Data files and keys"),
+    (18, "Configuration"),
+    (19, "Peer links"),
     (40, "Applications"),
 ];
 

@@ -1,7 +1,8 @@
 //! A frame: one transmission between replicas and edges, around an entry or another payload.
 //!
 //! The header carries sender, *receiver*, incarnation and counter, so that a frame can't be replayed to someone
-//! else, reflected or sent again. 256 bytes; the last 64 are the signature's, zero until peers sign.
+//! else, reflected or sent again. 256 bytes; the last 64 are reserved and zero, because signatures cover whole batches
+//! ([`crate::link`]).
 //! Layout and the use of each field by each command: `docs/formats.md`.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
@@ -135,6 +136,7 @@ pub struct FrameHeader {
     ///
     /// [`ShardConfig::sizes`]: crate::store::superblock::ShardConfig::sizes
     pub sizes: U16,
+    /// Reserved, and zero in this version.
     pub signature: [u8; 64],
 }
 
@@ -207,7 +209,6 @@ impl FrameHeader {
         if Digest::of(&bytes[SIGNED]) != header.digest {
             return Err(FrameError::HeaderDigest);
         }
-        // Nobody signs yet: what stands where a signature will, is of a later version.
         if header.version != FRAME_VERSION || header.signature != [0; 64] {
             return Err(FrameError::Version);
         }
