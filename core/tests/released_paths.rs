@@ -10,6 +10,7 @@ fn assert_same<Old: 'static, New: 'static>() {
 }
 
 #[test]
+#[expect(unused_qualifications, reason = "the released paths are what is tested")]
 fn moved_modules_keep_their_released_paths() {
     assert_same::<vsr::abdication::Abdication, view::abdication::Abdication>();
     assert_same::<vsr::clock::Interval, view::clock::Interval>();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::cluster::{CLUSTER, SHARD, replica};
-use crate::support::gateway::World;
+use crate::support::gateway::{World, seqs};
 use tigerchat_core::io::EdgeEvent;
 use tigerchat_core::types::ConnectionId;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
