@@ -6,7 +6,9 @@
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
+use super::EdgeLimits;
 use super::auth::User;
 use crate::io::{EdgeEffect, EdgeEffects, Transport};
 use crate::pool::{Draft, Message, Pool};
@@ -30,6 +32,10 @@ pub(super) struct Connection {
     pub(super) opened: Instant,
     pub(super) heard: Instant,
     pub(super) pinged: Instant,
+    /// The ping interval. The client is told it when it connects, so a reload does not change it.
+    pub(super) ping: Duration,
+    /// The backlog above which the connection is closed. A reload never lowers it.
+    pub(super) unread_max: usize,
     /// Bytes handed to the socket that it has not taken yet.
     pub(super) queued: usize,
     /// Buffers that were handed to it since it had last taken everything.
@@ -80,7 +86,7 @@ pub(super) enum SubscriptionState {
 }
 
 impl Connection {
-    pub(super) fn new(transport: Transport, now: Instant) -> Self {
+    pub(super) fn new(transport: Transport, limits: &EdgeLimits, now: Instant) -> Self {
         Self {
             transport,
             user: None,
@@ -90,6 +96,8 @@ impl Connection {
             opened: now,
             heard: now,
             pinged: now,
+            ping: limits.ping,
+            unread_max: limits.unread(),
             queued: 0,
             handed: 0,
             drained: now,
@@ -199,7 +207,7 @@ mod tests {
     #[test]
     fn what_has_begun_to_leave_leaves_as_a_whole_however_much_waits() {
         let pool = Pool::new(&[Class { size: GATHER, count: 100 }]);
-        let mut client = Connection::new(Transport::WebSocket, Instant(0));
+        let mut client = Connection::new(Transport::WebSocket, &EdgeLimits::for_shard(4096, 1), Instant(0));
         let (me, mut said, mut left) = (ConnectionId(1), 0, Vec::new());
         let mut held = 0;
         for size in [100, 9_000, 40_000, 30, 5_000, 200, GATHER, 7] {

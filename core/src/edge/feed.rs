@@ -4,21 +4,12 @@
 //! where the last one ended is not used, and the edge follows anew from what it lacks.
 //!
 //! A shard of which nobody asks anything is silent, and so is a replica that hangs. What tells them apart are the pongs that
-//! all replicas send twice a second: each says what it has executed, and that has left for its followers before the pong.
+//! all replicas send at each renewal: each says what it has executed, and that has left for its followers before the pong.
 
-use core::time::Duration;
-
+use super::EdgeTimeouts;
 use crate::types::{Instant, ReplicaId};
 use crate::wire::frame::Frame;
 
-/// A following is renewed this often, and as often all replicas are asked where they stand.
-pub(super) const RENEW: Duration = Duration::from_millis(500);
-/// A replica that said nothing for so long, or did not begin a following, is left for another one.
-const SILENT: Duration = Duration::from_millis(1500);
-/// A replica that answers what it was asked so long after a following, and has not begun that, never heard of it.
-const BEGINS: Duration = Duration::from_millis(250);
-/// The same as [`SILENT`] where it is known that there is more to hear.
-const SILENT_BEHIND: Duration = Duration::from_millis(700);
 /// Followings between two renewals, of which the last begins with what comes next. Each other one brings all that is missing
 /// again, up to 48 frames; where they overtake each other only the first few of them are of use, and so on for each of them.
 /// (Found by the simulator: seed 31001310.)
@@ -29,6 +20,7 @@ const PARTIAL: u16 = 2;
 
 #[derive(Debug)]
 pub(super) struct Feed {
+    timeouts: EdgeTimeouts,
     pub(super) replica: ReplicaId,
     pub(super) nonce: u128,
     /// The last op of which all was seen; zero before the first frame.
@@ -72,9 +64,10 @@ pub(super) enum Step {
 }
 
 impl Feed {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(super) fn new(timeouts: EdgeTimeouts, now: Instant) -> Self {
         let replica = ReplicaId(0);
         Self {
+            timeouts,
             replica,
             nonce: 0,
             cursor: 0,
@@ -146,7 +139,7 @@ impl Feed {
         }
         // What it told had left before it was asked, and nothing came since: that got lost.
         self.follow_due |= match self.owed {
-            Some(_) => asked.since(self.moved) >= BEGINS,
+            Some(_) => asked.since(self.moved) >= self.timeouts.follow_start,
             None => asked > self.moved && executed > self.cursor,
         };
     }
@@ -155,8 +148,9 @@ impl Feed {
     pub(super) fn look_around(&mut self, next: ReplicaId, now: Instant) {
         self.followings = 0;
         let ahead = self.ahead.filter(|ahead| ahead.op > self.cursor);
-        let borne = if ahead.is_some() { SILENT_BEHIND } else { SILENT };
-        let is_owed = self.owed.is_some_and(|since| now.since(since) >= SILENT);
+        let borne =
+            if ahead.is_some() { self.timeouts.feed_silent_behind } else { self.timeouts.feed_silent };
+        let is_owed = self.owed.is_some_and(|since| now.since(since) >= self.timeouts.feed_silent);
         if is_owed || now.since(self.heard) >= borne {
             self.move_on(ahead.map_or(next, |ahead| ahead.replica), now);
         }
@@ -183,7 +177,7 @@ mod tests {
     /// Where frames overtake each other each following ends with a gap after a few of them.
     #[test]
     fn h51_who_meets_gap_after_gap_goes_on_from_now() {
-        let mut feed = Feed::new(Instant(0));
+        let mut feed = Feed::new(EdgeTimeouts::default(), Instant(0));
         feed.cursor = 7;
         for nonce in 1..u128::from(FOLLOWINGS) {
             feed.followed(nonce, Instant(0));

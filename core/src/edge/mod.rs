@@ -6,7 +6,7 @@
 //!
 //! Rooms of this house: `session` (requests to the shard), `feed` (the committed stream), `reads` (questions to the
 //! shard), `rooms` (subscriptions, fan-out, presence), `serve` (what clients ask), `command` (their bytes),
-//! `text` (ours), `connection`, `auth`.
+//! `text` (ours), `connection`, `auth`, `timeouts`.
 
 mod auth;
 mod body;
@@ -21,6 +21,7 @@ mod rooms;
 mod serve;
 mod session;
 mod text;
+mod timeouts;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -35,6 +36,7 @@ use self::feed::{Feed, Step};
 use self::reads::Reads;
 use self::rooms::Rooms;
 use self::session::{Answered, Session};
+pub use self::timeouts::EdgeTimeouts;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
 use crate::pool::{Class, Message, Pool};
@@ -187,6 +189,7 @@ pub struct EdgeStats {
 #[derive(Debug)]
 pub struct Edge {
     config: EdgeConfig,
+    timeouts: EdgeTimeouts,
     pool: Pool,
     random: ChaCha8Rng,
     now: Now,
@@ -215,29 +218,35 @@ pub struct Edge {
 }
 
 const PING_EVERY: Duration = Duration::from_secs(1);
-/// Who found no room among those who are present is reported again after this.
-const UNSEEN: Duration = Duration::from_secs(60);
-/// A client whose socket takes nothing for so long is let go.
-const STUCK: Duration = Duration::from_secs(30);
-/// Who has not said by then who it is takes the place of somebody who would.
-const NAMELESS: Duration = Duration::from_secs(30);
-/// The same while others wait for the buffers that it keeps. That it has taken everything is noted once a second.
-const STUCK_WHEN_SHORT: Duration = Duration::from_secs(2);
 
 impl Edge {
+    /// An edge with the default timeouts.
     #[must_use]
     pub fn new(config: EdgeConfig, pool: Pool, seed: [u8; 32], now: Now) -> Self {
+        Self::with_timeouts(config, EdgeTimeouts::default(), pool, seed, now)
+    }
+
+    /// An edge with the given timeouts.
+    #[must_use]
+    pub fn with_timeouts(
+        config: EdgeConfig,
+        timeouts: EdgeTimeouts,
+        pool: Pool,
+        seed: [u8; 32],
+        now: Now,
+    ) -> Self {
         Self {
-            session: Session::new(&config),
+            session: Session::new(&config, timeouts),
             windows: Windows::new(if config.hears_once { 2 * MEMBERS_MAX } else { 0 }),
             members: None,
             config,
+            timeouts,
             pool,
             random: ChaCha8Rng::from_seed(seed),
             now,
             connections: BTreeMap::new(),
             rooms: Rooms::default(),
-            feed: Feed::new(now.mono),
+            feed: Feed::new(timeouts, now.mono),
             reads: Reads::default(),
             follow_at: now.mono,
             ping_at: now.mono,
@@ -249,6 +258,28 @@ impl Edge {
             unreported: BTreeSet::new(),
             unseen_since: None,
             stats: EdgeStats::default(),
+        }
+    }
+
+    /// Replaces the static tokens. Clients that have already authenticated stay connected, even if their
+    /// token is no longer listed.
+    pub fn set_tokens(&mut self, tokens: Vec<TokenEntry>) {
+        self.config.tokens = tokens;
+    }
+
+    /// Replaces the limits without closing any connection.
+    ///
+    /// - `request` and `window` are ignored: they belong to the session with the shard and size the pool.
+    /// - `ping` applies to new connections. An open one keeps the interval that its client was given.
+    /// - A lower `send_queue` throttles open connections at once, but does not lower the backlog at which
+    ///   they are closed ([`EdgeLimits::unread`]).
+    /// - The other limits apply to the next connection or command. Use that already exceeds one is left
+    ///   alone, so [`Self::loads`] can report more than the limit for a while.
+    pub fn set_limits(&mut self, limits: EdgeLimits) {
+        let EdgeLimits { request, window, .. } = self.config.limits;
+        self.config.limits = EdgeLimits { request, window, ..limits };
+        for client in self.connections.values_mut() {
+            client.unread_max = client.unread_max.max(limits.unread());
         }
     }
 
@@ -289,7 +320,7 @@ impl Edge {
             let Some(client) = self.connections.get_mut(&connection) else { continue };
             client.flush(connection, effects);
             client.touched = false;
-            if client.broken || client.queued > self.config.limits.unread() {
+            if client.broken || client.queued > client.unread_max {
                 self.close(connection, CloseCode::SLOW_CONSUMER, effects);
             }
         }
@@ -304,10 +335,9 @@ impl Edge {
     /// Of those who have read nothing for a while, the one that keeps most is let go, so that others are served.
     fn make_room(&mut self, effects: &mut EdgeEffects) {
         let now = self.now.mono;
-        let stuck = self
-            .connections
-            .iter()
-            .filter(|(_, client)| client.queued > 0 && now.since(client.drained) >= STUCK_WHEN_SHORT);
+        let stuck = self.connections.iter().filter(|(_, client)| {
+            client.queued > 0 && now.since(client.drained) >= self.timeouts.client_stuck_under_pressure
+        });
         if let Some((connection, _)) = stuck.max_by_key(|(_, client)| client.queued) {
             self.close(*connection, CloseCode::SLOW_CONSUMER, effects);
         }
@@ -495,11 +525,11 @@ impl Edge {
                         self.say_follow(effects);
                     }
                     self.session.renew(now, effects);
-                    self.follow_at = now.after(feed::RENEW);
+                    self.follow_at = now.after(self.timeouts.follow_renew);
                 }
                 EdgeTimer::Ping => {
-                    self.look_after_clients(effects);
-                    self.ping_at = now.after(PING_EVERY.min(self.config.limits.ping));
+                    let shortest_ping = self.look_after_clients(effects);
+                    self.ping_at = now.after(PING_EVERY.min(shortest_ping));
                 }
             }
         }

@@ -19,12 +19,6 @@ use crate::wire::chat::{AnswerHead, Key, Query};
 use crate::wire::codec::Reader;
 use crate::wire::frame::{Command, Frame};
 
-/// An unanswered question goes to another replica after this.
-const ASK_AGAIN: Duration = Duration::from_millis(150);
-/// A replica that is behind is given this long.
-const BEHIND: Duration = Duration::from_millis(20);
-/// A question is given up after this.
-const GIVE_UP: Duration = Duration::from_secs(10);
 /// Bytes of the longest question.
 const QUERY: usize = 256;
 /// Questions under way.
@@ -144,8 +138,8 @@ impl Edge {
             query: draft.seal(),
             replica: if linearizable { self.session.primary } else { self.feed.replica },
             asked: now,
-            again: now.after(ASK_AGAIN),
-            patience: BEHIND,
+            again: now.after(self.timeouts.read_retry),
+            patience: self.timeouts.read_behind,
             since: now,
         };
         effects.push(self.question(&read));
@@ -193,7 +187,7 @@ impl Edge {
         let mut at = 0;
         while at < self.reads.list.len() {
             let read = &mut self.reads.list[at];
-            if now.since(read.since) >= GIVE_UP {
+            if now.since(read.since) >= self.timeouts.read {
                 let read = self.reads.list.swap_remove(at);
                 self.gave_up(read.connection, read.purpose, effects);
                 continue;
@@ -201,13 +195,13 @@ impl Edge {
             if read.again <= now {
                 if read.linearizable {
                     read.replica = self.session.primary;
-                    if now.since(read.asked) >= ASK_AGAIN {
+                    if now.since(read.asked) >= self.timeouts.read_retry {
                         self.session.begin_search(now);
                     }
-                } else if now.since(read.asked) >= ASK_AGAIN {
+                } else if now.since(read.asked) >= self.timeouts.read_retry {
                     read.replica = self.session.next_replica(read.replica);
                 }
-                (read.asked, read.again) = (now, now.after(ASK_AGAIN));
+                (read.asked, read.again) = (now, now.after(self.timeouts.read_retry));
                 let question = self.question(&self.reads.list[at]);
                 effects.push(question);
             }
@@ -278,7 +272,7 @@ impl Edge {
         if is_behind || is_short {
             let read = &mut self.reads.list[at];
             let soon = now.after(read.patience);
-            (read.again, read.patience) = (soon, (read.patience * 2).min(ASK_AGAIN));
+            (read.again, read.patience) = (soon, (read.patience * 2).min(self.timeouts.read_retry));
             self.reads.due = self.reads.due.min(soon);
             return;
         }

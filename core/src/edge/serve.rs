@@ -15,7 +15,7 @@ use super::command::{self, Asked, Method, Reading, Refused, Since};
 use super::connection::{Connection, SubscriptionState};
 use super::reads::Purpose;
 use super::session::{Waiter, Waiting};
-use super::{Edge, JSON, NAMELESS, PLAIN, STUCK, UNSEEN, auth, text};
+use super::{Edge, JSON, PLAIN, auth, text};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
 use crate::types::{ConnectionId, Instant};
@@ -37,7 +37,7 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         let full = self.connections.len() >= self.config.limits.connections as usize;
-        self.connections.insert(connection, Connection::new(transport, self.now.mono));
+        self.connections.insert(connection, Connection::new(transport, &self.config.limits, self.now.mono));
         if full {
             self.say_error(connection, 0, ErrorCode::TooManyConnections, 0, effects);
             return self.close(connection, CloseCode::TOO_MANY_CONNECTIONS, effects);
@@ -395,7 +395,7 @@ impl Edge {
         let Some(user) = auth::authenticate(&self.config, token) else {
             return Err(ErrorCode::Unauthenticated);
         };
-        let name = user.name.clone();
+        let (name, ping) = (user.name.clone(), client.ping);
         self.connections.get_mut(&connection).expect("looked at").user = Some(user);
         let (limits, wall, cluster) = (self.config.limits, self.now.wall.0, self.config.cluster);
         self.frame_for(
@@ -414,7 +414,7 @@ impl Edge {
                 text::text(out, ",\"cluster\":\"");
                 text::hex(out, &cluster.0.to_be_bytes());
                 text::text(out, "\",\"ping_ms\":");
-                text::number(out, u64::try_from(limits.ping.as_millis()).unwrap_or(u64::MAX));
+                text::number(out, u64::try_from(ping.as_millis()).unwrap_or(u64::MAX));
                 text::text(out, ",\"server_time\":");
                 text::big(out, wall / 1_000_000);
                 for (limit, value) in [
@@ -582,10 +582,10 @@ impl Edge {
         self.close_if_http(connection, effects);
     }
 
-    /// Pings clients that were silent, and lets go those that are gone.
-    pub(super) fn look_after_clients(&mut self, effects: &mut EdgeEffects) {
-        let (now, ping) = (self.now.mono, self.config.limits.ping);
-        if self.unseen_since.take_if(|since| now.since(*since) >= UNSEEN).is_some() {
+    /// Pings clients that were silent, and lets go those that are gone. Returns the shortest ping interval in use.
+    pub(super) fn look_after_clients(&mut self, effects: &mut EdgeEffects) -> Duration {
+        let (now, mut shortest_ping) = (self.now.mono, self.config.limits.ping);
+        if self.unseen_since.take_if(|since| now.since(*since) >= self.timeouts.presence_retry).is_some() {
             self.report_presence();
         }
         self.report_rest();
@@ -602,13 +602,14 @@ impl Edge {
             if client.queued == 0 {
                 client.drained = now;
             }
-            if now.since(client.drained) >= STUCK {
+            if now.since(client.drained) >= self.timeouts.client_stuck {
                 self.close(connection, CloseCode::SLOW_CONSUMER, effects);
-            } else if client.user.is_none() && now.since(client.opened) >= NAMELESS {
+            } else if client.user.is_none() && now.since(client.opened) >= self.timeouts.client_login {
                 self.say_error(connection, 0, ErrorCode::Unauthenticated, 0, effects);
                 self.close(connection, CloseCode::UNAUTHENTICATED, effects);
             } else if client.transport == Transport::WebSocket {
-                let silent = now.since(client.heard);
+                let (silent, ping) = (now.since(client.heard), client.ping);
+                shortest_ping = shortest_ping.min(ping);
                 if silent >= ping * 2 + Duration::from_secs(5) {
                     self.close(connection, CloseCode::IDLE, effects);
                 } else if silent >= ping && now.since(client.pinged) >= ping {
@@ -618,6 +619,7 @@ impl Edge {
                 }
             }
         }
+        shortest_ping
     }
 }
 

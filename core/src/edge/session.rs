@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use zerocopy::IntoBytes;
 
+use super::EdgeTimeouts;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Message, Pool};
 use crate::shard::membership::Members;
@@ -22,30 +23,8 @@ use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
-/// A request that is unanswered after this at the least, and after [`RESEND_MAX`] at most, may be lost.
-const RESEND: Duration = Duration::from_millis(60);
-const RESEND_MAX: Duration = Duration::from_millis(500);
 /// Unanswered for so many times as long as answers usually take, a request is taken for lost.
 const LATE: u32 = 4;
-/// Who leads is asked again after this, and then later and later. Questions are small, requests are not: these are
-/// sent again when whoever leads has answered, and not into the dark.
-const SEARCH: Duration = Duration::from_millis(10);
-const SEARCH_MAX: Duration = Duration::from_millis(80);
-/// The primary has owed an answer for so long that a failover would be over: what is for it is passed on by a backup, if it
-/// hears one.
-const CUT_OFF: Duration = Duration::from_millis(300);
-/// An answer to an older question says nothing of the links as they are now (H08).
-const LATELY: Duration = Duration::from_secs(1);
-/// While nothing is under way, a primary that has answered none of the last questions is looked for after this.
-const UNHEARD: Duration = Duration::from_millis(1_200);
-/// What the primary said of its disks counts for so long: it says it again with each following.
-const FULL: Duration = Duration::from_millis(1_200);
-/// Longer than any failover: the client may want to know.
-const OVERDUE: Duration = Duration::from_secs(10);
-/// The same for a readiness probe.
-const GONE: Duration = Duration::from_secs(5);
-/// A shard that has no room for another edge is asked again after this.
-const REFUSED: Duration = Duration::from_secs(1);
 /// Requests that wait for the window, in windows.
 const WAITING_WINDOWS: usize = 2;
 
@@ -104,6 +83,7 @@ pub(super) struct Session {
     cluster: ClusterId,
     shard: ShardId,
     edge: EdgeId,
+    timeouts: EdgeTimeouts,
     /// The shard's replicas, as of this config number.
     pub(super) replicas: Vec<ReplicaId>,
     members: u32,
@@ -159,7 +139,7 @@ pub(super) enum Answered {
 }
 
 impl Session {
-    pub(super) fn new(config: &super::EdgeConfig) -> Self {
+    pub(super) fn new(config: &super::EdgeConfig, timeouts: EdgeTimeouts) -> Self {
         let window = usize::from(config.limits.window.max(1));
         // Those in flight, those that wait, and one that is being filled.
         let held_max = (1 + WAITING_WINDOWS) * window + 1;
@@ -167,6 +147,7 @@ impl Session {
             cluster: config.cluster,
             shard: config.shard,
             edge: config.edge,
+            timeouts,
             replicas: config.replicas.clone(),
             members: 0,
             window,
@@ -218,10 +199,10 @@ impl Session {
     /// How long to wait for an answer: longer each time that none came, so that a shard in trouble is not drowned.
     fn patience(&self) -> Duration {
         if self.is_refused() {
-            return REFUSED;
+            return self.timeouts.register_retry;
         }
-        let first = (self.answered_in * LATE).max(RESEND);
-        (first * (1 << self.in_vain.min(4))).min(RESEND_MAX)
+        let first = (self.answered_in * LATE).max(self.timeouts.resend_min);
+        (first * (1 << self.in_vain.min(4))).min(self.timeouts.resend_max)
     }
 
     pub(super) fn is_refused(&self) -> bool {
@@ -230,7 +211,7 @@ impl Session {
 
     /// Whether the shard waits for room on its disks: what is new is refused, what was sent stays under way.
     pub(super) fn is_full(&self, now: Instant) -> bool {
-        self.full.is_some_and(|at| now.since(at) < FULL)
+        self.full.is_some_and(|at| now.since(at) < self.timeouts.disk_full_lifetime)
     }
 
     /// Requests that were sent and not answered.
@@ -414,7 +395,7 @@ impl Session {
     fn answered_by(&self, pong: &Frame, now: Instant) -> Option<ReplicaId> {
         let Some(Address::Replica { replica, .. }) = pong.header.from() else { return None };
         let asked = u64::try_from(pong.header.nonce.get()).ok().map(Instant);
-        let is_new = asked.is_some_and(|asked| now.since(asked) < LATELY);
+        let is_new = asked.is_some_and(|asked| now.since(asked) < self.timeouts.answer_lifetime);
         let counts = if replica == self.primary {
             // Who begins to lead says so unasked. That it is heard does not mean that it hears us.
             is_new || self.relay.is_none()
@@ -427,7 +408,8 @@ impl Session {
     /// The primary owes an answer: it is asked whether it leads, and others with it, until it is known who does.
     pub(super) fn begin_search(&mut self, now: Instant) {
         if self.search.is_none() {
-            self.search = Some(Search { since: now, at: now.after(SEARCH), wait: SEARCH });
+            let wait = self.timeouts.search_min;
+            self.search = Some(Search { since: now, at: now.after(wait), wait });
         }
     }
 
@@ -509,7 +491,7 @@ impl Session {
 
     /// Who has waited for so long hears that nobody knows what becomes of it. The requests go on.
     pub(super) fn overdue(&mut self, now: Instant) -> Vec<Waiter> {
-        let is_late = |since: Instant| now.since(since) >= OVERDUE;
+        let is_late = |since: Instant| now.since(since) >= self.timeouts.request;
         let requests = self.sent.iter_mut().chain(&mut self.waiting);
         let late = requests.filter(|one| is_late(one.since)).map(|one| &mut one.waiters);
         let filling = self.filling.iter_mut().filter(|one| is_late(one.since)).map(|one| &mut one.waiters);
@@ -520,7 +502,7 @@ impl Session {
 
     /// Whether who leads has said anything of late, and can write.
     pub(super) fn hears_primary(&self, now: Instant) -> bool {
-        self.session != 0 && self.has_quorum && now.since(self.heard) < GONE
+        self.session != 0 && self.has_quorum && now.since(self.heard) < self.timeouts.not_ready
     }
 
     /// The shard no longer knows the session: everything unanswered waits for a new one, in the same order.
@@ -566,7 +548,7 @@ impl Session {
             self.ping(now, effects);
         } else if let Some(search) = &mut self.search {
             if search.at <= now {
-                search.wait = (search.wait * 2).min(SEARCH_MAX);
+                search.wait = (search.wait * 2).min(self.timeouts.search_max);
                 search.at = now.after(search.wait);
                 self.ping(now, effects);
             }
@@ -597,7 +579,7 @@ impl Session {
 
     /// Renews the lease. A primary that has not answered for long is looked for, also while it owes nothing else.
     pub(super) fn renew(&mut self, now: Instant, effects: &mut EdgeEffects) {
-        if self.session != 0 && now.since(self.heard) >= UNHEARD {
+        if self.session != 0 && now.since(self.heard) >= self.timeouts.primary_silent {
             self.begin_search(now);
         }
         self.ping(now, effects);
@@ -605,7 +587,7 @@ impl Session {
 
     /// Asks every replica where it stands, and the primary through all others too, if there may be no other way to it.
     fn ping(&self, now: Instant, effects: &mut EdgeEffects) {
-        let is_late = |search: &Search| now.since(search.since) >= CUT_OFF;
+        let is_late = |search: &Search| now.since(search.since) >= self.timeouts.cut_off;
         let is_cut_off = self.relay.is_some() || self.search.as_ref().is_some_and(is_late);
         for replica in self.replicas.iter().copied() {
             let mut frame = self.frame(Command::PingClient);
@@ -642,7 +624,7 @@ mod tests {
     fn who_is_evicted_again_and_again_holds_no_more_requests_for_it() {
         let limits = EdgeLimits::for_shard(4096, 2);
         let (pool, now) = (Pool::lazy(&limits.pool_classes(0)), Instant::default());
-        let mut session = Session::new(&EdgeConfig {
+        let config = EdgeConfig {
             cluster: ClusterId(1),
             edge: EdgeId(1),
             shard: ShardId(1),
@@ -651,7 +633,8 @@ mod tests {
             demo: false,
             limits,
             hears_once: false,
-        });
+        };
+        let mut session = Session::new(&config, EdgeTimeouts::default());
         let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
         let waiter = Waiter { connection: ConnectionId(1), id: 1, what: Waiting::RoomOpen };
         let (mut taken, mut effects) = (Vec::new(), EdgeEffects::new());

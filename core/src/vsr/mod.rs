@@ -4,7 +4,7 @@
 //!
 //! | module | concern |
 //! |---|---|
-//! | [`replica`], `dispatch`, `status`, `timers` | the replica's state, and where each event goes |
+//! | [`replica`], `dispatch`, `status`, `timers`, `protocol_timeouts` | the replica's state, and where each event goes |
 //! | `log` | appending, committing and repairing entries |
 //! | [`view`] | failure detection, view changes and leader transfer |
 //! | [`lifecycle`] | bootstrap, recovery, reconfiguration and upgrades |
@@ -21,6 +21,7 @@ pub mod edges;
 pub mod lifecycle;
 pub(crate) mod log;
 pub mod maintenance;
+mod protocol_timeouts;
 pub mod replica;
 mod status;
 #[cfg(test)]

@@ -34,6 +34,7 @@ use super::log::normal::{Acked, Pending};
 use super::log::repair::Repair;
 use super::maintenance::key_rotation::Rotation;
 use super::maintenance::scrub::Scrub;
+pub use super::protocol_timeouts::ProtocolTimeouts;
 pub use super::status::Status;
 pub use super::timers::Timer;
 use super::timers::Timers;
@@ -230,6 +231,7 @@ pub struct Replica<M> {
     pub(super) reconfiguration: Reconfiguration,
     pub(super) release: Release,
     pub(super) timeouts: Timeouts,
+    pub(super) protocol_timeouts: ProtocolTimeouts,
     pub(super) pool: Pool,
     pub(super) random: ChaCha8Rng,
     pub(super) timers: Timers,
@@ -327,7 +329,13 @@ struct Told {
 
 impl<M: Machine> Replica<M> {
     /// The state before recovery has read anything; see [`super::lifecycle::recovery`].
-    pub(super) fn new(superblock: Writer, machine: M, pool: Pool, start: Start) -> Self {
+    pub(super) fn new(
+        superblock: Writer,
+        machine: M,
+        pool: Pool,
+        start: Start,
+        protocol_timeouts: ProtocolTimeouts,
+    ) -> Self {
         let Start { timeouts, binary, sealing, home: _, file_size, seed, hears_once } = start;
         let Superblock { config, members, .. } = superblock.durable().clone();
         Self {
@@ -391,6 +399,7 @@ impl<M: Machine> Replica<M> {
             reconfiguration: Reconfiguration::default(),
             superblock,
             timeouts,
+            protocol_timeouts,
             config,
             pool,
         }

@@ -4,6 +4,8 @@ mod fairness;
 mod feed;
 mod protocol;
 mod relay;
+mod reload;
 mod reordering;
 mod resend;
 mod shard_unavailable;
+mod timeouts;

@@ -12,6 +12,7 @@ mod normal;
 mod overload;
 mod partitions;
 mod pool_exhaustion;
+mod protocol_timeouts;
 mod replay;
 mod stages;
 mod timestamps;

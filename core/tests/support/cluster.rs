@@ -20,7 +20,9 @@ use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::types::*;
 use tigerchat_core::vsr::lifecycle::upgrade::Releases;
-use tigerchat_core::vsr::replica::{Replica, ShardConfig, Start, Status, Timeouts, View, pool_classes};
+use tigerchat_core::vsr::replica::{
+    ProtocolTimeouts, Replica, ShardConfig, Start, Status, Timeouts, View, pool_classes,
+};
 use tigerchat_core::wire::chat::{Command as ChatCommand, Key, Outcome, Publish};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
@@ -135,6 +137,8 @@ pub(crate) struct Cluster {
     pub(crate) binaries: Vec<Releases>,
     /// Whether what is said again means nothing. Frames that a test makes itself are counted by nobody.
     pub(crate) hears_once: bool,
+    /// Takes effect when a node is next started.
+    pub(crate) protocol_timeouts: ProtocolTimeouts,
     pub(crate) counter: u64,
     pub(crate) session: u64,
     pub(crate) number: u64,
@@ -235,6 +239,7 @@ impl Cluster {
             formats: vec![0; usize::from(replicas)],
             binaries: vec![Releases::OURS; usize::from(replicas)],
             hears_once: false,
+            protocol_timeouts: ProtocolTimeouts::default(),
             counter: 0,
             session: 0,
             number: 0,
@@ -336,7 +341,8 @@ impl Cluster {
         let start =
             Start { timeouts, binary, sealing, home, hears_once, file_size, ..Start::with_seed(seed) };
         let pool = outside.pool.clone();
-        let replica = Replica::open(&zone, machine, pool, start, now, &mut effects)?;
+        let replica =
+            Replica::open_with(&zone, machine, pool, start, self.protocol_timeouts, now, &mut effects)?;
         let mut node = Node::new();
         node.add_replica(FILE, replica, effects, outside);
         self.nodes[at] = Some(node);

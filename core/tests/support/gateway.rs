@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::support::cluster::{CLUSTER, Cluster, SHARD};
-use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, TokenEntry};
+use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, EdgeTimeouts, TokenEntry};
 use tigerchat_core::io::*;
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::pool::{Message, Pool};
@@ -104,6 +104,10 @@ impl World {
     }
 
     pub(crate) fn add_edge_with(&mut self, id: u64, limits: EdgeLimits) {
+        self.add_edge_with_timeouts(id, limits, EdgeTimeouts::default());
+    }
+
+    pub(crate) fn add_edge_with_timeouts(&mut self, id: u64, limits: EdgeLimits, timeouts: EdgeTimeouts) {
         let token = TokenEntry { tenant: TenantId(1), user: "tok".into(), digest: Digest::of(b"secret").0 };
         let config = EdgeConfig {
             cluster: CLUSTER,
@@ -118,7 +122,7 @@ impl World {
         let pool = Pool::new(&limits.pool_classes(16));
         let now = self.cluster.now;
         let mut node = Node::new();
-        node.set_edge(Edge::new(config, pool, [id as u8; 32], now));
+        node.set_edge(Edge::with_timeouts(config, timeouts, pool, [id as u8; 32], now));
         let (sent, said, closed, unread) = (Vec::new(), Vec::new(), Vec::new(), BTreeMap::new());
         let side = Side { now, sent, said, closed, unread, around_turn: |_| {} };
         self.edges.push((Address::Edge(EdgeId(id)), node, side));

@@ -12,12 +12,9 @@ use crate::pool::{Message, Pool};
 use crate::types::{Address, EdgeId, Instant};
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::frame::{Command, Frame};
-use core::time::Duration;
 
 /// Frames that the feed remembers.
 pub(in crate::vsr) const RING: usize = 48;
-/// A following that is not renewed lapses after this.
-const FOLLOW_LEASE: Duration = Duration::from_secs(5);
 /// Followers of one replica.
 pub(in crate::vsr) const FOLLOWERS: usize = 64;
 
@@ -111,7 +108,9 @@ impl<M: Machine> Replica<M> {
     /// An op was executed: its events go to all followers.
     pub(in crate::vsr) fn publish(&mut self, op: u64, effects: &mut Effects) {
         let now = self.now.mono;
-        self.feed.followers.retain(|follower| now.since(follower.heard) < FOLLOW_LEASE);
+        self.feed
+            .followers
+            .retain(|follower| now.since(follower.heard) < self.protocol_timeouts.follow_lease);
         let max = self.config.layout.entry_max();
         let erasures = self.machine.forest().erasures_seen();
         if self.feed.erasures != erasures {

@@ -23,8 +23,6 @@ use crate::wire::frame::{Command, Frame, NUMBER_MAX};
 /// In the flags of what an edge asks: a backup is to pass it on to its primary. In those of a pong_client: so it came to
 /// the primary whose answer this is.
 pub(crate) const PASSED_ON: u16 = 4;
-/// An edge is answered for so long after its last request: what is unanswered it sends again long before.
-const SERVED: Duration = Duration::from_secs(2);
 
 /// The edges whose requests this backup passes on, and when the last one came.
 #[derive(Debug, Default)]
@@ -36,8 +34,8 @@ impl Relay {
     }
 
     /// Of more edges than there are sessions, the one that has sent nothing for longest is forgotten: it sends again.
-    fn serve(&mut self, edge: EdgeId, now: Instant, most: usize) {
-        self.0.retain(|(other, sent)| *other != edge && now.since(*sent) < SERVED);
+    fn serve(&mut self, edge: EdgeId, now: Instant, lease: Duration, most: usize) {
+        self.0.retain(|(other, sent)| *other != edge && now.since(*sent) < lease);
         if self.0.len() >= most {
             self.0.remove(0);
         }
@@ -48,7 +46,8 @@ impl Relay {
 impl<M: Machine> Replica<M> {
     /// Whether an edge hears from us what became of its requests.
     pub(in crate::vsr) fn answers(&self, client: u64) -> bool {
-        let asks = |(edge, at): &(EdgeId, Instant)| edge.0 == client && self.now.mono.since(*at) < SERVED;
+        let lease = self.protocol_timeouts.relay_lease;
+        let asks = |(edge, at): &(EdgeId, Instant)| edge.0 == client && self.now.mono.since(*at) < lease;
         self.is_primary() || self.edges.relay.0.iter().any(asks)
     }
 
@@ -61,7 +60,8 @@ impl<M: Machine> Replica<M> {
             return false;
         }
         if frame.header.command() == Command::Request {
-            self.edges.relay.serve(edge, self.now.mono, usize::from(self.config.sessions));
+            let lease = self.protocol_timeouts.relay_lease;
+            self.edges.relay.serve(edge, self.now.mono, lease, usize::from(self.config.sessions));
             if self.answers_itself(edge, frame, effects) {
                 return true;
             }

@@ -53,7 +53,7 @@ use crate::vsr::checkpoint::superblock_writer::Writer;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::log::journal::{Journal, SlotState, Traces};
-use crate::vsr::replica::{Replica, Start, Status, Timer};
+use crate::vsr::replica::{ProtocolTimeouts, Replica, Start, Status, Timer};
 use crate::wire::entry::{Digest, EntryHeader};
 
 /// Reads at a time.
@@ -270,6 +270,19 @@ impl<M: Machine> Replica<M> {
         now: Now,
         effects: &mut Effects,
     ) -> Result<Self, OpenError> {
+        Self::open_with(superblock_zone, machine, pool, start, ProtocolTimeouts::default(), now, effects)
+    }
+
+    /// Like [`Self::open`], with the given protocol timeouts in place of the defaults.
+    pub fn open_with(
+        superblock_zone: &[u8],
+        machine: M,
+        pool: Pool,
+        start: Start,
+        protocol_timeouts: ProtocolTimeouts,
+        now: Now,
+        effects: &mut Effects,
+    ) -> Result<Self, OpenError> {
         let superblock = Superblock::open(superblock_zone)?;
         let Releases { oldest, newest, .. } = start.binary;
         // Its state is of the checkpoint's release, and the newest entry that it names may be of a later one.
@@ -296,7 +309,7 @@ impl<M: Machine> Replica<M> {
         let slots = config.layout.wal_slots as usize;
         let first_pair = superblock.weaker_pair(superblock_zone);
         let superblock = Writer::new(superblock, first_pair);
-        let mut replica = Self::new(superblock, machine, pool, start);
+        let mut replica = Self::new(superblock, machine, pool, start, protocol_timeouts);
         replica.now = now;
         let durable = replica.superblock.durable();
         let checkpoint = durable.checkpoint.checkpoint().filter(|_| !durable.transferring);

@@ -16,8 +16,6 @@
 //! disk may be an older state of one that had this vote already. Questions are the pings of a replica that recalls, and
 //! answers their pongs. Why so, and what is not caught: `docs/decisions/0014-copies.md`.
 
-use core::time::Duration;
-
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::Message;
@@ -36,9 +34,6 @@ use crate::wire::frame::{Command, Frame, FrameHeader, NUMBER_MAX};
 pub(in crate::vsr) const RECALLS: u16 = 16;
 /// In the same: its sender is normal in its view, and bound by what it says.
 const NORMAL: u16 = 1;
-
-/// As many as make a quorum may never answer: of five, two are away and the link to a third is cut. After so long one has to do.
-const ANYBODY_AFTER: Duration = Duration::from_millis(300);
 
 stages! {
     /// Whose answers a replica that starts waits for.
@@ -217,13 +212,14 @@ impl<M: Machine> Replica<M> {
     /// Somebody does not answer: fewer have to do, and they are asked once more.
     pub(in crate::vsr) fn on_recall_timer(&mut self, effects: &mut Effects) {
         let Some(question) = &mut self.recall.question else { return };
-        let waited = self.now.mono.since(question.since);
+        // A quorum may never answer: of five replicas, two may be down and the link to a third cut.
+        let is_overdue = self.now.mono.since(question.since) >= self.protocol_timeouts.rollback_check;
         match question.stage {
             Stage::Everybody => question.stage.enter(Stage::Quorum),
-            Stage::Quorum if waited >= ANYBODY_AFTER => question.stage.enter(Stage::Anybody),
+            Stage::Quorum if is_overdue => question.stage.enter(Stage::Anybody),
             Stage::Quorum | Stage::Anybody | Stage::Refused => {}
         }
-        let again = if waited < ANYBODY_AFTER { self.timeouts.heartbeat } else { self.timeouts.ping };
+        let again = if is_overdue { self.timeouts.ping } else { self.timeouts.heartbeat };
         self.timers.set(Timer::Recall, self.in_a(again));
         self.ask_for_recall(effects);
         self.perhaps_end_recall(effects);

@@ -12,8 +12,6 @@
 //! primary: refused, or not done in time: goes on as before
 //! ```
 
-use core::time::Duration;
-
 use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects};
 use crate::machine::Machine;
@@ -22,8 +20,6 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Timer};
 use crate::wire::frame::{Command, Frame};
 
-/// A hand-over that takes longer is given up.
-const PATIENCE: Duration = Duration::from_millis(100);
 /// In the flags of a hand_over: the target declines. In those of a start_view_change: it was asked to lead.
 const REFUSED: u16 = 1;
 pub(in crate::vsr) const PLANNED: u16 = 1;
@@ -89,8 +85,9 @@ impl<M: Machine> Replica<M> {
         }
         let leads = |view: &u64| self.primary_of(*view) == target;
         let view = (self.view + 1..).find(leads).expect("every voter leads some view");
-        self.hand_over = Some(HandOver { target, view, until: self.in_a(PATIENCE), told: false });
-        self.timers.set(Timer::HandOver, self.in_a(PATIENCE));
+        let until = self.in_a(self.protocol_timeouts.leader_transfer);
+        self.hand_over = Some(HandOver { target, view, until, told: false });
+        self.timers.set(Timer::HandOver, until);
         self.hand_overs.begun += 1;
         self.hand_over_turn(effects);
         Ok(())

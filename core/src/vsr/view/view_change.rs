@@ -66,12 +66,6 @@ struct Vote {
     at: Instant,
 }
 
-/// A vote that is older was withdrawn: its replica hears its primary again.
-const VOTE_LASTS: Duration = Duration::from_secs(1);
-
-/// However many views came to nothing: whoever waits asks again after so long, and some jitter.
-const PATIENCE_MAX: Duration = Duration::from_millis(3_200);
-
 stages! {
     /// How far this replica is on its way into its view. It may ask for another one (`asked`) in any of them.
     pub(in crate::vsr) enum Stage {
@@ -281,7 +275,8 @@ impl<M: Machine> Replica<M> {
         let quorum = usize::from(self.members.quorums().view_change);
         let now = self.now.mono;
         let counts = |(id, vote): &(ReplicaId, &Vote)| {
-            vote.view >= asked && (*id == self.me || now.since(vote.at) < VOTE_LASTS)
+            vote.view >= asked
+                && (*id == self.me || now.since(vote.at) < self.protocol_timeouts.vote_lifetime)
         };
         let reached = self.view_change.votes.iter().filter(counts).count() >= quorum;
         if asked > self.view && reached {
@@ -340,7 +335,8 @@ impl<M: Machine> Replica<M> {
         }
         let futile = self.view_change.rounds.saturating_sub(1);
         let patience = self.view_change_patience();
-        let longer = (patience * (1 << futile.min(4))).min(patience.max(PATIENCE_MAX));
+        let longer = (patience * (1 << futile.min(4)))
+            .min(patience.max(self.protocol_timeouts.view_change_backoff_max));
         let patience = self.jittered(longer);
         self.timers.set(Timer::ViewChange, self.in_a(patience));
     }

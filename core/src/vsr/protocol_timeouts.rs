@@ -1,0 +1,39 @@
+//! The timeouts of individual replication protocols.
+
+use core::time::Duration;
+
+/// A replica's network-dependent timeouts other than those of failure detection, which are in
+/// [`Timeouts`](super::replica::Timeouts). The defaults suit a local network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProtocolTimeouts {
+    /// Time after which a primary abandons a leader transfer. It prepares no new entries until then. A
+    /// transfer takes about three round trips.
+    pub leader_transfer: Duration,
+    /// How long a restarted replica waits for a quorum of peers to check its data file for rollback. After
+    /// that, the answer of one peer is enough.
+    pub rollback_check: Duration,
+    /// How long a peer's vote for a view change counts. A peer that still wants the view change repeats its
+    /// vote.
+    pub vote_lifetime: Duration,
+    /// Upper limit, before jitter, of the view change timeout, which doubles after each failed view change.
+    /// It never shortens the first timeout.
+    pub view_change_backoff_max: Duration,
+    /// Time after which a replica stops sending its feed to an edge that has not renewed the subscription.
+    pub follow_lease: Duration,
+    /// How long a backup keeps sending replies to an edge after relaying its last request.
+    pub relay_lease: Duration,
+}
+
+impl Default for ProtocolTimeouts {
+    fn default() -> Self {
+        Self {
+            leader_transfer: Duration::from_millis(100),
+            rollback_check: Duration::from_millis(300),
+            vote_lifetime: Duration::from_secs(1),
+            view_change_backoff_max: Duration::from_millis(3_200),
+            follow_lease: Duration::from_secs(5),
+            relay_lease: Duration::from_secs(2),
+        }
+    }
+}
