@@ -89,11 +89,11 @@ impl Feed {
 
     pub(super) fn on_committed(&mut self, frame: &Frame, now: Instant) -> Step {
         let header = &frame.header;
-        if header.nonce.get() != self.nonce {
+        if header.follow_id() != self.nonce {
             return Step::Old;
         }
         (self.heard, self.owed) = (now, None);
-        let (last, first, part) = (header.op.get(), header.a.get(), header.b.get());
+        let (last, first, part) = (header.op.get(), header.first_op(), header.part());
         let flags = header.flags.get();
         if flags & RESET != 0 {
             if last <= self.cursor {

@@ -465,10 +465,10 @@ impl Edge {
         let header = &pong.header;
         let is_its_own = header.flags.get() & (PASSED_ON | 1) == 1;
         if let Address::Replica { replica, .. } = from
-            && let Ok(asked) = u64::try_from(header.nonce.get())
+            && let Some(asked) = header.ping_time()
             && is_its_own
         {
-            self.feed.on_pong(replica, header.commit.get(), Instant(asked), self.now.mono);
+            self.feed.on_pong(replica, header.commit.get(), asked, self.now.mono);
         }
     }
 
@@ -476,10 +476,9 @@ impl Edge {
     fn counts(&mut self, from: Address, frame: &Frame) -> bool {
         let (header, now, session) = (&frame.header, self.now.mono, &self.session);
         let keeps = |other| session.replicas.iter().any(|replica| session.address(*replica) == other);
-        // The nonce of a ping is when it was sent.
-        let asked = u64::try_from(header.nonce.get()).map_or(Instant(0), Instant);
+        let asked = || header.ping_time().unwrap_or_default();
         self.windows.hear(from, header, now, keeps)
-            || (header.command() == Command::PongClient && self.windows.answers(from, header, asked, now))
+            || (header.command() == Command::PongClient && self.windows.answers(from, header, asked(), now))
     }
 
     /// The shard has no room for this edge: its clients are served by others.
@@ -545,7 +544,7 @@ impl Edge {
     fn say_follow(&self, effects: &mut EdgeEffects) {
         let mut frame = self.session.frame(Command::Follow);
         frame.header.op = self.feed.wanted().into();
-        frame.header.nonce = self.feed.nonce.into();
+        frame.header.set_follow_id(self.feed.nonce);
         effects.push(EdgeEffect::Send { to: self.session.address(self.feed.replica), frame });
     }
 

@@ -171,7 +171,7 @@ impl Edge {
 
     fn question(&self, read: &Read) -> EdgeEffect {
         let mut frame = self.session.frame(Command::Query);
-        frame.header.nonce = read.nonce.into();
+        frame.header.set_question_id(read.nonce);
         frame.header.op = read.floor.into();
         frame.header.flags = if read.linearizable { LINEARIZABLE } else { 0 }.into();
         frame.payload = Some(read.query.clone());
@@ -251,7 +251,7 @@ impl Edge {
     }
 
     pub(super) fn on_answer(&mut self, frame: &Frame, effects: &mut EdgeEffects) {
-        let nonce = frame.header.nonce.get();
+        let nonce = frame.header.question_id();
         let now = self.now.mono;
         let Some(at) = self.reads.list.iter().position(|read| read.nonce == nonce) else {
             self.stats.ignored += 1;

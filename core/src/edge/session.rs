@@ -366,12 +366,12 @@ impl Session {
     ) {
         let view = frame.header.view.get();
         let normal = frame.header.flags.get() & 1 == 1;
-        let Ok(primary) = u16::try_from(frame.header.a.get()) else { return };
-        if !normal || view < self.view || !self.replicas.contains(&ReplicaId(primary)) {
+        let Some(primary) = frame.header.primary() else { return };
+        if !normal || view < self.view || !self.replicas.contains(&primary) {
             return;
         }
-        let other = self.primary != ReplicaId(primary);
-        (self.view, self.primary) = (view, ReplicaId(primary));
+        let other = self.primary != primary;
+        (self.view, self.primary) = (view, primary);
         if other {
             // Perhaps there is a way to this one, and it has not owed an answer for long.
             (self.relay, self.search, self.full) = (None, None, None);
@@ -394,7 +394,7 @@ impl Session {
     /// Who brings an answer of the primary: itself, or a backup that passed our question on.
     fn answered_by(&self, pong: &Frame, now: Instant) -> Option<ReplicaId> {
         let Some(Address::Replica { replica, .. }) = pong.header.from() else { return None };
-        let asked = u64::try_from(pong.header.nonce.get()).ok().map(Instant);
+        let asked = pong.header.ping_time();
         let is_new = asked.is_some_and(|asked| now.since(asked) < self.timeouts.answer_lifetime);
         let counts = if replica == self.primary {
             // Who begins to lead says so unasked. That it is heard does not mean that it hears us.
@@ -435,7 +435,7 @@ impl Session {
     /// A reply counts when it answers the oldest request of this session, by number and by digest (H46).
     pub(super) fn on_reply(&mut self, frame: &Frame, now: Instant) -> Answered {
         let header = &frame.header;
-        let (number, session) = (header.a.get(), header.b.get());
+        let (number, session) = (header.request_number(), header.session());
         if number == 0 {
             // What was numbered in the session before must not meet what is numbered anew.
             if self.session != 0 || self.registered_at.is_none() || session <= self.lost {
@@ -448,7 +448,7 @@ impl Session {
             return Answered::Registered { refused: self.learn_sizes(frame.body()) };
         }
         let oldest = self.sent.front().is_some_and(|request| {
-            session == self.session && request.number == number && request.digest == header.nonce.get()
+            session == self.session && request.number == number && request.digest == header.request_digest()
         });
         if !oldest {
             return Answered::Nothing;
@@ -513,7 +513,7 @@ impl Session {
     ///
     /// True: there is no room for a new one, which is asked for again later.
     pub(super) fn on_eviction(&mut self, frame: &Frame, now: Instant) -> bool {
-        let session = frame.header.a.get();
+        let session = frame.header.session();
         if session != self.session || frame.header.view.get() < self.view {
             return false;
         }
@@ -591,8 +591,8 @@ impl Session {
         let is_cut_off = self.relay.is_some() || self.search.as_ref().is_some_and(is_late);
         for replica in self.replicas.iter().copied() {
             let mut frame = self.frame(Command::PingClient);
-            frame.header.a = self.session.into();
-            frame.header.nonce = u128::from(now.0).into();
+            frame.header.set_session(self.session);
+            frame.header.set_ping_time(now);
             frame.header.flags = if is_cut_off { PASSED_ON } else { 0 }.into();
             effects.push(EdgeEffect::Send { to: self.address(replica), frame });
         }
@@ -643,7 +643,8 @@ mod tests {
             session.on_deadline(now, &pool, &mut effects);
             let (mut registered, mut evicted) =
                 (session.frame(Command::Reply), session.frame(Command::Eviction));
-            (registered.header.b, evicted.header.a) = (op.into(), op.into());
+            registered.header.set_session(op);
+            evicted.header.set_session(op);
             assert!(matches!(session.on_reply(&registered, now), Answered::Registered { .. }));
             session.turn_ended(now, &pool, &mut effects);
             session.on_eviction(&evicted, now);

@@ -103,7 +103,7 @@ pub struct FrameHeader {
     /// this header; zero without payload.
     pub payload_digest: Digest,
     pub cluster: U128,
-    /// Ties an answer to its question (request_start_view, ping, query, request digest in a reply).
+    /// By command, mostly to tie an answer to its question; [`super::fields`] has the accessors.
     pub nonce: U128,
     /// One process start of the sender.
     pub incarnation: U64,
@@ -114,9 +114,9 @@ pub struct FrameHeader {
     pub op: U64,
     /// The sender's commit number.
     pub commit: U64,
-    /// By command.
+    /// By command; [`super::fields`] has the accessors.
     pub a: U64,
-    /// By command.
+    /// By command; [`super::fields`] has the accessors.
     pub b: U64,
     /// Header and payload, in bytes.
     pub size: U32,

@@ -26,7 +26,7 @@ impl Stranger {
     pub(super) fn hear(&mut self, to: Address, command: Command, bytes: &Bytes) {
         let header = FrameHeader::read_from_prefix(bytes).ok().filter(|_| to == Address::Edge(ID));
         if let (Some((header, _)), Command::Reply) = (header, command) {
-            self.session = self.session.max(header.b.get());
+            self.session = self.session.max(header.session());
         }
     }
 }

@@ -236,7 +236,11 @@ impl Drill {
         let Some(refrain) = &mut self.refrain else { return };
         let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(refrain.to));
         // What names its object means the same at any time.
-        let names = FrameHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| header.a.get() != 0);
+        let names = FrameHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| match command {
+            Command::RequestPrepare => header.entry_digest() != 0,
+            Command::HandOver => header.transfer_head() != 0,
+            _ => true,
+        });
         if names && is_to && (from, command) == (refrain.from, refrain.command) {
             refrain.said = Some(bytes.clone());
         }

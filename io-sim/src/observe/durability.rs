@@ -217,7 +217,7 @@ impl World<'_> {
         let log_view = match command {
             // Who says these is normal in the view.
             Command::PrepareOk | Command::Commit | Command::StartView => view,
-            Command::DoViewChange => header.a.get(),
+            Command::DoViewChange => header.log_view(),
             _ => 0,
         };
         let read = Read::new();
@@ -285,7 +285,7 @@ impl World<'_> {
     fn denied(&self, place: Place, header: &FrameHeader, payload: &[u8], read: &Read) -> Option<u64> {
         let (log_view, acknowledged) = self.evidence.bound[place];
         let head = header.op.get();
-        if log_view != header.a.get() || self.lost.contains(&place) {
+        if log_view != header.log_view() || self.lost.contains(&place) {
             return None;
         }
         if self.superblock(place, read)?.checkpoint.header.view.get() > log_view {

@@ -488,7 +488,7 @@ impl<M: Machine> Replica<M> {
 
     fn send_block(&self, reference: &BlockRef, payload: Message, to: ReplicaId, effects: &mut Effects) {
         let mut frame = self.frame(Command::Block);
-        frame.header.a = reference.address.into();
+        frame.header.set_block_address(reference.address);
         frame.payload = Some(payload);
         self.send(to, frame, effects);
     }

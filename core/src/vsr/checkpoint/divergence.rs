@@ -86,14 +86,14 @@ impl<M: Machine> Replica<M> {
     fn checkpoint_frame(&self, state: State, flags: u16) -> Frame {
         let mut frame = self.frame(Command::Checkpoint);
         frame.header.op = state.op.into();
-        frame.header.nonce = state.root.into();
+        frame.header.set_root_digest(state.root);
         frame.header.flags = flags.into();
         frame
     }
 
     /// A peer has made a checkpoint.
     pub(in crate::vsr) fn on_checkpoint(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
-        let theirs = State { op: frame.header.op.get(), root: frame.header.nonce.get() };
+        let theirs = State { op: frame.header.op.get(), root: frame.header.root_digest() };
         self.comparison.theirs.set(from, theirs);
         let Some(ours) = self.comparison.against(theirs) else { return };
         if frame.header.flags.get() & ANSWER == 0 {

@@ -245,7 +245,8 @@ impl<M: Machine> Replica<M> {
             return self.on_gone(from, frame, effects);
         }
         // What a frame's payload is was checked: its digest is the block's.
-        let reference = BlockRef { address: frame.header.a.get(), digest: frame.header.payload_digest };
+        let reference =
+            BlockRef { address: frame.header.block_address(), digest: frame.header.payload_digest };
         let payload = frame.body();
         if self.take_peers_block(&reference, payload) {
             return;

@@ -130,11 +130,11 @@ impl<M: Machine> Replica<M> {
     fn committed_frame(&self, piece: &Piece, follower: &Follower) -> Effect {
         let mut frame = self.frame(Command::Committed);
         frame.header.op = piece.op.into();
-        frame.header.a = piece.op.into();
-        frame.header.b = piece.part.into();
+        frame.header.set_first_op(piece.op);
+        frame.header.set_part(piece.part);
         frame.header.commit = piece.op.into();
         frame.header.flags = if piece.last { 0 } else { PARTIAL }.into();
-        frame.header.nonce = follower.nonce.into();
+        frame.header.set_follow_id(follower.nonce);
         frame.payload = piece.events.clone();
         Effect::Send { to: Address::Edge(follower.edge), frame }
     }
@@ -143,7 +143,7 @@ impl<M: Machine> Replica<M> {
         if self.status == Status::Recovering || self.state_lost {
             return self.ignore(Ignored::NotNow);
         }
-        let (from, nonce, heard) = (frame.header.op.get(), frame.header.nonce.get(), self.now.mono);
+        let (from, nonce, heard) = (frame.header.op.get(), frame.header.follow_id(), self.now.mono);
         let known = |follower: &&mut Follower| follower.edge == edge && follower.nonce == nonce;
         if let Some(follower) = self.feed.followers.iter_mut().find(known) {
             // What it lacks is on its way, or it would follow anew.
@@ -165,7 +165,7 @@ impl<M: Machine> Replica<M> {
             let begins = Piece { op: commit, part: 0, last: true, events: None };
             let mut effect = self.committed_frame(&begins, &follower);
             if let Effect::Send { frame, .. } = &mut effect {
-                frame.header.a = (commit + 1).into();
+                frame.header.set_first_op(commit + 1);
                 frame.header.flags = RESET.into();
             }
             effects.push(effect);

@@ -43,9 +43,9 @@ impl<M: Machine> Replica<M> {
     ) {
         let mut frame = self.frame(Command::Reply);
         frame.header.op = op.into();
-        frame.header.a = number.into();
-        frame.header.b = session.into();
-        frame.header.nonce = digest.into();
+        frame.header.set_request_number(number);
+        frame.header.set_session(session);
+        frame.header.set_request_digest(digest);
         if !outcomes.is_empty() {
             // Without a buffer the reply is not sent now; the edge asks again.
             let Some(mut draft) = self.pool.draft(outcomes.len()) else { return };
@@ -73,7 +73,7 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) {
         let mut frame = self.frame(Command::Eviction);
-        frame.header.a = session.into();
+        frame.header.set_session(session);
         frame.header.flags = why.into();
         self.send_back(edge, asked, frame, effects);
     }
@@ -84,7 +84,7 @@ impl<M: Machine> Replica<M> {
             if let Some(heard) = self.edges.heard.iter_mut().find(|(client, _)| *client == edge.0) {
                 heard.1 = now;
             }
-            let session = frame.header.a.get();
+            let session = frame.header.session();
             let known = self.sessions.of_client(edge.0).is_some_and(|one| one.session == session);
             // Who answered it through a backup may have executed its registration before us.
             let is_decided = self.commit_min() >= self.view_start && self.admitted(edge.0).is_none();
@@ -115,13 +115,13 @@ impl<M: Machine> Replica<M> {
 
     pub(super) fn send_pong_client(&mut self, edge: EdgeId, to: &Frame, effects: &mut Effects) {
         let mut frame = self.frame(Command::PongClient);
-        frame.header.nonce = to.header.nonce;
+        frame.header.set_answer_to(&to.header);
         frame.header.op = self.journal.head.into();
         frame.header.commit = self.commit_min().into();
-        frame.header.a = u64::from(self.primary_of(self.view).0).into();
+        frame.header.set_primary(self.primary_of(self.view));
         frame.header.flags = self.said_to_edges().into();
         if self.is_primary() {
-            frame.header.b = self.sessions.of_client(edge.0).map_or(0, |session| session.session).into();
+            frame.header.set_session(self.sessions.of_client(edge.0).map_or(0, |session| session.session));
         }
         self.send_back(edge, Some(to), frame, effects);
     }

@@ -149,7 +149,8 @@ impl<M: Machine> Replica<M> {
             // What earlier views left is executed first; the edge asks again.
             return self.ignore(Ignored::NotNow);
         }
-        let again = |read: &Waiting| read.edge == edge && read.query.header.nonce == frame.header.nonce;
+        let id = frame.header.question_id();
+        let again = |read: &Waiting| read.edge == edge && read.query.header.question_id() == id;
         if self.reads.waiting.iter().any(again) {
             return self.ignore(Ignored::Duplicate);
         }
@@ -184,7 +185,7 @@ impl<M: Machine> Replica<M> {
     fn ask_round(&mut self, effects: &mut Effects) {
         self.reads.asked = Some(self.now.mono);
         let mut frame = self.position_frame(Command::Ping);
-        frame.header.nonce = self.round_nonce().into();
+        frame.header.set_probe(self.round_nonce());
         self.broadcast(&frame, effects);
     }
 
@@ -201,7 +202,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn confirm_round(&mut self, from: ReplicaId, frame: &Frame) {
         let normal = frame.header.flags.get() & 1 == 1;
         let ours = frame.header.view.get() == self.view && normal && self.is_primary();
-        if ours && frame.header.nonce.get() == self.round_nonce() {
+        if ours && frame.header.probe() == self.round_nonce() {
             self.reads.confirmed.set(from, self.reads.round);
         }
     }
@@ -230,7 +231,8 @@ impl<M: Machine> Replica<M> {
     }
 
     fn answer(&mut self, edge: EdgeId, query: &Frame, effects: &mut Effects) {
-        let again = |one: &WaitingQuery| one.edge == edge && one.query.header.nonce == query.header.nonce;
+        let id = query.header.question_id();
+        let again = |one: &WaitingQuery| one.edge == edge && one.query.header.question_id() == id;
         if self.queries.iter().any(again) {
             return self.ignore(Ignored::Duplicate);
         }
@@ -277,7 +279,7 @@ impl<M: Machine> Replica<M> {
             }
         }
         let mut answer = self.frame(Command::Answer);
-        answer.header.nonce = query.header.nonce;
+        answer.header.set_answer_to(&query.header);
         answer.header.op = self.commit_min().into();
         answer.header.commit = self.commit_min().into();
         answer.payload = Some(draft.seal());

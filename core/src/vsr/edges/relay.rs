@@ -71,7 +71,7 @@ impl<M: Machine> Replica<M> {
         // The floor of a read may be any number that a client made up, and a replica that says one is not listened to.
         passed.header.op = frame.header.op.get().min(NUMBER_MAX).into();
         passed.header.flags = (frame.header.flags.get() & !PASSED_ON).into();
-        passed.header.b = edge.0.into();
+        passed.header.set_relayed_edge(edge);
         self.send(self.primary_of(self.view), passed, effects);
         true
     }
@@ -94,7 +94,7 @@ impl<M: Machine> Replica<M> {
         if !self.is_primary() {
             return self.ignore(Ignored::NotNow);
         }
-        self.on_edge_frame(EdgeId(frame.header.b.get()), frame, effects);
+        self.on_edge_frame(frame.header.relayed_edge(), frame, effects);
     }
 
     /// Answers an edge the way its question came.
@@ -108,7 +108,7 @@ impl<M: Machine> Replica<M> {
         let mut to = Address::Edge(edge);
         if let Some(relay @ Address::Replica { .. }) = asked.and_then(|asked| asked.header.from()) {
             to = relay;
-            answer.header.b = edge.0.into();
+            answer.header.set_relayed_edge(edge);
             if answer.header.command() == Command::PongClient {
                 answer.header.flags |= PASSED_ON;
             }
@@ -125,15 +125,15 @@ impl<M: Machine> Replica<M> {
         let mut passed = self.copied(frame);
         // Up to where the answer shows the log: that is for whoever gave it to say.
         passed.header.commit = frame.header.commit;
-        effects.push(Effect::Send { to: Address::Edge(EdgeId(frame.header.b.get())), frame: passed });
+        effects.push(Effect::Send { to: Address::Edge(frame.header.relayed_edge()), frame: passed });
     }
 
     /// What another one said, in a frame of ours.
     fn copied(&self, frame: &Frame) -> Frame {
         let mut copy = self.frame(frame.header.command());
         let (to, of) = (&mut copy.header, &frame.header);
-        (to.nonce, to.op, to.a, to.flags, to.payload_digest) =
-            (of.nonce, of.op, of.a, of.flags, of.payload_digest);
+        (to.op, to.flags, to.payload_digest) = (of.op, of.flags, of.payload_digest);
+        to.copy_relayed_fields(of);
         copy.payload = frame.payload.clone();
         copy
     }

@@ -85,8 +85,8 @@ impl<M: Machine> Replica<M> {
     fn stage_frame(&self, command: Command, nonce: u128) -> Frame {
         let mut frame = self.frame(command);
         frame.header.flags = (u16::from(self.superblock.durable().birth as u8) << STAGE_SHIFT).into();
-        frame.header.nonce = nonce.into();
-        frame.header.a = self.superblock.durable().beginning().into();
+        frame.header.set_probe(nonce);
+        frame.header.set_bootstrap_digest(self.superblock.durable().beginning());
         frame
     }
 
@@ -107,7 +107,7 @@ impl<M: Machine> Replica<M> {
             (true, Birth::Born) if self.members.is_voter(from) => self.hear_of_history(effects),
             (true, Birth::Born) => self.ignore(Ignored::NotNow),
             (false, _) if frame.header.command() == Command::Ping => {
-                self.send_pong(from, frame.header.nonce.get(), effects);
+                self.send_pong(from, frame.header.probe(), effects);
             }
             (false, _) => self.ignore(Ignored::NotNow),
             (true, _) => self.on_roll_call(from, said, frame, effects),
@@ -117,11 +117,11 @@ impl<M: Machine> Replica<M> {
 
     /// Another one that does not take part yet asks, or answers.
     fn on_roll_call(&mut self, from: ReplicaId, said: Birth, frame: &Frame, effects: &mut Effects) {
-        let nonce = frame.header.nonce.get();
+        let nonce = frame.header.probe();
         let own = self.superblock.durable();
         let is_ready = own.birth == Birth::Ready;
         // With other quorums two halves of the shard could go on, each for itself; of two logs one would win.
-        if frame.header.a.get() != own.beginning() {
+        if frame.header.bootstrap_digest() != own.beginning() {
             return effects.push(Effect::Stop(Fatal::BegunOtherwise));
         }
         let Some(roll) = self.recovery.as_mut().and_then(|recovery| recovery.roll_call.as_mut()) else {

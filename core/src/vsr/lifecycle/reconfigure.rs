@@ -101,10 +101,9 @@ impl<M: Machine> Replica<M> {
             let Ok(change) = Change::decode(frame.body()) else { return self.ignore(Ignored::Malformed) };
             self.request_change(frame.header.op.get(), &change)
         };
-        let error = result.err().map_or(0, ErrorCode::code);
         if let Some(mut answer) = self.members_frame(true) {
-            answer.header.nonce = frame.header.nonce;
-            answer.header.a = u64::from(error).into();
+            answer.header.set_answer_to(&frame.header);
+            answer.header.set_error(result.err());
             answer.header.flags = (u16::from(self.is_primary()) | u16::from(self.calls_roll()) << 1).into();
             effects.push(Effect::Send { to: Address::Edge(operator), frame: answer });
         }
@@ -395,11 +394,12 @@ impl<M: Machine> Replica<M> {
         if frame.payload.is_none() {
             return;
         }
+        let is_from_primary = frame.header.primary().is_some_and(|id| frame.header.sender == u64::from(id.0));
         match Members::decode(&mut Reader::new(frame.body())) {
             // Whoever joins waits for members that it is among.
             Ok(members) if self.members.is_unknown() && members.get(self.me).is_none() => {}
             // Nor does it believe who may be behind: it would be a standby by that, and have a vote by the next.
-            Ok(_) if self.members.is_unknown() && frame.header.b.get() != frame.header.sender.get() => {}
+            Ok(_) if self.members.is_unknown() && !is_from_primary => {}
             // It becomes a voter only once it has acknowledged the log: that was another disk.
             Ok(members) if self.members.is_unknown() && members.is_voter(self.me) => {
                 self.refuse_birth(effects);
@@ -460,7 +460,7 @@ impl<M: Machine> Replica<M> {
         draft.extend(&bytes).expect("measured");
         let mut frame = self.frame(Command::Members);
         frame.header.op = self.journal.head.into();
-        frame.header.b = u64::from(self.primary_of(self.view).0).into();
+        frame.header.set_primary(self.primary_of(self.view));
         frame.payload = Some(draft.seal());
         Some(frame)
     }

@@ -90,15 +90,15 @@ impl Said {
 
     /// What a frame says of its sender; none where that binds it to nothing.
     fn of(header: &FrameHeader) -> Option<Self> {
-        let (view, op, a, b) = (header.view.get(), header.op.get(), header.a.get(), header.b.get());
+        let (view, op) = (header.view.get(), header.op.get());
         let flags = header.flags.get();
         let (log, checkpoint) = match header.command() {
             Command::Ping | Command::Pong if flags & RECALLS != 0 => return None,
-            Command::Ping | Command::Pong if flags & NORMAL != 0 => ((view, op), a),
-            Command::Ping | Command::Pong => ((0, 0), a),
+            Command::Ping | Command::Pong if flags & NORMAL != 0 => ((view, op), header.checkpoint_op()),
+            Command::Ping | Command::Pong => ((0, 0), header.checkpoint_op()),
             Command::PrepareOk => ((view, op), 0),
-            Command::Commit => ((view, 0), a),
-            Command::DoViewChange => ((a, 0), b),
+            Command::Commit => ((view, 0), header.checkpoint_op()),
+            Command::DoViewChange => ((header.log_view(), 0), header.checkpoint_op()),
             _ => return None,
         };
         Some(Self { incarnation: header.incarnation.get(), view, log, checkpoint })

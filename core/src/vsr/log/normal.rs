@@ -24,6 +24,7 @@ use crate::wire::chat::OUTCOME;
 use crate::wire::entry::{
     Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, REQUEST_HEADER, RequestHeader, RequestKind,
 };
+use crate::wire::fields::BackupStorage;
 use crate::wire::frame::{Command, Frame};
 
 /// In the flags of a prepare: it answers a request_prepare.
@@ -492,10 +493,10 @@ impl<M: Machine> Replica<M> {
         self.acknowledged = through;
         let mut frame = self.frame(Command::PrepareOk);
         frame.header.op = through.into();
-        (frame.header.a, frame.header.b) = halves(&digest);
+        frame.header.set_entry_digest(digest.half());
         self.room_said = self.room();
-        let disk = self.superblock.durable().disk.map_or(0, DiskId::get);
-        frame.header.nonce = (u128::from(disk) << 64 | u128::from(self.room_said)).into();
+        let disk = self.superblock.durable().disk;
+        frame.header.set_backup_storage(BackupStorage { op_limit: self.room_said, disk });
         self.send(self.primary_of(self.view), frame, effects);
     }
 
@@ -506,14 +507,14 @@ impl<M: Machine> Replica<M> {
         }
         // The digest stands for the whole log below it (H08).
         let op = header.op.get();
-        let same = self.journal.digest(op).is_some_and(|digest| halves(&digest) == (header.a, header.b));
+        let same = self.journal.digest(op).is_some_and(|digest| digest.half() == header.entry_digest());
         if !same {
             return self.ignore(Ignored::Mismatch);
         }
         let now = self.now.mono;
         if let Some(acked) = self.acked.get_mut(from) {
-            (acked.room, acked.room_at) = (header.nonce.get() as u64, now);
-            acked.disk = DiskId::new((header.nonce.get() >> 64) as u64);
+            let BackupStorage { op_limit, disk } = header.backup_storage();
+            (acked.room, acked.room_at, acked.disk) = (op_limit, now, disk);
         }
         self.note_acked(from, op);
         self.count_quorum();
@@ -674,9 +675,9 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn say_heartbeat(&self, effects: &mut Effects) {
         let mut frame = self.frame(Command::Commit);
         frame.header.op = self.journal.head.into();
-        frame.header.a = self.superblock.durable().checkpoint.op().into();
+        frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
         let head = self.journal.digest(self.journal.head).unwrap_or_default();
-        frame.header.nonce = head.half().into();
+        frame.header.set_head_digest(head.half());
         self.broadcast(&frame, effects);
     }
 
@@ -725,15 +726,6 @@ impl<M: Machine> Replica<M> {
         }
         true
     }
-}
-
-/// The two halves of the first half of a digest, as frames carry them.
-pub(in crate::vsr) fn halves(
-    digest: &Digest,
-) -> (zerocopy::little_endian::U64, zerocopy::little_endian::U64) {
-    let half = digest.half();
-    let (low, high) = (half & u128::from(u64::MAX), half >> 64);
-    (u64::try_from(low).expect("masked").into(), u64::try_from(high).expect("shifted").into())
 }
 
 /// How many length-prefixed items there are: the reply needs room for an outcome of each.

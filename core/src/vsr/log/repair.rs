@@ -10,7 +10,6 @@ use rand_chacha::rand_core::Rng;
 use zerocopy::IntoBytes;
 
 use super::journal::{Slot, SlotState};
-use super::normal::halves;
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::Message;
@@ -180,7 +179,7 @@ impl<M: Machine> Replica<M> {
         let mut frame = self.frame(Command::RequestHeaders);
         let highest = self.journal.low - 1;
         frame.header.op = highest.into();
-        frame.header.a = first.into();
+        frame.header.set_lowest_wanted_op(first);
         self.repair.outstanding.push(highest);
         self.mark(Mark::HeadersAsked);
         let to = self.repair_peer();
@@ -226,7 +225,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn ask_for_entry(&mut self, op: u64, digest: &Digest, effects: &mut Effects) {
         let mut frame = self.frame(Command::RequestPrepare);
         frame.header.op = op.into();
-        (frame.header.a, frame.header.b) = halves(digest);
+        frame.header.set_entry_digest(digest.half());
         let to = self.repair_peer();
         self.send(to, frame, effects);
     }
@@ -282,7 +281,7 @@ impl<M: Machine> Replica<M> {
         frame: &Frame,
         effects: &mut Effects,
     ) {
-        let (highest, lowest) = (frame.header.op.get(), frame.header.a.get());
+        let (highest, lowest) = (frame.header.op.get(), frame.header.lowest_wanted_op());
         let Some(mut draft) = self.pool.draft(SUFFIX_MAX * ENTRY_HEADER) else {
             return self.ignore(Ignored::NoRoom);
         };
@@ -328,8 +327,8 @@ impl<M: Machine> Replica<M> {
     ) {
         let header = &frame.header;
         let op = header.op.get();
-        if header.a.get() != 0 || header.b.get() != 0 {
-            let same = self.journal.digest(op).is_some_and(|digest| halves(&digest) == (header.a, header.b));
+        if header.entry_digest() != 0 {
+            let same = self.journal.digest(op).is_some_and(|digest| digest.half() == header.entry_digest());
             if !same || !self.serve_entry(from, op, effects) {
                 self.send_pong(from, 0, effects);
             }
@@ -506,7 +505,7 @@ impl<M: Machine> Replica<M> {
     /// Says where we stand, and asks the same, and what time it is.
     pub(in crate::vsr) fn ping(&self, peer: ReplicaId, effects: &mut Effects) {
         let mut frame = self.position_frame(Command::Ping);
-        frame.header.nonce = self.time_question().into();
+        frame.header.set_probe(self.time_question());
         self.send(peer, frame, effects);
     }
 
@@ -514,8 +513,8 @@ impl<M: Machine> Replica<M> {
         let mut frame = self.frame(command);
         // It is remembered, and held against what our disk has at the next start: only what is durable is said.
         frame.header.op = self.durable_op.into();
-        frame.header.a = self.superblock.durable().checkpoint.op().into();
-        frame.header.b = self.journal.low.into();
+        frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
+        frame.header.set_lowest_linked_op(self.journal.low);
         let no_room = if self.has_no_room() { NO_ROOM } else { 0 };
         // Who recalls confirms nothing.
         let stands = if self.recalls() { RECALLS } else { u16::from(self.status == Status::Normal) };
@@ -525,14 +524,14 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn send_pong(&self, to: ReplicaId, nonce: u128, effects: &mut Effects) {
         let mut frame = self.position_frame(Command::Pong);
-        frame.header.nonce = nonce.into();
+        frame.header.set_probe(nonce);
         self.send(to, frame, effects);
     }
 
     /// Says where we stand, what time it is, and to whom it matters what was heard of it.
     pub(in crate::vsr) fn answer_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let mut pong = self.position_frame(Command::Pong);
-        pong.header.nonce = self.time_answer(frame.header.nonce.get()).into();
+        pong.header.set_probe(self.time_answer(frame.header.probe()));
         if self.is_to_be_told(from, &frame.header) {
             let Some(heard) = self.what_was_heard(from) else { return self.ignore(Ignored::NoRoom) };
             pong.payload = Some(heard);
@@ -566,15 +565,15 @@ impl<M: Machine> Replica<M> {
         let header = &frame.header;
         self.note_room(from, header);
         if let Some(acked) = self.acked.get_mut(from) {
-            acked.log = Some((header.b.get(), header.op.get()));
+            acked.log = Some((header.lowest_linked_op(), header.op.get()));
             acked.lag = self.commit_max.saturating_sub(header.op.get());
         }
-        self.yield_to_checkpoint(header.a.get(), effects);
+        self.yield_to_checkpoint(header.checkpoint_op(), effects);
         if header.flags.get() & 1 == 0 {
             return;
         }
         if let Some(acked) = self.acked.get_mut(from) {
-            acked.checkpoint = Some(header.a.get());
+            acked.checkpoint = Some(header.checkpoint_op());
         }
         if header.view.get() > self.view || (self.status != Status::Normal && header.view.get() == self.view)
         {
@@ -586,8 +585,8 @@ impl<M: Machine> Replica<M> {
         let missing = self.first_missing();
         // Nobody's log holds it any more; or whoever's does can't read it, and the state past it will do.
         let given_up = self.repair.has_given_up(missing);
-        let nowhere = header.b.get() > missing && !self.may_be_had(missing);
-        let lost = (nowhere || given_up) && header.a.get() >= missing;
+        let nowhere = header.lowest_linked_op() > missing && !self.may_be_had(missing);
+        let lost = (nowhere || given_up) && header.checkpoint_op() >= missing;
         if header.view.get() != self.view || !lost {
             return;
         }

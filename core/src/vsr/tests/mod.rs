@@ -41,7 +41,7 @@ use super::LINEARIZABLE;
 use super::checkpoint::superblock_writer::Writer;
 use super::diagnostics::marks::Mark;
 use super::disk_token::Waits;
-use super::log::normal::{OF_THE_VIEW, Pending, halves};
+use super::log::normal::{OF_THE_VIEW, Pending};
 use super::replica::{Ignored, Replica, ShardConfig, Start, Status, Timer, pool_classes};
 use crate::chat::{Chat, Limits};
 use crate::errors::ErrorCode;
@@ -355,7 +355,7 @@ fn serving() -> One {
 
 fn acknowledge(one: &mut One, from: ReplicaId, op: u64) {
     let mut ok = frame!(one, PrepareOk, op = op);
-    (ok.header.a, ok.header.b) = halves(&one.journal.digest(op).unwrap());
+    ok.header.set_entry_digest(one.journal.digest(op).unwrap().half());
     one.on_prepare_ok(from, &ok, &mut vec![]);
 }
 

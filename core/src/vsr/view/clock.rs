@@ -233,14 +233,14 @@ impl<M: Machine> Replica<M> {
     /// A pong: when its ping was sent, if it is an answer to one of ours of this incarnation.
     pub(in crate::vsr) fn note_answer(&mut self, from: ReplicaId, pong: &Frame) -> Option<Instant> {
         let asked = self.asked_at(pong)?;
-        let wall = u64::try_from(pong.header.nonce.get() >> 64).expect("64 bits");
+        let wall = u64::try_from(pong.header.probe() >> 64).expect("64 bits");
         self.clock.sample(from, wall, asked, self.now.mono);
         Some(asked)
     }
 
     /// The same without a look at the other's clock.
     pub(in crate::vsr) fn asked_at(&self, pong: &Frame) -> Option<Instant> {
-        let nonce = pong.header.nonce.get();
+        let nonce = pong.header.probe();
         let (wall, question) = (nonce >> 64, nonce & u128::from(u64::MAX));
         let question = u64::try_from(question).expect("masked");
         if nonce & OTHER != 0

@@ -106,12 +106,11 @@ impl<M: Machine> Replica<M> {
         frame: &Frame,
         effects: &mut Effects,
     ) {
-        let wanted = frame.header.a.get();
-        let target = wanted.checked_sub(1).map(|id| ReplicaId(u16::try_from(id).unwrap_or(u16::MAX)));
-        let error = self.hand_over(self.now, target, effects).err().map_or(0, ErrorCode::code);
+        let target = frame.header.transfer_target();
+        let error = self.hand_over(self.now, target, effects).err();
         let mut answer = self.frame(Command::HandOver);
-        answer.header.nonce = frame.header.nonce;
-        answer.header.a = u64::from(error).into();
+        answer.header.set_answer_to(&frame.header);
+        answer.header.set_error(error);
         effects.push(Effect::Send { to: Address::Edge(operator), frame: answer });
     }
 
@@ -121,8 +120,8 @@ impl<M: Machine> Replica<M> {
         if self.commit_min() == self.journal.head {
             let mut frame = self.frame(Command::HandOver);
             frame.header.op = hand_over.view.into();
-            frame.header.a = self.journal.head.into();
-            frame.header.nonce = self.executed_digest.half().into();
+            frame.header.set_transfer_head(self.journal.head);
+            frame.header.set_head_digest(self.executed_digest.half());
             self.send(hand_over.target, frame, effects);
             self.timers.set(Timer::HandOver, self.in_a(self.resend_after()).min(hand_over.until));
             self.hand_over = Some(HandOver { told: true, ..hand_over });
@@ -154,7 +153,7 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn on_hand_over(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let header = &frame.header;
-        let (view, head) = (header.op.get(), header.a.get());
+        let (view, head) = (header.op.get(), header.transfer_head());
         if !self.check_view(from, header.view.get(), effects) {
             return;
         }
@@ -174,7 +173,7 @@ impl<M: Machine> Replica<M> {
         }
         // It has executed all of its log, which is our log.
         self.commit_max = self.commit_max.max(header.commit.get());
-        if self.is_fit_to_lead(head, header.nonce.get()) {
+        if self.is_fit_to_lead(head, header.head_digest()) {
             self.mark(Mark::HandOverTaken);
             self.view_change.plan(view);
             self.ask_view_change(view, effects);

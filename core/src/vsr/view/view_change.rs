@@ -414,7 +414,7 @@ impl<M: Machine> Replica<M> {
         if self.view_change.sent.is_none() {
             let mine = self.my_log();
             let Some(mut frame) = self.suffix_frame(Command::DoViewChange, &mine) else { return };
-            frame.header.nonce = u128::from(mine.had).into();
+            frame.header.set_once_held_op(mine.had);
             self.view_change.sent = Some(frame);
         }
         self.view_change.stage.enter(Stage::Choosing);
@@ -476,8 +476,8 @@ impl<M: Machine> Replica<M> {
         }
         let mut frame = self.frame(command);
         frame.header.op = log.head().into();
-        frame.header.a = log.log_view.into();
-        frame.header.b = self.superblock.durable().checkpoint.op().into();
+        frame.header.set_log_view(log.log_view);
+        frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
         frame.header.commit = log.commit.into();
         frame.payload = Some(draft.seal());
         Some(frame)
@@ -504,7 +504,7 @@ impl<M: Machine> Replica<M> {
         let Some((present, nack, headers)) = decode_suffix(frame) else {
             return self.ignore(Ignored::Malformed);
         };
-        let (log_view, commit) = (frame.header.a.get(), frame.header.commit.get());
+        let (log_view, commit) = (frame.header.log_view(), frame.header.commit.get());
         if log_view >= view {
             return self.ignore(Ignored::Malformed);
         }
@@ -519,7 +519,7 @@ impl<M: Machine> Replica<M> {
         if self.view_change.has_voted(from) {
             return self.ignore(Ignored::Duplicate);
         }
-        let had = u64::try_from(frame.header.nonce.get()).unwrap_or(0);
+        let had = frame.header.once_held_op();
         let said = DoViewChange { log_view, commit, present, nack, headers, had };
         self.view_change.dvcs.set(from, Some(said));
         self.choose_log(effects);
@@ -672,7 +672,7 @@ impl<M: Machine> Replica<M> {
         };
         match to {
             Some((replica, nonce)) => {
-                frame.header.nonce = nonce.into();
+                frame.header.set_question_id(nonce);
                 self.send(replica, frame, effects);
             }
             None => self.broadcast(&frame, effects),
@@ -694,7 +694,7 @@ impl<M: Machine> Replica<M> {
             }
             return self.ignore(Ignored::OldView);
         }
-        let asked = self.view_change.nonce != 0 && frame.header.nonce.get() == self.view_change.nonce;
+        let asked = self.view_change.nonce != 0 && frame.header.question_id() == self.view_change.nonce;
         let wanted = match self.status {
             Status::Recovering => false,
             // Only an answer is recent enough to say where the log ends.
@@ -755,7 +755,7 @@ impl<M: Machine> Replica<M> {
             self.view_change.nonce = u128::from(self.random.next_u64()) + 1;
         }
         let mut frame = self.frame(Command::RequestStartView);
-        frame.header.nonce = self.view_change.nonce.into();
+        frame.header.set_question_id(self.view_change.nonce);
         frame.header.op = view.into();
         self.view_change.questions = self.view_change.questions.wrapping_add(1);
         // Every other time somebody else of the view: the way from its primary to us may be cut.
@@ -786,6 +786,6 @@ impl<M: Machine> Replica<M> {
         if self.status != Status::Normal || frame.header.op.get() > self.view {
             return self.ignore(Ignored::NotNow);
         }
-        self.start_view_for(Some((from, frame.header.nonce.get())), effects);
+        self.start_view_for(Some((from, frame.header.question_id())), effects);
     }
 }

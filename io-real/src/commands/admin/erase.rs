@@ -288,7 +288,7 @@ impl Operator {
         let edge = EdgeId(u64::from_le_bytes(entropy()) | 1);
         let mut session = Session { edge, stream, pool, primary, session: 0, next: 0 };
         let reply = self.request(&mut session, RequestKind::Register, &[])?;
-        (session.session, session.next) = (reply.header.b.get(), reply.header.a.get() + 1);
+        (session.session, session.next) = (reply.header.session(), reply.header.request_number() + 1);
         Ok(session)
     }
 
@@ -327,7 +327,7 @@ impl Operator {
         let mut frame =
             Frame { header: FrameHeader::new(command, self.cluster, SHARD), payload: Some(draft.seal()) };
         self.asked += 1;
-        frame.header.nonce = u128::from(self.asked).into();
+        frame.header.set_question_id(u128::from(self.asked));
         if command == Command::Query {
             frame.header.flags = LINEARIZABLE.into();
         }
@@ -345,15 +345,16 @@ impl Operator {
             stream.read_exact(draft.bytes_mut()).map_err(|error| error.to_string())?;
             let payload = (header.payload_len() > 0).then(|| draft.seal());
             let frame = Frame::join(header, payload).map_err(|_| "a damaged frame")?;
-            let fits = match answer {
+            let fits = || match answer {
                 Command::Reply => {
-                    let registers = session.session == 0 && header.a.get() == 0;
-                    registers || (header.b.get() == session.session && header.a.get() == session.next)
+                    let registers = session.session == 0 && header.request_number() == 0;
+                    registers
+                        || (header.session() == session.session && header.request_number() == session.next)
                 }
-                _ => header.nonce.get() == u128::from(self.asked),
+                _ => header.question_id() == u128::from(self.asked),
             };
             match header.command() {
-                command if command == answer && fits => return Ok(frame),
+                command if command == answer && fits() => return Ok(frame),
                 Command::Eviction if frame.header.flags.get() == NO_ROOM => {
                     return Err(ErrorCode::TooManyEdges.to_string());
                 }

@@ -238,7 +238,7 @@ impl Operator {
         stream.set_read_timeout(Some(IO)).ok()?;
         stream.set_write_timeout(Some(IO)).ok()?;
         self.asked += 1;
-        frame.header.nonce = u128::from(self.asked).into();
+        frame.header.set_question_id(u128::from(self.asked));
         frame.seal(self.me, replica_address(at.id?), 1, self.asked);
         stream.write_all(frame.header.as_bytes()).ok()?;
         stream.write_all(frame.body()).ok()?;
@@ -252,7 +252,7 @@ impl Operator {
             stream.read_exact(draft.bytes_mut()).ok()?;
             let payload = (header.payload_len() > 0).then(|| draft.seal());
             let frame = Frame::join(header, payload).ok()?;
-            if frame.header.command() == wanted && frame.header.nonce.get() == u128::from(self.asked) {
+            if frame.header.command() == wanted && frame.header.question_id() == u128::from(self.asked) {
                 return Some(frame);
             }
         }
@@ -280,11 +280,11 @@ impl Answer {
             known,
             release,
             cleared,
-            primary: ReplicaId(u16::try_from(header.b.get()).ok()?),
+            primary: header.primary()?,
             is_primary: header.flags.get() & 1 == 1,
             view: header.view.get(),
             commit: header.commit.get(),
-            error: u32::try_from(header.a.get()).ok().and_then(ErrorCode::from_code),
+            error: header.error(),
         })
     }
 }

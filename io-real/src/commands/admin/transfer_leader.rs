@@ -112,10 +112,9 @@ impl Operator {
         let pool = Pool::new(&[Class { size: PAYLOAD_MAX, count: 2 }]);
         let mut frame =
             Frame { header: FrameHeader::new(Command::HandOver, self.cluster, SHARD), payload: None };
-        // Zero is whoever is best at it.
-        frame.header.a = target.map_or(0, |id| u64::from(id.0) + 1).into();
+        frame.header.set_transfer_target(target);
         let answer = self.converse(&at, frame, &pool, Command::HandOver)?;
-        let error = u32::try_from(answer.header.a.get()).ok().and_then(ErrorCode::from_code);
+        let error = answer.header.error();
         Some(error.map_or(Ok(()), Err))
     }
 
