@@ -1,7 +1,8 @@
 //! Opening a replica: what a crash left becomes a log again.
 //!
 //! Read the checkpoint, read the first sector of every slot, and the whole of those that hold something newer than the
-//! checkpoint, or nothing. What is older is only served to peers, and looked at then: so a start reads a part of a large
+//! checkpoint. Blank slots are read in full only where that can matter (`blank_slots`).
+//! What is older is only served to peers, and looked at then: so a start reads a part of a large
 //! log. That a slot seems never written is seen in both reads: a read that went astray (H29) shows where it came from by the
 //! address in every seal, but blank sectors have none, and a blank slot is what may be nacked. Flush (what was read may still have been on its way to the disk), make a new incarnation durable; then
 //! decide. There is no recovery protocol that could brick a cluster which lost power
@@ -25,6 +26,8 @@
 //! A witness is the superblock, or an entry that is surely of our log: each carries up to where the log was durable
 //! here when it was written (`docs/decisions/0006-witnesses.md`).
 
+mod blank_slots;
+
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -33,6 +36,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use rand_chacha::rand_core::Rng;
 
+use self::blank_slots::BlankSlots;
 use super::bootstrap::RollCall;
 use super::upgrade::{Releases, WrongRelease};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
@@ -73,6 +77,7 @@ pub(in crate::vsr) struct Recovery {
     found: Vec<SlotFound>,
     /// Slots of which the first sector does not say enough.
     whole: Vec<u32>,
+    blank: BlankSlots,
     /// What lies in each slot.
     traces: Vec<Traces>,
     /// All was read, and its shard has not begun yet, as far as it knows.
@@ -98,6 +103,8 @@ enum Stage {
     Slots,
     /// All of some.
     Wholes,
+    /// The first sector of blank ones, for the second time.
+    Blanks,
     Flush,
     Done,
 }
@@ -117,6 +124,7 @@ impl Recovery {
         match self.stage {
             Stage::Slots => self.found.len(),
             Stage::Wholes => self.whole.len(),
+            Stage::Blanks => self.blank.slots.len(),
             Stage::Flush => 1,
             Stage::Checkpoint | Stage::Done => 0,
         }
@@ -332,6 +340,7 @@ impl<M: Machine> Replica<M> {
             blocks,
             found,
             whole,
+            blank: BlankSlots::default(),
             traces,
             roll_call,
         }));
@@ -364,6 +373,7 @@ impl<M: Machine> Replica<M> {
             }
             let (slot, bytes) = match recovery.stage {
                 Stage::Slots => (number, SECTOR),
+                Stage::Blanks => (recovery.blank.slots[number as usize], SECTOR),
                 _ => {
                     let slot = recovery.whole[number as usize];
                     (slot, extent_of(&recovery.found[slot as usize]).unwrap_or(slot_bytes))
@@ -440,7 +450,7 @@ impl<M: Machine> Replica<M> {
             Waits::BlockRecovered { address } => {
                 self.take_recovered(&mut recovery, address, read.as_ref(), effects);
             }
-            Waits::SlotRecovered { slot } if recovery.stage == Stage::Slots => {
+            Waits::SlotRecovered { slot } if matches!(recovery.stage, Stage::Slots | Stage::Blanks) => {
                 let found = self.look_at(slot, read.as_deref(), slot::look_at_first);
                 if read.is_none() || self.is_of_interest(&found) {
                     recovery.whole.push(slot);
@@ -486,8 +496,15 @@ impl<M: Machine> Replica<M> {
                 self.load_own_checkpoint(recovery.opening.take());
                 Stage::Slots
             }
-            Stage::Slots => Stage::Wholes,
-            Stage::Wholes => Stage::Flush,
+            Stage::Slots => {
+                recovery.blank = BlankSlots::among(&recovery.found);
+                Stage::Wholes
+            }
+            Stage::Wholes => {
+                recovery.whole.clear();
+                recovery.after_slot_reads(self.superblock.durable())
+            }
+            Stage::Blanks => recovery.after_slot_reads(self.superblock.durable()),
             Stage::Flush => {
                 // Not before: of the copies that were read, the newest pair may have been in the page cache
                 // alone, and then the first write would go over the only pair that is durable.
@@ -552,12 +569,13 @@ impl<M: Machine> Replica<M> {
         Traces::seen(sectors, if sectors > whole { 0 } else { op })
     }
 
-    /// Whether all of a slot must be read whose first sector is this: an entry of the log that goes on, or maybe nothing.
+    /// Whether all of a slot must be read whose first sector is this: an entry of the log that goes on, or a torn write.
+    /// Blank slots are decided later, by [`Recovery::after_slot_reads`].
     fn is_of_interest(&self, first: &SlotFound) -> bool {
         match first {
             SlotFound::Entry { header, .. } => header.op.get() > self.commit_min(),
-            SlotFound::Blank | SlotFound::Torn { .. } => true,
-            SlotFound::Faulty(_) => false,
+            SlotFound::Torn { .. } => true,
+            SlotFound::Blank | SlotFound::Faulty(_) => false,
         }
     }
 

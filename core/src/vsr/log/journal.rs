@@ -51,6 +51,8 @@ pub(in crate::vsr) struct Traces {
     pub(in crate::vsr) writing_op: u64,
     /// Nobody has looked since the start: anything may be anywhere.
     unread: bool,
+    /// Recovery found the first sector blank, and nothing has been written since.
+    starts_blank: bool,
     /// The write in flight is no longer than its entry, and what may lie behind stays.
     leaves_rest: bool,
 }
@@ -59,6 +61,15 @@ impl Traces {
     /// Of a slot that was not looked at: anything may be anywhere.
     pub(in crate::vsr) fn unknown(sectors: u32) -> Self {
         Self { sectors, unread: true, ..Self::default() }
+    }
+
+    /// Of a slot whose first sector is blank and whose other sectors were not read.
+    pub(in crate::vsr) fn behind_blank_start(sectors: u32) -> Self {
+        Self { starts_blank: true, ..Self::unknown(sectors) }
+    }
+
+    pub(in crate::vsr) fn starts_blank(&self) -> bool {
+        self.starts_blank
     }
 
     /// Of one that was read as a whole.
@@ -79,6 +90,7 @@ impl Traces {
     pub(in crate::vsr) fn begin(&mut self, op: u64, sectors: usize, hurry: bool) -> usize {
         (self.writing, self.writing_op) = (sectors as u32, op);
         self.leaves_rest = self.unread && !hurry;
+        self.starts_blank = false;
         if self.leaves_rest { sectors } else { sectors.max(self.sectors as usize) }
     }
 

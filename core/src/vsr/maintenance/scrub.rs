@@ -68,7 +68,7 @@ pub(in crate::vsr) struct Scrub {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expected {
     Entry(Digest),
-    /// An entry that nobody needs any more, of which a start looked at the beginning alone.
+    /// An entry that nobody needs any more, or a blank slot, of which a start looked at the beginning alone.
     Anything,
 }
 
@@ -269,6 +269,7 @@ impl<M: Machine> Replica<M> {
             Expected::Entry(digest) => slot.durable != Some(digest),
             Expected::Anything => !slot.traces.is_unknown(),
         };
+        let starts_blank = slot.traces.starts_blank();
         if slot.writing.is_some() || overtaken {
             return self.mark(Mark::ScrubOvertaken);
         }
@@ -278,6 +279,11 @@ impl<M: Machine> Replica<M> {
             (SlotFound::Entry { header, .. }, Expected::Entry(digest)) => header.digest() == digest,
             // A whole entry says by the address in its seals that the read did not go astray.
             (SlotFound::Entry { .. }, Expected::Anything) => true,
+            // The read agrees with recovery's two reads of the first sector.
+            (SlotFound::Blank | SlotFound::Torn { .. }, Expected::Anything) if starts_blank => {
+                self.journal.at_mut(number).traces = self.traces_of(number, bytes, &found);
+                return;
+            }
             // Nobody needs it.
             (_, Expected::Anything) => return,
             _ => false,

@@ -12,6 +12,7 @@ macro_rules! frame {
     }};
 }
 
+mod blank_slots;
 mod blocks;
 mod capacity;
 mod checkpoints;

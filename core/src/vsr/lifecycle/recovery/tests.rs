@@ -254,3 +254,37 @@ fn h27_what_may_have_been_here_is_never_reported_as_absent_and_what_never_was_al
         }
     });
 }
+
+/// Whatever lies behind a blank first sector that recovery does not read past, the outcome is the same.
+#[test]
+fn h24_the_unread_part_of_a_blank_slot_changes_no_decision() {
+    let outcome = |reopened: &Reopened| {
+        let journal = &reopened.journal;
+        let states =
+            Vec::from_iter((BASE + 1..=journal.head).map(|op| journal.at(journal.slot_of(op)).state()));
+        (
+            reopened.is_certain(),
+            journal.head,
+            journal.low,
+            reopened.ours_through.min(journal.head + 1),
+            states,
+        )
+    };
+    let compared = core::cell::Cell::new(0);
+    for_every_start(|case, reopened| {
+        let is_skipped =
+            |op: &u64| case.holds(*op) == Holds::Blank && !reopened.depends_on_rest_of((op % SLOTS) as u32);
+        for op in OPS.filter(is_skipped) {
+            assert!(!case.may_be_acknowledged(op), "op {op} of {case:?}");
+            let torn = |view| SlotFound::Torn { op, view };
+            for hidden in [torn(LOG_VIEW), torn(LOG_VIEW + 1), SlotFound::Faulty(None)] {
+                let mut found = case.found();
+                found[(op % SLOTS) as usize] = hidden;
+                let informed = Reopened::decide(&case.superblock(), &found);
+                assert_eq!(outcome(&informed), outcome(reopened), "{hidden:?} at op {op} of {case:?}");
+                compared.set(compared.get() + 1);
+            }
+        }
+    });
+    assert!(compared.get() > 1_000, "{compared:?}");
+}
