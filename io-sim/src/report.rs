@@ -8,6 +8,7 @@ use tigerchat_core::wire::frame::Command;
 
 use crate::disk::DiskCounts;
 use crate::nemesis::crash_points::Struck;
+use crate::nemesis::link_attacks::Attack;
 use crate::observe::history::Final;
 use crate::world::cipher::Rotated;
 
@@ -42,31 +43,43 @@ impl Fate {
     ];
 }
 
-/// How often each fate met each command.
+/// How often each fate met each command, and how often the outsider tried each attack on a signed link.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FrameCounts([[u64; Fate::ALL.len()]; Command::ALL.len()]);
+pub struct FrameCounts {
+    fates: [[u64; Fate::ALL.len()]; Command::ALL.len()],
+    attacks: [u64; Attack::ALL.len()],
+}
 
 impl Default for FrameCounts {
     fn default() -> Self {
-        Self([[0; Fate::ALL.len()]; Command::ALL.len()])
+        Self { fates: [[0; Fate::ALL.len()]; Command::ALL.len()], attacks: [0; Attack::ALL.len()] }
     }
 }
 
 impl FrameCounts {
     pub fn count(&mut self, command: Command, fate: Fate) {
-        self.0[command as usize - 1][fate as usize] += 1;
+        self.fates[command as usize - 1][fate as usize] += 1;
+    }
+
+    pub fn count_attack(&mut self, attack: Attack) {
+        self.attacks[attack as usize] += 1;
+    }
+
+    #[must_use]
+    pub fn attacks(&self, attack: Attack) -> u64 {
+        self.attacks[attack as usize]
     }
 
     /// How often a fate met any frame.
     #[must_use]
     pub fn total(&self, fate: Fate) -> u64 {
-        self.0.iter().map(|of_one| of_one[fate as usize]).sum()
+        self.fates.iter().map(|of_one| of_one[fate as usize]).sum()
     }
 
     /// The counts of a command, in the order of [`Fate::ALL`].
     #[must_use]
     pub fn of(&self, command: Command) -> [u64; Fate::ALL.len()] {
-        self.0[command as usize - 1]
+        self.fates[command as usize - 1]
     }
 }
 

@@ -8,7 +8,7 @@ use crate::faults::Plan;
 use crate::observe::history::What;
 use crate::observe::trace::Tell;
 use crate::report::RunReport;
-use crate::world::World;
+use crate::world::{World, links};
 use crate::{Observer, Recipe};
 
 /// How long after the healing all outstanding work may take.
@@ -41,6 +41,9 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
     // A replayed ping of an edge that is gone renews its lease: the last of them must be through.
     let echo = drawn.frames.as_ref().map_or(Duration::ZERO, |frames| *frames.replay_after.end());
     let mut world = World::new(drawn, recipe.dice, observer);
+    if links::draw(&world.drawn, recipe.seed) {
+        world.sign_links(recipe.dice);
+    }
     world.only_troubles.clone_from(&recipe.troubles);
     if let Some(tell) = tell {
         world.show(tell);

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 
 use io_sim::faults::recipe::OFF;
+use io_sim::nemesis::link_attacks::Attack;
 use io_sim::observe::history::What;
 use io_sim::observe::trace::Sight;
 use io_sim::{Fate, Plan, Recipe, RunReport, run};
@@ -67,6 +68,22 @@ fn an_outsider_is_heard_and_changes_nothing() {
     let reports: Vec<RunReport> = (0..8).map(|seed| ran(&Plan::NETWORK, seed)).collect();
     assert!(reports.iter().map(|report| report.intrusions).sum::<u64>() > 100);
     assert!(reports.iter().all(|report| report.harm.is_none()));
+}
+
+#[test]
+fn h60_signed_links_reject_every_attack_and_carry_all_honest_frames() {
+    let has_attacker = |seed: &u64| {
+        let drawn = Plan::SWARM.draw(*seed);
+        drawn.hears_once && drawn.outsider.is_some_and(|every| every.as_millis() < 20)
+    };
+    let mut untried = Attack::ALL.to_vec();
+    for seed in (0..1_000).filter(has_attacker).take(8) {
+        let report = ran(&Plan::SWARM, seed);
+        assert_eq!(report.harm, None, "seed {seed}");
+        assert!(report.end.is_some(), "seed {seed} never became quiet");
+        untried.retain(|attack| report.frames.attacks(*attack) == 0);
+    }
+    assert_eq!(untried, []);
 }
 
 #[test]

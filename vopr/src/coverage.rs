@@ -6,6 +6,8 @@ use std::fmt;
 use serde::Serialize;
 use tigerchat_core::wire::frame::Command;
 
+use crate::attacks::Attacks;
+
 /// What may happen to a message, in the order of the table's columns.
 pub const FATES: [&str; 8] =
     ["sent", "dropped", "duplicated", "delayed", "replayed", "corrupted", "truncated", "overflowed"];
@@ -28,11 +30,14 @@ pub const SELDOM_SENT: &[(Command, usize)] = &[
 /// From so many seeds on, what never happened fails a swarm.
 pub const JUDGED_FROM: usize = 1_000;
 
-/// Message types by what happened to them.
+/// Message types by what happened to them, and the attacks on signed links.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Coverage {
     counts: BTreeMap<String, [u64; FATES.len()]>,
+    /// The JSON report has these under a key of their own.
+    #[serde(skip)]
+    pub(crate) attacks: Attacks,
 }
 
 impl Coverage {
@@ -47,6 +52,7 @@ impl Coverage {
 
     pub fn merge(&mut self, other: &Self) {
         other.counts.iter().for_each(|(message, fates)| self.add(message, *fates));
+        self.attacks.merge(&other.attacks);
     }
 
     /// After so many seeds: every fault that never met a message, and every message that was sent though it is listed
@@ -126,7 +132,7 @@ impl fmt::Display for Coverage {
             }
             writeln!(f)?;
         }
-        Ok(())
+        if self.attacks.is_empty() { Ok(()) } else { write!(f, "\n{}", self.attacks) }
     }
 }
 

@@ -8,6 +8,7 @@
 pub const BUILD: &str = env!("VOPR_BUILD");
 
 pub mod args;
+mod attacks;
 pub mod boundaries;
 pub mod checkers;
 pub mod coverage;

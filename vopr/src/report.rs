@@ -8,8 +8,9 @@ use serde::Serialize;
 
 use crate::BUILD;
 use crate::args::Args;
+use crate::attacks::Attacks;
 use crate::boundaries::Boundaries;
-use crate::coverage::Coverage;
+use crate::coverage::{self, Coverage};
 use crate::distribution::Distribution;
 use crate::marks::Reached;
 use crate::stats::{Floors, Stats, Work};
@@ -38,7 +39,7 @@ pub struct Report {
     pub boundaries: Boundaries,
     pub marks: Reached,
     pub stories: Stories,
-    /// What of these four tables was never met, or was against what is listed. A swarm of so many seeds fails by it.
+    /// What of these tables was never met, or was against what is listed. A swarm of so many seeds fails by it.
     pub missed: Vec<String>,
     /// From the first replica that leaves a view until the next view has a log, in virtual milliseconds.
     pub view_change_ms: Distribution,
@@ -114,7 +115,14 @@ impl Report {
 
     #[must_use]
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("a report holds nothing that JSON can't say")
+        #[derive(Serialize)]
+        struct Json<'a> {
+            #[serde(flatten)]
+            report: &'a Report,
+            attacks: &'a Attacks,
+        }
+        let json = Json { report: self, attacks: &self.coverage.attacks };
+        serde_json::to_string(&json).expect("a report holds nothing that JSON can't say")
     }
 }
 
@@ -122,6 +130,7 @@ impl Report {
 fn missed(harvest: &Harvest) -> Vec<String> {
     let seeds = harvest.runs.len();
     let mut missed = harvest.coverage.missing(seeds);
+    missed.extend(harvest.coverage.attacks.missing().filter(|_| seeds >= coverage::JUDGED_FROM));
     missed.extend(harvest.boundaries.missing(seeds));
     missed.extend(harvest.marks.missing(seeds));
     missed.extend(harvest.marks.rare(seeds));
@@ -245,7 +254,7 @@ mod tests {
     use tigerchat_core::wire::frame::Command;
 
     use super::*;
-    use crate::{coverage, marks};
+    use crate::marks;
 
     fn report(failing: &[u64], stats: Stats) -> Report {
         let args = Args::parse_from(["vopr", "--start", "4"]);
@@ -325,7 +334,11 @@ mod tests {
             Report::new(&args, &harvest, Floors::SWARM, Duration::from_secs(2))
         };
         assert!(swarm(1_000, |_| {}).passed());
-        let lacks: [(Change, &str); 3] = [
+        let lacks: [(Change, &str); 4] = [
+            (
+                |harvest| harvest.coverage.attacks = Attacks::default(),
+                "NEVER MET: the attack replay was never",
+            ),
             (|harvest| harvest.coverage = Coverage::default(), "NEVER MET: ping was never sent\n"),
             (|harvest| harvest.boundaries = Boundaries::default(), "NEVER MET: no crash before"),
             (|harvest| harvest.marks = Reached::default(), "NEVER MET: never reached: recovery: a slot"),
@@ -347,6 +360,7 @@ mod tests {
         for command in Command::ALL.into_iter().filter(|command| !never(command)) {
             harvest.coverage.add(&coverage::name_of(command), [1; coverage::FATES.len()]);
         }
+        harvest.coverage.attacks = Attacks::each_once();
         harvest.boundaries = Boundaries::new(
             io_sim::nemesis::crash_points::pairs().into_iter().map(|pair| (pair, 1)).collect(),
         );
@@ -366,5 +380,6 @@ mod tests {
         let json: serde_json::Value = serde_json::from_str(&report.to_json()).unwrap();
         assert_eq!(json["work"]["operations"]["median"], 600);
         assert_eq!(json["failed"], 0);
+        assert_eq!(json["attacks"], serde_json::json!({}));
     }
 }

@@ -16,6 +16,7 @@ use io_sim::{Plan, Recipe, RunReport, TENANT};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
+use crate::attacks::Attacks;
 use crate::boundaries::Boundaries;
 use crate::checkers::replication::service::Back;
 use crate::checkers::replication::storms::Effort;
@@ -220,6 +221,7 @@ fn blame(checker: &str, what: &str, again: &str) -> (String, String) {
 fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.stats = stats(attempt);
     result.coverage = coverage(&attempt.report);
+    result.coverage.attacks = Attacks::of_run(&attempt.report.frames);
     result.boundaries = Boundaries::new(attempt.report.struck.clone());
     result.marks = Reached::by_one(attempt.report.marks);
     result.stories = Stories::of_one(attempt.report.story);

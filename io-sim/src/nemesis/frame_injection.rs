@@ -1,8 +1,8 @@
 //! Somebody on the network who holds no key: it hears frames, and says others to anybody.
 //!
 //! The one law: **what an outsider says changes nothing**: the process that hears it wants nothing done and stands
-//! where it stood. As long as frames are not signed, an outsider who knows everything can still pretend to be a member
-//! towards the one whom a frame is for; the tricks here are those that are refused without signatures.
+//! where it stood. The tricks here are those that replicas and edges reject without signatures. In runs with signed links,
+//! the outsider attacks the links instead (`link_attacks`).
 //!
 //! Where replicas and edges hear each frame once, as they do outside, it also says a true one again to whom it was for: the
 //! same one for as long as there is trouble, or until it takes to another.
@@ -18,7 +18,9 @@ use zerocopy::FromBytes;
 use zerocopy::little_endian::{U32, U64, U128};
 
 use crate::nemesis::Trouble;
+use crate::nemesis::link_attacks::{Attack, Attacker};
 use crate::world::World;
+use crate::world::links::SignedFrame;
 use crate::world::network::Place;
 use crate::world::process::{Act, Bytes, Inbound, Role};
 use crate::world::random::{Ppm, Random};
@@ -82,12 +84,24 @@ const COVERED: std::ops::Range<usize> = 32..192;
 pub(crate) struct Outsider {
     heard: VecDeque<Overheard>,
     refrain: Option<Refrain>,
+    /// Present in runs with signed links.
+    pub(super) attacker: Option<Attacker>,
     pub(crate) intrusions: u64,
-    /// Something that a forged frame changed: an error.
+    /// Something that a forged frame changed, or a wrong verdict of a signed link: an error.
     pub(crate) harm: Option<String>,
 }
 
 impl Outsider {
+    pub(crate) fn attack_links(&mut self, seed: u64) {
+        self.attacker = Some(Attacker::new(seed));
+    }
+
+    pub(crate) fn record(&mut self, command: Command, sent: &SignedFrame) {
+        if let Some(attacker) = &mut self.attacker {
+            attacker.record(command, sent);
+        }
+    }
+
     pub(crate) fn hear(&mut self, from: Place, to: Place, bytes: &Bytes) {
         if self.heard.len() == REMEMBERED {
             self.heard.pop_front();
@@ -101,6 +115,11 @@ impl World<'_> {
     pub(crate) fn intrude(&mut self) {
         let Some(every) = self.drawn.outsider else { return };
         self.trouble_after(every, Trouble::Intrusion);
+        if let Some(mut attacker) = self.outsider.attacker.take() {
+            Attack::ALL.iter().for_each(|attack| self.attack_link(*attack, &mut attacker));
+            self.outsider.attacker = Some(attacker);
+            return;
+        }
         if self.outsider.heard.is_empty() {
             return;
         }
@@ -225,7 +244,7 @@ fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Rand
         (Trick::UnknownMember, _) if header.command() == Command::Members => return None,
         (Trick::OtherReceiver | Trick::Reflection | Trick::Again, _) => return Some(frame.clone()),
         (Trick::FlippedBit, _) => {
-            // Not in the place of the signature, which means nothing yet; nor in an entry, which has a digest of its own
+            // Not in the reserved bytes, which the digest does not cover; nor in an entry, which has a digest of its own
             // and is asked for again.
             let end = if header.command().carries_entry() { FRAME_HEADER } else { frame.len() };
             let covered = (0..COVERED.end).chain(FRAME_HEADER..end);

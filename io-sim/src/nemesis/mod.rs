@@ -8,6 +8,7 @@ pub(crate) mod disk_rollback;
 pub mod edge_partition;
 pub mod fault_atlas;
 pub(crate) mod frame_injection;
+pub mod link_attacks;
 pub(crate) mod partition;
 pub mod rare_branches;
 pub(crate) mod reformat;

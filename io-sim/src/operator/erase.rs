@@ -47,7 +47,7 @@ const BEGINS: &[u8] = b"{\"text\":\"user";
 pub(crate) struct Clearing {
     /// What he wants executed, until it is: an erasure with its command, or nothing, which moves the log on.
     wanted: Option<(Option<Erasure>, Vec<u8>)>,
-    errand: Errand,
+    pub(crate) errand: Errand,
     /// The op of his last erasure.
     erased: u64,
 }

@@ -13,6 +13,7 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
 use crate::nemesis::Trouble;
+use crate::world::links::Operator;
 use crate::world::network::Place;
 use crate::world::{CLUSTER, SHARD, World};
 
@@ -133,7 +134,8 @@ impl World<'_> {
         let mut frame = Frame { header, payload: Some(payload.seal()) };
         frame.header.op = u64::from(members.number).into();
         let to = Address::Replica { shard: SHARD, replica: id_of(primary) };
-        frame.seal(OPERATOR, to, 1, self.events);
+        let id = self.links.as_ref().map(|links| links.operator_id(Operator::Membership));
+        frame.seal(id.map_or(OPERATOR, Address::Edge), to, 1, self.events);
         let bytes = [frame.header.as_bytes(), frame.body()].concat();
         let beside = self.replicas() + self.random.index(self.edges());
         self.send(beside, to, Command::Reconfigure, bytes.into());

@@ -79,7 +79,7 @@ pub(crate) fn small_grid(limits: &Limits, layout: Layout, spare: u32) -> u32 {
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Keeper {
-    errand: Errand,
+    pub(crate) errand: Errand,
     random: Random,
     /// The change that he wants executed, until it is.
     wanted: Option<Vec<u8>>,

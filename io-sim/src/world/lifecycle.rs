@@ -29,6 +29,7 @@ impl World<'_> {
         let now = self.processes[place].skew.read(self.now);
         let seed: [u8; 32] = self.random.bytes();
         let edge = EdgeId(self.random.u64() | 1);
+        let edge = self.links.as_mut().and_then(|links| links.start(place)).unwrap_or(edge);
         self.processes[place].life += 1;
         let mut node = Node::new();
         let acts = match self.processes[place].role {

@@ -7,6 +7,7 @@ pub mod cipher;
 pub mod clock;
 pub mod connections;
 pub(crate) mod lifecycle;
+pub mod links;
 pub mod network;
 pub mod process;
 pub(crate) mod queue;
@@ -49,6 +50,7 @@ use crate::workload::users::Users;
 use crate::world::cipher::Ledger;
 use crate::world::clock::{Skew, wall};
 use crate::world::connections::{Connections, Crossing};
+use crate::world::links::{Links, SignedFrame};
 use crate::world::network::{Arriving, Network, Place};
 use crate::world::process::{Act, Bytes, Inbound, Process, Role, TrapAt};
 use crate::world::queue::Queue;
@@ -73,6 +75,14 @@ pub enum Event {
         bytes: Bytes,
         connection: Option<u32>,
         /// For who watches.
+        number: u64,
+    },
+    /// Like `Arrival`, on a signed link. `bytes` is what the network made of `sent`.
+    SignedArrival {
+        from: Place,
+        sent: Box<SignedFrame>,
+        bytes: Bytes,
+        connection: Option<u32>,
         number: u64,
     },
     Disk {
@@ -110,6 +120,8 @@ pub struct World<'a> {
     pub drawn: Drawn,
     pub processes: Vec<Process>,
     pub network: Network,
+    /// Present in runs with signed links.
+    pub(crate) links: Option<Links>,
     pub users: Users,
     pub(crate) connections: Connections,
     /// For everything that goes wrong over time.
@@ -201,6 +213,7 @@ impl<'a> World<'a> {
             drawn,
             processes,
             network,
+            links: None,
             random,
             core: BTreeSet::new(),
             healed: false,
@@ -402,12 +415,14 @@ impl<'a> World<'a> {
             Event::Arrival { from, to, command, bytes, connection, number } => {
                 self.count(2, (from as u64) << 32 | to as u64, beginning(&bytes));
                 let heard = self.network.carries(from, to, connection) && self.processes[to].is_up();
-                if heard && !self.arrives_at(to, Point::Receive(command)) {
-                    self.inform(to, Inbound::Frame { from, bytes });
-                } else {
-                    self.network.lost(command);
-                    self.see(|| Sight::Unheard { number });
-                }
+                self.deliver((from, to), command, heard.then_some(bytes), number);
+            }
+            Event::SignedArrival { from, sent, bytes, connection, number } => {
+                let (to, command) = (sent.to, sent.frame_header().command());
+                self.count(9, (from as u64) << 32 | to as u64, beginning(sent.frame()));
+                let heard = self.network.carries(from, to, connection) && self.processes[to].is_up();
+                let frame = if heard { self.admit(from, &sent, &bytes) } else { None };
+                self.deliver((from, to), command, frame, number);
             }
             Event::Disk { place, ticket, write } => self.on_disk(place, ticket, write),
             Event::Reset { place, peer, address } => {
@@ -434,6 +449,19 @@ impl<'a> World<'a> {
             Event::Trouble(trouble) => {
                 self.count(8, 0, 0);
                 self.make_trouble(trouble);
+            }
+        }
+    }
+
+    /// Passes a frame to its receiver, or counts it as lost.
+    fn deliver(&mut self, (from, to): (Place, Place), command: Command, frame: Option<Bytes>, number: u64) {
+        match frame {
+            Some(bytes) if !self.arrives_at(to, Point::Receive(command)) => {
+                self.inform(to, Inbound::Frame { from, bytes });
+            }
+            _ => {
+                self.network.lost(command);
+                self.see(|| Sight::Unheard { number });
             }
         }
     }
@@ -557,6 +585,7 @@ impl<'a> World<'a> {
 
     /// Carries out what a turn wanted, until the process crashes.
     fn carry_out(&mut self, place: Place, mut acts: Vec<Act>) {
+        let mut batches = self.sign_turn(place, &acts).into_iter();
         for act in acts.drain(..) {
             if let Some(trap) = self.processes[place].trap
                 && trap.at == TrapAt::Effects(0)
@@ -569,7 +598,7 @@ impl<'a> World<'a> {
                 break;
             }
             let sprung = self.spring(place, &act);
-            self.carry_out_one(place, act);
+            self.carry_out_one(place, act, batches.next().flatten());
             if sprung || point.is_some_and(|point| self.springs_at(place, point, Side::After)) {
                 break;
             }
@@ -613,11 +642,11 @@ impl<'a> World<'a> {
         true
     }
 
-    fn carry_out_one(&mut self, place: Place, act: Act) {
+    fn carry_out_one(&mut self, place: Place, act: Act, signed: Option<SignedFrame>) {
         match act {
             Act::Send { to, command, bytes } => {
                 self.hear_claim(place, to, command, &bytes);
-                self.send(place, to, command, bytes);
+                self.transmit(place, to, command, bytes, signed);
                 if command == Command::Reply {
                     self.answered(place);
                 }
@@ -639,7 +668,20 @@ impl<'a> World<'a> {
         }
     }
 
+    /// Sends a frame of an operator over the network path of the process `from`.
     pub(crate) fn send(&mut self, from: Place, to: Address, command: Command, bytes: Bytes) {
+        let signed = self.sign_as_operator(to, &bytes);
+        self.transmit(from, to, command, bytes, signed);
+    }
+
+    fn transmit(
+        &mut self,
+        from: Place,
+        to: Address,
+        command: Command,
+        bytes: Bytes,
+        signed: Option<SignedFrame>,
+    ) {
         // Outside, who gets a longer one closes the connection.
         let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
         assert!(payload <= most, "{command:?} carries {payload} bytes, and peers take {most}");
@@ -647,10 +689,14 @@ impl<'a> World<'a> {
         let Some(to) = self.place_of(to).filter(|_| !self.drill.loses(command)) else {
             return self.network.lost(command);
         };
-        if self.drawn.outsider.is_some() {
+        assert_eq!(signed.is_some(), self.links.is_some(), "a run signs all frames or none");
+        if let Some(signed) = &signed {
+            self.outsider.record(command, signed);
+        } else if self.drawn.outsider.is_some() {
             self.outsider.hear(from, to, &bytes);
         }
-        self.remember_for_echo(from, to, command, &bytes);
+        let bytes = signed.as_ref().map_or(bytes, |signed| signed.bytes.clone());
+        self.remember_for_echo((from, to), command, &bytes, signed.as_ref());
         let mut arrivals = std::mem::take(&mut self.arrivals);
         let len = bytes.len();
         if let Some(fate) = self.network.send(self.now, (from, to), command, bytes, &mut arrivals) {
@@ -658,7 +704,11 @@ impl<'a> World<'a> {
         }
         for Arriving { at, bytes, connection, fate } in arrivals.drain(..) {
             let number = self.see_sent((from, to), command, bytes.len(), (fate, Some(at)));
-            self.schedule(at, Event::Arrival { from, to, command, bytes, connection, number });
+            let event = match signed.clone().map(Box::new) {
+                Some(sent) => Event::SignedArrival { from, sent, bytes, connection, number },
+                None => Event::Arrival { from, to, command, bytes, connection, number },
+            };
+            self.schedule(at, event);
         }
         self.arrivals = arrivals;
     }

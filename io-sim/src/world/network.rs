@@ -9,6 +9,7 @@ use tigerchat_core::types::Instant;
 use tigerchat_core::wire::frame::Command;
 
 use crate::faults::{Bandwidth, Drawn, FrameFaults, Latency};
+use crate::nemesis::link_attacks::Attack;
 use crate::report::{Fate, FrameCounts};
 use crate::world::process::Bytes;
 use crate::world::random::{Ppm, Random, nanos};
@@ -217,6 +218,10 @@ impl Network {
     /// A frame that arrived was not heard: its link was cut, or nobody lives there.
     pub fn lost(&mut self, command: Command) {
         self.counts.count(command, Fate::Dropped);
+    }
+
+    pub(crate) fn count_attack(&mut self, attack: Attack) {
+        self.counts.count_attack(attack);
     }
 
     #[must_use]

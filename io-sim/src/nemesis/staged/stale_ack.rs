@@ -17,6 +17,7 @@ use tigerchat_core::wire::frame::Command;
 
 use crate::nemesis::Trouble;
 use crate::report::Fate;
+use crate::world::links::SignedFrame;
 use crate::world::network::Place;
 use crate::world::process::Bytes;
 use crate::world::random::{Ppm, Random};
@@ -40,7 +41,7 @@ pub(crate) struct Echo {
     /// The view in which the witness acknowledges.
     view: u64,
     links: Vec<(Place, Place)>,
-    said: Vec<Bytes>,
+    said: Vec<(Bytes, Option<SignedFrame>)>,
 }
 
 /// How many worlds have it.
@@ -87,14 +88,20 @@ impl World<'_> {
     }
 
     /// A frame leaves.
-    pub(crate) fn remember_for_echo(&mut self, from: Place, to: Place, command: Command, bytes: &Bytes) {
+    pub(crate) fn remember_for_echo(
+        &mut self,
+        (from, to): (Place, Place),
+        command: Command,
+        bytes: &Bytes,
+        signed: Option<&SignedFrame>,
+    ) {
         let Some(echo) = &mut self.echo else { return };
         let meant = command == Command::PrepareOk && (from, to) == (echo.witness, echo.primary);
         if meant && echo.stage == Stage::Alone {
             if echo.said.len() == REMEMBERED {
                 echo.said.remove(0);
             }
-            echo.said.push(bytes.clone());
+            echo.said.push((bytes.clone(), signed.cloned()));
         }
     }
 
@@ -163,10 +170,14 @@ impl World<'_> {
         let (from, to, command) = (echo.witness, echo.primary, Command::PrepareOk);
         self.set_cut(&[(from, to)], false);
         echo.links.retain(|link| *link != (from, to));
-        for bytes in echo.said.drain(..) {
+        for (bytes, signed) in echo.said.drain(..) {
             let at = self.soon(Duration::from_millis(1));
             let number = self.see_sent((from, to), command, bytes.len(), (Fate::Replayed, Some(at)));
-            self.schedule(at, Event::Arrival { from, to, command, bytes, connection: None, number });
+            let event = match signed.map(Box::new) {
+                Some(sent) => Event::SignedArrival { from, sent, bytes, connection: None, number },
+                None => Event::Arrival { from, to, command, bytes, connection: None, number },
+            };
+            self.schedule(at, event);
         }
         echo.stage = Stage::Falls;
         Duration::from_millis(self.random.within(3..=10))
