@@ -129,7 +129,7 @@ fn h60_a_batch_is_admitted_once_and_only_on_its_own_link_and_direction() {
 }
 
 #[test]
-fn a_frame_that_was_not_signed_by_the_peer_is_rejected() {
+fn h60_a_frame_that_was_not_signed_by_the_peer_is_rejected() {
     let (a, b) = (TestNode::replica(0), TestNode::replica(1));
     let frames = [frame(Command::Ping, replica(0), &[]), frame(Command::Commit, replica(0), &[])];
     let header = a.header(&mut link(&a, &b, (1, 2)).0, &frames);
@@ -201,7 +201,7 @@ fn a_heartbeat_needs_no_signature_and_opens_no_batch() {
 }
 
 #[test]
-fn a_key_sends_only_as_its_own_replicas_and_edge() {
+fn h60_a_key_sends_only_as_its_own_replicas_and_edge() {
     let other_shard = |shard| Address::Replica { shard: ShardId(shard), replica: ReplicaId(4) };
     let replicas = vec![(SHARD, ReplicaId(0)), (ShardId(2), ReplicaId(4))];
     let node = TestNode::new(0, Grant { replicas, edge: true, operator: false });
@@ -218,7 +218,7 @@ fn a_key_sends_only_as_its_own_replicas_and_edge() {
 }
 
 #[test]
-fn an_edge_cannot_vote_or_change_membership_and_an_operator_cannot_vote() {
+fn h60_an_edge_cannot_vote_or_change_membership_and_an_operator_cannot_vote() {
     let allowed = |grant: Grant| -> Vec<Command> {
         let node = TestNode::new(5, grant);
         let is_allowed = |command: &Command| match verdict(&node, frame(*command, node.edge(), &[])) {
@@ -240,7 +240,7 @@ fn an_edge_cannot_vote_or_change_membership_and_an_operator_cannot_vote() {
 }
 
 #[test]
-fn retention_and_erasing_for_others_need_an_operator_key() {
+fn h60_retention_and_erasing_for_others_need_an_operator_key() {
     let (tenant, room, user, key) = (TenantId(1), "room", "ada", Key([1; 16]));
     let own =
         Erase { tenant, room, user, key, epoch: 1, seq: 1, author: user, of: key, salt: [0; 16], now: false };
