@@ -3,6 +3,7 @@
 pub mod parse;
 #[macro_use]
 pub mod stdout;
+pub mod text;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -182,7 +182,7 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
 
 /// The cluster whose files lie in a folder; new ones when there are none.
 fn find_or_format(folder: &Path) -> Result<ClusterId, String> {
-    std::fs::create_dir_all(folder)
+    crate::disk::create_private_folder(folder)
         .map_err(|error| format!("{}: can't be made: {error}", folder.display()))?;
     let path = |replica: u16| folder.join(format!("replica-{replica}.tigerchat"));
     if (0..REPLICAS).all(|replica| !path(replica).exists()) {

@@ -5,7 +5,7 @@
 
 use std::fmt;
 use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -254,9 +254,7 @@ pub fn make_file(path: &Path) -> Result<MasterKey, String> {
 /// Makes a file that only its owner may read. Never overwrites. It is durable before anything is sealed with it.
 pub fn write_secret(path: &Path, line: &str) -> Result<(), String> {
     let fail = |error: std::io::Error| format!("{}: can't be made: {error}", path.display());
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(fail)?;
-    }
+    path.parent().map_or(Ok(()), disk::create_private_folder).map_err(fail)?;
     let mut options = std::fs::OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(0o600).open(path).map_err(fail)?;
     let written = file.write_all(line.as_bytes()).and_then(|()| file.sync_all());

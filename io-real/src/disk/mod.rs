@@ -9,6 +9,7 @@
 //! The grid of a file grows by whole steps, before the write that needs them. They are allocated then if that is quick
 //! ([`allocate`]). A disk that is full refuses that write, or else one that comes later.
 
+pub mod files;
 pub mod workers;
 
 use std::fs::{File, OpenOptions, TryLockError};
@@ -26,6 +27,7 @@ use tigerchat_core::io::{DiskError, DiskOp, Token};
 use tigerchat_core::pool::Message;
 use tigerchat_core::store::grid::GridShape;
 
+pub use crate::disk::files::{create_private_folder, flush_folder_of};
 use crate::disk::workers::{Done, Span, Workers};
 
 /// Batches that wait for the thread.
@@ -130,12 +132,6 @@ fn fill(file: &File, superblock_zone: &[u8], hot_size: u64) -> Result<(), (Strin
     })?;
     file.write_all_at(superblock_zone, 0).map_err(|error| fail("can't be written", error))?;
     file.sync_all().map_err(|error| fail("can't be flushed", error))
-}
-
-/// Makes the name of a new file or folder as durable as what is in it.
-pub fn flush_folder_of(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
 }
 
 /// Makes a file reach from one offset to another, and takes that room on the disk where this is mere bookkeeping. In memory
