@@ -17,6 +17,8 @@ mod outside;
 mod parse;
 mod replica;
 mod targets;
+#[path = "../../io-real/src/cli/tokens_file.rs"]
+mod tokens_file;
 mod worlds;
 
 pub use clients::*;

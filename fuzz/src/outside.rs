@@ -12,7 +12,8 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::frame_decoder::{Next, next};
 use super::http::{HEAD_MAX, Parsed, history_command, parse, switching};
 use super::manifest::About;
-use super::parse::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret, parse_tokens};
+use super::parse::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret};
+use super::tokens_file::parse_tokens;
 
 /// What a target does with an input: it returns, or panics with what was broken.
 type Target = fn(&[u8]);
@@ -56,14 +57,15 @@ pub fn operator_text(bytes: &[u8]) {
     if let Ok(cluster) = parse_cluster(text) {
         assert_eq!(cluster.to_string(), text.to_ascii_lowercase(), "a cluster is its digits");
     }
-    for entry in parse_tokens(text).unwrap_or_default() {
+    let entries = parse_tokens(text).unwrap_or_default();
+    for (at, entry) in entries.iter().enumerate() {
         let digits: String = entry.digest.iter().map(|byte| format!("{byte:02x}")).collect();
-        let lines = text.lines().map(str::trim);
-        let same = |line: &str| {
-            let words = line.split_once(' ').map(|(user, digest)| (user, digest.trim().to_ascii_lowercase()));
-            words == Some((entry.user.as_ref(), digits.clone()))
+        let is_its_line = |line: &str| {
+            let rest = line.trim_start_matches('\u{feff}').trim_start().strip_prefix(&entry.user);
+            rest.is_some_and(|rest| rest.trim_start().to_ascii_lowercase().starts_with(&digits))
         };
-        assert!(lines.into_iter().any(same), "an entry is a line: {text:?}");
+        assert!(text.split(['\n', '\r']).any(is_its_line), "an entry is a line: {text:?}");
+        assert!(entries[..at].iter().all(|other| other.digest != entry.digest), "one digest twice: {text:?}");
     }
 }
 
@@ -82,7 +84,8 @@ pub fn key_file(bytes: &[u8]) {
     for (word, key) in read {
         let Some(key) = key else { continue };
         let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(text.trim_end().to_ascii_lowercase(), format!("{word}{digits}"), "a key is its digits");
+        let words = text.replace('\u{feff}', "").split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(words.to_ascii_lowercase(), format!("{word}{digits}"), "a key is its digits");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Replays the corpora of the fuzz targets for what comes from outside by way of this program.
 
-use crate::cli::parse;
+use crate::cli::{parse, tokens_file};
 use crate::commands::backup::manifest;
 use crate::gateway::http;
 use crate::net::frame_decoder;

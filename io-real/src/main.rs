@@ -30,6 +30,7 @@ use crate::commands::backup::{
 use crate::commands::{admin, bench, dev, export, format, inspect, key, moved, sign, start, token, verify};
 
 fn main() -> ExitCode {
+    disk::ignore_file_size_signal();
     let result = match Cli::parse().command {
         Command::Dev(args) => dev::run(&args),
         Command::Format(args) => format::run(&args),

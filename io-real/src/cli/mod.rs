@@ -4,6 +4,7 @@ pub mod parse;
 #[macro_use]
 pub mod stdout;
 pub mod text;
+pub mod tokens_file;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -620,6 +621,9 @@ pub struct Restore {
 pub struct Token {
     /// The user whose token it is to be.
     pub user: String,
+    /// Append the line to these existing tokens files. If one of them is invalid, none is changed.
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    pub append_to: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]

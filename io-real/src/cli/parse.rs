@@ -1,4 +1,4 @@
-//! What an operator writes by hand: addresses, clusters, the tokens file.
+//! What an operator writes by hand: addresses, clusters, keys.
 //!
 //! The one law: **a text is refused or means one thing**; errors say what was expected.
 
@@ -6,9 +6,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use tigerchat_core::chat::is_user_name;
-use tigerchat_core::edge::TokenEntry;
-use tigerchat_core::types::{ClusterId, TenantId};
+use tigerchat_core::types::ClusterId;
 use tigerchat_core::wire::entry::Digest;
 
 /// A replica's address, with its id unless that is its place in the list.
@@ -85,23 +83,12 @@ impl FromStr for Chain {
     }
 }
 
-/// Lines of `USER SHA256`; blank ones and those that begin with # are stepped over. An error has the number of its
-/// line, and what was expected there.
-pub fn parse_tokens(text: &str) -> Result<Vec<TokenEntry>, (usize, String)> {
-    let lines =
-        text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
-    lines
-        .map(|(line, number)| {
-            let expected = || (number, "expected USER SHA256 (64 hexadecimal digits)".to_owned());
-            let (user, digest) = line.split_once(' ').ok_or_else(expected)?;
-            let digest = parse_hex(digest.trim()).ok_or_else(expected)?;
-            if !is_user_name(user) {
-                let what = "expected a user name of 1 to 64 printable characters without spaces";
-                return Err((number, format!("{what}, found {user:?}")));
-            }
-            Ok(TokenEntry { tenant: TenantId(1), user: user.into(), digest })
-        })
-        .collect()
+/// The lines that are not blank, trimmed and numbered from 1. A line ends with LF, CRLF or CR.
+pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = text.lines().flat_map(|line| line.split('\r'));
+    // Files that were joined with `cat` have a byte order mark at the start of each.
+    let trimmed = lines.map(|line| line.trim_start_matches('\u{feff}').trim());
+    (1..).zip(trimmed).filter(|(_, line)| !line.is_empty())
 }
 
 pub fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
@@ -119,9 +106,13 @@ pub fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
 pub const MASTER_KEY_WORD: &str = "";
 pub const SIGNING_KEY_WORD: &str = "ed25519-secret ";
 
-/// The key in the text of a key file: one line, the word for its kind and 64 hexadecimal digits.
+/// The key in the text of a key file: one line, the word for its kind and 64 hexadecimal digits. Blank lines and blank
+/// space around the words are ignored.
 pub fn parse_secret(text: &str, word: &str) -> Option<[u8; 32]> {
-    parse_hex(text.trim_end().strip_prefix(word)?)
+    let mut lines = lines(text);
+    let (Some((_, line)), None) = (lines.next(), lines.next()) else { return None };
+    let (kind, digits) = line.rsplit_once(char::is_whitespace).unwrap_or(("", line));
+    parse_hex(digits).filter(|_| kind.trim_end() == word.trim_end())
 }
 
 #[cfg(test)]
@@ -133,9 +124,7 @@ mod tests {
         let digits = "0123456789abcdef".repeat(2);
         assert_eq!(parse_cluster(&digits), Ok(ClusterId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef)));
         assert!(parse_cluster(&format!("+{}", &digits[1..])).is_err());
-        assert_eq!(parse_tokens(&format!("# me\nada {}\n", digits.repeat(2))).unwrap()[0].digest[0], 1);
-        let (line, what) = parse_tokens(&format!("\nada +1{}", &digits.repeat(2)[2..])).unwrap_err();
-        assert_eq!((line, what.as_str()), (2, "expected USER SHA256 (64 hexadecimal digits)"));
+        assert_eq!((parse_hex("01"), parse_hex::<1>("+1")), (Some([1]), None));
     }
 
     #[test]
@@ -148,8 +137,15 @@ mod tests {
     }
 
     #[test]
-    fn who_can_have_no_name_can_have_no_token() {
-        let (line, what) = parse_tokens(&format!("a\u{7}da {}", "0".repeat(64))).unwrap_err();
-        assert!(line == 1 && what.contains("a\\u{7}da"), "{what}");
+    fn a_key_is_one_line_of_its_own_kind_with_any_blank_space() {
+        let digits = "0A".repeat(32);
+        let (master, signing) =
+            (format!("\u{feff}\r\n  {digits} \r\n\n"), format!(" ed25519-secret \t{digits}"));
+        let read = |text: &str| [MASTER_KEY_WORD, SIGNING_KEY_WORD].map(|word| parse_secret(text, word));
+        assert_eq!(read(&master), [Some([10; 32]), None]);
+        assert_eq!(read(&signing), [None, Some([10; 32])]);
+        for wrong in [format!("{digits}\n{digits}"), format!("ed25519-secret{digits}"), String::new()] {
+            assert_eq!(read(&wrong), [None, None], "{wrong:?}");
+        }
     }
 }

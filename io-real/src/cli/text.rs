@@ -84,6 +84,20 @@ pub fn decode_lossy(bytes: &[u8]) -> Result<String, TextError> {
     }
 }
 
+/// The bytes that add `line` to a file with this content, in the file's encoding and with its kind of line end. A missing
+/// final line break is added first.
+pub fn line_to_append(content: &[u8], line: &str) -> Vec<u8> {
+    let text = decode_lossy(content).unwrap_or_default();
+    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let before = if text.is_empty() || text.ends_with('\n') { "" } else { end };
+    let addition = format!("{before}{line}{end}");
+    match Encoding::detect(content).0 {
+        Encoding::Utf16Little => addition.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        Encoding::Utf16Big => addition.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        _ => addition.into_bytes(),
+    }
+}
+
 fn utf8(bytes: &[u8]) -> Result<String, TextError> {
     str::from_utf8(bytes)
         .map(str::to_owned)
@@ -123,6 +137,17 @@ mod tests {
             assert_eq!(decode_lossy(bytes).as_deref(), Ok(TEXT));
         }
         assert_eq!(decode(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn an_appended_line_matches_the_file() {
+        for (content, expected) in [("", "b\n"), ("a\n", "b\n"), ("a", "\nb\n"), ("a\r\na", "\r\nb\r\n")] {
+            assert_eq!(line_to_append(content.as_bytes(), "b"), expected.as_bytes());
+            for unit in [u16::to_le_bytes, u16::to_be_bytes] {
+                let content = utf16_of(&format!("\u{feff}{content}"), unit);
+                assert_eq!(line_to_append(&content, "b"), utf16_of(expected, unit));
+            }
+        }
     }
 
     #[test]

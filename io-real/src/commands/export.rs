@@ -4,13 +4,10 @@
 //! were one**: each message is followed along the chain before its line is written, the last line comes after all of
 //! them, and a file gets its name when it is whole and on the disk.
 
-use std::fs::File;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
 use tigerchat_core::chat::RoomView;
 use tigerchat_core::chat::export::{Head, Verified, Writer};
 use tigerchat_core::machine::Unanswered;
@@ -41,7 +38,7 @@ pub fn run(args: &Export) -> Result<(), String> {
             out.display()
         ));
     }
-    let file = File::open(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
+    let file = disk::open_read_only(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
     let sealing = keys::of_file(&file, args.key.as_deref()).map_err(|why| format!("{name}: {why}"))?;
     let fail = |error: ReadError| format!("{name}: {error}");
@@ -187,22 +184,13 @@ pub fn why(error: Unanswered) -> String {
     }
 }
 
-/// Gives a whole draft its name at once, and overwrites nobody's file, also if that appeared meanwhile.
-fn name(draft: &Path, out: &Path) -> std::io::Result<()> {
-    match renameat_with(CWD, draft, CWD, out, RenameFlags::NOREPLACE) {
-        // Not every file system knows the flag; then a second name does it, and the first is removed by the caller.
-        Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => std::fs::hard_link(draft, out),
-        renamed => Ok(renamed?),
-    }
-}
-
 /// Writes a file that has its name only when it is whole.
 fn into_file<T>(out: &Path, write: impl FnOnce(&mut dyn Write) -> Result<T, String>) -> Result<T, String> {
     let mut draft = out.as_os_str().to_owned();
     draft.push(".part");
     let draft = PathBuf::from(draft);
     let fail = |error: std::io::Error| format!("{}: {error}", draft.display());
-    let file = File::create_new(&draft).map_err(|error| match error.kind() {
+    let file = disk::private_file().create_new(true).open(&draft).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => format!(
             "{}: exists already: if it is left of an export that was interrupted, remove it",
             draft.display()
@@ -213,7 +201,8 @@ fn into_file<T>(out: &Path, write: impl FnOnce(&mut dyn Write) -> Result<T, Stri
     let done = write(&mut to).and_then(|done| {
         let file = to.into_inner().map_err(|error| fail(error.into_error()))?;
         file.sync_all().map_err(fail)?;
-        name(&draft, out).map_err(|error| format!("{}: {error}", out.display()))?;
+        disk::platform::rename_no_replace(&draft, out)
+            .map_err(|error| format!("{}: {error}", out.display()))?;
         Ok(done)
     });
     let _ = std::fs::remove_file(&draft);

@@ -4,7 +4,6 @@
 //! The one law: **what is not whole is said to be so, and ends the command with a failure**; what is whole is shown
 //! all the same.
 
-use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use serde_json::json;
@@ -22,12 +21,13 @@ use crate::cli::Inspect;
 use crate::commands::export::follow_rooms;
 use crate::commands::misplaced;
 use crate::crypto::keys::{self, MasterKey};
+use crate::disk;
 use crate::server::capacity;
 use crate::server::launch;
 
 pub fn run(args: &Inspect) -> Result<(), String> {
     let name = args.file.display();
-    let file = File::open(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
+    let file = disk::open_read_only(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
     let len = file.metadata().map_err(|error| format!("{name}: {error}"))?.len();
     let mut zone = vec![0; SUPERBLOCK_ZONE.min(usize::try_from(len).unwrap_or(usize::MAX))];
     file.read_exact_at(&mut zone, 0).map_err(|error| format!("{name}: can't be read: {error}"))?;

@@ -8,7 +8,6 @@ use std::io::Error;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use rustix::fs::{Advice, fadvise};
 use tigerchat_core::io::DiskError;
 use tigerchat_core::store::rotation::{self, DataFile, Failed};
 use tigerchat_core::store::sealing::KeyId;
@@ -154,7 +153,7 @@ impl DataFile for OnDisk {
     fn flush(&mut self) -> Result<(), DiskError> {
         self.file.sync_data().map_err(|error| told(error, DiskError::Fsync))?;
         // A file system may keep its pages all the same: then the next look is at those.
-        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+        let _ = disk::platform::drop_cached_pages(&self.file);
         Ok(())
     }
 }

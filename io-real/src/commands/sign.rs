@@ -3,7 +3,6 @@
 //! The one law: **nobody signs what they do not have**: the text is whole, and the file proves that its room had the same chain
 //! value in the same place, and nothing behind it, as of the same op.
 
-use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use tigerchat_core::chat::export::{Head, Verified};
@@ -16,6 +15,7 @@ use crate::commands::export::why;
 use crate::commands::verify;
 use crate::crypto::keys;
 use crate::crypto::signing::{Signer, add};
+use crate::disk;
 
 pub fn run(args: &Sign) -> Result<(), String> {
     let signer = Signer::read(&args.sign_key)?;
@@ -23,7 +23,7 @@ pub fn run(args: &Sign) -> Result<(), String> {
         verify::exported(&args.export).map_err(|why| format!("{}: {why}", args.export.display()))?;
     let name = args.file.display();
     let fail = |why: String| format!("{name}: {why}");
-    let file = File::open(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
+    let file = disk::open_read_only(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
     let sealing = keys::of_file(&file, args.key.as_deref()).map_err(fail)?;
     let whole = Stopped::read_sealed(sealing.clone(), &mut read);

@@ -1,37 +1,121 @@
-//! `tigerchat token`, and the tokens file that edges read.
+//! `tigerchat token`, and reading and extending the tokens files of edges.
 
-use std::path::Path;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use tigerchat_core::edge::TokenEntry;
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::wire::entry::Digest;
 
-use crate::cli::{self, parse};
+use crate::cli::text::{self, TextError};
+use crate::cli::tokens_file::{Invalid, check_user, parse_tokens};
+use crate::crypto::keys::numbered;
 use crate::server::launch;
 
-pub fn read_tokens(path: &Path) -> Result<Vec<TokenEntry>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
-        format!(
-            "{}: expected a tokens file: {error}: `tigerchat token USER` prints a line for it",
-            path.display()
-        )
-    })?;
-    parse::parse_tokens(&text).map_err(|(line, expected)| format!("{}:{line}: {expected}", path.display()))
+/// Why a tokens file cannot be used. The message never quotes the file's content.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", numbered(ErrorCode::TokensInvalid, format_args!("{}:{cause}", path.display())))]
+pub struct TokensError {
+    path: PathBuf,
+    cause: Cause,
 }
 
-pub fn run(args: &cli::Token) -> Result<(), String> {
-    if !tigerchat_core::chat::is_user_name(&args.user) {
-        return Err(format!(
-            "expected a user name of 1 to 64 printable characters without spaces, found {:?}",
-            args.user
-        ));
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error(" expected a tokens file: {0}: `tigerchat token USER` prints a line for it")]
+    Unreadable(io::Error),
+    #[error(" cannot append to the tokens file: {0}")]
+    Unwritable(io::Error),
+    #[error("{line}: {0}", line = .0.line)]
+    Text(TextError),
+    #[error("{0}: {1}")]
+    Line(usize, Invalid),
+}
+
+impl Cause {
+    fn of(self, path: &Path) -> TokensError {
+        TokensError { path: path.into(), cause: self }
     }
-    let secret: [u8; 24] = launch::entropy();
-    let token: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
+}
+
+impl From<TokensError> for String {
+    fn from(error: TokensError) -> Self {
+        error.to_string()
+    }
+}
+
+pub fn read_tokens(path: &Path) -> Result<Vec<TokenEntry>, TokensError> {
+    let bytes = std::fs::read(path).map_err(Cause::Unreadable);
+    bytes.and_then(|bytes| entries(&bytes)).map_err(|cause| cause.of(path))
+}
+
+fn entries(bytes: &[u8]) -> Result<Vec<TokenEntry>, Cause> {
+    let text = text::decode_lossy(bytes).map_err(Cause::Text)?;
+    parse_tokens(&text).map_err(|(line, why)| Cause::Line(line, why))
+}
+
+pub fn run(args: &crate::cli::Token) -> Result<(), String> {
+    let user = &args.user;
+    check_user(user)
+        .map_err(|why| numbered(ErrorCode::TokensInvalid, format_args!("{why}, found {user:?}")))?;
+    let token = HEXLOWER.encode(&launch::entropy::<24>());
+    let line = format!("{user} {}", Digest::of(token.as_bytes()));
+    append(&args.append_to, &line)?;
     println!("token  {token}");
-    println!("line   {} {}", args.user, Digest::of(token.as_bytes()));
+    println!("line   {line}");
     println!();
-    println!(
-        "Give the token to the user, and add the line to the edge's tokens file. The token is not kept anywhere."
-    );
+    if args.append_to.is_empty() {
+        println!(
+            "Give the token to the user, and add the line to the edge's tokens file. The token is not kept anywhere."
+        );
+        return Ok(());
+    }
+    for path in &args.append_to {
+        println!("Added the line to {}.", path.display());
+    }
+    println!("Running nodes read their tokens file again on SIGHUP.");
+    println!("Give the token to the user. It is not kept anywhere.");
     Ok(())
+}
+
+/// Appends a line to all files, or to none.
+fn append(paths: &[PathBuf], line: &str) -> Result<(), TokensError> {
+    let mut files = Vec::new();
+    for path in paths {
+        let (identity, file) = open_to_append(path).map_err(|error| Cause::Unwritable(error).of(path))?;
+        files.push((identity, file, path));
+    }
+    // Each file is locked once, and in the same order by every process.
+    files.sort_by_key(|(identity, ..)| *identity);
+    files.dedup_by_key(|(identity, ..)| *identity);
+    let mut checked = Vec::new();
+    for (_, mut file, path) in files {
+        let mut bytes = Vec::new();
+        let read = file.lock().and_then(|()| file.read_to_end(&mut bytes)).map_err(Cause::Unreadable);
+        read.and_then(|_| entries(&bytes)).map_err(|cause| cause.of(path))?;
+        checked.push((file, path, bytes.len() as u64, text::line_to_append(&bytes, line)));
+    }
+    for (at, (file, path, _, addition)) in checked.iter().enumerate() {
+        if let Err(error) = { file }.write_all(addition).and_then(|()| file.sync_all()) {
+            // A partial line would make the whole file invalid.
+            for (file, _, len, _) in &checked[..=at] {
+                let _ = file.set_len(*len).and_then(|()| file.sync_all());
+            }
+            return Err(Cause::Unwritable(error).of(path));
+        }
+    }
+    Ok(())
+}
+
+/// An existing regular file, with its device and inode.
+fn open_to_append(path: &Path) -> io::Result<((u64, u64), File)> {
+    let file = File::options().read(true).append(true).open(path)?;
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    Ok(((metadata.dev(), metadata.ino()), file))
 }

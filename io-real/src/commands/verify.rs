@@ -4,7 +4,8 @@
 //! nothing that can be checked (2). Nothing that was not looked at is said to be whole.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, ErrorKind, Read as _};
+use std::io::{BufRead, BufReader, ErrorKind, Read as _, Seek as _};
+use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -14,11 +15,13 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::{OpenError, Superblock};
 
-use crate::cli::parse::Chain;
+use crate::cli::parse::{self, Chain};
+use crate::cli::text::Encoding;
 use crate::cli::{Inspect, Verify};
 use crate::commands::inspect;
 use crate::crypto::keys::{self, numbered};
-use crate::crypto::signing::{PublicKey, Signed, beside, signer_of};
+use crate::crypto::signing::{self, PublicKey, Signed, beside, signer_of};
+use crate::disk;
 
 /// Longest line that is read: more than the largest body needs, whatever is in it.
 const LINE_MAX: u64 = 64 << 20;
@@ -41,13 +44,21 @@ pub fn run(args: &Verify) -> ExitCode {
 
 fn look(args: &Verify) -> Result<(), Failed> {
     let unreadable = |error| (NOT_OURS, format!("can't be read: {error}"));
-    let mut file = File::open(&args.file).map_err(unreadable)?;
+    let is_stdin = args.file == Path::new("-") && !args.file.exists();
+    let opened = if is_stdin {
+        std::io::stdin().as_fd().try_clone_to_owned().map(File::from)
+    } else {
+        File::open(&args.file)
+    };
+    let mut file = opened.map_err(unreadable)?;
+    let is_pipe = is_stdin || file.stream_position().is_err();
     let mut start = Vec::new();
     (&mut file).take(SUPERBLOCK_ZONE as u64).read_to_end(&mut start).map_err(unreadable)?;
     if start.starts_with(EXPORT_BEGINS) {
-        return export(args);
+        return export(&mut BufReader::new(start.as_slice().chain(file)), is_pipe, args);
     }
     match Superblock::open(&start) {
+        Ok(_) if is_pipe => Err((NOT_OURS, "checking a data file needs a regular file, found a pipe".into())),
         Ok(_) => data_file(args),
         Err(error @ OpenError::Damaged) => Err((NOT_WHOLE, error.to_string())),
         Err(
@@ -58,18 +69,35 @@ fn look(args: &Verify) -> Result<(), Failed> {
         ) => Err((NOT_OURS, error.to_string())),
         Err(OpenError::TooShort | OpenError::NotTigerChat) => Err((
             NOT_OURS,
-            "expected what `tigerchat export` wrote, or a replica's data file; found something else".into(),
+            converted(&start).unwrap_or_else(|| {
+                "expected what `tigerchat export` wrote, or a replica's data file; found something else"
+                    .into()
+            }),
         )),
     }
 }
 
-fn export(args: &Verify) -> Result<(), Failed> {
-    let found = File::open(&args.file).map_err(|error| (NOT_OURS, format!("can't be read: {error}")))?;
-    let verified = lines(&mut BufReader::new(found))?;
+/// Why a text that begins like this is not an export, if its encoding is the cause. An export's digest covers its exact bytes.
+fn converted(start: &[u8]) -> Option<String> {
+    let (encoding, _) = Encoding::detect(start);
+    (encoding != Encoding::Utf8).then(|| {
+        format!("expected an export in UTF-8 without a byte order mark, found {encoding}: convert it back, or use `tigerchat export --out FILE`")
+    })
+}
+
+fn export(text: &mut dyn BufRead, is_pipe: bool, args: &Verify) -> Result<(), Failed> {
+    let signatures_unknown = is_pipe && !beside(&args.file).exists();
+    if signatures_unknown && !args.signed_by.is_empty() {
+        return Err((
+            NOT_OURS,
+            "--signed-by needs a regular file with its .sig file next to it, found a pipe".into(),
+        ));
+    }
+    let verified = lines(text)?;
     let signers = verified.as_ref().map_or(Ok(Vec::new()), |verified| signers(&args.file, verified))?;
     let complaint = verified.as_ref().ok().and_then(|verified| complaint(verified, &signers, args));
     match &verified {
-        Ok(verified) => show(verified, &signers, complaint.as_deref(), args),
+        Ok(verified) => show(verified, &signers, complaint.as_deref(), signatures_unknown, args),
         Err(Wrong { line, what, expected, found }) if args.json => {
             let row =
                 json!({"whole": false, "line": line, "what": what, "expected": expected, "found": found});
@@ -104,12 +132,13 @@ fn complaint(verified: &Verified, signers: &[PublicKey], args: &Verify) -> Optio
 /// Who signed the text, each once. Every signature that is there must be right.
 fn signers(export: &Path, verified: &Verified) -> Result<Vec<PublicKey>, Failed> {
     let path = beside(export);
-    let text = match std::fs::read_to_string(&path) {
+    let content = match std::fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        text => text.map_err(|error| (NOT_WHOLE, format!("{}: can't be read: {error}", path.display())))?,
+        read => read.map_err(|error| (NOT_WHOLE, format!("{}: can't be read: {error}", path.display())))?,
     };
+    let text = signing::decode(&path, &content).map_err(|why| (NOT_WHOLE, why))?;
     let mut signers = Vec::new();
-    for (line, number) in text.lines().zip(1..) {
+    for (number, line) in parse::lines(&text) {
         let signer = signer_of(line, Signed::Room(verified))
             .map_err(|what| (NOT_WHOLE, format!("{}:{number}: {what}", path.display())))?;
         if !signers.contains(&signer) {
@@ -125,8 +154,11 @@ fn listed(keys: &[PublicKey]) -> String {
 
 /// What an exported room says, if it is whole.
 pub fn exported(path: &Path) -> Result<Verified, String> {
-    let file = File::open(path).map_err(|error| format!("can't be read: {error}"))?;
-    let verified = lines(&mut BufReader::new(file)).map_err(|(_, why)| why)?;
+    let unreadable = |error| format!("can't be read: {error}");
+    // A pipe has no place for the signature file.
+    let mut file = BufReader::new(disk::open_read_only(path).map_err(unreadable)?);
+    converted(file.fill_buf().map_err(unreadable)?).map_or(Ok(()), Err)?;
+    let verified = lines(&mut file).map_err(|(_, why)| why)?;
     verified.map_err(|wrong| wrong.to_string())
 }
 
@@ -152,7 +184,13 @@ fn lines(file: &mut dyn BufRead) -> Result<Result<Verified, Wrong>, Failed> {
     }
 }
 
-fn show(verified: &Verified, signers: &[PublicKey], complaint: Option<&str>, args: &Verify) {
+fn show(
+    verified: &Verified,
+    signers: &[PublicKey],
+    complaint: Option<&str>,
+    signatures_unknown: bool,
+    args: &Verify,
+) {
     let Verified { head, count, erased, chain, unproven, time, sha256 } = verified;
     if args.json {
         let signed_by: Vec<String> = signers.iter().map(PublicKey::to_string).collect();
@@ -177,7 +215,9 @@ fn show(verified: &Verified, signers: &[PublicKey], complaint: Option<&str>, arg
         format!(", the last message of Unix time {}", time / 1_000_000_000)
     };
     println!("as of op {}{last}", head.op);
-    if signers.is_empty() {
+    if signatures_unknown {
+        println!("chain {chain}; signatures are not checked when the export comes through a pipe");
+    } else if signers.is_empty() {
         println!(
             "chain {chain}; it is not signed: compare it with what a client, an edge or `inspect` shows"
         );

@@ -4,8 +4,8 @@
 //! What is derived from what: `docs/formats.md`, "Sector" and "Envelope".
 
 use std::fmt;
-use std::io::Write as _;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,13 +17,17 @@ use tigerchat_core::store::sealing::{
     BOUND, Envelope, KeyId, NodeKeyBefore, SALT, Sealer, Sealing, SectorKey, TAG, WRAPPED, WrongKey,
 };
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
+use zeroize::Zeroizing;
 
 use crate::cli::parse::{MASTER_KEY_WORD, parse_secret};
+use crate::cli::text::{self, Encoding};
 use crate::disk;
 use crate::server::launch::entropy;
 
 /// Bytes of a master key and of a node key.
 const KEY: usize = 32;
+/// Bytes of a key file at most. A data file that is named by mistake is not read to its end.
+const KEY_FILE_MAX: u64 = 64 << 10;
 
 /// Names the file that the master key is in, where `--key` does not.
 pub const KEY_FILE: &str = "TIGERCHAT_MASTER_KEY_FILE";
@@ -66,25 +70,32 @@ impl MasterKey {
                 Err(numbered(ErrorCode::KeyUnreadable, what))
             }
             (None, Some(path), None) => Self::read(Path::new(&path)).map(Some),
-            (None, None, Some(text)) => {
-                let key =
-                    text.to_str().and_then(|text| parse_secret(text, MASTER_KEY_WORD)).ok_or_else(|| {
-                        let what = format!(
-                            "expected {} hexadecimal digits in {KEY_ITSELF}, found something else",
-                            2 * KEY
-                        );
-                        numbered(ErrorCode::KeyUnreadable, what)
-                    })?;
-                Ok(Some(Self::new(&key, format!("the environment ({KEY_ITSELF})"))))
-            }
+            (None, None, Some(value)) => Self::from_variable(value.as_encoded_bytes()).map(Some),
             (None, None, None) => Ok(None),
         }
+    }
+
+    fn from_variable(value: &[u8]) -> Result<Self, String> {
+        let key = str::from_utf8(value)
+            .ok()
+            .and_then(|text| parse_secret(text, MASTER_KEY_WORD))
+            .ok_or_else(|| {
+                // A variable cannot hold zero bytes, so UTF-16 arrives mangled and can only be named.
+                let found = match Encoding::detect(value).0 {
+                    Encoding::Utf8 | Encoding::Utf8WithMark => "something else".to_owned(),
+                    other => format!("text encoded as {other}"),
+                };
+                let what = format!("expected {} hexadecimal digits in {KEY_ITSELF}, found {found}", 2 * KEY);
+                numbered(ErrorCode::KeyUnreadable, what)
+            })?;
+        Ok(Self::new(&key, format!("the environment ({KEY_ITSELF})")))
     }
 
     /// Reads a key file. Errors say nothing of what is in it.
     pub fn read(path: &Path) -> Result<Self, String> {
         let name = path.display().to_string();
-        let key = parse_secret(&read_secret(path, "key make")?, MASTER_KEY_WORD).ok_or_else(|| {
+        let text = Zeroizing::new(read_secret(path, "key make")?);
+        let key = parse_secret(&text, MASTER_KEY_WORD).ok_or_else(|| {
             let what =
                 format!("{name}: expected one line of {} hexadecimal digits, found something else", 2 * KEY);
             numbered(ErrorCode::KeyUnreadable, what)
@@ -255,31 +266,37 @@ pub fn make_file(path: &Path) -> Result<MasterKey, String> {
 pub fn write_secret(path: &Path, line: &str) -> Result<(), String> {
     let fail = |error: std::io::Error| format!("{}: can't be made: {error}", path.display());
     path.parent().map_or(Ok(()), disk::create_private_folder).map_err(fail)?;
-    let mut options = std::fs::OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(0o600).open(path).map_err(fail)?;
-    let written = file.write_all(line.as_bytes()).and_then(|()| file.sync_all());
-    written.and_then(|()| disk::flush_folder_of(path)).map_err(|error| {
-        let _ = std::fs::remove_file(path);
-        fail(error)
-    })
+    let new = disk::NewFile::create(path).map_err(fail)?;
+    new.file().write_all(line.as_bytes()).map_err(fail)?;
+    new.finish().map_err(fail)
 }
 
-/// Reads such a file, which `maker` makes; refuses one that others may read.
+/// Reads the text of a key file, which the command `maker` creates. Refuses a file that other users can access.
 pub fn read_secret(path: &Path, maker: &str) -> Result<String, String> {
     let name = path.display();
     let unreadable = |what: String| numbered(ErrorCode::KeyUnreadable, format!("{name}: {what}"));
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let no_key_file = |error: std::io::Error| {
         unreadable(format!("expected a key file: {error}: `tigerchat {maker} FILE` makes one"))
-    })?;
-    let mode = std::fs::metadata(path).map_err(|error| unreadable(error.to_string()))?.permissions().mode();
-    if mode & 0o077 == 0 {
-        return Ok(text);
+    };
+    let file = std::fs::File::open(path).map_err(no_key_file)?;
+    let mut bytes = Zeroizing::new(Vec::with_capacity(1024));
+    if (&file).take(KEY_FILE_MAX + 1).read_to_end(&mut bytes).map_err(no_key_file)? as u64 > KEY_FILE_MAX {
+        return Err(unreadable(format!("expected a key file, found more than {KEY_FILE_MAX} bytes")));
     }
-    let what = format!(
-        "{name}: expected a key file that only its owner may read, found mode {:o}: chmod 600 it, and ask who has read it",
-        mode & 0o777
-    );
-    Err(numbered(ErrorCode::KeyFileExposed, what))
+    if bytes.is_empty() {
+        return Err(unreadable("expected a key file, found an empty file".into()));
+    }
+    let mode = file.metadata().map_err(no_key_file)?.permissions().mode() & 0o777;
+    // Mounted secrets are often read-only, and belong to root and the service's group.
+    if mode & 0o077 != 0 && mode != 0o440 {
+        let what = format!(
+            "{name}: expected a key file that only its owner may read, found mode {mode:o}: chmod 600 it (440 if its group \
+             must read it), and ask who has read it"
+        );
+        return Err(numbered(ErrorCode::KeyFileExposed, what));
+    }
+    text::decode(&bytes)
+        .map_err(|error| numbered(ErrorCode::KeyUnreadable, format!("{name}:{}: {error}", error.line)))
 }
 
 /// The node key of a data file, if it is sealed; or what is wrong. A key that is just there, in the environment, may be for
@@ -516,6 +533,45 @@ mod tests {
             "{exposed}"
         );
         std::fs::remove_file(&path).unwrap();
+    }
+
+    #[test]
+    fn a_key_file_may_be_readable_by_its_group_only_if_it_is_read_only() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key");
+        make_file(&path).unwrap();
+        let read = |mode| {
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
+            MasterKey::read(&path)
+        };
+        for mode in [0o600, 0o400, 0o440] {
+            assert!(read(mode).is_ok(), "{mode:o}");
+        }
+        for mode in [0o640, 0o460, 0o444, 0o404, 0o602, 0o644] {
+            assert!(read(mode).unwrap_err().starts_with("17004"), "{mode:o}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_an_editor_saved_is_read_or_its_encoding_is_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key");
+        make_file(&path).unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(&path, bytes).unwrap();
+            MasterKey::read(&path).map(|key| key.id())
+        };
+        let text = format!("\u{feff} {}\r\n", "01".repeat(KEY));
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(read(text.as_bytes()), Ok(master(1).id()));
+        assert_eq!(read(&utf16), Ok(master(1).id()));
+        assert!(read(&utf16[2..]).unwrap_err().contains("UTF-16 without a byte order mark"));
+        assert!(read(b"").unwrap_err().contains("found an empty file"));
+        assert!(read(&vec![b' '; 70_000]).unwrap_err().contains("more than 65536 bytes"));
+
+        assert_eq!(MasterKey::from_variable(text.as_bytes()).unwrap().id(), master(1).id());
+        let through_a_shell: Vec<u8> = utf16.into_iter().filter(|byte| *byte != 0).collect();
+        assert!(MasterKey::from_variable(&through_a_shell).unwrap_err().ends_with("encoded as UTF-16"));
     }
 
     #[test]

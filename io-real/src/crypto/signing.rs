@@ -5,7 +5,6 @@
 //! nothing of who made it. No byte of a signing key is ever printed. Formats: `docs/formats.md`, "Backup" and "Export".
 
 use std::fmt;
-use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -14,7 +13,8 @@ use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use tigerchat_core::chat::export::{Head, Verified};
 use tigerchat_core::errors::ErrorCode;
 
-use crate::cli::parse::{SIGNING_KEY_WORD, parse_hex, parse_secret};
+use crate::cli::parse::{SIGNING_KEY_WORD, lines, parse_hex, parse_secret};
+use crate::cli::text;
 use crate::crypto::keys::{self, numbered};
 use crate::disk;
 use crate::server::launch::entropy;
@@ -89,14 +89,22 @@ pub fn beside(export: &Path) -> PathBuf {
 pub fn add(export: &Path, signer: &Signer, verified: &Verified) -> Result<(), String> {
     let path = beside(export);
     let fail = |error: std::io::Error| format!("{}: {error}", path.display());
-    let mut file = File::options().read(true).append(true).create(true).open(&path).map_err(fail)?;
-    let (mut there, line) = (String::new(), signer.sign(Signed::Room(verified)));
-    file.read_to_string(&mut there).map_err(fail)?;
-    if there.lines().any(|one| one == line.trim_end()) {
+    let mut file = disk::private_file().append(true).create(true).open(&path).map_err(fail)?;
+    let (mut content, line) = (Vec::new(), signer.sign(Signed::Room(verified)));
+    file.read_to_end(&mut content).map_err(fail)?;
+    if lines(&decode(&path, &content)?).any(|(_, one)| one == line.trim_end()) {
         return Ok(());
     }
-    let written = file.write_all(line.as_bytes()).and_then(|()| file.sync_all());
+    let written =
+        file.write_all(&text::line_to_append(&content, line.trim_end())).and_then(|()| file.sync_all());
     written.and_then(|()| disk::flush_folder_of(&path)).map_err(fail)
+}
+
+/// The text of the signature file at `path`.
+pub fn decode(path: &Path, content: &[u8]) -> Result<String, String> {
+    text::decode(content).map_err(|error| {
+        format!("{}:{}: {}", path.display(), error.line, numbered(ErrorCode::SignatureWrong, error))
+    })
 }
 
 /// Who signs.

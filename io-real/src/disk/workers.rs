@@ -1,69 +1,40 @@
 //! Threads that read and write one file side by side: whatever is read, and writes that need not be durable by themselves.
 //!
-//! The one law: **operations on the same bytes are carried out in the order in which they were submitted**: one that
-//! touches bytes on which another is under way waits for that, unless both only read.
+//! Invariant: operations on the same bytes are carried out in order of submission, unless both only read.
 //!
 //! What waits and lies side by side in the file is one *row*: one system call, one request to the disk, one wake-up of the
 //! loop. These cost more than the bytes of a block do (`docs/performance.md`, "Cheaper checkpoints").
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{IoSlice, IoSliceMut};
 use std::mem::discriminant;
 use std::os::unix::fs::FileExt;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-use mio::Waker;
 use rustix::io::{preadv, pwritev};
-use tigerchat_core::io::{DiskError, DiskOp, Token};
-use tigerchat_core::pool::Message;
+use tigerchat_core::io::DiskOp;
 
-use crate::disk::{Completion, discard, refusal};
+use super::completions::{Completion, Completions};
+use super::fault_log::FaultLog;
+use super::{Failed, platform, spawn, write};
 
 /// Enough that a page's blocks come together, and that what a disk does at a time is not all in one thread's hands.
-const THREADS: usize = 3;
+pub(super) const THREADS: usize = 3;
 /// Operations in a row at most: a commit that comes to the disk behind it waits for all of it.
 const ROW_MAX: usize = 8;
 
-/// Where completions go: the loop is woken once for all that it has not taken yet.
-#[derive(Clone, Debug)]
-pub(crate) struct Done {
-    list: Arc<Mutex<Vec<Completion>>>,
-    waker: Arc<Waker>,
-}
-
-impl Done {
-    pub(crate) fn new(waker: Arc<Waker>) -> Self {
-        Self { list: Arc::default(), waker }
-    }
-
-    pub(crate) fn take(&self) -> Vec<Completion> {
-        std::mem::take(&mut *self.list.lock().expect("the disk's threads do not panic"))
-    }
-
-    /// An error: there is nobody left to wake.
-    pub(crate) fn put(&self, completions: impl IntoIterator<Item = Completion>) -> io::Result<()> {
-        let is_first = {
-            let mut list = self.list.lock().expect("the loop does not panic");
-            let was_empty = list.is_empty();
-            list.extend(completions);
-            was_empty && !list.is_empty()
-        };
-        if is_first { self.waker.wake() } else { Ok(()) }
-    }
-}
-
 /// Bytes of the file that an operation touches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(super) struct Span {
     from: u64,
     to: u64,
     writes: bool,
 }
 
 impl Span {
-    pub(crate) fn of(op: &DiskOp) -> Self {
+    pub(super) fn of(op: &DiskOp) -> Self {
         let (from, len, writes) = match op {
             DiskOp::Read { offset, into, .. } => (*offset, into.len(), false),
             DiskOp::Write { offset, data, .. } => (*offset, data.len(), true),
@@ -83,7 +54,8 @@ impl Span {
 #[derive(Debug)]
 struct Shared {
     file: File,
-    done: Done,
+    done: Completions,
+    log: Arc<FaultLog>,
     state: Mutex<State>,
     /// There is something to do, or all is over.
     todo: Condvar,
@@ -97,13 +69,16 @@ struct State {
     /// Of all that is queued or being carried out.
     busy: Vec<Span>,
     stopping: bool,
+    /// A worker panicked, so the spans in `busy` may never become free.
+    has_failed: bool,
 }
 
 impl State {
-    /// The operation that has waited longest, and those of its kind that lie behind it. None in the queue has to wait for
-    /// another, so they may leave it in any order.
-    fn take_row(&mut self) -> Vec<DiskOp> {
-        let mut row = Vec::from_iter(self.queue.pop_front());
+    /// The oldest operation that is `wanted`, and those of its kind that follow it in the file. Queued operations never
+    /// conflict, so they may leave the queue in any order.
+    fn take_row(&mut self, wanted: impl Fn(&DiskOp) -> bool) -> Vec<DiskOp> {
+        let first = self.queue.iter().position(wanted);
+        let mut row = Vec::from_iter(first.and_then(|at| self.queue.remove(at)));
         while let Some(last) = row.last().filter(|_| row.len() < ROW_MAX) {
             let end = Span::of(last).to;
             let follows = |op: &DiskOp| discriminant(op) == discriminant(last) && Span::of(op).from == end;
@@ -116,46 +91,54 @@ impl State {
 
 /// See the module. One thread hands operations over.
 #[derive(Debug)]
-pub(crate) struct Workers {
+pub(super) struct Workers {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Workers {
-    pub(crate) fn start(file: File, done: Done) -> Self {
+    pub(super) fn start(file: File, done: Completions, log: Arc<FaultLog>, threads: usize) -> Self {
         let (todo, ended) = (Condvar::new(), Condvar::new());
-        let shared = Arc::new(Shared { file, done, state: Mutex::default(), todo, ended });
+        let shared = Arc::new(Shared { file, done, log, state: Mutex::default(), todo, ended });
         let thread = |number| {
-            let shared = Arc::clone(&shared);
-            let named = std::thread::Builder::new().name(format!("disk-{number}"));
-            named.spawn(move || shared.work()).expect("a thread can be started")
+            let (working, failing) = (Arc::clone(&shared), Arc::clone(&shared));
+            spawn(format!("disk-{number}"), move || working.work(), move || failing.fail())
         };
-        let threads = (0..THREADS).map(thread).collect();
+        let threads = (0..threads).map(thread).collect();
         Self { shared, threads }
     }
 
-    /// It is carried out after everything on the same bytes that was handed over before, and perhaps not until
-    /// [`Self::go_on`].
-    pub(crate) fn hand_over(&self, op: DiskOp) {
+    /// Queues an operation behind all that conflict with it. It may not start before [`Self::wake`].
+    pub(super) fn hand_over(&self, op: DiskOp) -> Result<(), Failed> {
         let span = Span::of(&op);
-        let mut state = self.shared.wait_until(|state| !state.busy.iter().any(|busy| busy.conflicts(&span)));
+        let mut state = self.shared.wait_while_any(|busy| busy.conflicts(&span))?;
         state.busy.push(span);
         state.queue.push_back(op);
+        Ok(())
     }
 
-    /// Nothing more is handed over for now.
-    pub(crate) fn go_on(&self) {
+    /// Starts the queued operations.
+    pub(super) fn wake(&self) {
         self.shared.call_one(self.shared.lock());
     }
 
-    /// Returns once nothing is under way on these bytes.
-    pub(crate) fn wait_for(&self, span: Span) {
-        drop(self.shared.wait_until(|state| !state.busy.iter().any(|busy| busy.conflicts(&span))));
+    /// Returns once no operation that conflicts with `span` is in flight.
+    pub(super) fn wait_for(&self, span: Span) -> Result<(), Failed> {
+        self.shared.wait_while_any(|busy| busy.conflicts(&span)).map(drop)
     }
 
-    /// Returns once nothing is under way.
-    pub(crate) fn wait_for_all(&self) {
-        drop(self.shared.wait_until(|state| state.busy.is_empty()));
+    /// Returns once no write or discard is in flight. The caller carries out queued ones itself, because all workers may be
+    /// busy with reads.
+    pub(super) fn finish_writes(&self) -> Result<(), Failed> {
+        loop {
+            let mut state = self.shared.lock();
+            let row = state.take_row(|op| Span::of(op).writes);
+            self.shared.call_one(state);
+            if row.is_empty() {
+                return self.shared.wait_while_any(|busy| busy.writes).map(drop);
+            }
+            self.shared.complete(row);
+        }
     }
 }
 
@@ -172,7 +155,7 @@ impl Drop for Workers {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("the disk's threads do not panic")
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Wakes a thread if something waits for one. That one calls the next.
@@ -184,58 +167,71 @@ impl Shared {
         }
     }
 
-    fn wait_until(&self, is_so: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
+    fn wait_while_any(&self, blocks: impl Fn(&Span) -> bool) -> Result<MutexGuard<'_, State>, Failed> {
         let mut state = self.lock();
-        while !is_so(&state) {
-            // What it waits for may be in the queue still.
+        while !state.has_failed && state.busy.iter().any(&blocks) {
+            // The blocking operation may still be in the queue.
             self.todo.notify_one();
-            state = self.ended.wait(state).expect("the disk's threads do not panic");
+            state = self.ended.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        state
+        if state.has_failed { Err(Failed) } else { Ok(state) }
     }
 
-    fn work(&self) {
+    fn work(&self) -> Result<(), Failed> {
         loop {
             let is_idle = |state: &mut State| state.queue.is_empty() && !state.stopping;
-            let waits = self.todo.wait_while(self.lock(), is_idle);
-            let mut state = waits.expect("the disk's threads do not panic");
-            let row = state.take_row();
+            let mut state = self.todo.wait_while(self.lock(), is_idle).map_err(|_| Failed)?;
+            let row = state.take_row(|_| true);
             if row.is_empty() {
-                return;
+                return Ok(());
             }
             self.call_one(state);
-            let spans: Vec<Span> = row.iter().map(Span::of).collect();
-            // Before their bytes count as free: who waits for them may complete after these.
-            let heard = self.done.put(carry_out(&self.file, row));
-            let mut state = self.lock();
-            for span in spans {
-                let at = state.busy.iter().position(|busy| *busy == span).expect("it is under way");
-                state.busy.swap_remove(at);
-            }
-            drop(state);
-            self.ended.notify_all();
-            if heard.is_err() {
-                return;
-            }
+            self.complete(row);
         }
+    }
+
+    fn complete(&self, row: Vec<DiskOp>) {
+        let spans: Vec<Span> = row.iter().map(Span::of).collect();
+        // Before their bytes count as free, so that an operation that waits for them completes later.
+        self.done.put(carry_out(&self.file, row, &self.log));
+        let mut state = self.lock();
+        for span in spans {
+            let at = state.busy.iter().position(|busy| *busy == span).expect("it is in flight");
+            state.busy.swap_remove(at);
+        }
+        drop(state);
+        self.ended.notify_all();
+    }
+
+    fn fail(&self) {
+        self.done.fail();
+        self.lock().has_failed = true;
+        self.ended.notify_all();
     }
 }
 
-/// What a row does not get done at once is done by itself: so each operation fails for its own bytes and no others.
-fn carry_out(file: &File, mut row: Vec<DiskOp>) -> Vec<Completion> {
+/// What one call for the whole row leaves undone is done singly, so each operation fails only for its own bytes.
+fn carry_out(file: &File, mut row: Vec<DiskOp>, log: &FaultLog) -> Vec<Completion> {
     let from = Span::of(&row[0]).from;
     let done_until = from + at_once(file, from, &mut row).unwrap_or(0) as u64;
     let complete = |op: DiskOp| {
         let is_done = Span::of(&op).to <= done_until;
         Some(match op {
             DiskOp::Read { token, into, .. } if is_done => (token, Ok(Some(into.seal()))),
-            DiskOp::Read { token, offset, into } => read(file, token, offset, into),
-            DiskOp::Write { token, .. } if is_done => (token, Ok(None)),
+            DiskOp::Read { token, offset, mut into } => {
+                let read = file.read_exact_at(into.bytes_mut(), offset);
+                (token, read.map(|()| Some(into.seal())).map_err(|error| log.read_failed(offset, &error)))
+            }
+            DiskOp::Write { token, offset, data, .. } if is_done => {
+                log.write_succeeded(offset, data.len());
+                (token, Ok(None))
+            }
             DiskOp::Write { token, offset, data, .. } => {
-                (token, file.write_all_at(&data, offset).map(|()| None).map_err(|error| refusal(&error)))
+                (token, write(file, offset, &data, log).map(|()| None))
             }
             DiskOp::Discard { token, offset, len } => {
-                (token, discard(file, offset, len).map(|()| None).map_err(|error| refusal(&error)))
+                let discarded = platform::discard(file, offset, len);
+                (token, discarded.map(|()| None).map_err(|error| log.discard_failed(offset, &error)))
             }
             DiskOp::Sync { .. } => return None,
         })
@@ -260,19 +256,9 @@ fn at_once(file: &File, from: u64, row: &mut [DiskOp]) -> Option<usize> {
     }
 }
 
-/// Behind the end of the file there is nothing to read: the replica takes that for damage.
-fn read(file: &File, token: Token, offset: u64, mut into: tigerchat_core::pool::Draft) -> Completion {
-    let read = file.read_exact_at(into.bytes_mut(), offset);
-    let read: Result<Option<Message>, DiskError> = match read {
-        Ok(()) => Ok(Some(into.seal())),
-        Err(_) => Err(DiskError::Read),
-    };
-    (token, read)
-}
-
 #[cfg(test)]
 mod tests {
-    use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+    use tigerchat_core::io::{DiskError, Token};
     use tigerchat_core::pool::{Class, Pool};
 
     use super::*;
@@ -303,15 +289,13 @@ mod tests {
     /// The blocks of each row.
     fn rows(ops: Vec<DiskOp>) -> Vec<Vec<u64>> {
         let mut state = State { queue: ops.into(), ..State::default() };
-        let rows = std::iter::from_fn(|| Some(state.take_row()).filter(|row| !row.is_empty()));
+        let rows = std::iter::from_fn(|| Some(state.take_row(|_| true)).filter(|row| !row.is_empty()));
         rows.map(|row| row.iter().map(|op| Span::of(op).from / BLOCK as u64).collect()).collect()
     }
 
-    /// Zeros, so many blocks of them, and never more.
     fn file_of(blocks: usize) -> File {
-        let file = File::from(memfd_create("rows", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING).unwrap());
+        let file = tempfile::tempfile().unwrap();
         file.set_len((blocks * BLOCK) as u64).unwrap();
-        fcntl_add_seals(&file, SealFlags::GROW).unwrap();
         file
     }
 
@@ -321,7 +305,7 @@ mod tests {
     fn outcomes(file: &File, row: Vec<DiskOp>) -> Vec<Outcome> {
         let plain =
             |(token, result): Completion| (token.0, result.map(|read| read.map(|read| read.to_vec())));
-        carry_out(file, row).into_iter().map(plain).collect()
+        carry_out(file, row, &FaultLog::default()).into_iter().map(plain).collect()
     }
 
     #[test]
@@ -346,9 +330,30 @@ mod tests {
         );
     }
 
+    /// Without threads, a read never ends: it stands for workers that are all busy with slow reads.
     #[test]
+    fn a_sync_waits_for_every_earlier_write_and_for_no_read() {
+        let (ops, poll) = (Ops::new(), mio::Poll::new().unwrap());
+        let done = Completions::new(Arc::new(mio::Waker::new(poll.registry(), mio::Token(0)).unwrap()));
+        let workers = Workers::start(file_of(6), done.clone(), Arc::default(), 0);
+        let batch = [ops.read(0), ops.write(1), ops.read(3), ops.write(2), ops.write(5)];
+        done.register(&batch);
+        batch.into_iter().try_for_each(|op| workers.hand_over(op)).unwrap();
+        assert_eq!(workers.finish_writes(), Ok(()));
+        let completed: Vec<_> = done.take().iter().map(|(token, result)| (token.0, result.is_ok())).collect();
+        assert_eq!(completed, [(1, true), (2, true), (5, true)]);
+        assert_eq!(workers.shared.lock().queue.len(), 2, "the reads");
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
     fn of_a_row_that_ends_early_each_fails_for_its_own_bytes() {
-        let (ops, file) = (Ops::new(), file_of(2));
+        use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
+
+        let file = File::from(memfd_create("rows", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING).unwrap());
+        file.set_len(2 * BLOCK as u64).unwrap();
+        fcntl_add_seals(&file, SealFlags::GROW).unwrap();
+        let ops = Ops::new();
         let written = outcomes(&file, vec![ops.write(1), ops.write(2)]);
         assert_eq!(written, [(1, Ok(None)), (2, Err(DiskError::Write))]);
         let read = outcomes(&file, vec![ops.read(1), ops.read(2)]);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tigerchat_core::offline::{FileBlocks, Stopped, verify};
 use tigerchat_core::store::grid::block::{self, Kind};
@@ -220,20 +220,19 @@ impl Cluster {
                 None => self.addresses[to],
             }
         }));
-        // A write past the limit of a file's size is to fail, not to kill: that is how a disk becomes full here.
-        let mut shell = Command::new("sh");
-        shell.args(["-c", "trap '' XFSZ; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_tigerchat"), "start"]);
-        shell.arg(self.file(replica)).args(&self.key);
+        let mut start = Command::new(env!("CARGO_BIN_EXE_tigerchat"));
+        start.arg("start");
+        start.arg(self.file(replica)).args(&self.key);
         // There from now on, for whoever listens.
         File::create(self.checkpoints_of(replica)).unwrap();
-        shell.arg("--tell-checkpoints").arg(self.checkpoints_of(replica));
-        shell.args(["--scrub-cycle", self.scrub_cycle]);
+        start.arg("--tell-checkpoints").arg(self.checkpoints_of(replica));
+        start.args(["--scrub-cycle", self.scrub_cycle]);
         if replica < self.founders {
-            shell.args(["--peers", &peers]);
+            start.args(["--peers", &peers]);
         } else {
-            shell.args(["--listen", &self.addresses[replica].to_string()]);
+            start.args(["--listen", &self.addresses[replica].to_string()]);
         }
-        let process = self.spawn(&format!("replica-{replica}.said"), &mut shell);
+        let process = self.spawn(&format!("replica-{replica}.said"), &mut start);
         self.replicas[replica] = Some(process);
     }
 
@@ -286,7 +285,15 @@ impl Cluster {
         self.limit_files(replica, Some(self.layout(replica).hot_size()));
     }
 
+    #[cfg(not(target_os = "linux"))]
+    fn limit_files(&self, _replica: usize, _bytes: Option<u64>) {
+        panic!("this case needs Linux, where the limits of a running process can be changed");
+    }
+
+    #[cfg(target_os = "linux")]
     fn limit_files(&self, replica: usize, bytes: Option<u64>) {
+        use rustix::process::{Resource, Rlimit, prlimit};
+
         let limit = Rlimit { current: bytes, maximum: None };
         prlimit(Some(self.running(replica)), Resource::Fsize, limit).expect("a soft limit of our own child");
     }

@@ -5,10 +5,12 @@
 mod support;
 
 mod backup;
+#[cfg(target_os = "linux")]
 mod descriptors;
 mod dev;
 mod erase;
 mod export;
+mod files;
 mod format;
 mod golden;
 mod inspect;
@@ -16,4 +18,5 @@ mod members;
 mod retention;
 mod sealed;
 mod signed;
+mod tokens;
 mod transfer;

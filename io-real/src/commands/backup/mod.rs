@@ -12,7 +12,6 @@ pub mod restore;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use ring::hkdf::Prk;
@@ -105,7 +104,7 @@ pub fn run(args: &Backup) -> Result<(), String> {
     part.push(".part");
     let part = PathBuf::from(part);
     let fail = |error: std::io::Error| format!("{}: {error}", part.display());
-    std::fs::create_dir(&part).map_err(|error| match error.kind() {
+    disk::private_folder().create(&part).map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => format!(
             "{}: exists already: if it is left of a backup that was interrupted, remove it",
             part.display()
@@ -113,7 +112,8 @@ pub fn run(args: &Backup) -> Result<(), String> {
         _ => fail(error),
     })?;
     let mut signer = None;
-    let copied = File::open(&args.file).map_err(|error| format!("can't be read: {error}")).and_then(|file| {
+    let opened = disk::DirectReader::open(&args.file).map_err(|error| format!("can't be read: {error}"));
+    let copied = opened.and_then(|mut file| {
         let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
         signer = signer_for(&superblock(&mut read)?, args)?;
         let key = MasterKey::find(args.key.as_deref())?;
@@ -184,8 +184,10 @@ fn copy(
 ) -> Result<About, String> {
     let path = part.join("blocks");
     let vault = Vault::of(&superblock(read)?, key);
-    let blocks =
-        File::create_new(&path).and_then(|file| record_file::Writer::begin(file, vault.key(), "blocks"));
+    let blocks = disk::private_file()
+        .create_new(true)
+        .open(&path)
+        .and_then(|file| record_file::Writer::begin(file, vault.key(), "blocks"));
     let blocks = blocks.map_err(|error| format!("{}: {error}", path.display()))?;
     let mut blocks = Blocks { to: blocks, have: BTreeSet::new() };
     let mut before = Vec::new();
@@ -341,7 +343,8 @@ fn copy_log(
     path: &Path,
 ) -> Result<(u64, u64, Digest), String> {
     let fail = |error: std::io::Error| format!("{}: {error}", path.display());
-    let to = File::create(path).and_then(|file| record_file::Writer::begin(file, vault.key(), "log"));
+    let file = disk::private_file().create(true).truncate(true).open(path);
+    let to = file.and_then(|file| record_file::Writer::begin(file, vault.key(), "log"));
     let mut to = to.map_err(fail)?;
     let (mut head, mut entries) = (stopped.superblock.checkpoint.op(), 0);
     for (header, _, _) in stopped.log() {
@@ -382,7 +385,8 @@ pub fn sums_of(digests: &[Digest; PARTS.len()]) -> String {
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
-    let written = File::create_new(path).and_then(|mut file| file.write_all(bytes).and(file.sync_all()));
+    let file = disk::private_file().create_new(true).open(path);
+    let written = file.and_then(|mut file| file.write_all(bytes).and(file.sync_all()));
     written.map_err(|error| format!("{}: {error}", path.display()))
 }
 
@@ -403,6 +407,7 @@ pub fn digest_of(path: &Path) -> Result<Digest, String> {
 mod tests {
     use std::io::{BufRead as _, BufReader};
     use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+    use std::os::unix::fs::FileExt as _;
 
     use super::*;
     use crate::cli::Restore;

@@ -1,13 +1,13 @@
 //! A data file of a new cluster, made of a backup.
 //!
-//! The one law: **a file has a superblock only when everything else in it is written, and it stays only when it was read
-//! back and found whole**; a backup of which a byte differs from its sums is not restored from.
+//! Invariant: the file gets its name only after it was written, read back and found intact. A backup that differs from its
+//! sums in any byte is refused.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{BufReader, Read as _};
-use std::os::unix::fs::{FileExt, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use ring::hkdf::Prk;
@@ -28,12 +28,13 @@ use zerocopy::FromBytes as _;
 
 use crate::cli::Restore;
 use crate::cli::parse;
+use crate::cli::text::Encoding;
 use crate::commands::backup::manifest::{About, SealedWith};
 use crate::commands::backup::record_file;
 use crate::commands::backup::{PARTS, SEALED_VERSION, SIGNATURE, SUMS, VERSION, digest_of, sums_of};
 use crate::commands::export::follow_rooms;
 use crate::crypto::keys::{self, MasterKey};
-use crate::crypto::signing::{PublicKey, Signed, signer_of};
+use crate::crypto::signing::{self, PublicKey, Signed, signer_of};
 use crate::disk;
 use crate::server::launch;
 
@@ -45,14 +46,10 @@ pub fn run(args: &Restore) -> Result<(), String> {
     let backup = Backup::open(&args.from, args)?;
     let out = &args.out;
     let key = launch::key_for(&backup.superblock.config, args.key.as_deref(), args.unsealed)?;
-    // What a superblock says is zero until the end.
-    disk::format(out, &[0; SUPERBLOCK_ZONE], backup.superblock.config.layout.hot_size())?;
-    let restored = backup.restore(cluster, ReplicaId(args.replica), key.as_ref(), out);
-    let done = restored
-        .and_then(|superblock| check(out, &superblock, key.as_ref()).map(|rooms| (superblock, rooms)));
-    let (superblock, rooms) = done.inspect_err(|_| {
-        let _ = std::fs::remove_file(out);
-    })?;
+    let new = disk::begin_format(out, backup.superblock.config.layout.hot_size())?;
+    let superblock = backup.restore(cluster, ReplicaId(args.replica), key.as_ref(), new.file(), out)?;
+    let rooms = check(new.file(), out, &superblock, key.as_ref())?;
+    disk::finish_format(new, out)?;
     let sealed =
         key.map_or("not sealed".into(), |key| format!("sealed with master key {}", KeyId(&key.id())));
     println!(
@@ -186,6 +183,7 @@ impl Backup {
         cluster: ClusterId,
         replica: ReplicaId,
         key: Option<&MasterKey>,
+        file: &File,
         out: &Path,
     ) -> Result<Superblock, String> {
         let from = self.folder.display();
@@ -200,11 +198,10 @@ impl Backup {
             sealing = Some(sealer);
             reborn = reborn.sealed(envelope, sealing.clone());
         }
-        let file = OpenOptions::new().write(true).open(out).map_err(fail)?;
         let (config, grid) = (reborn.config().clone(), reborn.config().layout.grid());
         let references = self.referenced()?;
         if let Some(highest) = references.iter().map(|reference| reference.address).max() {
-            disk::allocate(&file, grid.offset, grid.file_size(highest)).map_err(fail)?;
+            disk::platform::allocate(file, grid.offset, grid.file_size(highest)).map_err(fail)?;
         }
         let mut image = vec![0; grid.block_bytes()];
         let mut write = |reference: &BlockRef, payload: &[u8]| {
@@ -239,7 +236,7 @@ fn check_signature(folder: &Path, sums: &str, args: &Restore) -> Result<(), Stri
     let fail = |what: &dyn fmt::Display| format!("{}: {what}", path.display());
     let signer = match path.try_exists() {
         Ok(true) => {
-            let line = String::from_utf8_lossy(&read_small(&path)?).into_owned();
+            let line = signing::decode(&path, &read_small(&path)?)?;
             Some(signer_of(&line, Signed::Sums(sums)).map_err(|what| fail(&what))?)
         }
         Ok(false) => None,
@@ -276,7 +273,21 @@ struct Parts {
 impl Parts {
     fn read(folder: &Path) -> Result<Self, String> {
         let read = |name: &str| read_small(&folder.join(name));
-        let sums = String::from_utf8_lossy(&read(SUMS)?).into_owned();
+        let sums = read(SUMS)?;
+        let converted = match Encoding::detect(&sums).0 {
+            Encoding::Utf8 => {
+                sums.windows(2).any(|pair| pair == b"\r\n").then(|| "CRLF line ends".to_owned())
+            }
+            other => Some(other.to_string()),
+        };
+        if let Some(found) = converted {
+            let path = folder.join(SUMS);
+            return Err(format!(
+                "{}: expected the bytes that `backup` wrote, found {found}: copy the backup in binary mode",
+                path.display()
+            ));
+        }
+        let sums = String::from_utf8_lossy(&sums).into_owned();
         let [about, superblock, blocks, log] = PARTS;
         let (blocks, log) = (digest_of(&folder.join(blocks))?, digest_of(&folder.join(log))?);
         let (about, superblock) = (read(about)?, read(superblock)?);
@@ -326,7 +337,7 @@ fn copy_of(path: &Path, digest: &Digest, out: &Path) -> Result<File, String> {
     let fail = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
     let mut from = File::open(path).map_err(|error| fail(path, error))?;
     let name = Path::new(&name);
-    let options = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(name);
+    let options = disk::private_file().create_new(true).open(name);
     let copy = options.map_err(|error| fail(name, error))?;
     std::fs::remove_file(name).map_err(|error| fail(name, error))?;
     let (mut hash, mut buffer, mut at) = (Sha256::new(), vec![0; 1 << 20], 0);
@@ -357,11 +368,10 @@ fn backup_key(with: &SealedWith, superblock: &Superblock, args: &Restore) -> Res
 }
 
 /// Reads the file back as a replica would; says how many rooms it has.
-fn check(out: &Path, superblock: &Superblock, key: Option<&MasterKey>) -> Result<usize, String> {
+fn check(file: &File, out: &Path, superblock: &Superblock, key: Option<&MasterKey>) -> Result<usize, String> {
     let name = out.display();
-    let file = File::open(out).map_err(|error| format!("{name}: can't be read: {error}"))?;
     // Not what the system still has of it in memory.
-    disk::forget_cached(&file).map_err(|error| format!("{name}: can't be read: {error}"))?;
+    disk::platform::drop_cached_pages(file).map_err(|error| format!("{name}: can't be read: {error}"))?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
     let sealing = keys::sealer(superblock, key).map_err(|why| format!("{name}: {why}"))?;
     let verified =

@@ -2,6 +2,8 @@
 //!
 //! The one law: **what could not be served when it is full is refused before there is a file**: sizes never change.
 
+mod memory_limit;
+
 use std::path::Path;
 
 use tigerchat_core::chat::{Chat, Limits};
@@ -9,6 +11,7 @@ use tigerchat_core::machine::Machine as _;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::vsr::CACHED_MAX;
 
+use self::memory_limit::memory_limit;
 use crate::server::launch::must_fit;
 
 const MIB: u64 = 1 << 20;
@@ -43,7 +46,7 @@ pub fn memory_shown(config: &ShardConfig) -> String {
 /// Whether a replica of these sizes can do its work on this machine.
 pub fn must_do(path: &Path, config: &ShardConfig) -> Result<(), String> {
     must_fit(path, config)?;
-    let done = must_have_memory(config, machine()).and_then(|()| must_leave_room(config));
+    let done = must_have_memory(config, memory_limit()).and_then(|()| must_leave_room(config));
     done.map_err(|why| format!("{}: {why}", path.display()))
 }
 
@@ -67,7 +70,7 @@ fn must_have_memory(config: &ShardConfig, here: Option<u64>) -> Result<(), Strin
         Some(here) if memory(config) > here => {
             let Limits { rooms, keys, present, threads, .. } = config.limits;
             Err(format!(
-                "expected sizes that fit the memory of this machine, {} MiB, found such as may take {}: {rooms} rooms take {} \
+                "expected sizes that fit the memory of this machine or container, {} MiB, found such as may take {}: {rooms} rooms take {} \
                  MiB, {keys} keys {}, {present} present {}, {threads} threads {}",
                 here / MIB,
                 memory_shown(config),
@@ -81,13 +84,6 @@ fn must_have_memory(config: &ShardConfig, here: Option<u64>) -> Result<(), Strin
     }
 }
 
-/// Bytes of memory that this machine has, if it says so.
-fn machine() -> Option<u64> {
-    let said = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let total = said.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    Some(total.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
-}
-
 #[cfg(test)]
 mod tests {
     use tigerchat_core::types::{ClusterId, ReplicaId};
@@ -95,23 +91,26 @@ mod tests {
     use super::*;
     use crate::server::launch::{Size, shard_config};
 
+    const MANY: u32 = 4_000_000;
+
     fn with(size: Size, change: impl Fn(&mut Limits)) -> ShardConfig {
         let mut config = shard_config(ClusterId(1), ReplicaId(0), size);
         change(&mut config.limits);
         config
     }
 
-    /// Memory that this process has asked for.
+    /// Bytes of virtual memory that this process has.
+    #[cfg(target_os = "linux")]
     fn asked_for() -> u64 {
-        let said = std::fs::read_to_string("/proc/self/statm").expect("Linux says so");
-        4096 * said.split(' ').next().and_then(|pages| pages.parse::<u64>().ok()).expect("a number of pages")
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let size = status.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB"));
+        1024 * size.unwrap().trim().parse::<u64>().unwrap()
     }
 
-    /// One test, because memory is that of the whole process: far more of one kind than others take meanwhile. Copies of pages
-    /// come later, up to half of all.
-    #[test]
-    fn each_row_takes_the_memory_that_is_said_and_what_could_not_be_served_is_refused() {
-        const MANY: u32 = 4_000_000;
+    /// Memory is measured for the whole process, so each table is far larger than what other tests allocate meanwhile. Copies
+    /// of pages come later, and are up to half of the estimate.
+    #[cfg(target_os = "linux")]
+    fn each_row_takes_the_estimated_memory() {
         let few = with(Size::Dev, |_| {});
         for change in [
             |limits: &mut Limits| limits.rooms = MANY,
@@ -127,6 +126,13 @@ mod tests {
             assert!((said * 2 / 5..said).contains(&taken), "{said} said, {taken} taken: {:?}", many.limits);
             drop(chat);
         }
+    }
+
+    /// One test, because the large tables of the second part would disturb the measurement of the first.
+    #[test]
+    fn memory_is_estimated_and_sizes_that_could_not_be_served_are_refused() {
+        #[cfg(target_os = "linux")]
+        each_row_takes_the_estimated_memory();
 
         let path = Path::new("file");
         for size in [Size::Dev, Size::Standard] {
