@@ -7,6 +7,7 @@ use std::path::Path;
 
 use tigerchat_core::chat::export::{Head, Writer};
 use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::link::{Channel, Grant, HEARTBEAT, Hello, Peer};
 use tigerchat_core::machine::{At, Machine};
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::membership::{Change, Members};
@@ -188,8 +189,29 @@ fn streams() -> io::Result<()> {
         frame.seal(of(2), of(0), 1, counter);
         said.extend([frame.header.as_bytes(), frame.body()].concat());
     }
+    link_streams()?;
     save("peer_stream", "as-it-was", &[&[99, 1], &said[..]].concat())?;
     save("peer_stream", "with-new-digests", &[&[0, 0], &said[..]].concat())
+}
+
+/// A hello, a heartbeat and a batch of two frames, with and without signatures.
+fn link_streams() -> io::Result<()> {
+    let of = |replica| Address::Replica { shard: ShardId(1), replica: ReplicaId(replica) };
+    let frames = [Command::Ping, Command::Commit].map(|command| {
+        let mut frame = Frame { header: FrameHeader::new(command, ClusterId(7), ShardId(1)), payload: None };
+        frame.seal(of(1), of(0), 1, 1);
+        frame
+    });
+    for (name, wants_signatures) in [("signed", true), ("unsigned", false)] {
+        let hello = Hello { cluster: ClusterId(7), challenge: [1; 32], wants_signatures, edge: None };
+        let peer = Peer { name: "a".into(), key: [0; 32], grant: Grant::default() };
+        let mut channel = Channel::new(&[1; 32], &hello, peer, &hello).expect("one cluster");
+        let mut stream = [&[99, 1], &hello.encode()[..], &HEARTBEAT].concat();
+        channel.batch(frames.iter()).encode(&mut stream);
+        frames.iter().for_each(|frame| stream.extend(frame.header.as_bytes()));
+        save("link_stream", name, &stream)?;
+    }
+    Ok(())
 }
 
 /// The room that somebody spoke in, as a text.

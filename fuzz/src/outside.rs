@@ -1,15 +1,16 @@
 //! What comes from outside and `io-real` reads itself: heads of HTTP requests, streams of peers, what an operator writes
-//! by hand or brings along. Whoever compiles this file has those parsers beside it, as `http`, `split`, `texts`, `about`.
+//! by hand or brings along. Whoever compiles this file has those parsers beside it, as `http`, `frame_decoder`, `parse`, `manifest`.
 
 use std::collections::VecDeque;
 
+use tigerchat_core::link::{Channel, EdgeNonce, Grant, Hello, Peer, Signature, Verifier};
 use tigerchat_core::pool::{Class, Pool};
-use tigerchat_core::types::{Address, ReplicaId, ShardId};
+use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::{FRAME_HEADER, FrameHeader};
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::frame_decoder::{Next, next};
+use super::frame_decoder::{Guard, Next, Receiver, next};
 use super::http::{HEAD_MAX, Parsed, history_command, parse, switching};
 use super::manifest::About;
 use super::parse::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret};
@@ -23,6 +24,7 @@ pub const OUTSIDE_TARGETS: &[(&str, Target)] = &[
     ("backup_about", backup_about),
     ("http_head", http_head),
     ("key_file", key_file),
+    ("link_stream", link_stream),
     ("operator_text", operator_text),
     ("peer_stream", peer_stream),
 ];
@@ -94,31 +96,77 @@ pub fn key_file(bytes: &[u8]) {
 pub fn peer_stream(bytes: &[u8]) {
     let Some(([piece, damaged], said)) = bytes.split_first_chunk::<2>() else { return };
     let stream = if damaged % 2 == 1 { said.to_vec() } else { mended(said) };
-    let whole = split_up(&stream, stream.len().max(1));
-    let in_pieces = split_up(&stream, usize::from(*piece) + 1);
+    let whole = decode_all(&stream, stream.len().max(1), Guard::Plain(Vec::new()));
+    let in_pieces = decode_all(&stream, usize::from(*piece) + 1, Guard::Plain(Vec::new()));
     assert!(whole == in_pieces, "the pieces made a difference");
     assert!(stream.starts_with(&whole.0.concat()), "frames are the bytes that came");
+    let mut senders: Vec<Address> = whole.0.iter().map(|frame| sender(frame)).collect();
+    senders.sort();
+    senders.dedup();
+    assert!(senders.len() <= 2, "one replica and one edge use a plain link: {senders:?}");
 }
 
-/// All frames, as bytes, and whether the peer was let go.
-fn split_up(stream: &[u8], piece: usize) -> (Vec<Vec<u8>>, bool) {
+/// The stream of replica 1 on an authenticated link: its hello, then batches. The first byte is the length of the pieces. Every
+/// signature passes if the second byte is odd, so that a fuzzer gets past them, and none does otherwise.
+pub fn link_stream(bytes: &[u8]) {
+    let Some(([piece, passes], rest)) = bytes.split_first_chunk::<2>() else { return };
+    let Some((Ok(theirs), stream)) =
+        rest.split_first_chunk().map(|(hello, rest)| (Hello::decode(hello), rest))
+    else {
+        return;
+    };
+    let guard = || {
+        let ours = Hello {
+            cluster: ClusterId(7),
+            challenge: [0; 32],
+            wants_signatures: false,
+            edge: Some(EdgeNonce([0; 16])),
+        };
+        let grant = Grant { replicas: vec![(ShardId(1), ReplicaId(1))], ..Grant::default() };
+        let channel = Channel::new(&[0; 32], &ours, Peer { name: "b".into(), key: [1; 32], grant }, &theirs);
+        channel.ok().map(|channel| Guard::Secure(Box::new(channel), Verdict(passes % 2 == 1)))
+    };
+    let Some((first, second)) = guard().zip(guard()) else { return };
+    let whole = decode_all(stream, stream.len().max(1), first);
+    assert!(whole == decode_all(stream, usize::from(*piece) + 1, second), "the pieces made a difference");
+    assert!(whole.0.is_empty() || !theirs.wants_signatures || passes % 2 == 1, "a frame without a signature");
+    let peer = Address::Replica { shard: ShardId(1), replica: ReplicaId(1) };
+    assert!(whole.0.iter().all(|frame| sender(frame) == peer), "a frame of another sender");
+}
+
+/// Accepts every signature, or none.
+struct Verdict(bool);
+
+impl Verifier for Verdict {
+    fn verify(&self, _: &[u8], _: &Signature) -> bool {
+        self.0
+    }
+}
+
+fn sender(frame: &[u8]) -> Address {
+    FrameHeader::ref_from_prefix(frame).ok().and_then(|(header, _)| header.from()).expect("it was decoded")
+}
+
+/// The bytes of all frames, and whether the stream was rejected.
+fn decode_all(stream: &[u8], piece: usize, mut guard: Guard<Verdict>) -> (Vec<Vec<u8>>, bool) {
     let pool = Pool::new(&[Class { size: PAYLOAD_MAX, count: 1 }]);
-    let (mut frames, mut peer, mut waiting) = (Vec::new(), None, VecDeque::new());
+    let receivers = [Receiver { address: ME, pool, payload_max: PAYLOAD_MAX }];
+    let (mut frames, mut waiting) = (Vec::new(), VecDeque::new());
     for piece in stream.chunks(piece) {
         waiting.extend(piece);
         loop {
-            match next(waiting.make_contiguous(), ME, peer, PAYLOAD_MAX, &pool) {
+            let len = match next(waiting.make_contiguous(), &mut guard, &receivers) {
                 Ok(Next::Partial) => break,
-                Ok(Next::Starved) => panic!("the buffer of the last frame came home"),
-                Ok(Next::Frame { from, frame, len }) => {
-                    assert!(peer.is_none_or(|peer| peer == from), "one peer speaks");
-                    peer = Some(from);
+                Ok(Next::Starved) => panic!("the buffer of the last frame was returned"),
+                Ok(Next::Batch(len)) => len,
+                Ok(Next::Frame { from, to, frame }) => {
+                    assert_eq!((Some(from), to), (frame.header.from(), ME));
                     frames.push([frame.header.as_bytes(), frame.body()].concat());
-                    assert_eq!(frames.last().map(Vec::len), Some(len));
-                    waiting.drain(..len);
+                    frame.header.size.get() as usize
                 }
                 Err(_) => return (frames, true),
-            }
+            };
+            waiting.drain(..len);
         }
     }
     (frames, false)

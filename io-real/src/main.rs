@@ -8,6 +8,7 @@
 #[macro_use]
 mod cli;
 mod commands;
+mod config;
 #[cfg(test)]
 mod corpus;
 mod crypto;
@@ -16,6 +17,7 @@ mod gateway;
 mod net;
 mod server;
 
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -27,59 +29,83 @@ use crate::cli::{Cli, Command, RetentionCommand};
 use crate::commands::backup::{
     self, SEALED_VERSION as SEALED_BACKUP_VERSION, VERSION as BACKUP_VERSION, restore,
 };
-use crate::commands::{admin, bench, dev, export, format, inspect, key, moved, sign, start, token, verify};
+use crate::commands::{
+    Failure, admin, bench, dev, export, format, init, inspect, key, moved, serve, sign, start, token, verify,
+};
+use crate::server::logging;
 
 fn main() -> ExitCode {
     disk::ignore_file_size_signal();
-    let result = match Cli::parse().command {
-        Command::Dev(args) => dev::run(&args),
-        Command::Format(args) => format::run(&args),
-        Command::Start(args) => start::replica(&args),
-        Command::Edge(args) => start::edge(args),
-        Command::Members(args) => admin::members(&args),
-        Command::Standby(args) => join(&args, |id, address| Change::Standby { id, address }),
-        Command::Promote(args) => {
-            admin::change(&args.shard, &Change::Promote { id: ReplicaId(args.replica) })
-        }
-        Command::Remove(args) => admin::change(&args.shard, &Change::Remove { id: ReplicaId(args.replica) }),
-        Command::ReplaceReplica(args) => {
-            let lost = ReplicaId(args.lost);
-            join(&args.join, |id, address| Change::Replace { lost, id, address })
-        }
-        Command::TransferLeader(args) => admin::transfer_leader::run(&args),
-        Command::Erase(args) => admin::erase::run(&args),
-        Command::Retention(args) => match args.what {
-            RetentionCommand::Set(args) => admin::retention::set(&args),
-            RetentionCommand::Show(args) => admin::retention::show(&args),
-        },
-        Command::Inspect(args) => inspect::run(&args),
-        Command::Key(args) => key::key(&args),
-        Command::Moved(args) => moved::run(&args),
-        Command::Export(args) => export::run(&args),
-        Command::Sign(args) => sign::run(&args),
-        Command::Verify(args) => return verify::run(&args),
-        Command::Backup(args) => backup::run(&args),
-        Command::Restore(args) => restore::run(&args),
-        Command::Token(args) => token::run(&args),
-        Command::Bench(args) => bench::run(&args),
-        Command::Version => {
-            println!(
-                "tigerchat {}, release {RELEASE}, data file format {FORMAT_VERSION} (sealed {SEALED_FORMAT_VERSION}, while a key changes {ROTATING_FORMAT_VERSION}), \
-                 backup {BACKUP_VERSION} (sealed {SEALED_BACKUP_VERSION})",
-                env!("CARGO_PKG_VERSION")
-            );
-            Ok(())
-        }
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("tigerchat: {error}");
-            ExitCode::FAILURE
-        }
+    let command = Cli::parse().command;
+    start_logging(&command);
+    let result = run(command);
+    if let (Err(error), true) = (&result, logging::is_json()) {
+        tracing::error!("{error}");
     }
+    logging::finish();
+    result.unwrap_or_else(|error| {
+        if !logging::is_json() {
+            let _ = writeln!(std::io::stderr(), "tigerchat: {error}");
+        }
+        ExitCode::FAILURE
+    })
 }
 
-fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> Result<(), String> {
-    admin::change(&args.shard, &change(ReplicaId(args.replica), admin::address(args.address)?))
+fn start_logging(command: &Command) {
+    let log = match command {
+        // Its configuration decides.
+        Command::Serve(_) => return,
+        Command::Dev(args) => args.log,
+        Command::Start(args) => args.log,
+        Command::Edge(args) => args.log,
+        _ => cli::Log::default(),
+    };
+    logging::start(log.log_level.unwrap_or_default(), log.log_format.unwrap_or_default());
+}
+
+fn run(command: Command) -> Result<ExitCode, Failure> {
+    match command {
+        Command::Dev(args) => dev::run(&args)?,
+        Command::Init(args) => init::run(&args)?,
+        Command::Serve(args) => serve::run(&args)?,
+        Command::CheckConfig(args) => serve::check::run(&args)?,
+        Command::Format(args) => format::run(&args)?,
+        Command::Start(args) => start::replica(&args)?,
+        Command::Edge(args) => start::edge(args)?,
+        Command::Members(args) => admin::members(&args)?,
+        Command::Standby(args) => admin::join(&args, |id, address| Change::Standby { id, address })?,
+        Command::Promote(args) => {
+            admin::change(&args.shard, &Change::Promote { id: ReplicaId(args.replica) })?
+        }
+        Command::Remove(args) => admin::change(&args.shard, &Change::Remove { id: ReplicaId(args.replica) })?,
+        Command::ReplaceReplica(args) => {
+            admin::join(&args.join, |id, address| Change::Replace {
+                lost: ReplicaId(args.lost),
+                id,
+                address,
+            })?;
+        }
+        Command::TransferLeader(args) => admin::transfer_leader::run(&args)?,
+        Command::Erase(args) => admin::erase::run(&args)?,
+        Command::Retention(args) => match args.what {
+            RetentionCommand::Set(args) => admin::retention::set(&args)?,
+            RetentionCommand::Show(args) => admin::retention::show(&args)?,
+        },
+        Command::Inspect(args) => inspect::run(&args)?,
+        Command::Key(args) => key::key(&args)?,
+        Command::Moved(args) => moved::run(&args)?,
+        Command::Export(args) => export::run(&args)?,
+        Command::Sign(args) => sign::run(&args)?,
+        Command::Verify(args) => return Ok(verify::run(&args)),
+        Command::Backup(args) => backup::run(&args)?,
+        Command::Restore(args) => restore::run(&args)?,
+        Command::Token(args) => token::run(&args)?,
+        Command::Bench(args) => bench::run(&args)?,
+        Command::Version => println!(
+            "tigerchat {}, release {RELEASE}, data file format {FORMAT_VERSION} (sealed {SEALED_FORMAT_VERSION}, while a key changes {ROTATING_FORMAT_VERSION}), \
+             backup {BACKUP_VERSION} (sealed {SEALED_BACKUP_VERSION})",
+            env!("CARGO_PKG_VERSION")
+        ),
+    }
+    Ok(ExitCode::SUCCESS)
 }

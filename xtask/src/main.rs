@@ -25,6 +25,7 @@ cargo xtask COMMAND
   faults   kills, stops, cuts off and damages real processes on loopback, and prints one table; `faults --help` says more
   growth   says millions of messages to a shard of processes and prints how cost grows; `growth --help` says more
   hazards  checks that every test and every bug that docs/hazards.md names exists
+  hosts    runs a cluster on network namespaces (as root), then measures failover and the cost of TLS and signatures
   mutants  makes small mistakes in core/src/vsr or store, one at a time, and looks whether tests or swarm notice
   purity   checks that core cannot reach a clock, a socket, a thread or the operating system
   tidy     checks lengths, leftovers, silenced lints and traces of one machine";
@@ -41,7 +42,7 @@ fn main() -> ExitCode {
     let outcome = match command.as_deref() {
         Some("ci") => ci(&arguments),
         Some("errors") => errors::run(&arguments),
-        Some(test @ ("faults" | "growth")) => processes::run(test, &arguments),
+        Some(test @ ("faults" | "growth" | "hosts")) => processes::run(test, &arguments),
         Some("hazards") => hazards::run(&arguments),
         Some("purity") => purity::run(&arguments),
         Some("tidy") => tidy::run(&arguments),

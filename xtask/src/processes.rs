@@ -1,4 +1,4 @@
-//! Tests of real processes in their full form, on a release build: `io-real/tests/{faults,growth}`.
+//! Tests of real processes in their full form, on a release build: `io-real/tests/{faults,growth,hosts}`.
 
 use std::process::Command;
 

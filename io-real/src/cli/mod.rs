@@ -1,12 +1,12 @@
 //! The command line: `--help` teaches, errors say what was expected, what was found and what to do.
 
+mod node;
 pub mod parse;
 #[macro_use]
 pub mod stdout;
 pub mod text;
 pub mod tokens_file;
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
@@ -14,15 +14,17 @@ use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::wire::retention::FOREVER;
 
+pub use self::node::{Init, Log, Serve};
 use crate::cli::parse::{At, Chain, Period};
 use crate::commands::admin::retention::{Age, Count};
 use crate::crypto::signing::PublicKey;
 use crate::disk::Mode;
+use crate::net::endpoint::Endpoint;
 use crate::server::launch::{Size, UNITS_KIB};
 
 /// A distributed, fault-tolerant chat backend. Every room is one ordered, replicated, hash-chained log.
 ///
-/// Try it: `tigerchat dev`, then open the address that it prints.
+/// Try it: `tigerchat dev`, then open the address that it prints. Deploy it: `tigerchat init --help`.
 #[derive(Debug, Parser)]
 #[command(name = "tigerchat", version, arg_required_else_help = true)]
 pub struct Cli {
@@ -34,6 +36,12 @@ pub struct Cli {
 pub enum Command {
     /// Runs three replicas and an edge in this process, on loopback, with a demo page.
     Dev(Dev),
+    /// Creates the configuration and keys of a cluster: one folder per node. Never overwrites.
+    Init(Init),
+    /// Runs one node of a cluster: a replica, an edge or both. SIGHUP reloads its configuration.
+    Serve(Serve),
+    /// Checks a configuration and the files that it names. Changes nothing.
+    CheckConfig(Serve),
     /// Makes a replica's data file. Never overwrites.
     Format(Format),
     /// Runs a replica on its data file.
@@ -120,6 +128,8 @@ pub struct Dev {
     /// How data files are written.
     #[arg(long, value_enum, default_value_t = Mode::Auto)]
     pub io: Mode,
+    #[command(flatten)]
+    pub log: Log,
 }
 
 #[derive(Debug, Args)]
@@ -252,7 +262,7 @@ pub struct Start {
     pub peers: Vec<At>,
     /// Where this replica listens, if that is not among --peers.
     #[arg(long)]
-    pub listen: Option<SocketAddr>,
+    pub listen: Option<Endpoint>,
     /// How the data file is written.
     #[arg(long, value_enum, default_value_t = Mode::Auto)]
     pub io: Mode,
@@ -269,6 +279,8 @@ pub struct Start {
     /// For measurements: while a checkpoint is being made the first byte of this file is 1, else 0.
     #[arg(long, value_name = "FILE", hide_short_help = true)]
     pub tell_checkpoints: Option<PathBuf>,
+    #[command(flatten)]
+    pub log: Log,
 }
 
 #[derive(Debug, Args)]
@@ -281,26 +293,31 @@ pub struct Edge {
     pub replicas: Vec<At>,
     /// Where WebSocket and HTTP clients come.
     #[arg(long, default_value = "127.0.0.1:7878")]
-    pub listen: SocketAddr,
+    pub listen: Endpoint,
     /// Where line clients come; none if absent.
     #[arg(long)]
-    pub line: Option<SocketAddr>,
+    pub line: Option<Endpoint>,
     /// A file of lines `USER SHA256`, as `tigerchat token` prints them.
     #[arg(long)]
     pub tokens: PathBuf,
     /// The --size that the replicas were formatted with: requests are no larger than its entries.
     #[arg(long, value_enum, default_value_t = Size::Standard)]
     pub size: Size,
+    #[command(flatten)]
+    pub log: Log,
 }
 
 /// A running shard.
 #[derive(Debug, Args)]
 pub struct Shard {
+    /// The operator's configuration, as `init` wrote it. Replaces --cluster and --replicas.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["cluster", "replicas"])]
+    pub config: Option<PathBuf>,
     /// The cluster, 32 hexadecimal digits, as `format` printed it.
-    #[arg(long)]
-    pub cluster: String,
-    /// Addresses of replicas, in order, or with their ids: 0=127.0.0.1:7001,3=127.0.0.1:7004. The others are learnt.
-    #[arg(long, value_delimiter = ',', required = true)]
+    #[arg(long, required_unless_present = "config")]
+    pub cluster: Option<String>,
+    /// Loopback addresses of replicas, in order, or with their ids: 0=127.0.0.1:7001,3=127.0.0.1:7004. The others are learnt.
+    #[arg(long, value_delimiter = ',', required_unless_present = "config")]
     pub replicas: Vec<At>,
 }
 
@@ -320,9 +337,9 @@ pub struct Join {
     /// The id of the new replica, as its file was formatted.
     #[arg(long)]
     pub replica: u16,
-    /// Where it listens.
-    #[arg(long)]
-    pub address: SocketAddr,
+    /// Where it listens [default with --config: its address under `nodes`].
+    #[arg(long, required_unless_present = "config")]
+    pub address: Option<Endpoint>,
 }
 
 #[derive(Debug, Args)]
@@ -460,7 +477,7 @@ pub enum KeyCommand {
     },
     /// Prints the id of a master key: of that in a file, or of that in the environment.
     Id { file: Option<PathBuf> },
-    /// Makes a file with a new signing key (Ed25519), for backups and exports, and prints its public key. Never overwrites.
+    /// Makes a file with a new signing key (Ed25519), for a node or for backups and exports, and prints its public key. Never overwrites.
     MakeSigning {
         /// The file to make.
         file: PathBuf,
@@ -633,7 +650,7 @@ pub struct Bench {
     pub dev: bool,
     /// Address of a running edge.
     #[arg(long, conflicts_with = "dev", required_unless_present = "dev")]
-    pub edge: Option<SocketAddr>,
+    pub edge: Option<Endpoint>,
     /// A file with the token to use (not needed with --dev).
     #[arg(long)]
     pub token_file: Option<PathBuf>,

@@ -20,10 +20,16 @@ impl FromStr for At {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("expected ADDRESS:PORT or ID=ADDRESS:PORT, found {text:?}");
+        let expected = || {
+            format!(
+                "expected ADDRESS:PORT or ID=ADDRESS:PORT, with a loopback address or localhost, found {text:?}: other hosts need `tigerchat init` and --config"
+            )
+        };
         let (id, socket) = text.split_once('=').map_or((None, text), |(id, socket)| (Some(id), socket));
         let id = id.map(str::parse).transpose().map_err(|_| expected())?;
-        Ok(Self { id, socket: socket.parse().map_err(|_| expected())? })
+        let port = socket.strip_prefix("localhost:");
+        let socket = port.map_or_else(|| socket.parse(), |port| format!("127.0.0.1:{port}").parse());
+        Ok(Self { id, socket: socket.map_err(|_| expected())? })
     }
 }
 

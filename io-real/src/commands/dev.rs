@@ -6,24 +6,33 @@ use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::mpsc;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use tigerchat_core::edge::{Edge, EdgeLimits, EdgeTimeouts};
 use tigerchat_core::node::Node;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{ClusterId, ReplicaId};
-use tigerchat_core::vsr::replica::{Stages, Timeouts};
+use tigerchat_core::vsr::replica::{ProtocolTimeouts, Stages, Timeouts};
 
+use super::Failure;
 use crate::cli;
-use crate::cli::parse::{At, numbered};
 use crate::disk::Mode;
 use crate::gateway::Site;
-use crate::server::launch::{self, EdgePlan, ReplicaPlan, Size};
-use crate::server::reactor::Stopper;
+use crate::net::dialer::Target;
+use crate::net::endpoint::Endpoint;
+use crate::net::peers::PeerOptions;
+use crate::net::sockets;
+use crate::server::admin::SharedReport;
+use crate::server::launch::{self, Size, replica_address};
+use crate::server::reactor::{Handle, Reactor};
+use crate::server::signals::Signals;
+use crate::server::startup::{self, EdgePlan, ReplicaPlan};
 
 /// Replicas of a development cluster.
 pub const REPLICAS: u16 = 3;
@@ -32,13 +41,14 @@ const READY: Duration = Duration::from_secs(10);
 /// The demo page.
 const PAGE: &str = include_str!("../../page/index.html");
 
-pub fn run(args: &cli::Dev) -> Result<(), String> {
+pub fn run(args: &cli::Dev) -> Result<(), Failure> {
+    let signals = Signals::without_reload()?;
     let started = Instant::now();
     let temporary = args.ephemeral.then(temporary_folder).transpose()?;
     let folder = temporary.as_ref().map_or(args.dir.as_path(), TempDir::path);
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io)?;
-    launch::stop_on_signals(dev.stoppers())?;
+    signals.handle(dev.handles.clone(), None);
     let (ws, line) = (dev.ws, dev.line);
     let replicas: String = dev.lines.iter().map(|line| format!("  {line}\n")).collect();
     let ready = started.elapsed().as_millis();
@@ -72,77 +82,111 @@ pub struct Dev {
     pub lines: Vec<String>,
     /// Where the time of each replica's entries went, while it led.
     stages: Arc<Mutex<[Stages; REPLICAS as usize]>>,
-    stoppers: Vec<Stopper>,
+    handles: Vec<Handle>,
     threads: Vec<JoinHandle<()>>,
 }
 
-fn any_port() -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, 0))
-}
-
 impl Dev {
-    /// Starts on what lies in `folder`, or formats it first.
-    pub fn start(folder: &Path, ws: SocketAddr, line: SocketAddr, mode: Mode) -> Result<Self, String> {
-        let (ws, line) = (launch::bind(ws, "clients")?, launch::bind(line, "the line protocol")?);
-        let address = |listener: &TcpListener| listener.local_addr().map_err(|error| error.to_string());
-        let (ws_address, line_address) = (address(&ws)?, address(&line)?);
+    /// Starts on the data files in `folder`, which are formatted if there are none.
+    pub fn start(folder: &Path, ws: SocketAddr, line: SocketAddr, mode: Mode) -> Result<Self, Failure> {
+        let (ws_listener, ws) = startup::bind(&Endpoint::Socket(ws), "clients")?;
+        let (line_listener, line) = startup::bind(&Endpoint::Socket(line), "the line protocol")?;
         let cluster = find_or_format(folder)?;
-        let listeners =
-            (0..REPLICAS).map(|_| launch::bind(any_port(), "replicas")).collect::<Result<Vec<_>, _>>()?;
-        let peers = listeners.iter().map(|listener| Ok(At { id: None, socket: address(listener)? }));
-        let peers = numbered(&peers.collect::<Result<Vec<_>, String>>()?);
-        let (mut stoppers, mut threads, mut lines) = (Vec::new(), Vec::new(), Vec::new());
-        let stages = Arc::new(Mutex::new([Stages::default(); REPLICAS as usize]));
-        let plan = ReplicaPlan { mode, peers: &peers, hold: false, key: None, timeouts: Timeouts::default() };
-        for (replica, listener) in (0..REPLICAS).zip(listeners) {
-            let path = folder.join(format!("replica-{replica}.tigerchat"));
-            let (reactor, about) = launch::replica(&path, listener, &plan)?;
-            lines.push(about);
-            stoppers.push(reactor.stopper());
-            let stages = Arc::clone(&stages);
-            let note = move |node: &Node| {
-                if let Some((_, replica_now)) = node.replicas().next() {
-                    stages.lock().expect("nobody panics with it")[usize::from(replica)] =
-                        replica_now.stages();
-                }
-            };
-            threads.push(spawn(&format!("replica-{replica}"), move || {
-                if let Err(why) = reactor.run(note) {
-                    eprintln!("replica {replica} stopped: {why}; the others go on");
-                }
-            }));
+        let any_port = Endpoint::Socket((Ipv4Addr::LOCALHOST, 0).into());
+        let bound =
+            (0..REPLICAS).map(|_| startup::bind(&any_port, "peers")).collect::<Result<Vec<_>, _>>()?;
+        let targets =
+            (0..).zip(&bound).map(|(id, (_, socket))| Target::unnamed(replica_address(id), *socket));
+        let targets: Vec<Target> = targets.collect();
+        let (lines, stages, handles, threads) = Default::default();
+        let mut dev = Self { ws, line, lines, stages, handles, threads };
+        for (id, (listener, _)) in (0..).zip(bound) {
+            let mut targets = targets.clone();
+            targets.remove(usize::from(id));
+            let (replica, listener) = (Some(ReplicaId(id)), Some(listener));
+            dev.start_replica(
+                folder,
+                id,
+                mode,
+                PeerOptions { replica, listener, targets, ..PeerOptions::default() },
+            )?;
         }
-        let config = launch::shard_config(cluster, ReplicaId(0), Size::Dev);
-        let site = Site { page: Some(PAGE), checked_port: Some(ws_address.port()) };
+        let is_ready = dev.start_edge(cluster, targets, ws_listener, line_listener)?;
+        let late = |_| format!("the cluster did not become ready within {} s: see above", READY.as_secs());
+        is_ready.recv_timeout(READY).map_err(late)?;
+        Ok(dev)
+    }
+
+    fn start_replica(
+        &mut self,
+        folder: &Path,
+        id: u16,
+        mode: Mode,
+        peers: PeerOptions,
+    ) -> Result<(), Failure> {
+        let mut reactor = Reactor::new(peers, SharedReport::default())?;
+        let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::default());
+        let plan = ReplicaPlan { mode, hold_release: false, key: None, timeouts, protocol };
+        self.lines.push(startup::add_replica(
+            &mut reactor,
+            &folder.join(format!("replica-{id}.tigerchat")),
+            &plan,
+        )?);
+        self.handles.push(reactor.handle());
+        let stages = Arc::clone(&self.stages);
+        let note = move |node: &Node| {
+            if let Some((_, replica)) = node.replicas().next() {
+                stages.lock().expect("nothing panics with the lock")[usize::from(id)] = replica.stages();
+            }
+        };
+        self.threads.push(spawn(&format!("replica-{id}"), move || {
+            if let Err(error) = reactor.run(note) {
+                tracing::error!(replica = id, "a replica stopped, the others continue: {error}");
+            }
+        }));
+        Ok(())
+    }
+
+    /// The channel receives a message when the edge is ready.
+    fn start_edge(
+        &mut self,
+        cluster: ClusterId,
+        targets: Vec<Target>,
+        ws: TcpListener,
+        line: TcpListener,
+    ) -> Result<mpsc::Receiver<()>, Failure> {
+        let shard = launch::shard_config(cluster, ReplicaId(0), Size::Dev);
+        let mut limits = EdgeLimits::for_shard(shard.layout.entry_max(), shard.window);
+        limits.connections = limits.connections.min(sockets::client_capacity(sockets::RESERVED_FOR_EDGE)?);
         let plan = EdgePlan {
             cluster,
-            replicas: peers,
+            id: startup::random_edge_id(),
+            replicas: (0..REPLICAS).map(ReplicaId).collect(),
             tokens: Vec::new(),
             demo: true,
             ws,
             line: Some(line),
-            site,
-            entry_max: config.layout.entry_max(),
-            window: config.window,
+            site: Site { page: Some(PAGE), checked_port: Some(self.ws.port()), ..Site::default() },
+            limits,
+            timeouts: EdgeTimeouts::default(),
         };
-        let reactor = launch::edge(plan)?;
-        stoppers.push(reactor.stopper());
-        let (ready, is_ready) = std::sync::mpsc::channel();
-        threads.push(spawn("edge", move || {
-            let mut told = false;
-            let ended = reactor.run(|node| {
-                if !told && node.edge().is_some_and(tigerchat_core::edge::Edge::is_ready) {
-                    told = ready.send(()).is_ok();
-                }
-            });
-            if let Err(why) = ended {
-                eprintln!("the edge stopped: {why}");
+        let mut reactor =
+            Reactor::new(PeerOptions { targets, ..PeerOptions::default() }, SharedReport::default())?;
+        startup::add_edge(&mut reactor, plan)?;
+        self.handles.push(reactor.handle());
+        let (ready, is_ready) = mpsc::channel();
+        let mut ready = Some(ready);
+        let note = move |node: &Node| {
+            if let Some(ready) = ready.take_if(|_| node.edge().is_some_and(Edge::is_ready)) {
+                let _ = ready.send(());
+            }
+        };
+        self.threads.push(spawn("edge", move || {
+            if let Err(error) = reactor.run(note) {
+                tracing::error!("the edge stopped: {error}");
             }
         }));
-        let dev = Self { ws: ws_address, line: line_address, lines, stages, stoppers, threads };
-        let late = |_| format!("the cluster did not become ready within {} s: see above", READY.as_secs());
-        is_ready.recv_timeout(READY).map_err(late)?;
-        Ok(dev)
+        Ok(is_ready)
     }
 
     /// The sum over the replicas.
@@ -157,10 +201,6 @@ impl Dev {
         })
     }
 
-    pub fn stoppers(&self) -> Vec<Stopper> {
-        self.stoppers.clone()
-    }
-
     /// Waits until all loops have ended.
     pub fn join(self) {
         for thread in self.threads {
@@ -171,7 +211,7 @@ impl Dev {
     /// Stops everything: clients hear of it, disks finish.
     pub fn stop(self) {
         // The edge first, so that its clients hear of it while the shard still answers.
-        self.stoppers.iter().rev().for_each(Stopper::stop);
+        self.handles.iter().rev().for_each(Handle::stop);
         self.join();
     }
 }

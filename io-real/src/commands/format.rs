@@ -58,11 +58,5 @@ fn first_members(args: &cli::Format) -> Result<Members, String> {
             args.replica, args.replicas
         ));
     }
-    let quorum = args.replication_quorum.unwrap_or(args.replicas / 2 + 1);
-    // One copy would be lost with one disk.
-    let durable = quorum > 1 || args.replicas == 1;
-    Members::first(args.replicas, quorum).filter(|_| durable).ok_or_else(|| {
-        let least = args.replicas.min(2);
-        format!("expected a replication quorum of {least} to {}, found {quorum}", args.replicas)
-    })
+    launch::founders(args.replicas, args.replication_quorum).map_err(|error| error.to_string())
 }

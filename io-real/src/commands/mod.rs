@@ -6,11 +6,16 @@ pub mod bench;
 pub mod dev;
 pub mod export;
 pub mod format;
+pub mod init;
 pub mod inspect;
 pub mod key;
 pub mod misplaced;
 pub mod moved;
+pub mod serve;
 pub mod sign;
 pub mod start;
 pub mod token;
 pub mod verify;
+
+/// Why a command failed. `main` prints it.
+pub type Failure = Box<dyn std::error::Error>;

@@ -2,77 +2,94 @@
 
 use std::io::Write as _;
 
-use tigerchat_core::edge::Edge;
-use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::node::Node;
+use tigerchat_core::edge::{EdgeLimits, EdgeTimeouts};
 use tigerchat_core::types::ReplicaId;
-use tigerchat_core::vsr::replica::Timeouts;
+use tigerchat_core::vsr::replica::{ProtocolTimeouts, Timeouts};
 
+use super::Failure;
 use super::token::read_tokens;
 use crate::cli::{self, parse};
 use crate::crypto::keys::MasterKey;
 use crate::gateway::Site;
-use crate::server::checkpoint_flag;
-use crate::server::launch::{self, EdgePlan, ReplicaPlan};
-use crate::server::status_log::Standing;
+use crate::net::peers::PeerOptions;
+use crate::net::sockets;
+use crate::server::admin::SharedReport;
+use crate::server::reactor::{Reactor, Reload};
+use crate::server::signals::Signals;
+use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
+use crate::server::status_log::StatusLog;
+use crate::server::{checkpoint_flag, launch};
 
-pub fn replica(args: &cli::Start) -> Result<(), String> {
-    let peers = parse::numbered(&args.peers);
-    peers.iter().map(|at| at.socket).chain(args.listen).try_for_each(launch::must_be_loopback)?;
+pub fn replica(args: &cli::Start) -> Result<(), Failure> {
+    let (file, peers) = (args.file.display(), startup::plain_targets(&args.peers)?);
+    args.listen.iter().try_for_each(startup::require_loopback)?;
     let superblock = launch::superblock_of(&args.file)?;
-    let me = superblock.config.replica.0;
-    let among_peers = || peers.iter().find(|at| at.id == Some(me)).map(|at| at.socket);
-    let listen = args.listen.or_else(among_peers).ok_or_else(|| {
-        format!(
-            "{}: this is replica {me}, but neither --listen nor --peers says where it listens",
-            args.file.display()
-        )
+    let (me, members) = (superblock.config.replica, &superblock.members);
+    let among_peers = peers.iter().find(|(id, _)| *id == me).map(|(_, target)| &target.endpoint);
+    let listen = args.listen.as_ref().or(among_peers).ok_or_else(|| {
+        format!("{file}: this is replica {}, but neither --listen nor --peers gives its address", me.0)
     })?;
-    let listener = launch::bind(listen, "replicas and edges")?;
+    // Replicas that joined later have their addresses in the members.
+    if members.number == 0 && !members.is_unknown() && peers.len() != members.list().len() {
+        let (all, found) = (members.list().len(), peers.len());
+        return Err(format!(
+            "{file}: expected the addresses of all {all} replicas of this shard, in order, found {found}"
+        )
+        .into());
+    }
+    let (listener, socket) = startup::bind(listen, "peers")?;
+    let targets = peers.into_iter().filter(|(id, _)| *id != me).map(|(_, target)| target).collect();
+    let options =
+        PeerOptions { replica: Some(me), listener: Some(listener), targets, ..PeerOptions::default() };
+    let mut reactor = Reactor::new(options, SharedReport::default()).map_err(StartError::from)?;
+
     let key = MasterKey::find(args.key.as_deref())?;
-    let mut teller = checkpoint_flag::Teller::new(args.tell_checkpoints.as_deref())?;
+    let mut flag = checkpoint_flag::Teller::new(args.tell_checkpoints.as_deref())?;
     let timeouts = Timeouts { scrub_cycle: args.scrub_cycle.0, ..Timeouts::default() };
-    let (mode, hold) = (args.io, args.hold_release);
-    let plan = ReplicaPlan { mode, peers: &peers, hold, key: key.as_ref(), timeouts };
-    let (reactor, about) = launch::replica(&args.file, listener, &plan)?;
-    launch::stop_on_signals(vec![reactor.stopper()])?;
-    let _ = writeln!(std::io::stdout(), "{about}, listening on {listen}");
-    let mut standing = Standing::default();
+    let mut status = StatusLog::new(timeouts.ping);
+    let protocol = ProtocolTimeouts::default();
+    let plan =
+        ReplicaPlan { mode: args.io, hold_release: args.hold_release, key: key.as_ref(), timeouts, protocol };
+    let about = startup::add_replica(&mut reactor, &args.file, &plan)?;
+    Signals::without_reload()?.handle(vec![reactor.handle()], None);
+    let _ = writeln!(std::io::stdout(), "{about}, listening on {socket}");
     let ended = reactor.run(|node| {
-        standing.look(node);
-        teller.look(node);
+        status.check(node);
+        flag.look(node);
     });
-    ended.map_err(|why| format!("{}: the replica can't go on: {why}", args.file.display()))
+    Ok(ended.map_err(|error| format!("{file}: the replica stopped: {error}"))?)
 }
 
-pub fn edge(args: cli::Edge) -> Result<(), String> {
-    args.replicas.iter().try_for_each(|at| launch::must_be_loopback(at.socket))?;
+pub fn edge(args: cli::Edge) -> Result<(), Failure> {
+    let (replicas, targets) = startup::plain_targets(&args.replicas)?.into_iter().unzip();
     let cluster = parse::parse_cluster(&args.cluster)?;
-    let config = launch::shard_config(cluster, ReplicaId(0), args.size);
-    let ws = launch::bind(args.listen, "clients")?;
-    let line = args.line.map(|line| launch::bind(line, "the line protocol")).transpose()?;
+    let shard = launch::shard_config(cluster, ReplicaId(0), args.size);
+    let mut limits = EdgeLimits::for_shard(shard.layout.entry_max(), shard.window);
+    limits.connections = limits.connections.min(sockets::client_capacity(sockets::RESERVED_FOR_EDGE)?);
+    let (ws, socket) = startup::bind_clients(&args.listen, "clients")?;
+    let line = args.line.map(|line| startup::bind_clients(&line, "the line protocol")).transpose()?;
     let plan = EdgePlan {
         cluster,
-        replicas: parse::numbered(&args.replicas),
+        id: startup::random_edge_id(),
+        replicas,
         tokens: read_tokens(&args.tokens)?,
         demo: false,
         ws,
-        line,
+        line: line.map(|(listener, _)| listener),
         site: Site::default(),
-        entry_max: config.layout.entry_max(),
-        window: config.window,
+        limits,
+        timeouts: EdgeTimeouts::default(),
     };
-    let reactor = launch::edge(plan)?;
-    launch::stop_on_signals(vec![reactor.stopper()])?;
-    let _ = writeln!(std::io::stdout(), "edge of cluster {cluster}, clients at {}", args.listen);
-    let mut refused = false;
-    let tell = |node: &Node| {
-        let is_refused = node.edge().is_some_and(Edge::is_refused);
-        if is_refused != std::mem::replace(&mut refused, is_refused) {
-            let why = ErrorCode::TooManyEdges.entry();
-            let said = if is_refused { why.message } else { "the shard has room for this edge now" };
-            let _ = writeln!(std::io::stderr(), "{said}");
-        }
+    let options = PeerOptions { targets, ..PeerOptions::default() };
+    let mut reactor = Reactor::new(options, SharedReport::default()).map_err(StartError::from)?;
+    startup::add_edge(&mut reactor, plan)?;
+    let handle = reactor.handle();
+    let reload = move || match read_tokens(&args.tokens) {
+        Ok(tokens) => handle.reload(Reload { tokens, ..Reload::default() }),
+        Err(error) => tracing::error!("reload failed, the previous tokens stay in use: {error}"),
     };
-    reactor.run(tell).map_err(|why| format!("the edge can't go on: {why}"))
+    Signals::with_reload()?.handle(vec![reactor.handle()], Some(Box::new(reload)));
+    let _ = writeln!(std::io::stdout(), "edge of cluster {cluster}, clients at {socket}");
+    let mut status = StatusLog::default();
+    Ok(reactor.run(|node| status.check(node)).map_err(|error| format!("the edge stopped: {error}"))?)
 }

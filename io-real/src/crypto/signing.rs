@@ -12,6 +12,8 @@ use std::str::FromStr;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use tigerchat_core::chat::export::{Head, Verified};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::link;
+use zeroize::Zeroizing;
 
 use crate::cli::parse::{SIGNING_KEY_WORD, lines, parse_hex, parse_secret};
 use crate::cli::text;
@@ -68,13 +70,35 @@ impl FromStr for PublicKey {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let key = parse_hex(text).and_then(|bytes| VerifyingKey::from_bytes(&bytes).ok());
-        key.filter(|key| !key.is_weak()).map(Self).ok_or_else(|| {
+        parse_hex(text).and_then(|bytes| Self::from_bytes(&bytes)).ok_or_else(|| {
             format!(
                 "expected the public key of a signing key, 64 hexadecimal digits, as `tigerchat key public FILE` prints it, \
                  found {text:?}"
             )
         })
+    }
+}
+
+impl PublicKey {
+    /// `None` for bytes that are no point of the curve, and for a weak key.
+    pub fn from_bytes(bytes: &[u8; 32]) -> Option<Self> {
+        VerifyingKey::from_bytes(bytes).ok().filter(|key| !key.is_weak()).map(Self)
+    }
+
+    pub fn to_bytes(self) -> [u8; 32] {
+        self.0.to_bytes()
+    }
+}
+
+impl link::Verifier for PublicKey {
+    fn verify(&self, message: &[u8], signature: &link::Signature) -> bool {
+        self.0.verify_strict(message, &Signature::from_bytes(signature)).is_ok()
+    }
+}
+
+impl link::Signer for Signer {
+    fn sign(&self, message: &[u8]) -> link::Signature {
+        self.0.sign(message).to_bytes()
     }
 }
 
@@ -143,6 +167,17 @@ impl Signer {
         let digits: String = seed.iter().map(|byte| format!("{byte:02x}")).collect();
         keys::write_secret(path, &format!("{SIGNING_KEY_WORD}{digits}\n"))?;
         Ok(Self(SigningKey::from_bytes(&seed)))
+    }
+
+    /// The key in the text of a key file.
+    pub fn parse(text: &str) -> Option<Self> {
+        parse_secret(text, SIGNING_KEY_WORD).map(|seed| Self(SigningKey::from_bytes(&seed)))
+    }
+
+    /// The private key as PKCS #8 (RFC 8410), which the TLS libraries read.
+    pub fn to_pkcs8(&self) -> Zeroizing<Vec<u8>> {
+        const PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+        Zeroizing::new([PREFIX, self.0.as_bytes()].concat())
     }
 
     pub fn public(&self) -> PublicKey {

@@ -14,7 +14,6 @@ use tungstenite::protocol::{Role, WebSocket, WebSocketConfig};
 
 use super::http::{self, Head, Parsed};
 use super::{Said, Site, Turn};
-use crate::net::sockets::Readiness;
 
 const READ: usize = 64 * 1024;
 /// Reads of one client in one turn: nobody floods the loop.
@@ -49,9 +48,7 @@ pub(super) struct Client {
     /// The newest control frame, while the one before it still waits: of those that follow each other the last is enough.
     control: Vec<u8>,
     since: Instant,
-    /// The other side says no more: it was announced, and maybe not read up to there yet.
-    ended: bool,
-    /// When that was read.
+    /// When the end of its stream was read.
     said_all: Option<Instant>,
     writes: bool,
     pub(super) touched: bool,
@@ -148,7 +145,6 @@ impl Client {
             sent: 0,
             control: Vec::new(),
             since: Instant::now(),
-            ended: false,
             said_all: None,
             writes: false,
             touched: false,
@@ -176,9 +172,6 @@ impl Client {
                     if !self.take(&buffer[..len], me, frame_max, site, probes, turn) {
                         return Heard::End;
                     }
-                    if len < READ && !self.ended {
-                        return Heard::All;
-                    }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Heard::All,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -186,11 +179,6 @@ impl Client {
             }
         }
         Heard::More
-    }
-
-    /// The system says once that the other side ended: from then on all is read to that end.
-    pub(super) fn note(&mut self, readiness: Readiness) {
-        self.ended |= readiness.ended;
     }
 
     fn hear_end(&mut self) -> Heard {
@@ -302,7 +290,9 @@ impl Client {
             ("GET", "/readyz") => {
                 self.answer("503 Service Unavailable", "text/plain", b"no session with the shard yet\n");
             }
-            ("GET", "/metrics") => self.answer("200 OK", "text/plain; version=0.0.4", probes.1.as_bytes()),
+            ("GET", "/metrics") if !site.hides_metrics => {
+                self.answer("200 OK", "text/plain; version=0.0.4", probes.1.as_bytes())
+            }
             _ => self.answer(
                 "404 Not Found",
                 "text/plain",

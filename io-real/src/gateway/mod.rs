@@ -50,6 +50,8 @@ pub struct Site {
     pub page: Option<&'static str>,
     /// The port that `Host` and `Origin` must name, if they are checked.
     pub checked_port: Option<u16>,
+    /// `/metrics` is served on the admin port instead.
+    pub hides_metrics: bool,
 }
 
 #[derive(Debug)]
@@ -101,6 +103,11 @@ impl Clients {
         })
     }
 
+    /// An open WebSocket keeps the frame limit that it was given.
+    pub fn set_limits(&mut self, frame_max: usize, connections_max: usize) {
+        (self.frame_max, self.connections_max) = (frame_max, connections_max);
+    }
+
     pub fn accept(&mut self, line: bool, registry: &Registry, turn: &mut Turn) {
         loop {
             let listener = if line { &mut self.line } else { &mut self.ws };
@@ -145,7 +152,6 @@ impl Clients {
     pub fn ready(&mut self, token: usize, readiness: Readiness, registry: &Registry, turn: &mut Turn) {
         let Some(client) = self.list.get_mut(&token) else { return };
         let mut alive = true;
-        client.note(readiness);
         if readiness.readable && !client.waits_to_be_heard {
             let probes = (self.ready, self.metrics.as_str());
             let heard = client.read(ConnectionId(token as u64), self.frame_max, &self.site, probes, turn);

@@ -1,96 +1,101 @@
-//! Frames out of the stream of bytes that a peer sends.
+//! The decoder of the byte stream that a peer sends over an open link.
 //!
-//! The one law: **the same bytes are the same frames, whatever pieces they come in**; whoever says something that is no
-//! frame, or not for us, or in the name of somebody else than before, is not listened to any further.
+//! Invariant: the same bytes give the same frames however they are split into reads, and a frame is returned only if it is
+//! intact, addressed to this process and admitted by the link's guard.
 
-use tigerchat_core::pool::{Draft, Pool};
+use tigerchat_core::link::{Channel, Rejection, Verifier};
+use tigerchat_core::pool::{Message, Pool};
 use tigerchat_core::types::Address;
 use tigerchat_core::wire::frame::{FRAME_HEADER, Frame, FrameHeader};
+
+/// A replica or edge of this process.
+#[derive(Debug)]
+pub struct Receiver {
+    pub address: Address,
+    /// Provides the buffers for its frames.
+    pub pool: Pool,
+    pub payload_max: usize,
+}
+
+impl Receiver {
+    /// A copy of `payload` in the receiver's pool, or `None` if the pool has no buffer now.
+    pub fn copy(&self, payload: &[u8]) -> Option<Option<Message>> {
+        if payload.is_empty() {
+            return Some(None);
+        }
+        let mut draft = self.pool.draft(payload.len())?;
+        draft.extend(payload).expect("the buffer was chosen by this length");
+        Some(Some(draft.seal()))
+    }
+}
+
+/// What decides whether the peer may send a frame.
+#[derive(Debug)]
+pub enum Guard<Key> {
+    /// A loopback link without authentication, and the senders seen on it: at most one edge and one replica per shard.
+    Plain(Vec<Address>),
+    /// An authenticated link, and the peer's public key.
+    Secure(Box<Channel>, Key),
+}
+
+/// Most senders on a plain link.
+const PLAIN_SENDERS_MAX: usize = 256;
 
 /// What the bytes so far begin with.
 #[derive(Debug)]
 pub enum Next {
-    /// More is to come.
+    /// More bytes are needed.
     Partial,
-    /// A whole frame, for which there is no buffer now.
+    /// A complete frame, for which the pool has no buffer now.
     Starved,
+    /// A valid batch header of this length.
+    Batch(usize),
     Frame {
         from: Address,
+        to: Address,
         frame: Frame,
-        /// Bytes that it took.
-        len: usize,
     },
 }
 
-/// The peer is to be let go.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refused;
-
-/// The first frame of `bytes`, said to `me` by `peer`, if it is known who that is.
+/// Decodes the first item of `bytes`. After an error the link must be closed.
 pub fn next(
     bytes: &[u8],
-    me: Address,
-    peer: Option<Address>,
-    payload_max: usize,
-    pool: &Pool,
-) -> Result<Next, Refused> {
+    guard: &mut Guard<impl Verifier>,
+    receivers: &[Receiver],
+) -> Result<Next, Rejection> {
+    if let Guard::Secure(channel, key) = guard
+        && !channel.expects_frame()
+    {
+        return Ok(channel.open_batch(bytes, key)?.map_or(Next::Partial, Next::Batch));
+    }
     let Some(header) = bytes.first_chunk::<FRAME_HEADER>() else { return Ok(Next::Partial) };
-    let header = FrameHeader::decode(header, payload_max).map_err(|_| Refused)?;
-    let from = header.from().expect("decoded");
-    if header.to() != Some(me) || peer.is_some_and(|peer| peer != from) {
-        return Err(Refused);
+    let header = FrameHeader::decode(header, usize::MAX).map_err(|_| Rejection::Malformed)?;
+    let (from, to) = header.from().zip(header.to()).ok_or(Rejection::Malformed)?;
+    let receiver = receivers.iter().find(|receiver| receiver.address == to).ok_or(Rejection::Receiver(to))?;
+    if header.payload_len() > receiver.payload_max {
+        return Err(Rejection::Malformed);
     }
-    let len = FRAME_HEADER + header.payload_len();
-    let Some(payload) = bytes.get(FRAME_HEADER..len) else { return Ok(Next::Partial) };
-    let mut sealed = None;
-    if !payload.is_empty() {
-        let Some(draft) = filled(pool, payload) else { return Ok(Next::Starved) };
-        sealed = Some(draft.seal());
+    let Some(payload) = bytes[FRAME_HEADER..].get(..header.payload_len()) else { return Ok(Next::Partial) };
+    let Some(payload) = receiver.copy(payload) else { return Ok(Next::Starved) };
+    let frame = Frame::join(header, payload).map_err(|_| Rejection::Malformed)?;
+    match guard {
+        Guard::Secure(channel, _) => channel.admit(&frame)?,
+        Guard::Plain(senders) => admit_plain(senders, from)?,
     }
-    let frame = Frame::join(header, sealed).map_err(|_| Refused)?;
-    Ok(Next::Frame { from, frame, len })
+    Ok(Next::Frame { from, to, frame })
 }
 
-fn filled(pool: &Pool, bytes: &[u8]) -> Option<Draft> {
-    let mut draft = pool.draft(bytes.len())?;
-    draft.extend(bytes).expect("measured");
-    Some(draft)
-}
-
-#[cfg(test)]
-mod tests {
-    use tigerchat_core::pool::Class;
-    use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
-    use tigerchat_core::wire::frame::Command;
-    use zerocopy::IntoBytes;
-
-    use super::*;
-
-    fn of(replica: u16) -> Address {
-        Address::Replica { shard: ShardId(1), replica: ReplicaId(replica) }
-    }
-
-    #[test]
-    fn a_frame_is_partial_until_it_is_whole_and_waits_for_a_buffer() {
-        let pool = Pool::new(&[Class { size: 64, count: 1 }]);
-        let payload = filled(&pool, b"members").expect("the first one").seal();
-        let header = FrameHeader::new(Command::Members, ClusterId(7), ShardId(1));
-        let mut frame = Frame { header, payload: Some(payload) };
-        frame.seal(of(1), of(0), 1, 1);
-        let bytes = [frame.header.as_bytes(), frame.body(), b"next"].concat();
-        let whole = FRAME_HEADER + 7;
-        for end in 0..whole {
-            assert!(matches!(next(&bytes[..end], of(0), None, 64, &pool), Ok(Next::Partial)), "{end}");
+fn admit_plain(senders: &mut Vec<Address>, from: Address) -> Result<(), Rejection> {
+    let shard = |address: &Address| match address {
+        Address::Replica { shard, .. } => Some(*shard),
+        Address::Edge(_) => None,
+    };
+    match senders.iter().find(|sender| shard(sender) == shard(&from)) {
+        Some(sender) if *sender == from => Ok(()),
+        None if senders.len() < PLAIN_SENDERS_MAX => {
+            senders.push(from);
+            Ok(())
         }
-        assert!(matches!(next(&bytes, of(0), None, 64, &pool), Ok(Next::Starved)));
-        drop(frame);
-        let Ok(Next::Frame { from, frame, len }) = next(&bytes, of(0), Some(of(1)), 64, &pool) else {
-            panic!("a whole frame, and a buffer for it")
-        };
-        assert_eq!((from, frame.body(), len), (of(1), &b"members"[..], whole));
-        drop(frame);
-        for (me, peer, max) in [(of(2), None, 64), (of(0), Some(of(2)), 64), (of(0), None, 6)] {
-            assert_eq!(next(&bytes, me, peer, max, &pool).unwrap_err(), Refused);
-        }
+        _ => Err(Rejection::Sender(from)),
     }
 }

@@ -1,5 +1,17 @@
 //! Sockets, and the links between nodes.
+//!
+//! `peers` holds the links of one event loop. `dialer` decides when to connect, `link` is one connection, `transport` and
+//! `tls` carry its bytes, and `frame_decoder` checks what arrives. `client` is a blocking link for operator commands.
 
+pub mod client;
+pub mod dialer;
+pub mod endpoint;
+pub mod error;
 pub mod frame_decoder;
+mod link;
+mod output;
 pub mod peers;
+pub mod rejections;
 pub mod sockets;
+pub mod tls;
+mod transport;

@@ -1,6 +1,6 @@
-//! What the operating system says of sockets.
+//! Listeners, socket options and the limit on open files.
 //!
-//! The one law: **it says everything once** (`EPOLLET`), so what was announced is taken to its end, or remembered.
+//! Readiness is edge-triggered, so a socket that is reported ready must be drained until `WouldBlock`, or remembered.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener as StdListener};
@@ -14,9 +14,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::gateway::REFUSED;
 
-/// Descriptors that clients never get: links to replicas, listeners, files, also those of a whole cluster in one process; and
-/// a few for clients who are told that there are too many.
-const OURS: u64 = 48 + REFUSED as u64;
+/// Descriptors that the clients of an edge never get: links to replicas, listeners, files (those of a whole `dev` cluster
+/// too), and a few for clients that are being refused.
+pub const RESERVED_FOR_EDGE: u64 = 48 + REFUSED as u64;
+/// The same for a node, which also accepts links from edges, handshakes and admin requests.
+pub const RESERVED_FOR_NODE: u64 = RESERVED_FOR_EDGE + 200;
 const SILENCE: Duration = Duration::from_secs(60);
 /// How long those who came wait where the system had no socket for them.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -26,27 +28,30 @@ const AGAIN: Duration = Duration::from_millis(100);
 pub struct Readiness {
     pub readable: bool,
     pub writable: bool,
-    /// The other side has said its last. It may lie behind bytes that are still to be read.
-    pub ended: bool,
 }
 
 impl From<&Event> for Readiness {
     fn from(event: &Event) -> Self {
-        let ended = event.is_read_closed() || event.is_error();
-        Self { readable: event.is_readable() || ended, writable: event.is_writable(), ended }
+        let readable = event.is_readable() || event.is_read_closed() || event.is_error();
+        Self { readable, writable: event.is_writable() }
     }
 }
 
-/// How many clients this process has descriptors for, once it may open as many files as the system lets it.
-pub fn room_for_clients() -> Result<u32, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected a limit of more than {reserved} open files, found {files}: raise `ulimit -n`")]
+pub struct TooFewFiles {
+    reserved: u64,
+    files: u64,
+}
+
+/// Raises the limit on open files as far as the system allows, and returns how many clients fit in it.
+pub fn client_capacity(reserved: u64) -> Result<u32, TooFewFiles> {
     let limit = getrlimit(Resource::Nofile);
-    // Where that is refused, as on systems without a hard limit, it stays as it was.
+    // Systems without a hard limit refuse this, and the limit stays as it was.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    match files.saturating_sub(OURS) {
-        0 => Err(format!(
-            "expected to be let open more than {OURS} files, found a limit of {files}: `ulimit -n`"
-        )),
+    match files.saturating_sub(reserved) {
+        0 => Err(TooFewFiles { reserved, files }),
         clients => Ok(u32::try_from(clients).unwrap_or(u32::MAX)),
     }
 }

@@ -1,42 +1,26 @@
-//! From files and addresses to running loops: what `start`, `edge`, `dev` and `bench` share.
+//! A replica's data file before it runs: its sizes, formatting it, and reading its superblock.
 
 use std::fs::File;
 use std::io::Read as _;
-use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use tigerchat_core::chat::{Chat, Limits, shape_is_sane};
-use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, TokenEntry};
+use tigerchat_core::chat::{Limits, shape_is_sane};
 use tigerchat_core::errors::{Entry, ErrorCode};
-use tigerchat_core::io::FileId;
-use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::{Layout, SUPERBLOCK_ZONE};
-use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
-use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId, ShardId};
-use tigerchat_core::vsr::lifecycle::upgrade::Releases;
-use tigerchat_core::vsr::replica::{Replica, Start, Timeouts, pool_classes};
+use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId};
 
-use crate::cli::parse::At;
-use crate::commands::moved;
 use crate::crypto::keys::{self, MasterKey};
-use crate::disk::{self, Disk, Mode};
-use crate::gateway::Site;
-use crate::net::peers::WAITING_MAX;
-use crate::net::sockets;
-use crate::server::reactor::{Reactor, Wiring};
+use crate::disk;
 
 /// The only shard until there is a directory.
 pub const SHARD: ShardId = ShardId(1);
-const FILE: FileId = FileId(0);
-/// Frames on their way in and out, of each size.
-const FRAMES: usize = 64 + WAITING_MAX;
 
 /// What entries and blocks may be formatted with. The least holds three of the largest messages.
 pub const UNITS_KIB: [usize; 4] = [64, 128, 256, 512];
 /// Bytes of the largest payload that any shard sends.
-const PAYLOAD_MAX: usize = UNITS_KIB[UNITS_KIB.len() - 1] * 1024;
+pub const PAYLOAD_MAX: usize = UNITS_KIB[UNITS_KIB.len() - 1] * 1024;
 
 /// Random bytes from the operating system.
 pub fn entropy<const N: usize>() -> [u8; N] {
@@ -128,25 +112,46 @@ pub fn founders_like(path: &Path, replica: ReplicaId) -> Result<Members, String>
     ))
 }
 
-/// Whether a shard's state can be kept in such a file.
+#[derive(Debug, thiserror::Error)]
+#[error("expected a replication quorum of {} to {replicas}, found {quorum}", replicas.min(&2))]
+pub struct UnsafeQuorum {
+    replicas: u8,
+    quorum: u8,
+}
+
+/// The voters of a new shard. The quorum is a majority unless it is given.
+pub fn founders(replicas: u8, quorum: Option<u8>) -> Result<Members, UnsafeQuorum> {
+    let quorum = quorum.unwrap_or(replicas / 2 + 1);
+    // A single copy would be lost with one disk.
+    let is_durable = quorum > 1 || replicas == 1;
+    Members::first(replicas, quorum).filter(|_| is_durable).ok_or(UnsafeQuorum { replicas, quorum })
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "expected sizes that fit each other (an even number of log entries, {entries} at least, blocks no larger than entries, \
+     three of the largest messages in a block, no more than 2^24 rooms and threads, 1 to 2^24 keys and present), found \
+     {layout:?} with bodies of up to {} bytes, {} rooms, {} threads, {} keys and {} present",
+    limits.body_max, limits.rooms, limits.threads, limits.keys, limits.present
+)]
+pub struct UnfitSizes {
+    entries: u32,
+    layout: Layout,
+    limits: Limits,
+}
+
+/// Whether a shard's state can be kept in a file of these sizes.
+pub fn check_sizes(config: &ShardConfig) -> Result<(), UnfitSizes> {
+    let ShardConfig { limits, layout, pipeline, .. } = *config;
+    // The log holds the entries in flight besides those that are not checkpointed yet.
+    let entries = 2 * u32::from(pipeline);
+    let fits = layout.wal_slots >= entries && limits.is_sane() && shape_is_sane(&limits, &layout);
+    if fits { Ok(()) } else { Err(UnfitSizes { entries, layout, limits }) }
+}
+
+/// The same, with the file's name in the error.
 pub fn must_fit(path: &Path, config: &ShardConfig) -> Result<(), String> {
-    let ShardConfig { limits, layout, pipeline, .. } = config;
-    // Of entries in flight so many may be in the log beside those that are not checkpointed.
-    let entries = 2 * u32::from(*pipeline);
-    if layout.wal_slots >= entries && limits.is_sane() && shape_is_sane(limits, layout) {
-        return Ok(());
-    }
-    Err(format!(
-        "{}: expected sizes that fit each other (an even number of log entries, {entries} at least, blocks no \
-         larger than entries, three of the largest messages in a block, no more than 2^24 rooms and threads, 1 to 2^24 \
-         keys and present), found {layout:?} with bodies of up to {} bytes, {} rooms, {} threads, {} keys and {} present",
-        path.display(),
-        limits.body_max,
-        limits.rooms,
-        limits.threads,
-        limits.keys,
-        limits.present
-    ))
+    check_sizes(config).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// The master key that a new data file is sealed with. None if it is not to be: that has to be said, but of a developer's.
@@ -189,171 +194,6 @@ pub fn format(
 
 pub fn replica_address(replica: u16) -> Address {
     Address::Replica { shard: SHARD, replica: ReplicaId(replica) }
-}
-
-/// Peers speak in the clear until they have certificates: only to themselves.
-pub fn must_be_loopback(address: SocketAddr) -> Result<(), String> {
-    if address.ip().is_loopback() {
-        return Ok(());
-    }
-    Err(format!(
-        "{address}: replicas and edges speak in the clear until mutual TLS comes, so only loopback addresses \
-         (127.0.0.1, ::1) are allowed between them"
-    ))
-}
-
-pub fn bind(address: SocketAddr, what: &str) -> Result<TcpListener, String> {
-    TcpListener::bind(address).map_err(|error| {
-        format!("{address}: can't listen for {what}: {error}: is another process using this port? choose another one")
-    })
-}
-
-/// How a replica is started.
-#[derive(Debug)]
-pub struct ReplicaPlan<'a> {
-    pub mode: Mode,
-    pub peers: &'a [At],
-    pub hold: bool,
-    pub key: Option<&'a MasterKey>,
-    pub timeouts: Timeouts,
-}
-
-/// A loop with one replica, and a line about it.
-pub fn replica(
-    path: &Path,
-    listener: TcpListener,
-    plan: &ReplicaPlan<'_>,
-) -> Result<(Reactor, String), String> {
-    let ReplicaPlan { mode, peers, hold, key, ref timeouts } = *plan;
-    let (file, direct) = disk::open(path, mode)?;
-    let mut zone = vec![0; SUPERBLOCK_ZONE];
-    let read =
-        File::open(path).and_then(|file| std::os::unix::fs::FileExt::read_exact_at(&file, &mut zone, 0));
-    read.map_err(|error| format!("{}: its superblock can't be read: {error}", path.display()))?;
-    let fail = |error| format!("{}: {error}", path.display());
-    let superblock = Superblock::open(&zone).map_err(fail)?;
-    let sealing = keys::sealer(&superblock, key).map_err(|why| format!("{}: {why}", path.display()))?;
-    let config = superblock.config.clone();
-    must_fit(path, &config)?;
-    let replicas = superblock.members.list().len();
-    // Later ones have their addresses in the members.
-    if superblock.members.number == 0 && !superblock.members.is_unknown() && peers.len() != replicas {
-        return Err(format!(
-            "{}: expected the addresses of all {} replicas of this shard, in order, found {}",
-            path.display(),
-            replicas,
-            peers.len()
-        ));
-    }
-    let size = std::fs::metadata(path).map(|data| data.len()).unwrap_or(0);
-    must_be_as_long(config.layout.hot_size(), size).map_err(|why| format!("{}: {why}", path.display()))?;
-    // Made at once, its buffers would cost a start more than reading all tables: few are ever used together.
-    let pool = Pool::lazy(&pool_classes(&config, FRAMES));
-    let me = config.replica.0;
-    let known = peers.iter().filter_map(|at| Some((at.id?, at.socket))).filter(|(replica, _)| *replica != me);
-    let known = known.map(|(replica, socket)| (replica_address(replica), socket, replica > me)).collect();
-    let wiring = Wiring {
-        me: replica_address(me),
-        listener: Some(listener),
-        known,
-        payload_max: config.layout.entry_max(),
-        ws: None,
-        line: None,
-        frame_max: 0,
-        connections_max: 0,
-        site: Site::default(),
-    };
-    let mut reactor =
-        Reactor::new(wiring, &pool).map_err(|error| format!("the event loop can't start: {error}"))?;
-    let machine = Chat::with_seed(config.limits, &config.layout, u64::from_le_bytes(entropy()));
-    let mut effects = Vec::new();
-    let now = reactor.now();
-    let binary = Releases { hold, ..Releases::OURS };
-    let sealed = how_sealed(&sealing);
-    let home = Some(moved::home(&file).map_err(|error| format!("{}: {error}", path.display()))?);
-    let timeouts = timeouts.clone();
-    let start = Start { timeouts, binary, sealing, home, file_size: size, ..Start::with_seed(entropy()) };
-    let opened = Replica::open(&zone, machine, pool, start, now, &mut effects).map_err(fail)?;
-    let disk = Disk::start(file, config.layout.grid(), reactor.waker());
-    reactor.add_replica(FILE, disk, opened, effects);
-    let io = if direct { "direct IO" } else { "buffered IO" };
-    let of = if replicas == 0 { "a shard to join".into() } else { replicas.to_string() };
-    let line =
-        format!("replica {me} of {of} in cluster {}, {sealed}{io}, {}", config.cluster, path.display());
-    Ok((reactor, line))
-}
-
-fn how_sealed(sealing: &Sealer) -> &'static str {
-    match sealing {
-        None => "not sealed, ",
-        Some(sealing) if sealing.before().is_none() => "sealed, ",
-        Some(_) => "sealed, with two keys (it goes over to the newer one as it runs), ",
-    }
-}
-
-/// What an edge is started with.
-#[derive(Debug)]
-pub struct EdgePlan {
-    pub cluster: ClusterId,
-    pub replicas: Vec<At>,
-    pub tokens: Vec<TokenEntry>,
-    pub demo: bool,
-    pub ws: TcpListener,
-    pub line: Option<TcpListener>,
-    pub site: Site,
-    /// Largest entry of the shard, bytes, and the window of its sessions.
-    pub entry_max: usize,
-    pub window: u8,
-}
-
-/// A loop with an edge.
-pub fn edge(plan: EdgePlan) -> Result<Reactor, String> {
-    let EdgePlan { cluster, replicas, tokens, demo, ws, line, site, entry_max, window } = plan;
-    let mut limits = EdgeLimits::for_shard(entry_max, window);
-    limits.connections = limits.connections.min(sockets::room_for_clients()?);
-    let edge = EdgeId(u64::from_le_bytes(entropy()) | 1);
-    // The shard's entries may be larger than our requests, and so are its answers then.
-    let mut classes = limits.pool_classes(FRAMES);
-    classes.push(Class { size: PAYLOAD_MAX, count: FRAMES });
-    let pool = Pool::lazy(&classes);
-    let replicas: Vec<(u16, SocketAddr)> =
-        replicas.iter().filter_map(|at| Some((at.id?, at.socket))).collect();
-    let known = replicas.iter().map(|(id, socket)| (replica_address(*id), *socket, true)).collect();
-    let replicas = replicas.iter().map(|(id, _)| ReplicaId(*id)).collect();
-    let wiring = Wiring {
-        me: Address::Edge(edge),
-        listener: None,
-        known,
-        payload_max: PAYLOAD_MAX,
-        ws: Some(ws),
-        line,
-        frame_max: limits.frame as usize,
-        connections_max: limits.connections as usize,
-        site,
-    };
-    let mut reactor =
-        Reactor::new(wiring, &pool).map_err(|error| format!("the event loop can't start: {error}"))?;
-    let config = EdgeConfig { cluster, edge, shard: SHARD, replicas, tokens, demo, limits, hears_once: true };
-    let now = reactor.now();
-    reactor.set_edge(Edge::new(config, pool, entropy(), now));
-    Ok(reactor)
-}
-
-/// Calls `stop` for each loop when the process is told to end (Ctrl-C, SIGTERM).
-pub fn stop_on_signals(stoppers: Vec<crate::server::reactor::Stopper>) -> Result<(), String> {
-    use signal_hook::consts::{SIGINT, SIGTERM};
-    let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM])
-        .map_err(|error| format!("signals can't be listened to: {error}"))?;
-    std::thread::spawn(move || {
-        if signals.forever().next().is_some() {
-            stoppers.iter().for_each(crate::server::reactor::Stopper::stop);
-        }
-        // A second one means it.
-        if signals.forever().next().is_some() {
-            std::process::exit(130);
-        }
-    });
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,89 +1,85 @@
-//! One loop: sockets, disks and deadlines of one process (or of one thread of `dev`), around one [`Node`].
+//! The event loop: the sockets, disks and deadlines around one [`Node`].
 //!
-//! The one law: **one turn per wake-up**: everything that arrived goes to the node together, everything it wants goes
-//! out together, with one system call per socket and one flush per file.
+//! Each wake-up is one turn. Everything that arrived goes to the node together, and everything that it produces goes out
+//! together, with one write per socket and one flush per file.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
 use std::io;
-use std::net::TcpListener as StdListener;
-use std::sync::Arc;
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant as StdInstant, SystemTime, UNIX_EPOCH};
 
-use mio::{Events, Poll, Registry, Token, Waker};
+use mio::{Events, Poll, Token, Waker};
+use tigerchat_core::chat::Chat;
+use tigerchat_core::edge::{Edge, EdgeLimits, TokenEntry};
 use tigerchat_core::io::{
-    Clients as ClientsTrait, Clock, CloseCode, DiskOp, EdgeEvent, Event, Fatal, FileId, Io, Network, Storage,
+    Clients as ClientsTrait, Clock, CloseCode, DiskOp, EdgeEvent, Effects, Event, Fatal, FileId, Io, Network,
+    Storage,
 };
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::{Message, Pool};
+use tigerchat_core::pool::Message;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, ConnectionId, Instant, Now, ShardId, UnixNanos};
+use tigerchat_core::vsr::replica::Replica;
 use tigerchat_core::wire::frame::Frame;
 
+use super::admin::SharedReport;
+use super::metrics;
 use crate::disk::{Completion, Disk};
 use crate::gateway::{self, Clients, Said, Site, Turn};
-use crate::net::peers::{self, Arrived, Peers};
+use crate::net::dialer::Target;
+use crate::net::frame_decoder::Receiver;
+use crate::net::peers::{self, Arrived, PeerOptions, Peers};
 use crate::net::sockets::Readiness;
+use crate::net::tls::Credentials;
 
 const WAKE: Token = Token(0);
 const PEERS: Token = Token(1);
 const WS: Token = Token(2);
 const LINE: Token = Token(3);
-/// What `/metrics` shows is this old at most.
-const METRICS: Duration = Duration::from_millis(500);
-/// A loop looks around at least this often.
-const IDLE: Duration = Duration::from_millis(500);
-/// Clients are given so long to take what was said to them at the end.
+/// The greatest age of what `/metrics` shows, and the longest sleep of the loop.
+const REPORT_EVERY: Duration = Duration::from_millis(500);
+/// How long clients get to read their last frames when the loop ends.
 const GOODBYE: Duration = Duration::from_millis(500);
-/// How long a process that stops may take to give away what it leads.
-const LEAVING: Duration = Duration::from_millis(200);
+/// How long a stopping process waits for a leader transfer, which has a shorter timeout of its own by default.
+const LEAVING: Duration = Duration::from_secs(2);
 
-/// Where a loop listens and whom it knows.
-#[derive(Debug)]
-pub struct Wiring {
-    pub me: Address,
-    pub listener: Option<StdListener>,
-    /// Replicas, their sockets, and whether this loop dials them.
-    pub known: Vec<(Address, std::net::SocketAddr, bool)>,
-    pub payload_max: usize,
-    pub ws: Option<StdListener>,
-    pub line: Option<StdListener>,
-    pub frame_max: usize,
-    pub connections_max: usize,
-    pub site: Site,
-}
-
-/// Stops a loop from outside.
+/// Stops or reconfigures a loop from another thread.
 #[derive(Clone, Debug)]
-pub struct Stopper {
+pub struct Handle {
     stop: Arc<AtomicBool>,
+    reload: Arc<Mutex<Option<Reload>>>,
     waker: Arc<Waker>,
 }
 
-impl Stopper {
+/// A new configuration for a running loop, already checked.
+#[derive(Debug, Default)]
+pub struct Reload {
+    pub peers: Option<(Option<Arc<Credentials>>, Vec<Target>)>,
+    pub tokens: Vec<TokenEntry>,
+    pub limits: Option<EdgeLimits>,
+}
+
+impl Handle {
     pub fn stop(&self) {
         self.stop.store(true, Ordering::SeqCst);
         let _ = self.waker.wake();
     }
-}
 
-/// Why a loop ended that nobody told to stop.
-#[derive(Debug)]
-pub enum Ended {
-    /// The replica can't go on.
-    Fatal(Fatal),
-    /// The operating system does not say any more what came.
-    Deaf(io::Error),
-}
-
-impl fmt::Display for Ended {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Fatal(why) => why.fmt(f),
-            Self::Deaf(error) => write!(f, "its sockets can't be waited for: {error}: start it again"),
-        }
+    pub fn reload(&self, reload: Reload) {
+        *self.reload.lock().expect("nothing panics with the lock") = Some(reload);
+        let _ = self.waker.wake();
     }
+}
+
+/// Why a loop ended without being asked to.
+#[derive(Debug, thiserror::Error)]
+pub enum LoopError {
+    #[error("{0}")]
+    Replica(Fatal),
+    #[error("cannot poll its sockets: {0}: start it again")]
+    Poll(io::Error),
 }
 
 #[derive(Debug)]
@@ -91,17 +87,21 @@ pub struct Reactor {
     poll: Poll,
     node: Node,
     outside: Outside,
-    stop: Arc<AtomicBool>,
-    waker: Arc<Waker>,
+    handle: Handle,
+    /// The data file of each replica.
+    files: BTreeMap<Address, FileId>,
     arrived: Vec<Arrived>,
     turn: Turn,
-    measured: StdInstant,
+    /// How often replicas ping each other.
+    ping: Duration,
+    report: SharedReport,
+    /// When the report was written, and the readiness in it.
+    reported: Option<(StdInstant, Option<&'static str>)>,
 }
 
 /// Everything that is not the node.
 #[derive(Debug)]
 struct Outside {
-    registry: Registry,
     started: StdInstant,
     now: Now,
     disks: BTreeMap<FileId, Disk>,
@@ -117,8 +117,8 @@ impl Clock for Outside {
 }
 
 impl Network for Outside {
-    fn send(&mut self, _from: Address, to: Address, frame: Frame) {
-        self.peers.send(to, frame);
+    fn send(&mut self, from: Address, to: Address, frame: Frame) {
+        self.peers.send(from, to, frame);
     }
 }
 
@@ -131,7 +131,7 @@ impl Storage for Outside {
 
     fn turn_ended(&mut self) {
         self.disks.values_mut().for_each(Disk::turn_ended);
-        self.peers.flush(&self.registry);
+        self.peers.flush();
     }
 }
 
@@ -151,23 +151,7 @@ impl Io for Outside {
     }
 
     fn members_changed(&mut self, shard: ShardId, members: &Members) {
-        let me = self.peers.me();
-        for member in members.list() {
-            let address = Address::Replica { shard, replica: member.id };
-            let socket = std::str::from_utf8(&member.address).ok().and_then(|text| text.parse().ok());
-            let socket = socket.filter(|socket: &std::net::SocketAddr| socket.ip().is_loopback());
-            let dials = match me {
-                Address::Replica { replica, .. } => member.id > replica,
-                Address::Edge(_) => true,
-            };
-            if let Some(socket) = socket.filter(|_| address != me) {
-                self.peers.learn(address, socket, dials);
-            }
-        }
-        self.peers.keep(|address| match address {
-            Address::Replica { replica, .. } => members.get(replica).is_some(),
-            Address::Edge(_) => true,
-        });
+        self.peers.members_changed(shard, members);
     }
 
     fn stop(&mut self, _file: FileId, why: Fatal) {
@@ -175,7 +159,7 @@ impl Io for Outside {
     }
 }
 
-/// Reads both clocks; monotonic time counts from the start of the loop.
+/// Reads both clocks. Monotonic time counts from the start of the loop.
 fn read_clocks(started: StdInstant) -> Now {
     let mono = Instant(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -183,95 +167,135 @@ fn read_clocks(started: StdInstant) -> Now {
 }
 
 impl Reactor {
-    /// Makes a loop without a state machine yet: see [`Self::add_replica`] and [`Self::set_edge`].
-    pub fn new(wiring: Wiring, pool: &Pool) -> io::Result<Self> {
+    /// A loop without state machines: see [`Self::add_replica`] and [`Self::add_edge`].
+    pub fn new(peers: PeerOptions, report: SharedReport) -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
-        let Wiring { me, listener, known, payload_max, ws, line, frame_max, connections_max, site } = wiring;
-        let peers = Peers::new(me, pool.clone(), payload_max, listener, known, poll.registry(), PEERS)?;
-        let (ws, line) = (ws.map(|one| (one, WS)), line.map(|one| (one, LINE)));
-        let clients = Clients::new(ws, line, frame_max, connections_max, site, poll.registry())?;
+        let peers = Peers::new(peers, poll.registry(), PEERS, Arc::clone(&waker))?;
+        let clients = Clients::new(None, None, 0, 0, Site::default(), poll.registry())?;
         let started = StdInstant::now();
         let now = read_clocks(started);
-        let registry = poll.registry().try_clone()?;
-        let outside =
-            Outside { registry, started, now, disks: BTreeMap::new(), peers, clients, stopped: None };
-        let stop = Arc::new(AtomicBool::new(false));
-        let (node, arrived, turn) = (Node::new(), Vec::new(), Turn::default());
-        Ok(Self { poll, node, outside, stop, waker, arrived, turn, measured: started })
+        Ok(Self {
+            poll,
+            node: Node::new(),
+            outside: Outside { started, now, disks: BTreeMap::new(), peers, clients, stopped: None },
+            handle: Handle { stop: Arc::default(), reload: Arc::default(), waker },
+            files: BTreeMap::new(),
+            arrived: Vec::new(),
+            turn: Turn::default(),
+            ping: Duration::ZERO,
+            report,
+            reported: None,
+        })
     }
 
-    pub fn stopper(&self) -> Stopper {
-        Stopper { stop: Arc::clone(&self.stop), waker: Arc::clone(&self.waker) }
+    pub fn handle(&self) -> Handle {
+        self.handle.clone()
     }
 
     pub fn waker(&self) -> Arc<Waker> {
-        Arc::clone(&self.waker)
+        Arc::clone(&self.handle.waker)
     }
 
     pub fn now(&self) -> Now {
         self.outside.now
     }
 
-    /// Adds a replica on an open file.
+    /// `effects` are those of opening the replica.
     pub fn add_replica(
         &mut self,
-        file: FileId,
+        receiver: Receiver,
         disk: Disk,
-        replica: tigerchat_core::vsr::replica::Replica<tigerchat_core::chat::Chat>,
-        effects: tigerchat_core::io::Effects,
+        replica: Replica<Chat>,
+        effects: Effects,
+        ping: Duration,
     ) {
+        let file = FileId(u32::try_from(self.files.len()).expect("few replicas"));
+        self.ping = ping;
+        self.files.insert(receiver.address, file);
+        self.outside.peers.add_receiver(receiver);
         self.outside.disks.insert(file, disk);
         self.node.add_replica(file, replica, effects, &mut self.outside);
     }
 
-    pub fn set_edge(&mut self, edge: tigerchat_core::edge::Edge) {
+    pub fn add_edge(
+        &mut self,
+        receiver: Receiver,
+        edge: Edge,
+        ws: TcpListener,
+        line: Option<TcpListener>,
+        site: Site,
+    ) -> io::Result<()> {
+        let EdgeLimits { frame, connections, .. } = edge.config().limits;
+        let (ws, line) = (Some((ws, WS)), line.map(|line| (line, LINE)));
+        self.outside.clients =
+            Clients::new(ws, line, frame as usize, connections as usize, site, self.poll.registry())?;
+        self.outside.peers.add_receiver(receiver);
         self.node.set_edge(edge);
+        Ok(())
     }
 
-    /// Runs until told to stop, or until it can't go on.
-    pub fn run(self, every_turn: impl FnMut(&Node)) -> Result<(), Ended> {
-        self.run_with(Events::with_capacity(1024), every_turn)
+    /// Runs until it is stopped or fails.
+    pub fn run(mut self, every_turn: impl FnMut(&Node)) -> Result<(), LoopError> {
+        let result = self.turns(Events::with_capacity(1024), every_turn);
+        self.shut_down();
+        result
     }
 
-    fn run_with(mut self, mut events: Events, mut every_turn: impl FnMut(&Node)) -> Result<(), Ended> {
+    fn turns(&mut self, mut events: Events, mut every_turn: impl FnMut(&Node)) -> Result<(), LoopError> {
         let mut leaving: Option<StdInstant> = None;
-        // Told to stop: others lead first, then we go.
         while leaving.is_none_or(|end| self.node.is_handing_over() && StdInstant::now() < end) {
             let timeout = self.timeout();
             if let Err(error) = self.poll.poll(&mut events, Some(timeout))
                 && error.kind() != io::ErrorKind::Interrupted
             {
-                self.say_goodbye();
-                return Err(Ended::Deaf(error));
+                return Err(LoopError::Poll(error));
             }
+            self.apply_reload();
             self.gather(&events);
             self.one_turn();
+            self.update_report(leaving.is_some());
             every_turn(&self.node);
             if let Some(why) = self.outside.stopped {
-                return Err(Ended::Fatal(why));
+                return Err(LoopError::Replica(why));
             }
-            if leaving.is_none() && self.stop.load(Ordering::SeqCst) {
+            if leaving.is_none() && self.handle.stop.load(Ordering::SeqCst) {
                 leaving = Some(StdInstant::now() + LEAVING);
                 self.node.give_up_lead(&mut self.outside);
-                self.outside.peers.flush(self.poll.registry());
+                self.outside.peers.flush();
             }
         }
-        self.say_goodbye();
         Ok(())
     }
 
     fn timeout(&self) -> Duration {
+        if self.outside.clients.has_unheard() || self.reported.is_none() {
+            return Duration::ZERO;
+        }
         let mono = read_clocks(self.outside.started).mono;
         let node = self.node.deadline().map(|at| at.since(mono));
         let sockets = self.outside.peers.deadline().into_iter().chain(self.outside.clients.deadline()).min();
         let sockets = sockets.map(|at| at.saturating_duration_since(StdInstant::now()));
-        if self.outside.clients.has_unheard() {
-            return Duration::ZERO;
-        }
-        // Sockets took something: the edge learns of it soon, with whatever else comes.
+        // The edge learns soon what its sockets took, together with whatever else arrives.
         let drained = (!self.turn.said.is_empty()).then_some(Duration::from_millis(1));
-        node.into_iter().chain(sockets).chain(drained).min().unwrap_or(IDLE).min(IDLE)
+        node.into_iter().chain(sockets).chain(drained).fold(REPORT_EVERY, Duration::min)
+    }
+
+    fn apply_reload(&mut self) {
+        let reload = self.handle.reload.lock().expect("nothing panics with the lock").take();
+        let Some(Reload { peers, tokens, limits }) = reload else { return };
+        if let Some((credentials, targets)) = peers {
+            self.outside.peers.reconfigure(credentials, targets);
+        }
+        let count = self.node.edge().map(|_| tokens.len());
+        if let Some(edge) = self.node.edge_mut() {
+            edge.set_tokens(tokens);
+            if let Some(limits) = limits {
+                edge.set_limits(limits);
+                self.outside.clients.set_limits(limits.frame as usize, limits.connections as usize);
+            }
+        }
+        tracing::info!(tokens = count, "configuration reloaded");
     }
 
     fn gather(&mut self, events: &Events) {
@@ -279,59 +303,63 @@ impl Reactor {
         let Outside { peers, clients, .. } = &mut self.outside;
         clients.hear_on(registry, &mut self.turn);
         for event in events {
-            let readiness = Readiness::from(event);
             match event.token() {
-                WAKE => {}
-                PEERS => peers.accept(registry),
+                PEERS => peers.incoming(),
                 WS => clients.accept(false, registry, &mut self.turn),
                 LINE => clients.accept(true, registry, &mut self.turn),
-                Token(token) if token >= gateway::FIRST_TOKEN => {
-                    clients.ready(token, readiness, registry, &mut self.turn);
+                Token(token @ gateway::FIRST_TOKEN..) => {
+                    clients.ready(token, Readiness::from(event), registry, &mut self.turn);
                 }
-                Token(token) if token < peers::LAST_TOKEN => {
-                    peers.ready(token, readiness, registry, &mut self.arrived);
-                }
+                Token(token @ peers::FIRST_TOKEN..peers::LAST_TOKEN) => peers.ready(token),
                 Token(_) => {}
             }
         }
-        peers.retry_starved(registry, &mut self.arrived);
-        peers.dial(registry, &mut self.arrived);
-        peers.accept_late(registry);
+        peers.tick(registry);
+        peers.take_arrived(&mut self.arrived);
         clients.accept_late(registry, &mut self.turn);
         clients.look_after(registry, &mut self.turn);
     }
 
-    /// Hands everything that came to the node, and carries out what it wants.
+    /// Hands everything that arrived to the node, and carries out its effects.
     fn one_turn(&mut self) {
         self.outside.now = read_clocks(self.outside.started);
         let mut stored: Vec<(FileId, Completion)> = Vec::new();
         for (file, disk) in &self.outside.disks {
             stored.extend(disk.completions().into_iter().map(|completion| (*file, completion)));
         }
-        let file = self.outside.disks.keys().next().copied();
         let stored = stored
             .into_iter()
             .map(|(file, (token, result))| NodeEvent::Replica(file, Event::Stored { token, result }));
-        let arrived = self.arrived.drain(..).map(|arrived| arrival(file, arrived));
+        let arrived = self.arrived.drain(..).flat_map(|arrived| peer_events(&self.files, arrived)).flatten();
         let Turn { said, arena } = &mut self.turn;
-        let said = said.iter().map(|said| spoken(said, arena));
+        let said = said.iter().map(|said| client_event(said, arena));
         self.node.turn(&mut self.outside, stored.chain(arrived).chain(said));
         self.turn.said.clear();
         self.turn.arena.clear();
         self.outside.clients.flush(self.poll.registry(), &mut self.turn);
-        if let Some(edge) = self.node.edge() {
-            self.outside.clients.ready = edge.is_ready();
-            if self.measured.elapsed() >= METRICS {
-                self.measured = StdInstant::now();
-                let (unroutable, dropped, refused) = self.outside.peers.counters();
-                let links = [("unroutable", unroutable), ("dropped", dropped), ("refused", refused)];
-                write_metrics(&mut self.outside.clients.metrics, edge, links);
-            }
-        }
     }
 
-    /// Clients hear that we go, disks finish what they have.
-    fn say_goodbye(&mut self) {
+    fn update_report(&mut self, is_stopping: bool) {
+        let not_ready = if is_stopping {
+            Some("the node is stopping")
+        } else {
+            metrics::not_ready(&self.node, self.ping)
+        };
+        self.outside.clients.ready = self.node.edge().is_some_and(Edge::is_ready);
+        if self.reported.is_some_and(|(at, before)| before == not_ready && at.elapsed() < REPORT_EVERY) {
+            return;
+        }
+        let (now, text) = (StdInstant::now(), &mut self.outside.clients.metrics);
+        self.reported = Some((now, not_ready));
+        metrics::write(text, &self.node, &self.outside.peers);
+        let mut report = self.report.lock().expect("nothing panics with the lock");
+        (report.at, report.not_ready) = (Some(now), not_ready);
+        report.metrics.clone_from(text);
+    }
+
+    /// Sends clients away, and lets the disks finish.
+    fn shut_down(&mut self) {
+        self.update_report(true);
         self.node.shutdown(&mut self.outside);
         let end = StdInstant::now() + GOODBYE;
         while StdInstant::now() < end && self.outside.clients.has_last_words() {
@@ -343,18 +371,24 @@ impl Reactor {
     }
 }
 
-fn arrival<'a>(file: Option<FileId>, arrived: Arrived) -> NodeEvent<'a> {
-    match (file, arrived) {
-        (Some(file), Arrived::Frame { from, frame }) => {
-            NodeEvent::Replica(file, Event::Received { from, frame })
+/// A frame goes to its receiver. The loss of a replica concerns our replica of its shard, and the edge.
+fn peer_events<'a>(files: &BTreeMap<Address, FileId>, arrived: Arrived) -> [Option<NodeEvent<'a>>; 2] {
+    match arrived {
+        Arrived::Frame { from, to, frame } => match files.get(&to) {
+            Some(file) => [Some(NodeEvent::Replica(*file, Event::Received { from, frame })), None],
+            None => [Some(NodeEvent::Edge(EdgeEvent::Received { from, frame })), None],
+        },
+        Arrived::Reset(peer) => {
+            let ours = files.iter().find(|(address, _)| {
+                matches!((**address, peer), (Address::Replica { shard, .. }, Address::Replica { shard: of, .. }) if shard == of)
+            });
+            let for_replica = ours.map(|(_, file)| NodeEvent::Replica(*file, Event::PeerReset(peer)));
+            [for_replica, Some(NodeEvent::Edge(EdgeEvent::PeerReset(peer)))]
         }
-        (Some(file), Arrived::Reset(peer)) => NodeEvent::Replica(file, Event::PeerReset(peer)),
-        (None, Arrived::Frame { from, frame }) => NodeEvent::Edge(EdgeEvent::Received { from, frame }),
-        (None, Arrived::Reset(peer)) => NodeEvent::Edge(EdgeEvent::PeerReset(peer)),
     }
 }
 
-fn spoken<'a>(said: &'a Said, arena: &'a [u8]) -> NodeEvent<'a> {
+fn client_event<'a>(said: &'a Said, arena: &'a [u8]) -> NodeEvent<'a> {
     NodeEvent::Edge(match said {
         Said::Opened { connection, transport, token } => EdgeEvent::Opened {
             connection: *connection,
@@ -370,55 +404,15 @@ fn spoken<'a>(said: &'a Said, arena: &'a [u8]) -> NodeEvent<'a> {
     })
 }
 
-/// What `/metrics` shows of an edge.
-fn write_metrics(out: &mut String, edge: &tigerchat_core::edge::Edge, links: [(&str, u64); 3]) {
-    let stats = edge.stats();
-    let (view, primary) = edge.leader();
-    out.clear();
-    let rows = [
-        ("tigerchat_edge_connections", "gauge", stats.connections),
-        ("tigerchat_edge_subscriptions", "gauge", stats.subscriptions),
-        ("tigerchat_edge_requests_in_flight", "gauge", stats.requests_in_flight),
-        ("tigerchat_edge_commands_total", "counter", stats.commands),
-        ("tigerchat_edge_requests_total", "counter", stats.requests),
-        ("tigerchat_edge_request_nanoseconds_total", "counter", stats.request_nanos),
-        ("tigerchat_edge_deliveries_total", "counter", stats.deliveries),
-        ("tigerchat_edge_lagged_total", "counter", stats.lagged),
-        ("tigerchat_edge_ignored_total", "counter", stats.ignored),
-        ("tigerchat_shard_view", "gauge", view),
-        ("tigerchat_shard_primary", "gauge", u64::from(primary.0)),
-    ];
-    for (name, kind, value) in rows {
-        let _ = writeln!(out, "# TYPE {name} {kind}\n{name} {value}");
-    }
-    let _ = writeln!(out, "# TYPE tigerchat_peer_frames_lost_total counter");
-    for (why, value) in links {
-        let _ = writeln!(out, "tigerchat_peer_frames_lost_total{{why=\"{why}\"}} {value}");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::launch::replica_address;
 
     #[test]
-    fn a_loop_that_can_not_wait_for_its_sockets_says_so_and_fails() {
-        let wiring = Wiring {
-            me: replica_address(0),
-            listener: None,
-            known: Vec::new(),
-            payload_max: 4096,
-            ws: None,
-            line: None,
-            frame_max: 0,
-            connections_max: 0,
-            site: Site::default(),
-        };
-        let reactor = Reactor::new(wiring, &Pool::new(&[])).expect("sockets are there");
-        // The operating system refuses to wait for no events at all.
-        let ended =
-            reactor.run_with(Events::with_capacity(0), |_| panic!("no turn")).expect_err("it is deaf");
-        assert!(ended.to_string().starts_with("its sockets can't be waited for: "), "{ended}");
+    fn a_loop_that_cannot_poll_fails_with_the_cause() {
+        let mut reactor = Reactor::new(PeerOptions::default(), SharedReport::default()).unwrap();
+        // The operating system refuses to wait for zero events.
+        let error = reactor.turns(Events::with_capacity(0), |_| panic!("no turn")).unwrap_err();
+        assert!(error.to_string().starts_with("cannot poll its sockets: "), "{error}");
     }
 }

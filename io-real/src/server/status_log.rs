@@ -1,183 +1,149 @@
-//! Tells whoever started a replica how it stands, a line for each change: who leads, why a lead was given up, clocks
-//! that disagree, how far the transfer of a state is, or the change of a key.
+//! Logs changes in a node's state: leadership, quorum, clocks, disk damage, state transfer and key rotation.
 
-use std::fmt::Display;
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
+use tigerchat_core::chat::Chat;
+use tigerchat_core::edge::Edge;
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::node::Node;
 use tigerchat_core::types::ReplicaId;
-use tigerchat_core::vsr::maintenance::scrub::Scrubbed;
-use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::vsr::replica::{Replica, Status};
 use tigerchat_core::vsr::view::abdication::Abdication;
+use tracing::{error, info, warn};
 
-/// A change is told so soon.
-const LOOK: Duration = Duration::from_millis(200);
+use super::metrics::quorum_contact;
 
-/// Whoever said nothing for so long is not heard.
-const SILENT: Duration = Duration::from_secs(2);
+/// How often the state is compared with what was logged.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// How often the progress of a state transfer is logged.
+const TRANSFER_EVERY: Duration = Duration::from_secs(5);
+/// The same for a rotation of the data file's key, which may take days.
+const ROTATION_EVERY: Duration = Duration::from_secs(3_600);
+/// Clocks are compared over the first few pings, so a disagreement must last this long to be logged.
+const CLOCK_GRACE: Duration = Duration::from_secs(2);
 
-/// How far a transfer is, is told so often.
-const PROGRESS: Duration = Duration::from_secs(5);
-
-/// The same of a change of the data file's key, which may take days.
-const ROTATION: Duration = Duration::from_secs(3_600);
-
-/// Where this goes may be as full as the disk: that is no reason to end, as it would be with `eprintln!`. A line is written in
-/// one piece, because several processes may share it.
-macro_rules! tell {
-    ($($words:tt)*) => {{
-        let line = format!("{}\n", format_args!($($words)*));
-        let _ = std::io::stderr().write_all(line.as_bytes());
-    }};
-}
-
-/// What was told last.
-#[derive(Debug)]
-pub struct Standing {
-    looked: Instant,
+/// The state as it was last logged.
+#[derive(Debug, Default)]
+pub struct StatusLog {
+    /// How often replicas ping each other.
+    ping: Duration,
+    checked: Option<Instant>,
     view: Option<u64>,
-    clocks_agree: bool,
-    /// Too few replicas are heard.
-    is_alone: bool,
+    clocks_differ_since: Option<Instant>,
+    clocks_differ: bool,
+    lacks_quorum: bool,
+    edge_is_refused: bool,
     abdications: [u64; Abdication::ALL.len()],
-    scrubbed: Scrubbed,
-    /// Whom a new shard waits for.
+    damaged: u64,
+    /// The replicas that bootstrap waits for.
     missing: Vec<ReplicaId>,
-    /// When a transfer's progress was told; none while there is no transfer.
-    transfer: Option<Instant>,
-    /// The same of a change of the data file's key.
-    rotation: Option<Instant>,
+    transfer: Progress,
+    rotation: Progress,
 }
 
-impl Default for Standing {
-    fn default() -> Self {
-        Self {
-            looked: Instant::now(),
-            view: None,
-            clocks_agree: false,
-            is_alone: false,
-            abdications: Default::default(),
-            scrubbed: Scrubbed::default(),
-            missing: Vec::new(),
-            transfer: None,
-            rotation: None,
-        }
+/// Sets `known` and returns whether that changed it.
+fn changed<T: PartialEq + Clone>(known: &mut T, now: &T) -> bool {
+    std::mem::replace(known, now.clone()) != *now
+}
+
+impl StatusLog {
+    pub fn new(ping: Duration) -> Self {
+        Self { ping, ..Self::default() }
     }
-}
 
-impl Standing {
-    /// To be called after each turn.
-    pub fn look(&mut self, node: &Node) {
-        if self.looked.elapsed() < LOOK {
+    /// Call it after each turn.
+    pub fn check(&mut self, node: &Node) {
+        if self.checked.is_some_and(|at| at.elapsed() < CHECK_EVERY) {
             return;
         }
-        self.looked = Instant::now();
+        self.checked = Some(Instant::now());
         for (_, replica) in node.replicas() {
-            let now = replica.observe();
-            for (why, (known, count)) in
-                Abdication::ALL.into_iter().zip(self.abdications.iter_mut().zip(replica.abdications()))
-            {
-                if *known < *count {
-                    tell!("gave up the lead: {why}");
-                }
-                *known = *count;
-            }
-            if now.status == Status::Normal && self.view != Some(now.view) {
-                self.view = Some(now.view);
-                let leader = if now.is_primary {
-                    "this replica leads".to_string()
-                } else {
-                    format!("replica {} leads", now.primary.0)
-                };
-                tell!("view {}: {leader}", now.view);
-            }
-            let (heard, needed) = replica.quorum_heard(SILENT);
-            let is_alone = self.view.is_some() && heard < needed;
-            if is_alone != std::mem::replace(&mut self.is_alone, is_alone) {
-                if is_alone {
-                    tell!(
-                        "hears too few replicas ({heard} of the {needed} that are needed, itself included): nothing is written"
-                    );
-                } else {
-                    tell!("hears enough replicas again");
-                }
-            }
-            // Clocks of which nothing is heard say nothing.
-            let agree = replica.clocks_agree() || is_alone;
-            if agree != self.clocks_agree {
-                self.clocks_agree = agree;
-                let clocks = if agree { "agree" } else { "do not agree: look at the clocks of all replicas" };
-                tell!("the replicas' clocks {clocks}");
-            }
-            self.look_at_disk(replica.scrubbed());
-            if let Some(news) = self.birth_news(replica.waits_to_begin_for()) {
-                tell!("{news}");
-            }
-            if let Some(news) = self.transfer_news(replica.transfer(), now.checkpoint) {
-                tell!("{news}");
-            }
-            if let Some(news) = self.rotation_news(replica.rotation()) {
-                tell!("{news}");
-            }
+            self.check_leadership(replica);
+            self.check_peers(replica);
+            self.check_storage(replica);
+        }
+        match changed(&mut self.edge_is_refused, &node.edge().is_some_and(Edge::is_refused)) {
+            true if self.edge_is_refused => warn!("{}", ErrorCode::TooManyEdges),
+            true => info!("the shard has a session for this edge now"),
+            false => {}
         }
     }
 
-    /// What there is to say of a shard that was never in service.
-    fn birth_news(&mut self, missing: Vec<ReplicaId>) -> Option<String> {
-        if missing == self.missing {
-            return None;
+    fn check_leadership(&mut self, replica: &Replica<Chat>) {
+        let counts = self.abdications.iter_mut().zip(replica.abdications());
+        for (reason, (known, count)) in Abdication::ALL.into_iter().zip(counts) {
+            if changed(known, count) {
+                warn!("the primary abdicated: {reason}");
+            }
         }
-        self.missing = missing;
-        let ids: Vec<String> = self.missing.iter().map(|id| id.0.to_string()).collect();
-        (!ids.is_empty()).then(|| {
-            format!(
-                "this data file is new: its shard begins when all its replicas run, and waits for {} (was a disk lost? If the \
-                 shard ever served, replace the replica; else format all files anew: docs/operations.md)",
-                ids.join(", ")
-            )
-        })
+        let state = replica.observe();
+        if state.status == Status::Normal && changed(&mut self.view, &Some(state.view)) {
+            let role = if state.is_primary { "the primary" } else { "a backup" };
+            info!(view = state.view, primary = state.primary.0, "this replica is {role}");
+        }
     }
 
-    /// What there is to say of a transfer.
-    fn transfer_news(&mut self, transfer: Option<impl Display>, checkpoint: u64) -> Option<String> {
-        Some(match news(&mut self.transfer, transfer, PROGRESS)? {
-            Some(transfer) => format!("takes over the state of another replica: {transfer}"),
-            None => format!("has the state of op {checkpoint} now, and reads what follows from the logs"),
-        })
-    }
-
-    /// What there is to say of a change of the data file's key.
-    fn rotation_news(&mut self, rotation: Option<impl Display>) -> Option<String> {
-        Some(match news(&mut self.rotation, rotation, ROTATION)? {
-            Some(rotation) => format!("seals its data file anew under another key: {rotation}"),
-            None => "all of its data file is under its new key: the old one opens nothing any more".into(),
-        })
-    }
-
-    fn look_at_disk(&mut self, now: Scrubbed) {
-        let before = std::mem::replace(&mut self.scrubbed, now);
-        if now.rotten > before.rotten {
-            tell!(
-                "the disk lost or damaged {} of the blocks, entries and superblock copies that were read so far: other \
-                 replicas repair them; replace the disk if this goes on",
-                now.rotten
+    fn check_peers(&mut self, replica: &Replica<Chat>) {
+        let (reached, needed) = quorum_contact(replica, self.ping);
+        match changed(&mut self.lacks_quorum, &(self.view.is_some() && reached < needed)) {
+            true if self.lacks_quorum => error!(reached, needed, "no quorum: nothing can be written"),
+            true => info!(reached, needed, "the quorum is back"),
+            false => {}
+        }
+        let differ = self.view.is_some() && !self.lacks_quorum && !replica.clocks_agree();
+        self.clocks_differ_since = differ.then(|| self.clocks_differ_since.unwrap_or_else(Instant::now));
+        let lasts = self.clocks_differ_since.is_some_and(|since| since.elapsed() >= CLOCK_GRACE);
+        match changed(&mut self.clocks_differ, &lasts) {
+            true if lasts => warn!("the replicas' clocks disagree: check time synchronization on all nodes"),
+            true if !self.lacks_quorum => info!("the replicas' clocks agree again"),
+            _ => {}
+        }
+        if changed(&mut self.missing, &replica.waits_to_begin_for()) && !self.missing.is_empty() {
+            let replicas: Vec<u16> = self.missing.iter().map(|id| id.0).collect();
+            info!(
+                ?replicas,
+                "the data file is new: bootstrap waits until all first replicas run. If the shard has served before, this disk was \
+                 lost and its replica must be replaced (docs/operations.md)"
             );
         }
     }
+
+    fn check_storage(&mut self, replica: &Replica<Chat>) {
+        if changed(&mut self.damaged, &replica.scrubbed().rotten) {
+            warn!(
+                damaged = self.damaged,
+                "scrubbing found damaged data, which peers repair: replace the disk if this continues"
+            );
+        }
+        match self.transfer.update(replica.transfer(), TRANSFER_EVERY) {
+            Some(Some(progress)) => info!("state transfer: {progress}"),
+            Some(None) => info!(op = replica.observe().checkpoint, "state transfer finished"),
+            None => {}
+        }
+        match self.rotation.update(replica.rotation(), ROTATION_EVERY) {
+            Some(Some(progress)) => info!("re-encrypting the data file: {progress}"),
+            Some(None) => info!("re-encryption finished: the old key no longer decrypts anything"),
+            None => {}
+        }
+    }
 }
 
-/// Of something that takes long: how far it is, as it begins and now and then; nothing, once, when it has ended. `told` is
-/// when that was told last, as long as it goes on.
-fn news<T>(told: &mut Option<Instant>, now: Option<T>, every: Duration) -> Option<Option<T>> {
-    let is_due = match &now {
-        Some(_) => told.is_none_or(|told| told.elapsed() >= every),
-        None => told.is_some(),
-    };
-    is_due.then(|| {
-        *told = now.as_ref().map(|_| Instant::now());
-        now
-    })
+/// When the progress of a long task was last logged, while the task runs.
+#[derive(Debug, Default)]
+struct Progress(Option<Instant>);
+
+impl Progress {
+    /// Returns the task's state if it is to be logged: when the task starts, at intervals, and once as `None` when it ends.
+    fn update<T>(&mut self, state: Option<T>, every: Duration) -> Option<Option<T>> {
+        let is_due = match &state {
+            Some(_) => self.0.is_none_or(|logged| logged.elapsed() >= every),
+            None => self.0.is_some(),
+        };
+        is_due.then(|| {
+            self.0 = state.as_ref().map(|_| Instant::now());
+            state
+        })
+    }
 }
 
 #[cfg(test)]
@@ -185,39 +151,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_a_new_shard_waits_for_is_told_once_for_each_change() {
-        let mut standing = Standing::default();
-        assert_eq!(standing.birth_news(Vec::new()), None);
-        let told = standing.birth_news(vec![ReplicaId(1), ReplicaId(2)]).expect("two are missing");
-        assert!(told.contains("waits for 1, 2 "), "{told}");
-        assert!(told.contains("If the shard ever served, replace the replica; else format all files anew"));
-        assert_eq!(standing.birth_news(vec![ReplicaId(1), ReplicaId(2)]), None);
-        assert!(standing.birth_news(vec![ReplicaId(2)]).is_some());
-        assert_eq!(standing.birth_news(Vec::new()), None);
-    }
-
-    #[test]
-    fn a_change_of_the_key_is_told_when_it_begins_and_when_it_ends() {
-        let mut standing = Standing::default();
-        assert_eq!(standing.rotation_news(None::<&str>), None);
-        assert!(standing.rotation_news(Some("3 %")).expect("it began").ends_with("3 %"));
-        assert_eq!(standing.rotation_news(Some("4 %")), None, "too soon");
-        assert!(
-            standing.rotation_news(None::<&str>).expect("it ended").contains("the old one opens nothing")
-        );
-        assert_eq!(standing.rotation_news(None::<&str>), None);
-    }
-
-    #[test]
-    fn a_transfer_is_told_when_it_begins_now_and_then_and_when_it_ends() {
-        let mut standing = Standing::default();
-        assert_eq!(standing.transfer_news(None::<&str>, 8), None);
-        let begun = standing.transfer_news(Some("op 9 from replica 1"), 0).expect("it began");
-        assert!(begun.ends_with("op 9 from replica 1"), "{begun}");
-        assert_eq!(standing.transfer_news(Some("op 9 from replica 1: block 1 of 2"), 0), None, "too soon");
-        standing.transfer = Instant::now().checked_sub(PROGRESS);
-        assert!(standing.transfer_news(Some("op 9"), 0).is_some());
-        assert!(standing.transfer_news(None::<&str>, 9).expect("it ended").contains("op 9"));
-        assert_eq!(standing.transfer_news(None::<&str>, 9), None);
+    fn progress_is_logged_at_the_start_at_intervals_and_at_the_end() {
+        let mut progress = Progress::default();
+        assert_eq!(progress.update(None::<u8>, ROTATION_EVERY), None);
+        assert_eq!(progress.update(Some(3), ROTATION_EVERY), Some(Some(3)));
+        assert_eq!(progress.update(Some(4), ROTATION_EVERY), None, "too soon");
+        assert_eq!(progress.update(Some(5), Duration::ZERO), Some(Some(5)));
+        assert_eq!(progress.update(None::<u8>, ROTATION_EVERY), Some(None));
+        assert_eq!(progress.update(None::<u8>, ROTATION_EVERY), None);
     }
 }

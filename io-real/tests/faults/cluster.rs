@@ -347,7 +347,7 @@ impl Cluster {
     pub fn rot_told(&self, replica: usize) -> u64 {
         let said = self.folder.join(format!("replica-{replica}.said"));
         let said = std::fs::read_to_string(said).unwrap_or_default();
-        let mut counts = said.lines().filter_map(|line| line.strip_prefix("the disk lost or damaged "));
+        let mut counts = said.lines().filter_map(|line| Some(line.split_once(" damaged=")?.1));
         counts.next_back().map_or(0, |rest| rest.split(' ').next().unwrap().parse().unwrap())
     }
 

@@ -311,12 +311,12 @@ fn h41_a_replica_changes_the_key_of_its_file_while_it_serves() {
     let served = Served::start(&folder, &token, &file, &["--key", &key, "--scrub-cycle", "2s"], to);
     let (began, mut number) = (Instant::now(), 1);
     let said_so = |what: &str| std::fs::read_to_string(&told).unwrap().contains(what);
-    while !said_so("the old one opens nothing any more") {
+    while !said_so("the old key no longer decrypts anything") {
         number += 1;
         served.publish(number);
         assert!(began.elapsed() < PATIENCE, "{}", std::fs::read_to_string(&told).unwrap());
     }
-    assert!(said_so("seals its data file anew under another key"));
+    assert!(said_so("re-encrypting the data file"));
     drop(served);
     let shown = said(&["inspect", "--verify", "--key", &key, &file]).unwrap();
     assert!(!shown.contains("is being changed"), "{shown}");

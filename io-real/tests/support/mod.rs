@@ -2,9 +2,11 @@
 
 #![allow(unreachable_pub, dead_code, reason = "each test uses what it needs of it")]
 
+pub mod nodes;
 pub mod port;
 pub mod process;
 pub mod shard;
+pub mod websocket;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

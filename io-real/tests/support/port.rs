@@ -34,3 +34,14 @@ pub fn free_port() -> SocketAddr {
     }
     panic!("no port from {FIRST} to {end} is free");
 }
+
+/// The first of `count` consecutive free ports.
+#[allow(dead_code, reason = "not every test program needs it")]
+pub fn free_ports(count: u16) -> SocketAddr {
+    let (mut first, mut found) = (free_port(), 1);
+    while found < count {
+        let next = free_port();
+        (first, found) = if next.port() == first.port() + found { (first, found + 1) } else { (next, 1) };
+    }
+    first
+}

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::port::free_port;
 use super::process::{Process, ask, key, rpc, tigerchat, wait_until};
 
-const CLUSTER: &str = "d15c00d15c00d15c00d15c00d15c00d1";
+pub const CLUSTER: &str = "d15c00d15c00d15c00d15c00d15c00d1";
 
 pub struct Shard {
     pub folder: PathBuf,

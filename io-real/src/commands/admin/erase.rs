@@ -4,14 +4,11 @@
 //! one key however often it is sent. That the bytes are gone each replica knows by itself
 //! (`Replica::cleared`); what is not heard is not claimed.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::pool::{Class, Pool};
-use tigerchat_core::types::{Address, EdgeId, ReplicaId, TenantId};
+use tigerchat_core::types::{ReplicaId, TenantId};
 use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::vsr::edges::sessions::NO_ROOM;
 use tigerchat_core::wire::chat::{
@@ -19,17 +16,15 @@ use tigerchat_core::wire::chat::{
 };
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
-use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
+use tigerchat_core::wire::frame::{Command, Frame};
 use zerocopy::IntoBytes;
 
-use super::{IO, Operator, PATIENCE, PAUSE, obstacle, refusal};
+use super::{IO, Operator, PATIENCE, PAUSE, ask, obstacle, refusal};
 use crate::cli;
-use crate::cli::parse::At;
 use crate::crypto::keys::numbered;
-use crate::server::launch::{SHARD, entropy, replica_address};
+use crate::net::client::Client;
+use crate::server::launch::{entropy, replica_address};
 
-/// The largest frame that may come: a page of one message.
-const FRAME_MAX: usize = 2 << 20;
 /// Ops between two looks at how far the replicas are.
 const OPS: u32 = 64;
 /// How long the log may stand still meanwhile, and a replica be silent.
@@ -48,12 +43,12 @@ const OPERATOR: &str = "operator";
 /// the operator's questions go over other connections; and who registers again under one id is given the session before.
 #[derive(Debug)]
 pub(super) struct Session {
-    edge: EdgeId,
-    stream: TcpStream,
-    pool: Pool,
+    client: Client,
     primary: ReplicaId,
     session: u64,
     next: u64,
+    /// The id of the last query.
+    queries: u128,
 }
 
 /// Why a message is not erased.
@@ -227,9 +222,8 @@ impl Operator {
             let mut heard = false;
             let waiting: Vec<u16> =
                 members.list().iter().map(|member| member.id.0).filter(|id| !clean.contains(id)).collect();
-            for at in self.replicas.clone() {
-                let id = at.id.filter(|id| waiting.contains(id));
-                let (Some(id), Some(answer)) = (id, self.ask(&at, None)) else { continue };
+            for &id in &waiting {
+                let Ok(answer) = ask(&self.cluster, ReplicaId(id), None) else { continue };
                 heard = true;
                 if answer.cleared >= op {
                     println!("replica {id}: gone from its disk after {} ms", began.elapsed().as_millis());
@@ -278,15 +272,8 @@ impl Operator {
     /// A session with the primary.
     pub(super) fn open(&mut self) -> Result<Session, String> {
         let primary = self.look()?.primary;
-        let known = |at: &At| at.id == Some(primary.0);
-        let at =
-            self.replicas.iter().find(|at| known(at)).cloned().ok_or("the primary's address is not known")?;
-        let stream = TcpStream::connect_timeout(&at.socket, IO).map_err(|error| error.to_string())?;
-        let timeouts = stream.set_read_timeout(Some(IO)).and_then(|()| stream.set_write_timeout(Some(IO)));
-        timeouts.and_then(|()| stream.set_nodelay(true)).map_err(|error| error.to_string())?;
-        let pool = Pool::lazy(&[Class { size: 4096, count: 4 }, Class { size: FRAME_MAX, count: 2 }]);
-        let edge = EdgeId(u64::from_le_bytes(entropy()) | 1);
-        let mut session = Session { edge, stream, pool, primary, session: 0, next: 0 };
+        let client = self.cluster.connect(primary).map_err(|error| error.to_string())?;
+        let mut session = Session { client, primary, session: 0, next: 0, queries: 0 };
         let reply = self.request(&mut session, RequestKind::Register, &[])?;
         (session.session, session.next) = (reply.header.session(), reply.header.request_number() + 1);
         Ok(session)
@@ -299,7 +286,7 @@ impl Operator {
         commands: &[u8],
     ) -> Result<Frame, String> {
         let header = RequestHeader {
-            client: session.edge.0.into(),
+            client: session.client.id.0.into(),
             session: session.session.into(),
             number: session.next.into(),
             size: u32::try_from(commands.len()).expect("one command").into(),
@@ -321,37 +308,27 @@ impl Operator {
         payload: &[u8],
         answer: Command,
     ) -> Result<Frame, String> {
-        let pool = &session.pool;
-        let mut draft = pool.draft(payload.len()).ok_or("no buffer")?;
-        draft.extend(payload).map_err(|_| "a frame that is too large")?;
-        let mut frame =
-            Frame { header: FrameHeader::new(command, self.cluster, SHARD), payload: Some(draft.seal()) };
-        self.asked += 1;
-        frame.header.set_question_id(u128::from(self.asked));
+        let mut header = self.cluster.header(command);
         if command == Command::Query {
-            frame.header.flags = LINEARIZABLE.into();
+            session.queries += 1;
+            header.set_question_id(session.queries);
+            header.flags = LINEARIZABLE.into();
         }
-        frame.seal(Address::Edge(session.edge), replica_address(session.primary.0), 1, self.asked);
-        let stream = &mut session.stream;
-        stream.write_all(frame.header.as_bytes()).map_err(|error| error.to_string())?;
-        stream.write_all(frame.body()).map_err(|error| error.to_string())?;
+        session
+            .client
+            .send(replica_address(session.primary.0), header, payload)
+            .map_err(|error| error.to_string())?;
+        let deadline = Instant::now() + IO;
         loop {
-            let mut header = [0; FRAME_HEADER];
-            stream.read_exact(&mut header).map_err(|error| error.to_string())?;
-            let header =
-                FrameHeader::decode(&header, FRAME_MAX).map_err(|_| "a frame that nobody understands")?;
-            let mut draft = pool.draft(header.payload_len()).ok_or("no buffer")?;
-            draft.resize(header.payload_len());
-            stream.read_exact(draft.bytes_mut()).map_err(|error| error.to_string())?;
-            let payload = (header.payload_len() > 0).then(|| draft.seal());
-            let frame = Frame::join(header, payload).map_err(|_| "a damaged frame")?;
+            let frame = session.client.receive(deadline).map_err(|error| error.to_string())?;
+            let header = frame.header;
             let fits = || match answer {
                 Command::Reply => {
                     let registers = session.session == 0 && header.request_number() == 0;
                     registers
                         || (header.session() == session.session && header.request_number() == session.next)
                 }
-                _ => header.question_id() == u128::from(self.asked),
+                _ => header.question_id() == session.queries,
             };
             match header.command() {
                 command if command == answer && fits() => return Ok(frame),

@@ -93,7 +93,7 @@ fn waits_for(missing: &[ReplicaId]) -> String {
 impl Operator {
     /// Where a member is reached. The shard itself knows that only of those that joined it later.
     fn place(&self, member: &Member) -> Option<String> {
-        self.at(member.id).map(|at| at.socket.to_string())
+        self.cluster.replicas.get(&member.id).map(|target| target.endpoint.to_string())
     }
 
     pub(super) fn show(&self, answer: &Answer) {
@@ -131,7 +131,7 @@ impl Operator {
         });
         let quorums = answer.members.quorums();
         json!({
-            "cluster": self.cluster.to_string(),
+            "cluster": self.cluster.id.to_string(),
             "config": answer.members.number,
             "view": answer.view,
             "commit": answer.commit,

@@ -4,34 +4,33 @@
 //! The one law: **a change is for the members that were seen** (their number goes with it), so that asking again after
 //! a lost answer can't do it twice.
 
+mod cluster;
 pub mod erase;
 mod members_output;
 pub mod retention;
 pub mod transfer_leader;
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::membership::{ADDRESS_MAX, Change, Member, Members};
-use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId};
+use tigerchat_core::types::{Address, ReplicaId};
 use tigerchat_core::wire::codec::Reader;
-use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
-use zerocopy::IntoBytes;
+use tigerchat_core::wire::frame::{Command, Frame};
 
+use self::cluster::Cluster;
+use super::Failure;
 use crate::cli;
-use crate::cli::parse::{self, At};
 use crate::crypto::keys::numbered;
-use crate::server::launch::{self, SHARD, replica_address};
+use crate::net::error::LinkError;
+use crate::server::startup;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 const IO: Duration = Duration::from_secs(1);
-const PAYLOAD_MAX: usize = 4096;
 /// Replicas say something ten times a second.
 const SILENT: Duration = Duration::from_secs(1);
 /// How long others are waited for when the primary has answered: one that leads no more may not know it yet.
@@ -70,13 +69,11 @@ struct Known {
     silent: Option<Duration>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Operator {
-    cluster: ClusterId,
-    replicas: Vec<At>,
-    /// An edge whose id was drawn, so that nobody else has it.
-    me: Address,
-    asked: u64,
+    cluster: Cluster,
+    /// Why each replica did not answer the last time that all were asked.
+    failures: BTreeMap<ReplicaId, LinkError>,
 }
 
 pub fn members(args: &cli::Members) -> Result<(), String> {
@@ -91,7 +88,35 @@ pub fn members(args: &cli::Members) -> Result<(), String> {
 }
 
 pub fn change(args: &cli::Shard, change: &Change) -> Result<(), String> {
-    let mut operator = Operator::new(args)?;
+    apply(Operator::new(args)?, change)
+}
+
+/// A change that adds a replica with its address.
+pub fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> Result<(), Failure> {
+    let (operator, id) = (Operator::new(&args.shard)?, ReplicaId(args.replica));
+    let configured = operator.cluster.replicas.get(&id).map(|target| &target.endpoint);
+    let address = match (&args.shard.config, &args.address, configured) {
+        (Some(_), given, Some(configured)) if given.as_ref().is_none_or(|given| given == configured) => {
+            configured
+        }
+        (None, Some(given), _) => startup::require_loopback(given).map(|()| given)?,
+        _ => {
+            let at = args.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
+            let cause = format!(
+                "expected a node with `replica = {}`{at} under [nodes]: `tigerchat init --add` creates one",
+                id.0
+            );
+            return Err(numbered(ErrorCode::ConfigConflict, cause).into());
+        }
+    };
+    // Configured nodes take addresses from their configuration, so a name that is too long for the log can be left out.
+    let address = address.socket().map_or_else(|| address.to_string(), |socket| socket.to_string());
+    let address =
+        Some(address.into_bytes()).filter(|address| address.len() <= ADDRESS_MAX).unwrap_or_default();
+    Ok(apply(operator, &change(id, address))?)
+}
+
+fn apply(mut operator: Operator, change: &Change) -> Result<(), String> {
     let answer = operator.carry_through(change)?;
     operator.show(&answer);
     if let Change::Replace { id, .. } = change {
@@ -103,22 +128,12 @@ pub fn change(args: &cli::Shard, change: &Change) -> Result<(), String> {
     Ok(())
 }
 
-/// An address as the members carry it.
-pub fn address(socket: SocketAddr) -> Result<Vec<u8>, String> {
-    launch::must_be_loopback(socket)?;
-    let bytes = socket.to_string().into_bytes();
-    if bytes.len() > ADDRESS_MAX {
-        return Err(format!("expected an address of at most {ADDRESS_MAX} bytes, found {socket}"));
-    }
-    Ok(bytes)
-}
-
 impl Operator {
     fn new(args: &cli::Shard) -> Result<Self, String> {
-        args.replicas.iter().try_for_each(|at| launch::must_be_loopback(at.socket))?;
-        let me = Address::Edge(EdgeId(u64::from_le_bytes(launch::entropy()) | 1));
-        let replicas = parse::numbered(&args.replicas);
-        Ok(Self { cluster: parse::parse_cluster(&args.cluster)?, replicas, me, asked: 0 })
+        Ok(Self {
+            cluster: Cluster::new(args).map_err(|error| error.to_string())?,
+            failures: BTreeMap::new(),
+        })
     }
 
     /// Asks until some change is done or refused for good.
@@ -160,37 +175,45 @@ impl Operator {
         loop {
             match self.ask_all(None) {
                 Some(answer) if answer.is_primary || Instant::now() >= end => return Ok(answer),
-                None if Instant::now() >= end => {
-                    return Err(
-                        "no replica answers: are they running, and are --cluster and --replicas theirs?"
-                            .into(),
-                    );
-                }
+                None if Instant::now() >= end => return Err(self.unreachable()),
                 _ => sleep(PAUSE),
             }
         }
     }
 
-    /// Asks all replicas at the same time, so that one that is down or starting keeps nobody waiting who hears the primary;
-    /// learns their addresses on the way.
+    /// The error when no replica answers, with the cause for each.
+    fn unreachable(&self) -> String {
+        let causes = self.failures.iter().map(|(id, error)| {
+            let cause = numbered(error.rejection().unwrap_or(ErrorCode::PeerUnreachable), error);
+            format!("\n  replica {} at {}: {cause}", id.0, self.cluster.replicas[id].endpoint)
+        });
+        let hint = match self.cluster.credentials {
+            Some(_) => "are they running?",
+            None => {
+                "are they running, and are --cluster and --replicas theirs? Nodes that run `serve` need --config"
+            }
+        };
+        format!("no replica answers: {hint}{}", causes.collect::<String>())
+    }
+
+    /// Asks all replicas at once, so that one that is down does not delay the primary's answer. Learns their addresses too.
     fn ask_all(&mut self, change: Option<(u32, &Change)>) -> Option<Answer> {
-        let (tell, answers) = mpsc::channel();
-        for at in self.replicas.clone() {
-            let (mut asker, tell) = (self.clone(), tell.clone());
-            // Its question takes the next number, and none is said twice.
-            self.asked += 1;
+        let (sender, answers) = mpsc::channel();
+        for &id in self.cluster.replicas.keys() {
+            let (cluster, sender) = (self.cluster.clone(), sender.clone());
             let change = change.map(|(base, change)| (base, change.clone()));
             thread::spawn(move || {
                 let change = change.as_ref().map(|(base, change)| (*base, change));
-                // Nobody may listen any more.
-                let _ = tell.send(asker.ask(&at, change));
+                // The caller may have stopped waiting.
+                let _ = sender.send((id, ask(&cluster, id, change)));
             });
         }
-        drop(tell);
+        drop(sender);
+        self.failures.clear();
         let (mut best, mut end): (Option<Answer>, _) = (None, Instant::now() + 3 * IO);
-        while let Ok(answer) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
-            let Some(answer) = answer else { continue };
-            self.learn(&answer.members);
+        while let Ok((id, answer)) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
+            let Ok(answer) = answer.map_err(|error| self.failures.insert(id, error)) else { continue };
+            self.cluster.learn(&answer.members);
             if answer.is_primary {
                 end = end.min(Instant::now() + OTHERS);
             }
@@ -203,60 +226,15 @@ impl Operator {
         }
         best
     }
+}
 
-    fn learn(&mut self, members: &Members) {
-        for member in members.list() {
-            let socket = std::str::from_utf8(&member.address).ok().and_then(|text| text.parse().ok());
-            let known = self.replicas.iter().any(|at| at.id == Some(member.id.0));
-            if let Some(socket) = socket.filter(|_| !known) {
-                self.replicas.push(At { id: Some(member.id.0), socket });
-            }
-        }
-    }
-
-    /// Where a member is reached: as the operator said, or else as it joined.
-    fn at(&self, id: ReplicaId) -> Option<At> {
-        self.replicas.iter().find(|at| at.id == Some(id.0)).cloned()
-    }
-
-    fn ask(&mut self, at: &At, change: Option<(u32, &Change)>) -> Option<Answer> {
-        let pool = Pool::new(&[Class { size: PAYLOAD_MAX, count: 2 }]);
-        let mut frame =
-            Frame { header: FrameHeader::new(Command::Reconfigure, self.cluster, SHARD), payload: None };
-        if let Some((base, change)) = change {
-            let mut draft = pool.draft(PAYLOAD_MAX)?;
-            draft.extend(&change.encode()).ok()?;
-            frame.payload = Some(draft.seal());
-            frame.header.op = u64::from(base).into();
-        }
-        Answer::of(&self.converse(at, frame, &pool, Command::Members)?)
-    }
-
-    /// Says one thing to a replica and waits for its answer, on a connection that is made for it.
-    fn converse(&mut self, at: &At, mut frame: Frame, pool: &Pool, wanted: Command) -> Option<Frame> {
-        let mut stream = TcpStream::connect_timeout(&at.socket, IO).ok()?;
-        stream.set_read_timeout(Some(IO)).ok()?;
-        stream.set_write_timeout(Some(IO)).ok()?;
-        self.asked += 1;
-        frame.header.set_question_id(u128::from(self.asked));
-        frame.seal(self.me, replica_address(at.id?), 1, self.asked);
-        stream.write_all(frame.header.as_bytes()).ok()?;
-        stream.write_all(frame.body()).ok()?;
-        drop(frame);
-        loop {
-            let mut header = [0; FRAME_HEADER];
-            stream.read_exact(&mut header).ok()?;
-            let header = FrameHeader::decode(&header, PAYLOAD_MAX).ok()?;
-            let mut draft = pool.draft(PAYLOAD_MAX)?;
-            draft.resize(header.payload_len());
-            stream.read_exact(draft.bytes_mut()).ok()?;
-            let payload = (header.payload_len() > 0).then(|| draft.seal());
-            let frame = Frame::join(header, payload).ok()?;
-            if frame.header.command() == wanted && frame.header.question_id() == u128::from(self.asked) {
-                return Some(frame);
-            }
-        }
-    }
+/// Asks one replica for the members, and for a change to those with the given config number.
+fn ask(cluster: &Cluster, replica: ReplicaId, change: Option<(u32, &Change)>) -> Result<Answer, LinkError> {
+    let mut header = cluster.header(Command::Reconfigure);
+    header.op = change.map_or(0, |(base, _)| u64::from(base)).into();
+    let payload = change.map(|(_, change)| change.encode()).unwrap_or_default();
+    let answer = cluster.call(replica, header, &payload, Command::Members)?;
+    Answer::of(&answer).ok_or(tigerchat_core::link::Rejection::Malformed.into())
 }
 
 impl Answer {

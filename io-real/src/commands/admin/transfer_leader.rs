@@ -9,13 +9,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::types::ReplicaId;
-use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+use tigerchat_core::wire::frame::Command;
 
-use super::{Answer, Operator, PAUSE, PAYLOAD_MAX};
+use super::{Answer, Operator, PAUSE, ask};
 use crate::cli;
-use crate::server::launch::SHARD;
 
 /// It takes milliseconds; what may come first is a view change, a change of members or a replica that catches up.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -108,12 +106,9 @@ impl Operator {
         primary: ReplicaId,
         target: Option<ReplicaId>,
     ) -> Option<Result<(), ErrorCode>> {
-        let at = self.at(primary)?;
-        let pool = Pool::new(&[Class { size: PAYLOAD_MAX, count: 2 }]);
-        let mut frame =
-            Frame { header: FrameHeader::new(Command::HandOver, self.cluster, SHARD), payload: None };
-        frame.header.set_transfer_target(target);
-        let answer = self.converse(&at, frame, &pool, Command::HandOver)?;
+        let mut header = self.cluster.header(Command::HandOver);
+        header.set_transfer_target(target);
+        let answer = self.cluster.call(primary, header, &[], Command::HandOver).ok()?;
         let error = answer.header.error();
         Some(error.map_or(Ok(()), Err))
     }
@@ -127,7 +122,7 @@ impl Operator {
     ) -> Option<(ReplicaId, u64)> {
         let mut whom = target.unwrap_or(from);
         while Instant::now() < until {
-            let answer = self.at(whom).and_then(|at| self.ask(&at, None));
+            let answer = ask(&self.cluster, whom, None).ok();
             if let Some(answer) = &answer
                 && answer.is_primary
                 && answer.primary != from
@@ -149,16 +144,19 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU16, Ordering::SeqCst};
 
+    use tigerchat_core::pool::{Class, Pool};
     use tigerchat_core::shard::membership::Members;
-    use tigerchat_core::types::{Address, ClusterId, EdgeId};
-    use tigerchat_core::wire::frame::FRAME_HEADER;
+    use tigerchat_core::types::ClusterId;
+    use tigerchat_core::wire::frame::{FRAME_HEADER, Frame, FrameHeader};
     use zerocopy::IntoBytes as _;
 
     use super::*;
-    use crate::cli::parse::At;
-    use crate::server::launch::replica_address;
+    use crate::commands::admin::cluster::Cluster;
+    use crate::net::dialer::Target;
+    use crate::server::launch::{SHARD, replica_address};
 
     const CLUSTER: ClusterId = ClusterId(7);
+    const PAYLOAD_MAX: usize = 4096;
     const NOBODY: u16 = u16::MAX;
 
     /// Three replicas of which one leads: its id, and how often it was given away.
@@ -209,10 +207,10 @@ mod tests {
                     answer(stream, me, &lead);
                 });
             });
-            At { id: Some(me), socket }
+            (ReplicaId(me), Target::unnamed(replica_address(me), socket))
         });
-        let me = Address::Edge(EdgeId(1));
-        Operator { cluster: CLUSTER, replicas: replicas.collect(), me, asked: 0 }
+        let cluster = Cluster { id: CLUSTER, replicas: replicas.collect(), credentials: None };
+        Operator { cluster, failures: Default::default() }
     }
 
     #[test]
@@ -231,7 +229,8 @@ mod tests {
         let mut operator = operator(&Arc::new(Lead::default()));
         // It takes connections, and says nothing: so a replica looks that reads its disk.
         let mute = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
-        operator.replicas.insert(0, At { id: Some(3), socket: mute.local_addr().expect("bound") });
+        let target = Target::unnamed(replica_address(3), mute.local_addr().expect("bound"));
+        operator.cluster.replicas.insert(ReplicaId(3), target);
         let began = Instant::now();
         assert!(operator.look().expect("an answer").is_primary);
         assert!(began.elapsed() < super::super::IO, "{:?}", began.elapsed());

@@ -96,13 +96,14 @@ impl Run {
 
 /// The edge to measure: the one named, or one of our own.
 fn target(args: &Bench, folder: &Path) -> Result<(SocketAddr, String, Option<Dev>), String> {
-    if let Some(edge) = args.edge {
+    if let Some(edge) = &args.edge {
+        let edge = edge.resolve().map_err(|error| format!("{edge}: {error}"))?[0];
         let path = args.token_file.as_ref().ok_or("expected --token-file with the token to use")?;
         let token = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
         return Ok((edge, token.trim().into(), None));
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto)?;
+    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto).map_err(|error| error.to_string())?;
     Ok((dev.ws, "demo:bench".into(), Some(dev)))
 }
 

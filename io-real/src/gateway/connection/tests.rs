@@ -243,3 +243,15 @@ fn who_floods_has_a_bounded_share_of_a_turn() {
     // What was left of the last turn may be at its end when more is announced.
     assert!((READ..=2 * READS * READ + 1_024).contains(&most), "{most} bytes in a turn");
 }
+
+/// A read stops at an urgent byte, so a short read does not mean that the socket is empty.
+#[test]
+fn input_behind_a_short_read_is_read_without_another_event() {
+    let mut door = Door::new(true);
+    let mut client = StdStream::connect(door.at).unwrap();
+    client.set_nodelay(true).unwrap();
+    client.write_all(b"first\n").unwrap();
+    rustix::net::send(&client, b"!", rustix::net::SendFlags::OOB).unwrap();
+    client.write_all(b"second\n").unwrap();
+    door.until("both lines are read", |door| door.turn.arena == b"firstsecond");
+}

@@ -1,0 +1,91 @@
+//! The cluster that an operator command talks to: its replicas' addresses, and the key that opens links to them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::membership::Members;
+use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
+
+use super::IO;
+use crate::cli::{self, parse};
+use crate::commands::Failure;
+use crate::config::{Config, Overrides};
+use crate::net::client::Client;
+use crate::net::dialer::Target;
+use crate::net::error::LinkError;
+use crate::net::tls::Credentials;
+use crate::server::launch::{SHARD, replica_address};
+use crate::server::startup;
+
+#[derive(Clone, Debug)]
+pub(super) struct Cluster {
+    pub(super) id: ClusterId,
+    pub(super) replicas: BTreeMap<ReplicaId, Target>,
+    /// Absent for plain links.
+    pub(super) credentials: Option<Arc<Credentials>>,
+}
+
+impl Cluster {
+    pub(super) fn new(args: &cli::Shard) -> Result<Self, Failure> {
+        let Some(path) = &args.config else {
+            let replicas = startup::plain_targets(&args.replicas)?.into_iter().collect();
+            let id = parse::parse_cluster(args.cluster.as_deref().expect("required without --config"))?;
+            return Ok(Self { id, replicas, credentials: None });
+        };
+        let overrides = Overrides::from_process(Vec::new());
+        let config = Config::load(path, &overrides)?;
+        let credentials = config.credentials(&overrides)?;
+        if credentials.is_some() && !config.node.operator {
+            let cause = format!(
+                "operator commands need a key with the role \"operator\", which node {} lacks: use operator/tigerchat.toml",
+                config.node.name
+            );
+            return Err(config.node.origin.error(ErrorCode::PeerRole, cause).into());
+        }
+        let replicas = config.nodes.iter().filter_map(|node| node.replica.zip(node.target())).collect();
+        Ok(Self { id: config.cluster, replicas, credentials })
+    }
+
+    /// On plain links, adds the members that joined with a loopback address. Other links need a configured key.
+    pub(super) fn learn(&mut self, members: &Members) {
+        for member in members.list().iter().filter(|_| self.credentials.is_none()) {
+            if let Some(target) = Target::of_member(SHARD, member) {
+                self.replicas.entry(member.id).or_insert(target);
+            }
+        }
+    }
+
+    pub(super) fn header(&self, command: Command) -> FrameHeader {
+        FrameHeader::new(command, self.id, SHARD)
+    }
+
+    pub(super) fn connect(&self, replica: ReplicaId) -> Result<Client, LinkError> {
+        let unknown = || io::Error::other(format!("the address of replica {} is not known", replica.0));
+        Client::connect(self.replicas.get(&replica).ok_or_else(unknown)?, self.credentials.as_ref(), IO)
+    }
+
+    /// Sends one question over a link of its own, and waits for the answer.
+    pub(super) fn call(
+        &self,
+        replica: ReplicaId,
+        mut header: FrameHeader,
+        payload: &[u8],
+        answer: Command,
+    ) -> Result<Frame, LinkError> {
+        const QUESTION: u128 = 1;
+        let mut client = self.connect(replica)?;
+        header.set_question_id(QUESTION);
+        client.send(replica_address(replica.0), header, payload)?;
+        let deadline = Instant::now() + IO;
+        loop {
+            let frame = client.receive(deadline)?;
+            if frame.header.command() == answer && frame.header.question_id() == QUESTION {
+                return Ok(frame);
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! `tigerchat serve`: one node, with a replica, an edge or both, from one configuration file.
+
+pub mod check;
+mod data_file;
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+
+use tigerchat_core::edge::{EdgeLimits, TokenEntry};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::link::EdgeNonce;
+use tracing::{error, info, warn};
+
+use super::Failure;
+use super::token::read_tokens;
+use crate::cli;
+use crate::config::{Config, Overrides};
+use crate::gateway::Site;
+use crate::net::endpoint::{Endpoint, is_loopback};
+use crate::net::peers::{Identity, PeerOptions};
+use crate::net::sockets;
+use crate::net::tls::Credentials;
+use crate::server::admin::{self, SharedReport};
+use crate::server::launch::entropy;
+use crate::server::logging;
+use crate::server::reactor::{Handle, Reactor, Reload};
+use crate::server::signals::Signals;
+use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
+use crate::server::status_log::StatusLog;
+
+/// A configuration with the files that SIGHUP reads again.
+#[derive(Debug)]
+struct Loaded {
+    config: Config,
+    credentials: Option<Arc<Credentials>>,
+    tokens: Vec<TokenEntry>,
+}
+
+impl Loaded {
+    fn new(config: Config, overrides: &Overrides) -> Result<Self, Failure> {
+        let credentials = config.credentials(overrides)?;
+        let tokens_file = config.values.path("edge.tokens_file").filter(|_| config.node.edge);
+        let tokens = tokens_file.map(|path| read_tokens(&path)).transpose()?.unwrap_or_default();
+        Ok(Self { config, credentials, tokens })
+    }
+}
+
+pub fn run(args: &cli::Serve) -> Result<(), Failure> {
+    let signals = Signals::with_reload()?;
+    let overrides = Overrides::from_process(args.flags());
+    let config = Config::load(&args.config, &overrides)?;
+    logging::start(config.values.choice("log.level"), config.values.choice("log.format"));
+    if config.node.replica.is_none() && !config.node.edge {
+        let cause =
+            "this is an operator's configuration: `serve` needs a node with the role \"replica\" or \"edge\"";
+        return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
+    }
+    let reactor = start(Loaded::new(config.clone(), &overrides)?)?;
+    let (path, running, handle) = (args.config.clone(), config.clone(), reactor.handle());
+    let on_hangup = move || {
+        if let Err(error) = reload(&path, &overrides, &running, &handle) {
+            error!("reload failed, the previous configuration stays in use: {error}");
+        }
+    };
+    signals.handle(vec![reactor.handle()], Some(Box::new(on_hangup)));
+    let mut status = StatusLog::new(config.timeouts.replica.ping);
+    reactor.run(|node| status.check(node)).map_err(|error| data_file::explain(&config, &error))?;
+    info!("stopped");
+    Ok(())
+}
+
+/// All ports are bound before the data file is touched, so a node that cannot listen formats nothing.
+fn start(Loaded { config, credentials, tokens }: Loaded) -> Result<Reactor, Failure> {
+    let (listen, node, timeouts) = (config.listen(), &config.node, &config.timeouts);
+    let peers = listen.peers.map(|address| bind_peers(&config, &address)).transpose()?;
+    let clients = listen.clients.map(|address| startup::bind_clients(&address, "clients")).transpose()?;
+    let line = listen.line.map(|address| startup::bind_clients(&address, "the line protocol")).transpose()?;
+    let (admin, admin_address) =
+        startup::bind(&listen.admin.expect("a node has an address"), "admin requests")?;
+    let report = SharedReport::default();
+    admin::spawn(admin, Arc::clone(&report)).map_err(StartError::from)?;
+    let data_file = node.replica.map(|replica| data_file::prepare(&config, replica)).transpose()?;
+
+    let shown =
+        |bound: &Option<(TcpListener, _)>| bound.as_ref().map(|(_, socket)| tracing::field::display(*socket));
+    let (peers_address, clients_address, line_address) = (shown(&peers), shown(&clients), shown(&line));
+    let nonce = EdgeNonce(entropy());
+    let options = PeerOptions {
+        replica: node.replica,
+        listener: peers.map(|(listener, _)| listener),
+        targets: config.targets(),
+        identity: Identity { credentials, edge: node.edge.then_some(nonce) },
+        timeouts: timeouts.link,
+    };
+    let mut reactor = Reactor::new(options, report).map_err(StartError::from)?;
+    if let Some((path, key)) = data_file {
+        let plan = ReplicaPlan {
+            mode: config.values.choice("storage.io"),
+            hold_release: config.values.parsed("storage.hold_release"),
+            key: key.as_ref(),
+            timeouts: timeouts.replica.clone(),
+            protocol: timeouts.protocol,
+        };
+        info!("{}", startup::add_replica(&mut reactor, &path, &plan)?);
+    }
+    if let Some((ws, _)) = clients {
+        if tokens.is_empty() {
+            warn!(
+                "the tokens file is empty, so no client can connect: run `tigerchat token USER --append-to FILE` and send SIGHUP"
+            );
+        }
+        let plan = EdgePlan {
+            cluster: config.cluster,
+            id: nonce.edge_id(&node.name),
+            replicas: config.nodes.iter().filter_map(|node| node.replica).collect(),
+            tokens,
+            demo: false,
+            ws,
+            line: line.map(|(listener, _)| listener),
+            site: Site { hides_metrics: true, ..Site::default() },
+            limits: edge_limits(&config)?,
+            timeouts: timeouts.edge,
+        };
+        startup::add_edge(&mut reactor, plan)?;
+    }
+    let (cluster, security) = (config.cluster, config.values.text("peers.security"));
+    info!(node = node.name, %cluster, security, peers = peers_address, clients = clients_address, line = line_address, admin = %admin_address, "started");
+    Ok(reactor)
+}
+
+fn bind_peers(
+    config: &Config,
+    address: &Endpoint,
+) -> Result<(TcpListener, std::net::SocketAddr), StartError> {
+    let (listener, socket) = startup::bind(address, "peers")?;
+    // Debian and Ubuntu map a machine's own name to 127.0.1.1.
+    if is_loopback(socket.ip())
+        && !address.is_loopback()
+        && config.nodes.iter().any(|node| node.name != config.node.name && node.address.is_some())
+    {
+        warn!(
+            "{address} is {socket} on this machine, which other hosts cannot reach: correct the hosts file, or set the addresses under [listen]"
+        );
+    }
+    Ok((listener, socket))
+}
+
+fn edge_limits(config: &Config) -> Result<EdgeLimits, sockets::TooFewFiles> {
+    let (limits, capacity) = (config.edge_limits(), sockets::client_capacity(sockets::RESERVED_FOR_NODE)?);
+    if capacity < limits.connections {
+        warn!(
+            capacity,
+            "the limit on open files allows fewer clients than edge.max_connections: raise `ulimit -Hn`"
+        );
+    }
+    Ok(EdgeLimits { connections: limits.connections.min(capacity), ..limits })
+}
+
+/// Applies all of the new configuration that can change, or none of it.
+fn reload(path: &Path, overrides: &Overrides, running: &Config, handle: &Handle) -> Result<(), Failure> {
+    let Loaded { config, credentials, tokens } = Loaded::new(Config::load(path, overrides)?, overrides)?;
+    let pending = running.check_reload(&config)?;
+    let limits = config.node.edge.then(|| edge_limits(&config)).transpose()?;
+    logging::set_level(config.values.choice("log.level"));
+    if !pending.is_empty() {
+        warn!("these changes take effect at the next start: {}", pending.join(", "));
+    }
+    handle.reload(Reload { peers: Some((credentials, config.targets())), tokens, limits });
+    Ok(())
+}

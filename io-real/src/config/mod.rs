@@ -1,0 +1,218 @@
+//! The configuration of a node or an operator.
+//!
+//! `settings` and `timeouts` define what can be set, `values` layers the file, the environment and flags, and `nodes` reads
+//! the list of nodes. [`Config`] is the result, checked as a whole. `secrets` reads the key files that it names.
+
+mod error;
+mod file;
+pub mod nodes;
+#[cfg(test)]
+mod reference;
+mod secrets;
+pub mod settings;
+#[cfg(test)]
+mod tests;
+mod timeouts;
+mod values;
+
+use std::path::{Path, PathBuf};
+
+use tigerchat_core::edge::EdgeLimits;
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::membership::Members;
+use tigerchat_core::store::layout::SECTOR;
+use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::types::{ClusterId, ReplicaId};
+
+pub use self::error::{ConfigError, Origin};
+pub use self::file::ConfigFile;
+use self::nodes::Node;
+use self::settings::SETTINGS;
+pub use self::timeouts::AllTimeouts;
+pub use self::values::{Overrides, Values};
+use crate::cli::FormatLimits;
+use crate::cli::parse::parse_cluster;
+use crate::net::dialer::Target;
+use crate::net::endpoint::Endpoint;
+use crate::server::launch;
+
+/// The name of the configuration file in a folder that `init` writes.
+pub const FILE_NAME: &str = "tigerchat.toml";
+pub const PEERS_PORT: u16 = 7877;
+pub const CLIENTS_PORT: u16 = 7878;
+pub const ADMIN_PORT: u16 = 7880;
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub cluster: ClusterId,
+    /// This node's entry of `nodes`.
+    pub node: Node,
+    pub nodes: Vec<Node>,
+    pub timeouts: AllTimeouts,
+    pub values: Values,
+}
+
+/// The addresses that a node listens on. One is absent if the node lacks the role for it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Listen {
+    pub peers: Option<Endpoint>,
+    pub clients: Option<Endpoint>,
+    pub line: Option<Endpoint>,
+    pub admin: Option<Endpoint>,
+}
+
+impl Config {
+    pub fn load(path: &Path, overrides: &Overrides) -> Result<Self, ConfigError> {
+        let file = ConfigFile::read(path)?;
+        let root = file.parse()?;
+        let (values, nodes) = (Values::new(&file, &root, overrides)?, nodes::read(&file, &root)?);
+        let name = values.text("node.name");
+        let Some(node) = nodes.iter().find(|node| node.name == name).cloned() else {
+            let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+            let cause =
+                format!("node.name: expected one of the [nodes] ({}), found {name:?}", names.join(", "));
+            return Err(values.conflict(&["node.name"], cause));
+        };
+        let cluster = parse_cluster(values.text("cluster.id")).expect("checked against its kind");
+        let config = Self { cluster, node, nodes, timeouts: AllTimeouts::from_values(&values)?, values };
+        config.founders()?;
+        config.check_sizes()?;
+        config.check_addresses()?;
+        Ok(config)
+    }
+
+    pub fn listen(&self) -> Listen {
+        let listen = |key: &str, is_used: bool, default: Option<Endpoint>| {
+            self.values.optional(key).or(default).filter(|_| is_used)
+        };
+        let Node { address, replica, edge, .. } = &self.node;
+        let own_host = |port| address.as_ref().map(|address| address.with_port(port));
+        Listen {
+            peers: listen("listen.peers", replica.is_some(), address.clone()),
+            clients: listen("listen.clients", *edge, own_host(CLIENTS_PORT)),
+            line: listen("listen.line", *edge, None),
+            admin: listen("listen.admin", replica.is_some() || *edge, own_host(ADMIN_PORT)),
+        }
+    }
+
+    /// The other nodes that have a replica.
+    pub fn targets(&self) -> Vec<Target> {
+        self.nodes.iter().filter(|node| node.name != self.node.name).filter_map(Node::target).collect()
+    }
+
+    /// The lowest replica id above all that the configuration knows of.
+    pub fn next_replica(&self) -> u16 {
+        let above = self.nodes.iter().filter_map(|node| Some(node.replica?.0.saturating_add(1)));
+        above.fold(self.values.parsed("shard.replicas"), u16::max)
+    }
+
+    /// The default name has the replica's id in it, so a node that is given a new id starts with a new file.
+    pub fn data_file(&self, replica: ReplicaId) -> PathBuf {
+        let default = || self.values.folder().join(format!("data/replica-{}.tigerchat", replica.0));
+        self.values.path("storage.data_file").unwrap_or_else(default)
+    }
+
+    /// The members that the shard began with.
+    pub fn founders(&self) -> Result<Members, ConfigError> {
+        let (replicas, key) = (self.values.parsed("shard.replicas"), "shard.replication_quorum");
+        launch::founders(replicas, self.values.optional(key)).map_err(|error| {
+            self.values.conflict(&[key], format!("{key} is unsafe with shard.replicas = {replicas}: {error}"))
+        })
+    }
+
+    /// The sizes that a new data file is formatted with.
+    pub fn shard(&self, replica: ReplicaId) -> ShardConfig {
+        let values = &self.values;
+        let sectors = |key| values.optional::<u32>(key).map(|kib| kib * 1024 / SECTOR as u32);
+        let limits = FormatLimits {
+            retain_messages: values.parsed("shard.retain_messages"),
+            retain_age: values.parsed("shard.retain_age"),
+            threads: values.optional("shard.threads"),
+            rooms: values.optional("shard.rooms"),
+            keys: values.optional("shard.keys"),
+            present: values.optional("shard.present"),
+            log_entries: values.optional("shard.log_entries"),
+            file_max: values.optional("shard.file_max_gib"),
+            entry_size: sectors("shard.entry_kib"),
+            block_size: sectors("shard.block_kib"),
+        };
+        let mut config = launch::shard_config(self.cluster, replica, values.choice("shard.size"));
+        limits.apply(&mut config);
+        config
+    }
+
+    pub fn edge_limits(&self) -> EdgeLimits {
+        let (values, shard) = (&self.values, self.shard(ReplicaId(0)));
+        EdgeLimits {
+            connections: values.parsed("edge.max_connections"),
+            frame: values.parsed("edge.max_frame_bytes"),
+            body: values.parsed("edge.max_body_bytes"),
+            inflight: values.parsed("edge.max_in_flight"),
+            questions: values.parsed("edge.max_queries"),
+            subscriptions: values.parsed("edge.max_subscriptions"),
+            send_queue: values.parsed("edge.send_queue_bytes"),
+            ping: values.parsed::<humantime::Duration>("edge.ping_interval").into(),
+            ..EdgeLimits::for_shard(shard.layout.entry_max(), shard.window)
+        }
+    }
+
+    /// Checks that `new` may replace this configuration in a running node. Returns the changed settings that take effect
+    /// only after a restart.
+    pub fn check_reload(&self, new: &Self) -> Result<Vec<&'static str>, ConfigError> {
+        let has_changed = |key: &&str| self.values.get(key) != new.values.get(key);
+        if let Some(key) = ["cluster.id", "node.name", "peers.security"].into_iter().find(has_changed) {
+            return Err(new
+                .values
+                .conflict(&[key], format!("{key} cannot change while the node runs: restart it")));
+        }
+        if (self.node.replica, self.node.edge) != (new.node.replica, new.node.edge) {
+            let cause = "the node's own roles and replica id cannot change while it runs: restart it";
+            return Err(new.node.origin.error(ErrorCode::ConfigConflict, cause));
+        }
+        let fixed = SETTINGS.iter().filter(|setting| !setting.reloads()).map(|setting| setting.key);
+        let moved = (self.listen() != new.listen() && self.node.address != new.node.address)
+            .then_some("its own address");
+        Ok(fixed.filter(has_changed).chain(moved).collect())
+    }
+
+    fn check_sizes(&self) -> Result<(), ConfigError> {
+        let EdgeLimits { body, frame, .. } = self.edge_limits();
+        if body >= frame {
+            let cause =
+                format!("edge.max_frame_bytes must exceed edge.max_body_bytes ({body}), found {frame}");
+            return Err(self.values.conflict(&["edge.max_frame_bytes"], cause));
+        }
+        launch::check_sizes(&self.shard(ReplicaId(0))).map_err(|error| {
+            let sizes = ["log_entries", "block_kib", "entry_kib", "rooms", "threads", "file_max_gib"];
+            let keys = sizes.map(|name| format!("shard.{name}"));
+            self.values.conflict(&keys.each_ref().map(String::as_str), format!("[shard]: {error}"))
+        })
+    }
+
+    fn check_addresses(&self) -> Result<(), ConfigError> {
+        let Listen { peers, clients, line, admin } = self.listen();
+        if self.values.text("peers.security") == "plain" {
+            let addresses = self.nodes.iter().filter_map(|node| node.address.as_ref());
+            if let Some(address) = addresses.chain(&peers).find(|address| !address.is_loopback()) {
+                let cause =
+                    format!("peers.security = \"plain\" is limited to loopback addresses, found {address}");
+                return Err(self.values.conflict(&["peers.security"], cause));
+            }
+        }
+        let all = [
+            ("listen.peers", peers),
+            ("listen.clients", clients),
+            ("listen.line", line),
+            ("listen.admin", admin),
+        ];
+        for (at, (key, address)) in all.iter().enumerate() {
+            let Some(address) = address.as_ref().filter(|address| address.port() != 0) else { continue };
+            if let Some((other, _)) = all[..at].iter().find(|(_, other)| other.as_ref() == Some(address)) {
+                return Err(self
+                    .values
+                    .conflict(&[key, other], format!("{other} and {key} are both {address}")));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,179 @@
+//! The `[nodes]` section: every node and operator of the cluster, with its address, roles and public keys.
+
+use std::net::SocketAddr;
+
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::link::Grant;
+use tigerchat_core::types::ReplicaId;
+use toml::de::{DeTable, DeValue};
+
+use super::PEERS_PORT;
+use super::error::{ConfigError, Origin, unknown};
+use super::file::{ConfigFile, Entry, scalar};
+use super::settings::{Kind, is_node_name};
+use crate::crypto::signing::PublicKey;
+use crate::net::dialer::Target;
+use crate::net::endpoint::Endpoint;
+use crate::net::tls::TrustedNode;
+use crate::server::launch::{SHARD, replica_address};
+
+/// The keys of a node's table, with their values and help.
+pub const FIELDS: [(&str, &str, &str); 4] = [
+    (
+        "address",
+        "HOST or HOST:PORT",
+        "Where peers reach the node. The default port is 7877. An operator needs none.",
+    ),
+    (
+        "roles",
+        "a list of \"replica\", \"edge\" and \"operator\"",
+        "What the node runs, and what its keys allow.",
+    ),
+    ("replica", "0 to 65535", "The id of its replica. Required with the role `replica`."),
+    (
+        "keys",
+        "a list of public keys of 64 hexadecimal digits",
+        "The node's public key, and a second one during a rotation.",
+    ),
+];
+
+#[derive(Clone, Debug)]
+pub struct Node {
+    pub name: String,
+    pub address: Option<Endpoint>,
+    pub replica: Option<ReplicaId>,
+    pub edge: bool,
+    pub operator: bool,
+    pub keys: Vec<PublicKey>,
+    pub origin: Origin,
+}
+
+pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Node>, ConfigError> {
+    let section = file.entries(root).into_iter().find(|section| section.name == "nodes");
+    let Some(Entry { value: DeValue::Table(table), origin, .. }) = section else {
+        let origin = section.map_or(Origin::file(&file.path), |section| section.origin);
+        return Err(origin.error(ErrorCode::ConfigKeyMissing, "expected a table [nodes.NAME] for each node"));
+    };
+    let mut nodes: Vec<Node> = Vec::new();
+    for entry in file.entries(table) {
+        let node = Node::read(file, entry)?;
+        nodes.iter().try_for_each(|other| node.check_differs_from(other))?;
+        nodes.push(node);
+    }
+    if nodes.iter().all(|node| node.replica.is_none()) {
+        return Err(
+            origin.error(ErrorCode::ConfigConflict, "expected at least one node with the role \"replica\"")
+        );
+    }
+    Ok(nodes)
+}
+
+/// Whether peers can connect to it: `0.0.0.0` and port 0 only make sense for listening.
+pub fn is_reachable(address: &Endpoint) -> bool {
+    address.port() != 0 && !address.socket().is_some_and(|socket: SocketAddr| socket.ip().is_unspecified())
+}
+
+fn list(value: &DeValue<'_>) -> Option<Vec<String>> {
+    let DeValue::Array(items) = value else { return None };
+    items
+        .iter()
+        .map(|item| scalar(item.get_ref()))
+        .collect::<Option<Vec<_>>>()
+        .filter(|items| !items.is_empty())
+}
+
+impl Node {
+    fn read(file: &ConfigFile, Entry { name, value, origin }: Entry<'_>) -> Result<Self, ConfigError> {
+        let (DeValue::Table(table), true) = (value, is_node_name(name)) else {
+            let cause =
+                format!("expected a table [nodes.NAME] with a name of {}, found {name:?}", Kind::NodeName);
+            return Err(origin.error(ErrorCode::ConfigValueInvalid, cause));
+        };
+        let (mut address, mut replica, mut roles, mut keys) = (None, None, None, None);
+        for Entry { name: field, value, origin } in file.entries(table) {
+            let Some((_, expected, _)) = FIELDS.iter().find(|(known, ..)| *known == field) else {
+                return Err(unknown(&origin, field, FIELDS.iter().map(|(known, ..)| *known)));
+            };
+            // The value is not quoted: a private key may stand where the public one belongs.
+            let invalid = || {
+                origin.error(
+                    ErrorCode::ConfigValueInvalid,
+                    format!("nodes.{name}.{field}: expected {expected}"),
+                )
+            };
+            let is_role = |role: &String| matches!(role.as_str(), "replica" | "edge" | "operator");
+            let endpoint =
+                |text: String| Endpoint::with_default_port(&text, PEERS_PORT).ok().filter(is_reachable);
+            let parse_all = |keys: Vec<String>| keys.iter().map(|key| key.parse().ok()).collect();
+            match field {
+                "address" => address = Some(scalar(value).and_then(endpoint).ok_or_else(invalid)?),
+                "replica" => {
+                    replica = Some(
+                        scalar(value).and_then(|id| id.parse().ok()).map(ReplicaId).ok_or_else(invalid)?,
+                    )
+                }
+                "roles" => {
+                    roles = Some(list(value).filter(|roles| roles.iter().all(is_role)).ok_or_else(invalid)?)
+                }
+                _ => keys = Some(list(value).and_then(parse_all).ok_or_else(invalid)?),
+            }
+        }
+        let missing = |field: &str| {
+            origin.error(ErrorCode::ConfigKeyMissing, format!("nodes.{name}.{field} is required"))
+        };
+        let (roles, keys) = (roles.ok_or_else(|| missing("roles"))?, keys.ok_or_else(|| missing("keys"))?);
+        let [is_replica, edge, operator] =
+            ["replica", "edge", "operator"].map(|role| roles.iter().any(|has| has == role));
+        match (is_replica, replica) {
+            (true, None) => return Err(missing("replica")),
+            (false, Some(_)) => {
+                let cause = format!("nodes.{name} has a replica id, but not the role \"replica\"");
+                return Err(origin.error(ErrorCode::ConfigConflict, cause));
+            }
+            _ if (is_replica || edge) && address.is_none() => return Err(missing("address")),
+            _ => {}
+        }
+        Ok(Self { name: name.into(), address, replica, edge, operator, keys, origin })
+    }
+
+    pub fn check_differs_from(&self, other: &Self) -> Result<(), ConfigError> {
+        let shared = if self.keys.iter().any(|key| other.keys.contains(key)) {
+            "key"
+        } else if self.replica.is_some() && self.replica == other.replica {
+            "replica id"
+        } else if self.replica.is_some() && other.replica.is_some() && self.address == other.address {
+            "address"
+        } else {
+            return Ok(());
+        };
+        let cause =
+            format!("nodes {} and {} have the same {shared}: each needs its own", other.name, self.name);
+        Err(self.origin.error(ErrorCode::ConfigConflict, cause))
+    }
+
+    pub fn roles(&self) -> Vec<&'static str> {
+        let roles = [("replica", self.replica.is_some()), ("edge", self.edge), ("operator", self.operator)];
+        roles.into_iter().filter_map(|(role, has)| has.then_some(role)).collect()
+    }
+
+    pub fn trusted(&self) -> TrustedNode {
+        let replicas = self.replica.map(|replica| (SHARD, replica)).into_iter().collect();
+        let grant = Grant { replicas, edge: self.edge, operator: self.operator };
+        TrustedNode { name: self.name.clone(), keys: self.keys.clone(), grant }
+    }
+
+    /// The node as something to connect to, if it has a replica.
+    pub fn target(&self) -> Option<Target> {
+        let replicas = vec![replica_address(self.replica?.0)];
+        Some(Target { node: self.name.clone(), endpoint: self.address.clone()?, replicas })
+    }
+
+    /// Its table in a configuration file. Names, addresses and keys have no characters that TOML would need escaped.
+    pub fn to_toml(&self) -> String {
+        let address = self.address.as_ref().map(|address| format!("address = \"{address}\"\n"));
+        let replica = self.replica.map(|replica| format!("replica = {}\n", replica.0));
+        let keys: Vec<String> = self.keys.iter().map(ToString::to_string).collect();
+        let (address, replica) = (address.unwrap_or_default(), replica.unwrap_or_default());
+        format!("[nodes.{}]\n{address}roles = {:?}\n{replica}keys = {keys:?}\n", self.name, self.roles())
+    }
+}

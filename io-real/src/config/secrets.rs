@@ -1,0 +1,61 @@
+//! The keys that a configuration refers to. They come from files or the environment, never from the configuration itself.
+
+use std::sync::Arc;
+
+use tigerchat_core::errors::ErrorCode;
+
+use super::nodes::Node;
+use super::values::NODE_KEY;
+use super::{Config, ConfigError, Origin, Overrides};
+use crate::crypto::keys::MasterKey;
+use crate::crypto::signing::Signer;
+use crate::net::tls::Credentials;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    /// A key file's own numbered error.
+    #[error("{0}")]
+    KeyFile(String),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
+impl Config {
+    /// The node's key and the nodes that it trusts, or `None` if links are plain.
+    pub fn credentials(&self, overrides: &Overrides) -> Result<Option<Arc<Credentials>>, SecretError> {
+        let security = self.values.text("peers.security");
+        if security == "plain" {
+            return Ok(None);
+        }
+        let signer = self.signer(overrides)?;
+        let Node { name, keys, origin, .. } = &self.node;
+        if !keys.contains(&signer.public()) {
+            let cause = format!("nodes.{name}.keys lacks this node's own public key, {}", signer.public());
+            return Err(origin.error(ErrorCode::ConfigConflict, cause).into());
+        }
+        let nodes = self.nodes.iter().map(Node::trusted).collect();
+        Ok(Some(Arc::new(Credentials::new(self.cluster, name.clone(), signer, nodes, security == "signed"))))
+    }
+
+    fn signer(&self, overrides: &Overrides) -> Result<Signer, SecretError> {
+        let key = "node.key_file";
+        match overrides.variable(NODE_KEY).filter(|_| self.values.origin(key) != Origin::Flag) {
+            Some(text) => Signer::parse(text).ok_or_else(|| {
+                let cause = "expected the line of a key file, as `tigerchat key make-signing` writes it";
+                Origin::Variable(NODE_KEY.into()).error(ErrorCode::KeyUnreadable, cause).into()
+            }),
+            None => {
+                Signer::read(&self.values.path(key).expect("it has a default")).map_err(SecretError::KeyFile)
+            }
+        }
+    }
+
+    /// The variables that all commands read the master key from override the file, like any other variable.
+    pub fn master_key(&self) -> Result<MasterKey, SecretError> {
+        let key = "storage.master_key_file";
+        let is_overridable = matches!(self.values.origin(key), Origin::File(..));
+        let from_environment = if is_overridable { MasterKey::find(None) } else { Ok(None) };
+        let from_file = || MasterKey::read(&self.values.path(key).expect("it has a default"));
+        from_environment.and_then(|found| found.map_or_else(from_file, Ok)).map_err(SecretError::KeyFile)
+    }
+}

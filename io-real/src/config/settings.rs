@@ -1,0 +1,177 @@
+//! The table of settings. Parsing, environment variables, reloads and the reference page all derive from it.
+
+use std::fmt;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use self::Unset::{Derived, Required, Value};
+use super::timeouts::TIMEOUTS;
+use crate::cli::parse::parse_cluster;
+use crate::commands::admin::retention::{Age, Count};
+use crate::net::endpoint::Endpoint;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Setting {
+    /// `section.name`.
+    pub key: &'static str,
+    pub kind: Kind,
+    pub default: Unset,
+    #[cfg_attr(not(test), expect(dead_code, reason = "for the reference page, which a test generates"))]
+    pub help: &'static str,
+}
+
+/// What applies when a setting is not given.
+#[derive(Clone, Copy, Debug)]
+pub enum Unset {
+    Required,
+    Value(&'static str),
+    /// It follows from other settings, as described.
+    #[cfg_attr(not(test), expect(dead_code, reason = "for the reference page, which a test generates"))]
+    Derived(&'static str),
+}
+
+/// The values that a setting takes.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    Choice(&'static [&'static str]),
+    Integer(u32, u32),
+    Duration(Duration, Duration),
+    Path,
+    Endpoint,
+    ClusterId,
+    NodeName,
+    Count,
+    Age,
+}
+
+const BOOLEAN: Kind = Kind::Choice(&["true", "false"]);
+const UNITS_KIB: Kind = Kind::Choice(&["64", "128", "256", "512"]);
+const TABLE_MAX: u32 = 1 << 24;
+const BY_SIZE: Unset = Derived("by `shard.size`");
+const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
+
+const fn setting(key: &'static str, kind: Kind, default: Unset, help: &'static str) -> Setting {
+    Setting { key, kind, default, help }
+}
+
+#[rustfmt::skip]
+const GENERAL: &[Setting] = &[
+    setting("cluster.id", Kind::ClusterId, Required, "The same on every node."),
+    setting("node.name", Kind::NodeName, Required, "Which entry of `[nodes]` this node is."),
+    setting("node.key_file", Kind::Path, Value("node.key"), "The node's private key, as `tigerchat key make-signing` writes it."),
+    setting("listen.peers", Kind::Endpoint, Derived("the node's `address`"), "Where the replica accepts peer links. Set it if peers reach the node through NAT or a proxy."),
+    setting("listen.clients", Kind::Endpoint, Derived("the node's host, port 7878"), "Where the edge accepts WebSocket and HTTP clients."),
+    setting("listen.admin", Kind::Endpoint, Derived("the node's host, port 7880"), "Where `/livez`, `/readyz` and `/metrics` are served."),
+    setting("listen.line", Kind::Endpoint, Derived("off"), "Where the edge accepts line-protocol clients."),
+    setting("peers.security", Kind::Choice(&["signed", "tls", "plain"]), Value("signed"), "`signed` is mutual TLS with signed frames. `tls` omits the signatures if the peer does too. `plain` has neither and is limited to loopback."),
+    setting("storage.data_file", Kind::Path, Derived("`data/replica-ID.tigerchat`"), "The replica's data file. It is formatted on the first start."),
+    setting("storage.master_key_file", Kind::Path, Value("master.key"), "The key that encrypts the data file, as `tigerchat key make` writes it."),
+    setting("storage.encrypt", BOOLEAN, Value("true"), "Whether a new data file is encrypted."),
+    setting("storage.io", Kind::Choice(&["auto", "direct", "buffered"]), Value("auto"), "Whether the data file bypasses the page cache. `auto` does where the file system allows it."),
+    setting("storage.hold_release", BOOLEAN, Value("false"), "Keep the shard at its current release during a rolling upgrade."),
+    setting("shard.replicas", Kind::Integer(1, 7), Value("3"), "How many replicas the shard began with. A replica with this id or a higher one is formatted to join later."),
+    setting("shard.replication_quorum", Kind::Integer(1, 7), Derived("a majority"), "Replicas that must store a message before it is acknowledged. The quorum for view changes follows from it."),
+    setting("shard.size", Kind::Choice(&["standard", "dev"]), Value("standard"), "The preset for the sizes below. A `standard` data file starts at 1 GiB, a `dev` one at 16 MiB."),
+    setting("shard.rooms", Kind::Integer(1, TABLE_MAX), BY_SIZE, "Maximum number of rooms."),
+    setting("shard.threads", Kind::Integer(0, TABLE_MAX), BY_SIZE, "Maximum number of threads with replies."),
+    setting("shard.keys", Kind::Integer(1, TABLE_MAX), BY_SIZE, "How many idempotency keys are remembered."),
+    setting("shard.present", Kind::Integer(1, TABLE_MAX), BY_SIZE, "Maximum number of present users, counted per room and edge."),
+    setting("shard.log_entries", Kind::Integer(16, 1 << 20), BY_SIZE, "Slots of the write-ahead log, an even number."),
+    setting("shard.entry_kib", UNITS_KIB, BY_SIZE, "The largest log entry."),
+    setting("shard.block_kib", UNITS_KIB, BY_SIZE, "The size of a storage block, at most `entry_kib`."),
+    setting("shard.file_max_gib", Kind::Integer(1, 1 << 17), BY_SIZE, "How far history and tables may grow."),
+    setting("shard.retain_messages", Kind::Count, Value("forever"), "Messages kept per room, unless `tigerchat retention set` overrides it."),
+    setting("shard.retain_age", Kind::Age, Value("forever"), "How long messages are kept, unless `tigerchat retention set` overrides it."),
+    setting("edge.tokens_file", Kind::Path, Value("tokens"), "Lines of `USER SHA256`, as `tigerchat token` prints them."),
+    setting("edge.max_connections", Kind::Integer(1, 1_000_000), Value("10000"), "Client connections. The limit on open files may lower it."),
+    setting("edge.max_frame_bytes", Kind::Integer(1024, 1 << 20), Value("65536"), "The largest client frame or line."),
+    setting("edge.max_body_bytes", Kind::Integer(1, 16_384), Value("16384"), "The largest message body."),
+    setting("edge.max_in_flight", Kind::Integer(1, 65_536), Value("1024"), "Unanswered commands per connection."),
+    setting("edge.max_queries", Kind::Integer(1, 256), Value("16"), "Unanswered history and presence queries per connection."),
+    setting("edge.max_subscriptions", Kind::Integer(1, 10_000), Value("200"), "Subscriptions per connection."),
+    setting("edge.send_queue_bytes", Kind::Integer(65_536, 16 << 20), Value("262144"), "Unsent bytes after which a subscriber is served from history. At 16 times as many it is disconnected."),
+    setting("edge.ping_interval", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("25s"), "How often a WebSocket client must send something."),
+    setting("log.level", Kind::Choice(LOG_LEVELS), Value("info"), "The least severe level that is logged."),
+    setting("log.format", Kind::Choice(&["text", "json"]), Value("text"), "Lines of text, or one JSON object per line."),
+    setting("timeouts.preset", Kind::Choice(&["lan", "wan"]), Value("lan"), "The defaults of all [timeouts](timeouts.md). `wan` is for round trips of up to 150 ms."),
+];
+
+/// Every setting outside `[nodes]`.
+pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
+    let timeouts = TIMEOUTS.iter().map(|timeout| {
+        setting(
+            timeout.key,
+            Kind::Duration(timeout.least, timeout.most),
+            Derived("by the preset"),
+            timeout.help,
+        )
+    });
+    GENERAL.iter().copied().chain(timeouts).collect()
+});
+
+pub fn find(key: &str) -> Option<&'static Setting> {
+    SETTINGS.iter().find(|setting| setting.key == key)
+}
+
+impl Setting {
+    /// The environment variable that overrides it.
+    pub fn variable(&self) -> String {
+        format!("TIGERCHAT_{}", self.key.replace('.', "_").to_uppercase())
+    }
+
+    /// Whether SIGHUP applies a change.
+    pub fn reloads(&self) -> bool {
+        self.key.starts_with("edge.") || matches!(self.key, "node.key_file" | "log.level")
+    }
+}
+
+impl Kind {
+    pub fn accepts(self, text: &str) -> bool {
+        match self {
+            Self::Choice(choices) => choices.contains(&text),
+            Self::Integer(least, most) => text.parse().is_ok_and(|number| (least..=most).contains(&number)),
+            Self::Duration(least, most) => {
+                humantime::parse_duration(text).is_ok_and(|duration| (least..=most).contains(&duration))
+            }
+            Self::Path => !text.is_empty() && !text.chars().any(char::is_control),
+            Self::Endpoint => text.parse::<Endpoint>().is_ok(),
+            Self::ClusterId => parse_cluster(text).is_ok(),
+            Self::NodeName => is_node_name(text),
+            Self::Count => text != "default" && text.parse::<Count>().is_ok(),
+            Self::Age => text != "default" && text.parse::<Age>().is_ok(),
+        }
+    }
+}
+
+/// Node names are folder names and bare TOML keys, also on file systems that ignore case.
+pub fn is_node_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+    (1..=63).contains(&text.len()) && text.bytes().all(is_allowed) && !text.starts_with('-')
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Choice(choices) => {
+                let (last, others) = choices.split_last().expect("there are choices");
+                write!(f, "{} or {last}", others.join(", "))
+            }
+            Self::Integer(least, most) => write!(f, "{least} to {most}"),
+            Self::Duration(least, most) => write!(f, "{} to {}", show_duration(*least), show_duration(*most)),
+            Self::Path => f.write_str("a path"),
+            Self::Endpoint => f.write_str("HOST:PORT"),
+            Self::ClusterId => f.write_str("32 hexadecimal digits"),
+            Self::NodeName => f.write_str("1 to 63 of a-z, 0-9, - and _"),
+            Self::Count => f.write_str("a number above 0, or forever"),
+            Self::Age => f.write_str("an age such as 90d, or forever"),
+        }
+    }
+}
+
+/// A duration in the largest unit that divides it, as a setting would give it.
+pub fn show_duration(duration: Duration) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+    let millis = duration.as_millis();
+    let (unit, size) = units.into_iter().find(|(_, size)| millis.is_multiple_of(*size)).unwrap_or(("ms", 1));
+    format!("{}{unit}", millis / size)
+}

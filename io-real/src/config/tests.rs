@@ -1,0 +1,214 @@
+use std::time::Duration;
+
+use tempfile::TempDir;
+use tigerchat_core::errors::ErrorCode::{
+    ConfigConflict, ConfigKeyMissing, ConfigKeyUnknown, ConfigUnreadable, ConfigValueInvalid,
+};
+
+use super::settings::{Setting, Unset};
+use super::timeouts::TIMEOUTS;
+use super::*;
+use crate::crypto::signing::Signer;
+
+fn secret(seed: u8) -> String {
+    format!("ed25519-secret {}", format!("{seed:02x}").repeat(32))
+}
+
+fn public(seed: u8) -> String {
+    Signer::parse(&secret(seed)).unwrap().public().to_string()
+}
+
+/// A valid file of 14 lines.
+fn base() -> String {
+    let node = |name, id| {
+        let key = public(id);
+        format!(
+            "[nodes.{name}]\naddress = \"{name}.example\"\nroles = [\"replica\", \"edge\"]\nreplica = {id}\nkeys = [\"{key}\"]\n"
+        )
+    };
+    format!("[cluster]\nid = \"{:032}\"\n[node]\nname = \"a\"\n{}{}", 7, node("a", 0), node("b", 1))
+}
+
+fn overrides(variables: &[(&str, &str)], flags: &[(&str, &str)]) -> Overrides {
+    Overrides {
+        variables: variables
+            .iter()
+            .map(|(name, value)| ((*name).into(), (*value).to_owned().into()))
+            .collect(),
+        flags: flags.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect(),
+    }
+}
+
+fn load_with(text: impl AsRef<[u8]>, overrides: &Overrides) -> Result<Config, ConfigError> {
+    let folder = TempDir::new().unwrap();
+    std::fs::write(folder.path().join(FILE_NAME), text).unwrap();
+    Config::load(&folder.path().join(FILE_NAME), overrides)
+}
+
+fn load(text: impl AsRef<[u8]>) -> Result<Config, ConfigError> {
+    load_with(text, &Overrides::default())
+}
+
+#[track_caller]
+fn assert_refused(text: &str, code: ErrorCode, line: Option<usize>, cause: &str) {
+    let error = load(text).unwrap_err();
+    assert!(matches!(error.origin, Origin::File(_, found) if found == line), "{error}");
+    assert!(error.code == code && error.cause.contains(cause), "{error}");
+}
+
+#[test]
+fn the_defaults_are_those_of_core_and_the_standard_ports_of_the_nodes_host() {
+    let config = load(base()).unwrap();
+    let shard = launch::shard_config(ClusterId(7), ReplicaId(0), launch::Size::Standard);
+    assert_eq!(config.shard(ReplicaId(0)), shard);
+    assert_eq!(config.edge_limits(), EdgeLimits::for_shard(shard.layout.entry_max(), shard.window));
+    assert_eq!(config.timeouts, AllTimeouts::default());
+    let at = |port| Some(Endpoint::Name { host: "a.example".into(), port });
+    assert_eq!(config.listen(), Listen { peers: at(7877), clients: at(7878), line: None, admin: at(7880) });
+    assert_eq!(config.founders().unwrap(), Members::first(3, 2).unwrap());
+}
+
+#[test]
+fn every_default_and_preset_is_within_its_own_range() {
+    for Setting { key, kind, default, .. } in SETTINGS.iter() {
+        assert!(!matches!(default, Unset::Value(text) if !kind.accepts(text)), "{key}");
+    }
+    for mut preset in [AllTimeouts::default(), AllTimeouts::wan()] {
+        for timeout in TIMEOUTS {
+            assert!((timeout.least..=timeout.most).contains((timeout.field)(&mut preset)), "{}", timeout.key);
+        }
+    }
+}
+
+#[test]
+fn every_timeout_has_a_setting_of_its_own() {
+    let mut all = AllTimeouts::default();
+    TIMEOUTS.iter().for_each(|timeout| *(timeout.field)(&mut all) = Duration::from_nanos(77));
+    assert_eq!(format!("{all:?}").matches("77ns").count(), TIMEOUTS.len());
+    assert_eq!(size_of::<AllTimeouts>(), TIMEOUTS.len() * size_of::<Duration>());
+}
+
+#[test]
+fn flags_override_variables_which_override_the_file_and_its_preset() {
+    let text = base()
+        + "[edge]\nmax_queries = 1\nmax_in_flight = 1\nmax_connections = 1_000\n[timeouts]\npreset = \"wan\"\nping = \"300ms\"";
+    let variables = [("TIGERCHAT_EDGE_MAX_QUERIES", "2"), ("TIGERCHAT_EDGE_MAX_IN_FLIGHT", "2")];
+    let config = load_with(text, &overrides(&variables, &[("edge.max_queries", "3")])).unwrap();
+    let limits = config.edge_limits();
+    assert_eq!((limits.questions, limits.inflight, limits.connections), (3, 2, 1_000));
+    let mut expected = AllTimeouts::wan();
+    expected.replica.ping = Duration::from_millis(300);
+    assert_eq!(config.timeouts, expected);
+}
+
+#[test]
+fn paths_are_relative_to_the_file_unless_they_come_from_elsewhere() {
+    let config = load_with(base(), &overrides(&[("TIGERCHAT_EDGE_TOKENS_FILE", "mine")], &[])).unwrap();
+    assert_eq!(config.values.path("edge.tokens_file"), Some("mine".into()));
+    assert_eq!(config.data_file(ReplicaId(4)), config.values.folder().join("data/replica-4.tigerchat"));
+    assert!(config.values.folder().is_absolute());
+}
+
+#[test]
+fn a_wrong_setting_is_refused_with_its_line_and_the_valid_range() {
+    for (more, code, cause) in [
+        ("[edge]\nmax_conections = 5", ConfigKeyUnknown, "did you mean edge.max_connections?"),
+        ("[log]\nmax_connections = 5", ConfigKeyUnknown, "did you mean edge.max_connections?"),
+        ("\n[timeout]", ConfigKeyUnknown, "did you mean timeouts?"),
+        ("\nadress = \"x\"", ConfigKeyUnknown, "did you mean address?"),
+        ("[edge]\nmax_connections = -1", ConfigValueInvalid, "expected 1 to 1000000, found \"-1\""),
+        ("[edge]\nmax_connections = [1]", ConfigValueInvalid, "found a TOML array"),
+        ("[timeouts]\nheartbeat = 20", ConfigValueInvalid, "expected 5ms to 10s with a unit"),
+        ("[log]\nlevel = \"loud\"", ConfigValueInvalid, "error, warn, info, debug or trace"),
+        ("[listen]\nadmin = \"7880\"", ConfigValueInvalid, "expected HOST:PORT"),
+        ("[log]\nlevel = info", ConfigUnreadable, "invalid TOML"),
+        ("[timeouts]\nheartbeat = \"80ms\"", ConfigConflict, "expected 160ms or more, found 100ms"),
+        ("[shard]\nreplication_quorum = 1", ConfigConflict, "replication quorum of 2 to 3, found 1"),
+        ("[shard]\nblock_kib = 512", ConfigConflict, "blocks no larger than entries"),
+        (
+            "[peers]\nsecurity = \"plain\"",
+            ConfigConflict,
+            "limited to loopback addresses, found a.example:7877",
+        ),
+        ("[listen]\nline = \"a.example:7878\"", ConfigConflict, "listen.clients and listen.line are both"),
+        ("[edge]\nmax_frame_bytes = 2048", ConfigConflict, "must exceed edge.max_body_bytes"),
+    ] {
+        assert_refused(&(base() + more), code, Some(16), cause);
+    }
+}
+
+#[test]
+fn a_wrong_list_of_nodes_is_refused_with_its_line() {
+    let (key_of_a, key_of_b) = (public(0), public(1));
+    for (old, new, code, line, cause) in [
+        ("replica = 1", "replica = 0", ConfigConflict, Some(10), "nodes a and b have the same replica id"),
+        (&key_of_b, &key_of_a, ConfigConflict, Some(10), "the same key"),
+        ("b.example", "A.example:7877", ConfigConflict, Some(10), "the same address"),
+        ("b.example", "0.0.0.0", ConfigValueInvalid, Some(11), "nodes.b.address"),
+        ("replica = 1\n", "", ConfigKeyMissing, Some(10), "nodes.b.replica is required"),
+        ("\"replica\", ", "", ConfigConflict, Some(5), "not the role \"replica\""),
+        ("\"edge\"", "\"admin\"", ConfigValueInvalid, Some(7), "nodes.a.roles"),
+        ("nodes.b", "nodes.\"B \\u001b\"", ConfigValueInvalid, Some(10), "found \"B \\u{1b}\""),
+        ("name = \"a\"", "name = \"z\"", ConfigConflict, Some(4), "one of the [nodes] (a, b)"),
+        ("name = \"a\"", "", ConfigKeyMissing, None, "node.name is required"),
+    ] as [(&str, &str, _, _, _); 10]
+    {
+        assert_refused(&base().replace(old, new), code, line, cause);
+    }
+}
+
+#[test]
+fn a_secret_in_the_wrong_place_is_refused_without_being_shown() {
+    let digits = "5a".repeat(32);
+    for text in [
+        base().replace(&public(1), &secret(0x5a)),
+        base() + &format!("[storage]\nmaster_key_file = \"{digits}\""),
+        base() + &format!("[storage]\nmaster_key = \"{digits}\""),
+        base() + &secret(0x5a),
+    ] {
+        let error = load(text).unwrap_err().to_string();
+        assert!(!error.contains("5a5a"), "{error}");
+    }
+}
+
+#[test]
+fn a_misspelt_variable_is_refused_and_those_of_others_are_ignored() {
+    let error = load_with(base(), &overrides(&[("TIGERCHAT_LOG_LEVLE", "debug")], &[])).unwrap_err();
+    assert!(error.to_string().ends_with("did you mean TIGERCHAT_LOG_LEVEL?"), "{error}");
+    let others = [
+        "TIGERCHAT_EDGE_SERVICE_HOST",
+        "TIGERCHAT_EDGE_PORT_7878_TCP",
+        "TIGERCHAT_MASTER_KEY",
+        "TIGERCHAT_NODE_KEY",
+    ];
+    assert!(load_with(base(), &overrides(&others.map(|name| (name, "x")), &[])).is_ok());
+}
+
+#[test]
+fn files_saved_on_windows_are_read_and_oversized_ones_are_not() {
+    let text = format!("\u{feff}{}", base().replace('\n', "\r\n").replace(" = ", "\t=\t"));
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!([load(&text).unwrap().nodes.len(), load(utf16).unwrap().nodes.len()], [2, 2]);
+    assert_refused(&"#".repeat((1 << 20) + 1), ConfigUnreadable, None, "at most 1048576 bytes");
+}
+
+#[test]
+fn the_node_key_must_be_listed_and_may_come_from_the_environment() {
+    let config = load(base()).unwrap();
+    let with_key = |text: &str| config.credentials(&overrides(&[("TIGERCHAT_NODE_KEY", text)], &[]));
+    assert!(with_key(&secret(0)).unwrap().unwrap().wants_signatures);
+    let unlisted = with_key(&secret(9)).unwrap_err().to_string();
+    assert!(unlisted.starts_with("18005") && unlisted.contains(&public(9)), "{unlisted}");
+    assert!(with_key("hunter2").is_err_and(|error| !error.to_string().contains("hunter2")));
+}
+
+#[test]
+fn a_reload_refuses_a_new_identity_and_names_what_needs_a_restart() {
+    let running = load(base()).unwrap();
+    let reload = |text: String| running.check_reload(&load(text).unwrap());
+    assert_eq!(reload(base() + "[edge]\nmax_queries = 1\n[log]\nlevel = \"debug\""), Ok(vec![]));
+    assert_eq!(reload(base() + "[timeouts]\nping = \"90ms\""), Ok(vec!["timeouts.ping"]));
+    for (old, new) in [("name = \"a\"", "name = \"b\""), ("replica = 0", "replica = 5"), ("007\"", "008\"")] {
+        assert_eq!(reload(base().replace(old, new)).unwrap_err().code, ConfigConflict, "{new}");
+    }
+}

@@ -1,0 +1,179 @@
+//! Assembles an event loop: binds its sockets, and adds a replica, an edge or both.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use tigerchat_core::chat::Chat;
+use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, EdgeTimeouts, TokenEntry};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::pool::{Class, Pool};
+use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
+use tigerchat_core::store::sealing::Sealer;
+use tigerchat_core::store::superblock::Superblock;
+use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId};
+use tigerchat_core::vsr::lifecycle::upgrade::Releases;
+use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, Start, Timeouts, pool_classes};
+
+use super::launch::{PAYLOAD_MAX, SHARD, entropy, must_be_as_long, must_fit};
+use super::reactor::Reactor;
+use crate::cli::parse::{At, numbered as with_ids};
+use crate::commands::moved;
+use crate::crypto::keys::{self, MasterKey, numbered};
+use crate::disk::{self, Disk, Mode};
+use crate::gateway::Site;
+use crate::net::dialer::Target;
+use crate::net::endpoint::{Endpoint, is_loopback};
+use crate::net::frame_decoder::Receiver;
+use crate::net::peers::WAITING_MAX;
+use crate::server::launch::replica_address;
+
+/// Buffers of each size for frames on their way in and out.
+const FRAMES: usize = 64 + WAITING_MAX;
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("{}", numbered(ErrorCode::CannotListen, format_args!("cannot listen for {what} on {address}: {error}: {}", listen_hint(error))))]
+    Listen { what: &'static str, address: Endpoint, error: io::Error },
+    #[error("{}", numbered(ErrorCode::PeerNotLoopback, format_args!("{0}: links configured by flags are plain TCP, so only loopback addresses are allowed: use `tigerchat init` and --config for other hosts", .0)))]
+    NotLoopback(Endpoint),
+    #[error("cannot start the event loop: {0}")]
+    EventLoop(#[from] io::Error),
+    /// The data file's own error, which names the file.
+    #[error("{0}")]
+    DataFile(String),
+}
+
+fn listen_hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => "stop the process that uses the port, or choose another port",
+        _ => "choose an address of this machine",
+    }
+}
+
+/// Listens on the first address of `address` that can be bound.
+pub fn bind(address: &Endpoint, what: &'static str) -> Result<(TcpListener, SocketAddr), StartError> {
+    let bound = address.resolve().and_then(|sockets| TcpListener::bind(sockets.as_slice()));
+    let bound = bound.and_then(|listener| listener.local_addr().map(|socket| (listener, socket)));
+    bound.map_err(|error| StartError::Listen { what, address: address.clone(), error })
+}
+
+/// The same for clients, who send their tokens in the clear.
+pub fn bind_clients(address: &Endpoint, what: &'static str) -> Result<(TcpListener, SocketAddr), StartError> {
+    let (listener, socket) = bind(address, what)?;
+    if !is_loopback(socket.ip()) {
+        tracing::warn!(
+            address = %socket,
+            "the port for {what} has no TLS, so tokens and messages cross the network in the clear: put a TLS proxy in front of it"
+        );
+    }
+    Ok((listener, socket))
+}
+
+pub fn require_loopback(address: &Endpoint) -> Result<(), StartError> {
+    if address.is_loopback() { Ok(()) } else { Err(StartError::NotLoopback(address.clone())) }
+}
+
+/// The replicas that a flag lists, to be reached over plain links.
+pub fn plain_targets(replicas: &[At]) -> Result<Vec<(ReplicaId, Target)>, StartError> {
+    let target = |At { id, socket }| {
+        let id = id.expect("just numbered");
+        require_loopback(&Endpoint::Socket(socket))?;
+        Ok((ReplicaId(id), Target::unnamed(replica_address(id), socket)))
+    };
+    with_ids(replicas).into_iter().map(target).collect()
+}
+
+#[derive(Debug)]
+pub struct ReplicaPlan<'a> {
+    pub mode: Mode,
+    pub hold_release: bool,
+    pub key: Option<&'a MasterKey>,
+    pub timeouts: Timeouts,
+    pub protocol: ProtocolTimeouts,
+}
+
+/// Opens a data file and adds its replica. Returns a line that describes it.
+pub fn add_replica(reactor: &mut Reactor, path: &Path, plan: &ReplicaPlan<'_>) -> Result<String, StartError> {
+    let fail = |error: &dyn std::fmt::Display| StartError::DataFile(format!("{}: {error}", path.display()));
+    let (file, is_direct) = disk::open(path, plan.mode).map_err(StartError::DataFile)?;
+    // Through a second handle, because direct IO would need an aligned buffer.
+    let mut zone = vec![0; SUPERBLOCK_ZONE];
+    let read = std::fs::File::open(path).and_then(|file| file.read_exact_at(&mut zone, 0));
+    read.map_err(|error| fail(&format_args!("cannot read its superblock: {error}")))?;
+    let superblock = Superblock::open(&zone).map_err(|error| fail(&error))?;
+    let sealing = keys::sealer(&superblock, plan.key).map_err(|error| fail(&error))?;
+    let config = &superblock.config;
+    must_fit(path, config).map_err(StartError::DataFile)?;
+    let file_size = file.metadata().map_err(|error| fail(&error))?.len();
+    must_be_as_long(config.layout.hot_size(), file_size).map_err(|error| fail(&error))?;
+    let line = describe(&superblock, &sealing, is_direct, path);
+
+    // Allocating all buffers now would take longer than reading all tables, and few are ever in use together.
+    let pool = Pool::lazy(&pool_classes(config, FRAMES));
+    let machine = Chat::with_seed(config.limits, &config.layout, u64::from_le_bytes(entropy()));
+    let home = Some(moved::home(&file).map_err(|error| fail(&error))?);
+    let (timeouts, binary) = (plan.timeouts.clone(), Releases { hold: plan.hold_release, ..Releases::OURS });
+    let start = Start { timeouts, binary, sealing, home, file_size, ..Start::with_seed(entropy()) };
+    let mut effects = Vec::new();
+    let replica =
+        Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, reactor.now(), &mut effects);
+    let replica = replica.map_err(|error| fail(&error))?;
+    let receiver = Receiver { address: replica.address(), pool, payload_max: config.layout.entry_max() };
+    let disk = Disk::start(file, config.layout.grid(), reactor.waker());
+    reactor.add_replica(receiver, disk, replica, effects, plan.timeouts.ping);
+    Ok(line)
+}
+
+fn describe(superblock: &Superblock, sealing: &Sealer, is_direct: bool, path: &Path) -> String {
+    let sealed = match sealing {
+        None => "not sealed",
+        Some(sealing) if sealing.before().is_none() => "sealed",
+        Some(_) => "sealed, with two keys (it goes over to the newer one as it runs)",
+    };
+    let io = if is_direct { "direct IO" } else { "buffered IO" };
+    let of = match superblock.members.list().len() {
+        0 => "a shard to join".into(),
+        replicas => replicas.to_string(),
+    };
+    let config = &superblock.config;
+    format!(
+        "replica {} of {of} in cluster {}, {sealed}, {io}, {}",
+        config.replica.0,
+        config.cluster,
+        path.display()
+    )
+}
+
+#[derive(Debug)]
+pub struct EdgePlan {
+    pub cluster: ClusterId,
+    pub id: EdgeId,
+    pub replicas: Vec<ReplicaId>,
+    pub tokens: Vec<TokenEntry>,
+    pub demo: bool,
+    pub ws: TcpListener,
+    pub line: Option<TcpListener>,
+    pub site: Site,
+    pub limits: EdgeLimits,
+    pub timeouts: EdgeTimeouts,
+}
+
+/// An id for an edge on plain links.
+pub fn random_edge_id() -> EdgeId {
+    EdgeId(u64::from_le_bytes(entropy()) | 1)
+}
+
+pub fn add_edge(reactor: &mut Reactor, plan: EdgePlan) -> Result<(), StartError> {
+    let EdgePlan { cluster, id, replicas, tokens, demo, ws, line, site, limits, timeouts } = plan;
+    // The shard's entries may be larger than our requests, and then so are its answers.
+    let mut classes = limits.pool_classes(FRAMES);
+    classes.push(Class { size: PAYLOAD_MAX, count: FRAMES });
+    let pool = Pool::lazy(&classes);
+    let receiver = Receiver { address: Address::Edge(id), pool: pool.clone(), payload_max: PAYLOAD_MAX };
+    let config =
+        EdgeConfig { cluster, edge: id, shard: SHARD, replicas, tokens, demo, limits, hears_once: true };
+    let edge = Edge::with_timeouts(config, timeouts, pool, entropy(), reactor.now());
+    Ok(reactor.add_edge(receiver, edge, ws, line, site)?)
+}
