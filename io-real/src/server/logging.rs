@@ -3,7 +3,8 @@
 //! Invariant: logging never blocks the caller. Lines go through a bounded queue to a thread of their own, and are dropped and
 //! counted while the queue is full. Message bodies and tokens are never logged.
 
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock, mpsc};
+use std::time::Duration;
 
 use tracing::level_filters::LevelFilter;
 use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
@@ -12,6 +13,7 @@ use tracing_subscriber::{Layer as _, Registry, reload};
 
 /// Lines that may wait for standard error.
 const QUEUE: usize = 4096;
+const FINISH: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Level {
@@ -75,9 +77,16 @@ pub fn dropped_lines() -> u64 {
     LOG.get().map_or(0, |log| log.dropped.dropped_lines() as u64)
 }
 
-/// Writes the queued lines before the process exits. It waits about a second at most.
+/// Writes the queued lines before the process exits, unless standard error blocks for longer than [`FINISH`].
 pub fn finish() {
-    drop(LOG.get().and_then(|log| log.writer.lock().ok()?.take()));
+    let Some(guard) = LOG.get().and_then(|log| log.writer.lock().ok()?.take()) else { return };
+    let (done, is_done) = mpsc::channel();
+    // The guard reports its own timeout on standard output, which may be the same blocked pipe.
+    std::thread::spawn(move || {
+        drop(guard);
+        let _ = done.send(());
+    });
+    let _ = is_done.recv_timeout(FINISH);
 }
 
 impl From<Level> for LevelFilter {

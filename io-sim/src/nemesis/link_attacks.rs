@@ -294,9 +294,8 @@ fn forged(command: Command, last: &SignedFrame, head: EntryHeader) -> Vec<u8> {
     match command {
         Command::StartViewChange => header.op = view + 1,
         Command::PrepareOk => {
-            let digest = head.digest().0;
-            let half = |at: usize| FromBytes::read_from_bytes(&digest[at..at + 8]).expect("eight bytes");
-            (header.op, header.a, header.b) = (head.op, half(0), half(8));
+            header.op = head.op;
+            header.set_entry_digest(head.digest().half());
         }
         _ => {
             let entry = EntryHeader {
