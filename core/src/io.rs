@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use crate::errors::ErrorCode;
-use crate::pool::{Draft, Message};
+use crate::pool::{Draft, SharedBuffer};
 use crate::shard::membership::Members;
 use crate::store::forest::WorkError;
 use crate::types::{Address, ConnectionId, Now, ShardId};
@@ -30,7 +30,7 @@ pub enum DiskOp {
     Read { token: Token, offset: u64, into: Draft },
     /// Writes `data` at `offset`. With `durable` it completes after a flush that began after the write; of other writes that
     /// flush promises nothing.
-    Write { token: Token, offset: u64, data: Message, durable: bool },
+    Write { token: Token, offset: u64, data: SharedBuffer, durable: bool },
     /// Makes everything durable that was written or read before.
     Sync { token: Token },
     /// Gives the room of so many bytes back to the file system: they read as zeros until somebody writes there. It may be
@@ -57,7 +57,7 @@ pub enum Event {
     /// A disk operation ended; reads carry what they read.
     Stored {
         token: Token,
-        result: Result<Option<Message>, DiskError>,
+        result: Result<Option<SharedBuffer>, DiskError>,
     },
     /// The connection to this peer was reset and reconnecting was refused: its process is gone.
     PeerReset(Address),
@@ -188,7 +188,7 @@ impl CloseCode {
 #[derive(Debug)]
 pub enum EdgeEffect {
     Send { to: Address, frame: Frame },
-    Client { to: ConnectionId, bytes: Message },
+    Client { to: ConnectionId, bytes: SharedBuffer },
     Close { to: ConnectionId, why: CloseCode },
 }
 
@@ -216,7 +216,7 @@ pub trait Storage {
 
 /// Carries bytes to clients. Nothing is dropped: [`EdgeEvent::Drained`] tells how much went out.
 pub trait Clients {
-    fn send(&mut self, to: ConnectionId, bytes: Message);
+    fn send(&mut self, to: ConnectionId, bytes: SharedBuffer);
     fn close(&mut self, to: ConnectionId, why: CloseCode);
 }
 

@@ -25,7 +25,7 @@ use crate::store::sector::{Place, Zone};
 use crate::store::slot::{self, SlotFound};
 use crate::store::superblock::{Birth, OpenError, ShardConfig, Superblock};
 use crate::types::Now;
-use crate::vsr::replica::{Replica, Start, Status, View, pool_classes};
+use crate::vsr::replica::{Replica, ReplicaInfo, StartOptions, Status, pool_classes};
 use crate::wire::entry::{Digest, EntryHeader};
 
 /// Fills a buffer from an offset of the file; false when it can't.
@@ -105,7 +105,7 @@ impl Stopped {
         let pool = Pool::lazy(&pool_classes(&superblock.config, 0));
         let mut effects = Effects::new();
         let machine = Chat::new(superblock.config.limits, &superblock.config.layout);
-        let start = Start { sealing, ..Start::with_seed([0; 32]) };
+        let start = StartOptions { sealing, ..StartOptions::with_seed([0; 32]) };
         let opened = Replica::open(&zone, machine, pool, start, Now::default(), &mut effects);
         let mut replica = opened.map_err(ReadError::Open)?;
         // Before anything is executed: what a superblock knows to be committed is, as soon as the log is read. (A restored
@@ -130,7 +130,7 @@ impl Stopped {
     }
 
     #[must_use]
-    pub fn view(&self) -> View {
+    pub fn view(&self) -> ReplicaInfo {
         self.replica.observe()
     }
 

@@ -1,4 +1,4 @@
-//! Pooled buffers: [`Draft`] (unique, writable) is sealed into [`Message`] (shared, immutable); the last reader
+//! Pooled buffers: [`Draft`] (unique, writable) is sealed into [`SharedBuffer`] (shared, immutable); the last reader
 //! returns it to its pool in O(1), from whichever thread that reader lives on.
 //!
 //! The one law: **nothing allocates after the pool was made, and an empty pool is an answer (`None`), never
@@ -13,6 +13,10 @@ use core::ops::{Deref, Range};
 use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use crossbeam_queue::ArrayQueue;
+
+// The name that release 0.1.0 published.
+#[doc(hidden)]
+pub use self::SharedBuffer as Message;
 
 /// Buffers of a class that are used again first.
 const WARM: usize = 4;
@@ -280,11 +284,11 @@ impl Draft {
 
     /// From now on shared and immutable.
     #[must_use]
-    pub fn seal(mut self) -> Message {
+    pub fn seal(mut self) -> SharedBuffer {
         let buffer = self.buffer.take().expect("present until sealed");
         buffer.readers.store(1, Ordering::Relaxed);
         let range = 0..u32::try_from(self.len).expect("buffers are below 4 GiB");
-        Message { buffer: Some(buffer), range }
+        SharedBuffer { buffer: Some(buffer), range }
     }
 }
 
@@ -303,12 +307,12 @@ impl fmt::Debug for Draft {
 }
 
 /// A shared, immutable buffer, or a part of one.
-pub struct Message {
+pub struct SharedBuffer {
     buffer: Option<Arc<Buffer>>,
     range: Range<u32>,
 }
 
-impl Message {
+impl SharedBuffer {
     /// A part of this message that shares its buffer.
     ///
     /// # Panics
@@ -324,7 +328,7 @@ impl Message {
     }
 }
 
-impl Clone for Message {
+impl Clone for SharedBuffer {
     fn clone(&self) -> Self {
         let buffer = self.buffer.clone();
         buffer.as_ref().expect("present until dropped").readers.fetch_add(1, Ordering::Relaxed);
@@ -332,7 +336,7 @@ impl Clone for Message {
     }
 }
 
-impl Drop for Message {
+impl Drop for SharedBuffer {
     fn drop(&mut self) {
         if let Some(buffer) = self.buffer.take()
             && buffer.readers.fetch_sub(1, Ordering::AcqRel) == 1
@@ -342,7 +346,7 @@ impl Drop for Message {
     }
 }
 
-impl Deref for Message {
+impl Deref for SharedBuffer {
     type Target = [u8];
     fn deref(&self) -> &[u8] {
         let buffer = self.buffer.as_ref().expect("present until dropped");
@@ -350,7 +354,7 @@ impl Deref for Message {
     }
 }
 
-impl fmt::Debug for Message {
+impl fmt::Debug for SharedBuffer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Message({})", self.len())
     }

@@ -3,7 +3,7 @@
 use std::any::TypeId;
 
 use tigerchat_core::vsr::{diagnostics, edges, lifecycle, maintenance, view};
-use tigerchat_core::{chat, machine, offline, restore, shard, store, vsr};
+use tigerchat_core::{chat, machine, offline, pool, restore, shard, store, vsr};
 
 fn assert_same<Old: 'static, New: 'static>() {
     assert_eq!(TypeId::of::<Old>(), TypeId::of::<New>(), "{}", std::any::type_name::<New>());
@@ -26,4 +26,11 @@ fn moved_modules_keep_their_released_paths() {
     assert_eq!(vsr::sessions::NO_ROOM, edges::sessions::NO_ROOM);
     assert_same::<store::reborn::Reborn, restore::Reborn>();
     assert_same::<chat::Limits, shard::limits::Limits>();
+}
+
+#[test]
+fn renamed_types_keep_their_released_names() {
+    assert_same::<vsr::replica::View, vsr::replica::ReplicaInfo>();
+    assert_same::<vsr::replica::Start, vsr::replica::StartOptions>();
+    assert_same::<pool::Message, pool::SharedBuffer>();
 }

@@ -12,7 +12,7 @@ use tigerchat_core::chat::Chat;
 use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits};
 use tigerchat_core::io::{EdgeEffect, EdgeEvent, Transport};
 use tigerchat_core::machine::{At, Machine};
-use tigerchat_core::pool::{Class, Message, Pool};
+use tigerchat_core::pool::{Class, Pool, SharedBuffer};
 use tigerchat_core::store::history::reader::NoBlocks;
 use tigerchat_core::types::{
     Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, UnixNanos,
@@ -284,7 +284,7 @@ impl World {
         Frame { header, payload: self.message(payload) }
     }
 
-    fn message(&self, payload: &[u8]) -> Option<Message> {
+    fn message(&self, payload: &[u8]) -> Option<SharedBuffer> {
         let mut draft = self.pool.draft(payload.len()).expect("every buffer of the turn before is home");
         draft.extend(payload).expect("the buffer is as large");
         (!payload.is_empty()).then(|| draft.seal())

@@ -9,7 +9,7 @@ use std::mem::offset_of;
 use tigerchat_core::chat::export::{Verified, Verifier, Wrong};
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::machine::{At, Machine};
-use tigerchat_core::pool::{Class, Message, Pool};
+use tigerchat_core::pool::{Class, Pool, SharedBuffer};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::forest::{Checkpoint, Forest, Opening, Standing};
 use tigerchat_core::store::grid::block::BlockRef;
@@ -64,7 +64,7 @@ pub fn frame(bytes: &[u8]) {
     }
 }
 
-fn message(payload: &[u8]) -> Option<Message> {
+fn message(payload: &[u8]) -> Option<SharedBuffer> {
     let pool = Pool::new(&[Class { size: payload.len().max(1), count: 1 }]);
     let mut draft = pool.draft(payload.len())?;
     draft.extend(payload).expect("the buffer is as large");

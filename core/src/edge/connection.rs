@@ -11,7 +11,7 @@ use core::time::Duration;
 use super::EdgeLimits;
 use super::auth::User;
 use crate::io::{EdgeEffect, EdgeEffects, Transport};
-use crate::pool::{Draft, Message, Pool};
+use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::types::{ConnectionId, Instant};
 
 /// Bytes of the buffers in which long private replies are gathered; a short one takes a small buffer.
@@ -145,7 +145,7 @@ impl Connection {
     }
 
     /// Says something that others are told too.
-    pub(super) fn share(&mut self, me: ConnectionId, message: &Message, effects: &mut EdgeEffects) {
+    pub(super) fn share(&mut self, me: ConnectionId, message: &SharedBuffer, effects: &mut EdgeEffects) {
         self.hand_over(me, effects);
         self.queued += message.len();
         self.handed = self.handed.saturating_add(1);

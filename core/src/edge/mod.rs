@@ -39,7 +39,7 @@ use self::session::{Answered, Session};
 pub use self::timeouts::EdgeTimeouts;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
-use crate::pool::{Class, Message, Pool};
+use crate::pool::{Class, Pool, SharedBuffer};
 use crate::replay::Windows;
 use crate::shard::membership::{MEMBERS_MAX, Members};
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId};
@@ -66,7 +66,7 @@ pub struct EdgeConfig {
     /// `dev`: a token `demo:NAME` is let in as NAME, and a line client without a login as a guest.
     pub demo: bool,
     pub limits: EdgeLimits,
-    /// What a replica says again means nothing: `Start::hears_once` of replicas.
+    /// What a replica says again means nothing: `StartOptions::hears_once` of replicas.
     pub hears_once: bool,
 }
 
@@ -616,7 +616,7 @@ impl Edge {
 }
 
 /// What many are told: as JSON in a WebSocket frame, and as a line.
-type Encoded = [Option<Message>; 2];
+type Encoded = [Option<SharedBuffer>; 2];
 
 /// Encodes what many are told; none while buffers are short.
 fn encode(
@@ -624,7 +624,7 @@ fn encode(
     transport: Transport,
     pool: &Pool,
     write: impl FnOnce(&mut Vec<u8>),
-) -> Option<Message> {
+) -> Option<SharedBuffer> {
     text::begin(scratch);
     write(scratch);
     let bytes = text::end(scratch, transport);

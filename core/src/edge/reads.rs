@@ -12,7 +12,7 @@ use super::Edge;
 use super::connection::GATHER;
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects};
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, Instant, ReplicaId};
 use crate::vsr::edges::reads::LINEARIZABLE;
 use crate::wire::chat::{AnswerHead, Key, Query};
@@ -57,7 +57,7 @@ struct Read {
     floor: u64,
     /// Not just from what a replica has, but from what is committed anywhere as it is asked.
     linearizable: bool,
-    query: Message,
+    query: SharedBuffer,
     replica: ReplicaId,
     asked: Instant,
     /// When to ask again.

@@ -12,7 +12,7 @@ use zerocopy::IntoBytes;
 
 use super::EdgeTimeouts;
 use crate::io::{EdgeEffect, EdgeEffects};
-use crate::pool::{Draft, Message, Pool};
+use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::shard::membership::Members;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
 use crate::vsr::edges::relay::PASSED_ON;
@@ -54,7 +54,7 @@ struct Request {
     number: u64,
     digest: u128,
     /// Request header and commands. While it is being filled, a draft.
-    payload: Message,
+    payload: SharedBuffer,
     waiters: Vec<Waiter>,
     sent: Instant,
     /// Sent more than once: its answer tells nothing of how long answers take.

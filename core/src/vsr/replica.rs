@@ -45,7 +45,7 @@ use super::view::leader_transfer::{HandOver, HandOvers};
 use super::view::view_change::ViewChange;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
 use crate::machine::Machine;
-use crate::pool::{Class, Message, Pool};
+use crate::pool::{Class, Pool, SharedBuffer};
 use crate::replay::Windows;
 use crate::shard::membership::{ByMember, Members};
 use crate::store::home::Home;
@@ -55,6 +55,10 @@ pub use crate::store::superblock::{OpenError, ShardConfig};
 use crate::types::{Address, Instant, Now, ReplicaId};
 use crate::wire::entry::{Digest, EntryHeader};
 use crate::wire::frame::{Command, Frame, FrameHeader};
+
+// Names that release 0.1.0 published.
+#[doc(hidden)]
+pub use self::{ReplicaInfo as View, StartOptions as Start};
 
 /// A timeout that follows what is measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +71,7 @@ pub struct Adaptive {
 
 /// What may differ from start to start.
 #[derive(Clone, Debug)]
-pub struct Start {
+pub struct StartOptions {
     pub timeouts: Timeouts,
     pub binary: Releases,
     /// With the node key of its data file, if that is sealed.
@@ -82,7 +86,7 @@ pub struct Start {
     pub hears_once: bool,
 }
 
-impl Start {
+impl StartOptions {
     /// With the usual timeouts, as this build.
     #[must_use]
     pub fn with_seed(seed: [u8; 32]) -> Self {
@@ -172,7 +176,7 @@ pub const IGNORED: usize = 11;
 
 /// What an observer (status page, simulator) may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct ReplicaInfo {
     pub status: Status,
     pub view: u64,
     pub log_view: u64,
@@ -291,7 +295,7 @@ pub struct Replica<M> {
     pub(super) hand_over: Option<HandOver>,
     pub(super) hand_overs: HandOvers,
     pub(super) edges: Edges,
-    pub(super) early: Vec<Message>,
+    pub(super) early: Vec<SharedBuffer>,
 
     pub(super) view_change: ViewChange,
     pub(super) repair: Repair,
@@ -333,10 +337,10 @@ impl<M: Machine> Replica<M> {
         superblock: Writer,
         machine: M,
         pool: Pool,
-        start: Start,
+        start: StartOptions,
         protocol_timeouts: ProtocolTimeouts,
     ) -> Self {
-        let Start { timeouts, binary, sealing, home: _, file_size, seed, hears_once } = start;
+        let StartOptions { timeouts, binary, sealing, home: _, file_size, seed, hears_once } = start;
         let Superblock { config, members, .. } = superblock.durable().clone();
         Self {
             me: config.replica,
@@ -484,7 +488,12 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    fn on_stored(&mut self, waits: Waits, result: Result<Option<Message>, DiskError>, effects: &mut Effects) {
+    fn on_stored(
+        &mut self,
+        waits: Waits,
+        result: Result<Option<SharedBuffer>, DiskError>,
+        effects: &mut Effects,
+    ) {
         if matches!(result, Err(DiskError::Fsync)) {
             self.mark(Mark::FlushFailed);
             // A failed flush says nothing of what was written before it (H31): this replica ends.
@@ -558,10 +567,10 @@ impl<M: Machine> Replica<M> {
     }
 
     #[must_use]
-    pub fn observe(&self) -> View {
+    pub fn observe(&self) -> ReplicaInfo {
         let superblock = self.superblock.durable();
         let checkpoint = &superblock.checkpoint;
-        View {
+        ReplicaInfo {
             status: self.status,
             view: superblock.view,
             log_view: superblock.log_view,

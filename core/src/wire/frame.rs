@@ -9,7 +9,7 @@ use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::entry::{Digest, ENTRY_HEADER, REQUEST_HEADER};
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::types::{Address, ClusterId, EdgeId, ReplicaId, ShardId};
 
 /// What a frame is about. Numbers are never reused.
@@ -257,7 +257,7 @@ impl FrameHeader {
 #[derive(Clone, Debug)]
 pub struct Frame {
     pub header: FrameHeader,
-    pub payload: Option<Message>,
+    pub payload: Option<SharedBuffer>,
 }
 
 impl Frame {
@@ -288,7 +288,7 @@ impl Frame {
 
     /// Joins a decoded header and the payload that followed it, checking the payload's digest. The body of an
     /// entry is checked by [`EntryHeader::split`](super::entry::EntryHeader::split), the commands of a request by who executes it.
-    pub fn join(header: FrameHeader, payload: Option<Message>) -> Result<Self, FrameError> {
+    pub fn join(header: FrameHeader, payload: Option<SharedBuffer>) -> Result<Self, FrameError> {
         let frame = Self { header, payload };
         let body = frame.body();
         if body.len() != header.payload_len() {

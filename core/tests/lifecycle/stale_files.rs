@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::cluster::{Cluster, replica};
 use tigerchat_core::io::Fatal;
-use tigerchat_core::pool::Message;
+use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::home::Home;
 use tigerchat_core::store::superblock::{OpenError, Superblock};
@@ -253,7 +253,7 @@ fn h23_what_was_heard_of_an_older_disk_counts_also_if_it_is_told_late() {
 
 /// The log up to an op, as replica 2 would show it, and behind that an entry which it made in view 2: the payload of a
 /// do_view_change or a start_view.
-fn log_of_view_2(cluster: &Cluster, head: u64) -> Option<Message> {
+fn log_of_view_2(cluster: &Cluster, head: u64) -> Option<SharedBuffer> {
     let header = |op| cluster.replica(1).header(op).expect("known");
     let last = header(head);
     let (op, parent, timestamp) = (head + 1, last.digest(), last.timestamp.get() + 1_000_000);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::support::cluster::Cluster;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Fatal;
-use tigerchat_core::pool::{Message, Pool};
+use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::superblock::OpenError;
 use tigerchat_core::vsr::diagnostics::marks::Mark;
@@ -304,7 +304,7 @@ fn entry_after(cluster: &Cluster, at: usize, release: u32, kinds: &[RequestKind]
     (header, body)
 }
 
-fn message(cluster: &Cluster, parts: &[&[u8]]) -> Option<Message> {
+fn message(cluster: &Cluster, parts: &[&[u8]]) -> Option<SharedBuffer> {
     let mut draft = Pool::new(&pool_classes(&cluster.config, 1)).draft(parts.concat().len())?;
     draft.extend(&parts.concat()).ok()?;
     Some(draft.seal())

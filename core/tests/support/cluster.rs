@@ -12,7 +12,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::*;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::{Message, Pool};
+use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::shard::membership::{Change, Members};
 use tigerchat_core::store::home::Home;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
@@ -21,7 +21,7 @@ use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::types::*;
 use tigerchat_core::vsr::lifecycle::upgrade::Releases;
 use tigerchat_core::vsr::replica::{
-    ProtocolTimeouts, Replica, ShardConfig, Start, Status, Timeouts, View, pool_classes,
+    ProtocolTimeouts, Replica, ReplicaInfo, ShardConfig, StartOptions, Status, Timeouts, pool_classes,
 };
 use tigerchat_core::wire::chat::{Command as ChatCommand, Key, Outcome, Publish};
 use tigerchat_core::wire::codec::Reader;
@@ -55,8 +55,8 @@ pub(crate) struct Outside {
 }
 
 /// Whether two writes have a sector in common for which they have different stamps.
-fn differ((one, written): (u64, &Message), (other, also): (u64, &Message)) -> bool {
-    let stamped = |offset: u64, data: &Message| -> Vec<(u64, Vec<u8>)> {
+fn differ((one, written): (u64, &SharedBuffer), (other, also): (u64, &SharedBuffer)) -> bool {
+    let stamped = |offset: u64, data: &SharedBuffer| -> Vec<(u64, Vec<u8>)> {
         let stamps = data.chunks(SECTOR).map(|sector| sector[SECTOR - 32..SECTOR - 8].to_vec());
         (offset..).step_by(SECTOR).zip(stamps).collect()
     };
@@ -90,7 +90,7 @@ impl Storage for Outside {
     }
 }
 impl Clients for Outside {
-    fn send(&mut self, _: ConnectionId, _: Message) {}
+    fn send(&mut self, _: ConnectionId, _: SharedBuffer) {}
     fn close(&mut self, _: ConnectionId, _: CloseCode) {}
 }
 impl Io for Outside {
@@ -338,8 +338,15 @@ impl Cluster {
         let sealing = envelope.map(|envelope| Arc::new(NodeKey::of(&envelope)) as Arc<dyn Sealing>);
         let (binary, hears_once) = (self.binaries[at], self.hears_once);
         let file_size = outside.written;
-        let start =
-            Start { timeouts, binary, sealing, home, hears_once, file_size, ..Start::with_seed(seed) };
+        let start = StartOptions {
+            timeouts,
+            binary,
+            sealing,
+            home,
+            hears_once,
+            file_size,
+            ..StartOptions::with_seed(seed)
+        };
         let pool = outside.pool.clone();
         let replica =
             Replica::open_with(&zone, machine, pool, start, self.protocol_timeouts, now, &mut effects)?;
@@ -457,7 +464,7 @@ impl Cluster {
         AtStake { written: self.outside[at].cache.unflushed(), on_their_way: on_their_way.collect() }
     }
 
-    pub(crate) fn view(&self, at: usize) -> View {
+    pub(crate) fn view(&self, at: usize) -> ReplicaInfo {
         self.nodes[at].as_ref().unwrap().replica(FILE).unwrap().observe()
     }
 

@@ -9,7 +9,7 @@ use crate::support::cluster::{CLUSTER, Cluster, SHARD};
 use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, EdgeTimeouts, TokenEntry};
 use tigerchat_core::io::*;
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::{Message, Pool};
+use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::types::*;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Frame;
@@ -20,7 +20,7 @@ pub(crate) struct Side {
     pub(crate) said: Vec<(ConnectionId, Vec<u8>)>,
     pub(crate) closed: Vec<(ConnectionId, CloseCode)>,
     /// Buffers that wait for the sockets of clients that read nothing.
-    pub(crate) unread: BTreeMap<ConnectionId, Vec<Message>>,
+    pub(crate) unread: BTreeMap<ConnectionId, Vec<SharedBuffer>>,
     around_turn: fn(bool),
 }
 
@@ -41,7 +41,7 @@ impl Storage for Side {
     fn turn_ended(&mut self) {}
 }
 impl Clients for Side {
-    fn send(&mut self, to: ConnectionId, bytes: Message) {
+    fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         (self.around_turn)(false);
         self.said.push((to, bytes.to_vec()));
         if let Some(unread) = self.unread.get_mut(&to) {

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mio::Waker;
 use tigerchat_core::io::{DiskError, DiskOp, Token};
-use tigerchat_core::pool::Message;
+use tigerchat_core::pool::SharedBuffer;
 
-pub type Completion = (Token, Result<Option<Message>, DiskError>);
+pub type Completion = (Token, Result<Option<SharedBuffer>, DiskError>);
 
 /// The loop is woken once for all completions that it has not taken yet.
 #[derive(Clone, Debug)]

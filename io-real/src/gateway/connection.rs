@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use tigerchat_core::io::{CloseCode, Transport};
-use tigerchat_core::pool::Message;
+use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
 use tungstenite::protocol::{Role, WebSocket, WebSocketConfig};
 
@@ -81,7 +81,7 @@ enum Stage {
 #[derive(Debug)]
 enum Output {
     /// Of the edge, counted by it.
-    Shared(Message),
+    Shared(SharedBuffer),
     /// Of our own: handshakes, answers, close frames.
     Own(Vec<u8>),
     /// A pong, or the answer to a close frame. One at a time, however many are asked for: the edge does not count them.
@@ -390,7 +390,7 @@ impl Client {
         }
     }
 
-    pub(super) fn send(&mut self, bytes: Message) {
+    pub(super) fn send(&mut self, bytes: SharedBuffer) {
         match &mut self.stage {
             Stage::Answering(body) => body.extend_from_slice(&bytes),
             Stage::Ending => {}

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use mio::{Interest, Registry, Token};
 use tigerchat_core::io::{CloseCode, Transport};
-use tigerchat_core::pool::Message;
+use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
 
 use self::connection::{Client, Heard};
@@ -192,7 +192,7 @@ impl Clients {
         }
     }
 
-    pub fn send(&mut self, to: ConnectionId, bytes: Message) {
+    pub fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         let Ok(token) = usize::try_from(to.0) else { return };
         self.touch(token);
         if let Some(client) = self.list.get_mut(&token) {

@@ -4,7 +4,7 @@
 //! intact, addressed to this process and admitted by the link's guard.
 
 use tigerchat_core::link::{Channel, Rejection, Verifier};
-use tigerchat_core::pool::{Message, Pool};
+use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::types::Address;
 use tigerchat_core::wire::frame::{FRAME_HEADER, Frame, FrameHeader};
 
@@ -19,7 +19,7 @@ pub struct Receiver {
 
 impl Receiver {
     /// A copy of `payload` in the receiver's pool, or `None` if the pool has no buffer now.
-    pub fn copy(&self, payload: &[u8]) -> Option<Option<Message>> {
+    pub fn copy(&self, payload: &[u8]) -> Option<Option<SharedBuffer>> {
         if payload.is_empty() {
             return Some(None);
         }

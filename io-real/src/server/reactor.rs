@@ -18,7 +18,7 @@ use tigerchat_core::io::{
     Storage,
 };
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::Message;
+use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, ConnectionId, Instant, Now, ShardId, UnixNanos};
 use tigerchat_core::vsr::replica::Replica;
@@ -136,7 +136,7 @@ impl Storage for Outside {
 }
 
 impl ClientsTrait for Clients {
-    fn send(&mut self, to: ConnectionId, bytes: Message) {
+    fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         Self::send(self, to, bytes);
     }
 

@@ -14,7 +14,7 @@ use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId};
 use tigerchat_core::vsr::lifecycle::upgrade::Releases;
-use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, Start, Timeouts, pool_classes};
+use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Timeouts, pool_classes};
 
 use super::launch::{PAYLOAD_MAX, SHARD, entropy, must_be_as_long, must_fit};
 use super::reactor::Reactor;
@@ -115,7 +115,8 @@ pub fn add_replica(reactor: &mut Reactor, path: &Path, plan: &ReplicaPlan<'_>) -
     let machine = Chat::with_seed(config.limits, &config.layout, u64::from_le_bytes(entropy()));
     let home = Some(moved::home(&file).map_err(|error| fail(&error))?);
     let (timeouts, binary) = (plan.timeouts.clone(), Releases { hold: plan.hold_release, ..Releases::OURS });
-    let start = Start { timeouts, binary, sealing, home, file_size, ..Start::with_seed(entropy()) };
+    let start =
+        StartOptions { timeouts, binary, sealing, home, file_size, ..StartOptions::with_seed(entropy()) };
     let mut effects = Vec::new();
     let replica =
         Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, reactor.now(), &mut effects);

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tigerchat_core::io::{DiskError, DiskOp, Token};
-use tigerchat_core::pool::{Draft, Message};
+use tigerchat_core::pool::{Draft, SharedBuffer};
 use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::types::Instant;
 
@@ -39,7 +39,7 @@ pub struct Ticket(u64);
 #[derive(Debug)]
 pub struct Done {
     pub token: Token,
-    pub result: Result<Option<Message>, DiskError>,
+    pub result: Result<Option<SharedBuffer>, DiskError>,
 }
 
 /// How an operation goes on.
@@ -134,7 +134,7 @@ enum Work {
     Write {
         token: Token,
         offset: u64,
-        data: Message,
+        data: SharedBuffer,
         durable: bool,
     },
     Discard {

@@ -416,8 +416,9 @@ impl World<'_> {
     fn is_so(&self, sight: Sight) -> bool {
         let Noted { op, view, .. } = self.drill.noted;
         let of = |place: Place| self.view_of(place);
-        let is =
-            |place: Place, is: &dyn Fn(tigerchat_core::vsr::replica::View) -> bool| of(place).is_some_and(is);
+        let is = |place: Place, is: &dyn Fn(tigerchat_core::vsr::replica::ReplicaInfo) -> bool| {
+            of(place).is_some_and(is)
+        };
         match sight {
             Sight::Head(place, behind) => is(place, &|now| now.op >= op + behind),
             Sight::Committed(behind) => {

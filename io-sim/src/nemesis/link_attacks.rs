@@ -365,7 +365,7 @@ mod tests {
     use std::ops::ControlFlow;
     use std::time::Duration;
 
-    use tigerchat_core::vsr::replica::View;
+    use tigerchat_core::vsr::replica::ReplicaInfo;
 
     use super::*;
     use crate::Plan;
@@ -390,7 +390,7 @@ mod tests {
         world.run_until(world.now.after(Duration::from_millis(ms)));
     }
 
-    fn view(world: &World<'_>, place: Place) -> View {
+    fn view(world: &World<'_>, place: Place) -> ReplicaInfo {
         world.view_of(place).expect("the replica is up")
     }
 
@@ -450,7 +450,7 @@ mod tests {
 
     #[test]
     fn without_the_link_an_edge_changes_members_leadership_and_retention() {
-        type Number = fn(View) -> u64;
+        type Number = fn(ReplicaInfo) -> u64;
         let cases: [(Attack, Number); 3] = [
             (Attack::EdgeReconfigures, |view| view.members.into()),
             (Attack::EdgeTransfersLeadership, |view| view.view),

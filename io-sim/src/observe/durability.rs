@@ -15,7 +15,7 @@ use tigerchat_core::store::sector::{self, Zone, sectors_for};
 use tigerchat_core::store::slot::{self, SlotFound};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{Address, ReplicaId};
-use tigerchat_core::vsr::replica::{Status, View};
+use tigerchat_core::vsr::replica::{ReplicaInfo, Status};
 use tigerchat_core::wire::entry::{ENTRY_HEADER, EntryHeader};
 use tigerchat_core::wire::frame::{Command, FrameHeader};
 use zerocopy::FromBytes;
@@ -121,7 +121,7 @@ impl Evidence {
 impl World<'_> {
     /// After a turn of a replica: notes what it has. Of a disk that is lost only what it had counts.
     pub(crate) fn note_what_it_has(&mut self, place: Place) {
-        let Some(View { op, state_lost, .. }) = self.view_of(place) else { return };
+        let Some(ReplicaInfo { op, state_lost, .. }) = self.view_of(place) else { return };
         if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(&place)) {
             self.evidence.had[place].look(disk.wrongs(), op, state_lost);
         }

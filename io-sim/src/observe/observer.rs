@@ -17,7 +17,7 @@ use tigerchat_core::store::sector::{Place, Zone};
 use tigerchat_core::types::{Address, EdgeId, ReplicaId};
 use tigerchat_core::vsr::diagnostics::load::LOADS;
 use tigerchat_core::vsr::diagnostics::marks::Marks;
-use tigerchat_core::vsr::replica::{Replica, Status, View};
+use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, Status};
 use tigerchat_core::wire::chat::MessageEvent;
 use tigerchat_core::wire::entry::Digest;
 
@@ -30,7 +30,7 @@ use crate::world::{CLUSTER, SHARD};
 /// What was last seen of one replica.
 #[derive(Debug, Default)]
 pub struct Watch {
-    last: Option<View>,
+    last: Option<ReplicaInfo>,
     /// The last op whose execution was told.
     executed: u64,
     checkpoint: u64,
@@ -130,7 +130,7 @@ impl Watch {
         }
         let moved = self.last.is_none_or(|last| position(&last) != position(&now));
         if moved {
-            let View { incarnation, view, log_view, op, commit, checkpoint, .. } = now;
+            let ReplicaInfo { incarnation, view, log_view, op, commit, checkpoint, .. } = now;
             tell(What::Position { replica: id, incarnation, view, log_view, op, commit, checkpoint });
         }
         let from = if self.last.is_none() { now.checkpoint } else { self.executed };
@@ -169,7 +169,7 @@ impl Watch {
     }
 }
 
-fn position(view: &View) -> (u64, u64, u64, u64, u64, u64) {
+fn position(view: &ReplicaInfo) -> (u64, u64, u64, u64, u64, u64) {
     (view.incarnation, view.view, view.log_view, view.op, view.commit, view.checkpoint)
 }
 

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use tigerchat_core::types::Instant;
-use tigerchat_core::vsr::replica::View;
+use tigerchat_core::vsr::replica::ReplicaInfo;
 use tigerchat_core::wire::frame::Command;
 
 use crate::disk::DiskCounts;
@@ -35,7 +35,7 @@ pub enum Sight {
     Stands {
         place: Place,
         up: bool,
-        view: Option<View>,
+        view: Option<ReplicaInfo>,
     },
     /// A process stands still until then.
     Paused {
@@ -85,7 +85,7 @@ pub(crate) struct Spectator<'a> {
 #[derive(Clone, Debug, Default)]
 struct Seen {
     up: bool,
-    view: Option<View>,
+    view: Option<ReplicaInfo>,
     paused_until: Instant,
     slowness: u32,
     full_until: Instant,
@@ -151,7 +151,8 @@ impl World<'_> {
         let view = if place < self.replicas() { self.view_of(place) } else { None };
         let seen = &mut spectator.processes[place];
         let tell = &mut spectator.tell;
-        let stance = |view: &Option<View>| view.map(|it| (it.status, it.view, it.is_primary, it.checkpoint));
+        let stance =
+            |view: &Option<ReplicaInfo>| view.map(|it| (it.status, it.view, it.is_primary, it.checkpoint));
         if (seen.up, stance(&seen.view)) != (process.is_up(), stance(&view)) {
             (seen.up, seen.view) = (process.is_up(), view);
             tell(self.now, Sight::Stands { place, up: seen.up, view });

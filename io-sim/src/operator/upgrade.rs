@@ -13,7 +13,7 @@ use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::superblock::OpenError;
 use tigerchat_core::types::{FIRST_RELEASE, Now};
 use tigerchat_core::vsr::lifecycle::upgrade::Releases;
-use tigerchat_core::vsr::replica::{Replica, Start, Timeouts};
+use tigerchat_core::vsr::replica::{Replica, StartOptions, Timeouts};
 
 use crate::faults::Shape;
 use crate::nemesis::Trouble;
@@ -158,7 +158,7 @@ impl World<'_> {
             }
             let (binary, hears_once) = (process.binary, self.drawn.hears_once);
             let file_size = process.disk.as_ref().expect("looked at").reach();
-            let start = Start { timeouts, binary, sealing, home: None, file_size, seed, hears_once };
+            let start = StartOptions { timeouts, binary, sealing, home: None, file_size, seed, hears_once };
             let mut effects = Effects::new();
             match Replica::open(&zone, machine, pool, start, now, &mut effects) {
                 Ok(replica) => return (replica, effects),

@@ -24,7 +24,7 @@ use tigerchat_core::pool::Pool;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::types::{Address, ClusterId, EdgeId, Instant, ShardId};
 use tigerchat_core::vsr::diagnostics::marks::Marks;
-use tigerchat_core::vsr::replica::{Replica, ShardConfig, Status, View};
+use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, ShardConfig, Status};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER};
 
@@ -306,7 +306,7 @@ impl<'a> World<'a> {
 
     /// Where a replica stands, if it is up.
     #[must_use]
-    pub fn view_of(&self, place: Place) -> Option<View> {
+    pub fn view_of(&self, place: Place) -> Option<ReplicaInfo> {
         Some(self.replica(place)?.observe())
     }
 

@@ -12,7 +12,7 @@ use tigerchat_core::io::{
     Token, Transport,
 };
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::{Message, Pool};
+use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::types::{Address, ConnectionId, Instant, Now, ReplicaId};
 use tigerchat_core::vsr::lifecycle::upgrade::Releases;
@@ -91,7 +91,7 @@ pub enum TrapAt {
 #[derive(Debug)]
 pub enum Inbound {
     Frame { from: Place, bytes: Bytes },
-    Stored { token: Token, result: Result<Option<Message>, DiskError> },
+    Stored { token: Token, result: Result<Option<SharedBuffer>, DiskError> },
     Reset(Address),
     Opened { connection: ConnectionId, transport: Transport },
     Said { connection: ConnectionId, bytes: Vec<u8> },
@@ -328,7 +328,7 @@ impl Storage for Outside {
 }
 
 impl Clients for Outside {
-    fn send(&mut self, to: ConnectionId, bytes: Message) {
+    fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         // What follows each other leaves with one write, as it does outside.
         match self.acts.last_mut() {
             Some(Act::Client { to: last, bytes: before }) if *last == to => before.extend_from_slice(&bytes),

@@ -20,7 +20,7 @@ use super::state_transfer::Sync;
 use super::verified_blocks::Held;
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::store::grid::block::{self, BLOCK_REF, BlockRef};
 use crate::store::grid::cache::Cache;
 use crate::store::layout::Layout;
@@ -277,7 +277,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn open_block(
         &mut self,
         reference: &BlockRef,
-        read: Option<&Message>,
+        read: Option<&SharedBuffer>,
     ) -> Option<Vec<u8>> {
         let mut payload = self.blocks.buffer();
         let place = self.config.place(Zone::Grid).under(self.sealing.as_deref());
@@ -292,7 +292,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_block_read(
         &mut self,
         address: u32,
-        read: Option<Message>,
+        read: Option<SharedBuffer>,
         effects: &mut Effects,
     ) {
         let asked = |fetch: &Fetch| fetch.is_read() && fetch.reference.address == u64::from(address);
@@ -469,7 +469,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_block_served(
         &mut self,
         address: u32,
-        read: Option<Message>,
+        read: Option<SharedBuffer>,
         effects: &mut Effects,
     ) {
         let asked = |(reference, _): &(BlockRef, _)| reference.address == u64::from(address);
@@ -486,7 +486,7 @@ impl<M: Machine> Replica<M> {
         self.blocks.recycle(payload);
     }
 
-    fn send_block(&self, reference: &BlockRef, payload: Message, to: ReplicaId, effects: &mut Effects) {
+    fn send_block(&self, reference: &BlockRef, payload: SharedBuffer, to: ReplicaId, effects: &mut Effects) {
         let mut frame = self.frame(Command::Block);
         frame.header.set_block_address(reference.address);
         frame.payload = Some(payload);

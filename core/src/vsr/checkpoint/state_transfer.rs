@@ -33,7 +33,7 @@ use zerocopy::FromBytes;
 use super::block_io::{ASKED_MAX, GONE, OFFER, PARTS_MAX};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::store::forest::{Forest, Opening};
 use crate::store::grid::block::{self, BlockRef};
 use crate::store::superblock::CheckpointRef;
@@ -426,7 +426,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_part_read(
         &mut self,
         address: u32,
-        read: Option<Message>,
+        read: Option<SharedBuffer>,
         effects: &mut Effects,
     ) {
         let Some(sync) = &mut self.sync else { return };

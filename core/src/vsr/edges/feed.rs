@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use crate::io::{Effect, Effects};
 use crate::machine::Machine;
-use crate::pool::{Message, Pool};
+use crate::pool::{Pool, SharedBuffer};
 use crate::types::{Address, EdgeId, Instant};
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::frame::{Command, Frame};
@@ -26,7 +26,7 @@ struct Piece {
     op: u64,
     part: u64,
     last: bool,
-    events: Option<Message>,
+    events: Option<SharedBuffer>,
 }
 
 #[derive(Debug)]

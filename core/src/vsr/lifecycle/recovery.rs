@@ -41,7 +41,7 @@ use super::bootstrap::RollCall;
 use super::upgrade::{Releases, WrongRelease};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
-use crate::pool::{Message, Pool};
+use crate::pool::{Pool, SharedBuffer};
 use crate::shard::membership::DiskId;
 use crate::store::forest::Opening;
 use crate::store::grid::block::BlockRef;
@@ -57,7 +57,7 @@ use crate::vsr::checkpoint::superblock_writer::Writer;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::log::journal::{Journal, SlotState, Traces};
-use crate::vsr::replica::{ProtocolTimeouts, Replica, Start, Status, Timer};
+use crate::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Status, Timer};
 use crate::wire::entry::{Digest, EntryHeader};
 
 /// Reads at a time.
@@ -274,7 +274,7 @@ impl<M: Machine> Replica<M> {
         superblock_zone: &[u8],
         machine: M,
         pool: Pool,
-        start: Start,
+        start: StartOptions,
         now: Now,
         effects: &mut Effects,
     ) -> Result<Self, OpenError> {
@@ -286,7 +286,7 @@ impl<M: Machine> Replica<M> {
         superblock_zone: &[u8],
         machine: M,
         pool: Pool,
-        start: Start,
+        start: StartOptions,
         protocol_timeouts: ProtocolTimeouts,
         now: Now,
         effects: &mut Effects,
@@ -408,7 +408,7 @@ impl<M: Machine> Replica<M> {
         &mut self,
         recovery: &mut Recovery,
         address: u32,
-        read: Option<&Message>,
+        read: Option<&SharedBuffer>,
         effects: &mut Effects,
     ) {
         let waits = |one: &&mut Awaited| one.payload.is_none() && one.reference.address == u64::from(address);
@@ -441,7 +441,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_recovered(
         &mut self,
         waits: Waits,
-        read: Option<Message>,
+        read: Option<SharedBuffer>,
         effects: &mut Effects,
     ) {
         let Some(mut recovery) = self.recovery.take() else { return };

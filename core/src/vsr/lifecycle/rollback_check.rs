@@ -18,7 +18,7 @@
 
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::shard::membership::{ByMember, Members};
 use crate::store::superblock::Superblock;
 use crate::types::{Instant, ReplicaId};
@@ -272,7 +272,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// What was heard of a replica, for a pong. None: there is no buffer, and it has to ask again.
-    pub(in crate::vsr) fn what_was_heard(&self, of: ReplicaId) -> Option<Message> {
+    pub(in crate::vsr) fn what_was_heard(&self, of: ReplicaId) -> Option<SharedBuffer> {
         let said = self.recall.said.get(of).copied().unwrap_or_default();
         let mut draft = self.pool.draft(Said::BYTES)?;
         draft.extend(&said.encode()).ok()?;

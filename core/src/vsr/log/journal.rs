@@ -9,7 +9,7 @@
 
 use alloc::vec::Vec;
 
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::store::layout::Layout;
 use crate::vsr::checkpoint::interval::Ends;
 use crate::wire::entry::{Digest, EntryHeader};
@@ -35,7 +35,7 @@ pub(in crate::vsr) struct Slot {
     /// The disk has something here that can't be read: it may have been acknowledged (H27).
     pub(in crate::vsr) faulty: bool,
     /// The whole entry, while somebody may want it soon.
-    pub(in crate::vsr) entry: Option<Message>,
+    pub(in crate::vsr) entry: Option<SharedBuffer>,
     pub(in crate::vsr) traces: Traces,
 }
 

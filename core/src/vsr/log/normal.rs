@@ -9,7 +9,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::shard::membership::DiskId;
 use crate::store::layout::SECTOR;
 use crate::store::sector::{self, Stamp, Zone, sectors_for};
@@ -39,7 +39,7 @@ pub(in crate::vsr) enum Pending {
     Request {
         client: u64,
         number: u64,
-        payload: Message,
+        payload: SharedBuffer,
         came: Instant,
     },
     /// The members from the next entry on; empty: an entry that changes nothing.
@@ -363,7 +363,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Sends before it writes: backups flush while we do. Our own copy counts only after our own flush.
-    fn prepare(&mut self, header: EntryHeader, entry: Message, effects: &mut Effects) {
+    fn prepare(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
         if self.journal.head == self.commit_max {
             self.progress = self.now.mono;
@@ -580,7 +580,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Takes an entry of this view's log in that is beyond the head, if it is the next one.
-    pub(in crate::vsr) fn accept(&mut self, header: EntryHeader, entry: Message, effects: &mut Effects) {
+    pub(in crate::vsr) fn accept(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
         let head = self.journal.head;
         if !self.can_run(&header) {
@@ -616,7 +616,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// An entry at or below the head: welcome if its slot lacks it, and only if it is the one (H14).
-    fn fill(&mut self, header: EntryHeader, entry: Message, answer: bool, effects: &mut Effects) {
+    fn fill(&mut self, header: EntryHeader, entry: SharedBuffer, answer: bool, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
         let wanted = op <= self.wanted_through();
         let Some(slot) = self.journal.get_mut(op).filter(|slot| slot.digest == Some(digest)) else {

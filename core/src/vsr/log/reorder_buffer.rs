@@ -8,14 +8,14 @@ use zerocopy::FromBytes;
 
 use crate::io::Effects;
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::Replica;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
 
 impl<M: Machine> Replica<M> {
     /// One comes before its turn.
-    pub(in crate::vsr) fn keep_early(&mut self, op: u64, entry: Message) {
+    pub(in crate::vsr) fn keep_early(&mut self, op: u64, entry: SharedBuffer) {
         if self.early.iter().any(|early| early[..ENTRY_HEADER] == entry[..ENTRY_HEADER]) {
             return;
         }
@@ -45,6 +45,6 @@ impl<M: Machine> Replica<M> {
 }
 
 /// The op of an entry that was checked.
-fn op_of(entry: &Message) -> u64 {
+fn op_of(entry: &SharedBuffer) -> u64 {
     EntryHeader::read_from_prefix(entry).map_or(0, |(header, _)| header.op.get())
 }

@@ -12,7 +12,7 @@ use zerocopy::IntoBytes;
 use super::journal::{Slot, SlotState};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::store::layout::SECTOR;
 use crate::store::sector::{Zone, sectors_for};
 use crate::store::slot::{self, SlotFound};
@@ -414,7 +414,12 @@ impl<M: Machine> Replica<M> {
         Self::submit(effects, DiskOp::Read { token: Waits::SlotRead { slot }.token(), offset, into });
     }
 
-    pub(in crate::vsr) fn on_slot_read(&mut self, slot: u32, bytes: Option<Message>, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_slot_read(
+        &mut self,
+        slot: u32,
+        bytes: Option<SharedBuffer>,
+        effects: &mut Effects,
+    ) {
         let Some(at) = self.repair.reads.iter().position(|one| one.slot == slot) else { return };
         let read = self.repair.reads.swap_remove(at);
         let found = bytes.and_then(|bytes| self.unseal_entry(slot, &bytes));

@@ -26,7 +26,7 @@ use rand_chacha::rand_core::Rng;
 use super::scrub::pace_of;
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::store::layout::{Layout, SECTOR};
 use crate::store::sealing::{Alone, Envelope, Sealer, Sealing};
 use crate::store::sector::{self, Place, Resealed, Zone};
@@ -256,7 +256,7 @@ impl<M: Machine> Replica<M> {
         Self::submit(effects, DiskOp::Read { token: Waits::ToReseal.token(), offset, into });
     }
 
-    pub(in crate::vsr) fn on_read_to_reseal(&mut self, read: Option<Message>, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_read_to_reseal(&mut self, read: Option<SharedBuffer>, effects: &mut Effects) {
         let Some(rotation) = &mut self.rotation else { return };
         let Stage::Reading { again, overtaken } = rotation.stage else { return };
         rotation.stage = Stage::Waiting;

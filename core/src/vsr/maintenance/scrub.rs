@@ -15,7 +15,7 @@ use core::time::Duration;
 
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
-use crate::pool::Message;
+use crate::pool::SharedBuffer;
 use crate::store::grid::block::BlockRef;
 use crate::store::grid::free_set::FreeSet;
 use crate::store::layout::{SECTOR, SUPERBLOCK_COPIES};
@@ -230,7 +230,7 @@ impl<M: Machine> Replica<M> {
 
     /// A copy that is not what it is to be is written anew, and with it all of them: the worse pair first, so that the
     /// other one is there meanwhile.
-    pub(in crate::vsr) fn on_superblock_scrubbed(&mut self, copy: u32, read: Option<&Message>) {
+    pub(in crate::vsr) fn on_superblock_scrubbed(&mut self, copy: u32, read: Option<&SharedBuffer>) {
         self.scrub.reading_copies -= 1;
         let is_same = self.scrub.sequence == self.superblock.durable().sequence;
         if is_same && !self.superblock.holds(copy as usize, read.map(|message| &message[..])) {
@@ -259,7 +259,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_slot_scrubbed(
         &mut self,
         number: u32,
-        read: Option<&Message>,
+        read: Option<&SharedBuffer>,
         effects: &mut Effects,
     ) {
         let Some(expected) = self.scrub.reading_slot.take() else { return };

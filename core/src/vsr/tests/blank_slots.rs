@@ -37,7 +37,8 @@ fn an_empty_log_of_the_standard_size_is_read_two_sectors_a_slot() {
         let zone = Superblock { incarnation, ..Superblock::born(config.clone(), voters(3)) }.zone();
         let (chat, pool) = (Chat::new(config.limits, &config.layout), Pool::lazy(&pool_classes(&config, 8)));
         let (mut effects, mut bytes) = (Effects::new(), 0);
-        let mut one = Replica::open(&zone, chat, pool, Start::with_seed([7; 32]), NOW, &mut effects).unwrap();
+        let mut one =
+            Replica::open(&zone, chat, pool, StartOptions::with_seed([7; 32]), NOW, &mut effects).unwrap();
         // The disk is all zeros. The loop ends at the flush, which follows the last read.
         while let Some(Effect::Disk(DiskOp::Read { token, mut into, .. })) = effects.pop() {
             bytes += into.len();

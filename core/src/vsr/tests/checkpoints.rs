@@ -206,7 +206,8 @@ fn h35_whether_entries_lead_to_room_is_looked_at_once_a_second_until_they_do() {
 fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
     let mut config = config(1);
     (config.layout.wal_slots, config.layout.blocks_max, config.limits.fan_out) = (256, 4_096, 4);
-    let mut stored = Stored::new(normal_on(Superblock::born(config, voters(3)), Start::with_seed([7; 32])));
+    let mut stored =
+        Stored::new(normal_on(Superblock::born(config, voters(3)), StartOptions::with_seed([7; 32])));
     let mut efforts = Vec::new();
     for op in 1..6 * 128 {
         let number = stored.one.sessions.of_client(EDGE.0).map_or(0, |session| session.number) + 1;

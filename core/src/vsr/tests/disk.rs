@@ -80,7 +80,7 @@ impl Stored {
     pub(super) fn open(file: Vec<u8>) -> Result<Self, OpenError> {
         let (config, mut effects) = (config(0), Effects::new());
         let (chat, pool) = (Chat::new(config.limits, &config.layout), Pool::lazy(&pool_classes(&config, 8)));
-        let start = Start::with_seed([7; 32]);
+        let start = StartOptions::with_seed([7; 32]);
         let one = Replica::open(&file[..SUPERBLOCK_ZONE], chat, pool, start, NOW, &mut effects)?;
         let mut stored = Self { file, ..Self::new(one) };
         stored.act(|_, all| all.append(&mut effects));
@@ -172,7 +172,7 @@ impl Stored {
         self.tell(waits, Err(why));
     }
 
-    fn tell(&mut self, waits: Waits, result: Result<Option<Message>, DiskError>) {
+    fn tell(&mut self, waits: Waits, result: Result<Option<SharedBuffer>, DiskError>) {
         self.act(|one, effects| {
             one.on_event(one.now, Event::Stored { token: waits.token(), result }, effects);
         });

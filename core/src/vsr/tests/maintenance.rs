@@ -293,8 +293,11 @@ fn rotating(sectors: u32) -> Stored {
     let file_size = config.layout.grid().offset_of(9);
     let before = Some(NodeKeyBefore { check: [1; 8], wrapped: [1; WRAPPED] });
     let envelope = Some(Envelope { master: [1; 8], check: [2; 8], wrapped: [2; WRAPPED], before });
-    let start =
-        Start { sealing: Some(Arc::new(Toy::after(Toy::new(1)))), file_size, ..Start::with_seed([7; 32]) };
+    let start = StartOptions {
+        sealing: Some(Arc::new(Toy::after(Toy::new(1)))),
+        file_size,
+        ..StartOptions::with_seed([7; 32])
+    };
     let mut one = normal_on(Superblock { envelope, ..Superblock::born(config, voters(3)) }, start);
     one.look_for_old_key();
     Stored::new(one)

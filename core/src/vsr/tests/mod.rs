@@ -43,12 +43,12 @@ use super::checkpoint::superblock_writer::Writer;
 use super::diagnostics::marks::Mark;
 use super::disk_token::Waits;
 use super::log::normal::{OF_THE_VIEW, Pending};
-use super::replica::{Ignored, Replica, ShardConfig, Start, Status, Timer, pool_classes};
+use super::replica::{Ignored, Replica, ShardConfig, StartOptions, Status, Timer, pool_classes};
 use crate::chat::{Chat, Limits};
 use crate::errors::ErrorCode;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
 use crate::machine::Machine as _;
-use crate::pool::{Class, Message, Pool};
+use crate::pool::{Class, Pool, SharedBuffer};
 use crate::shard::membership::{Change, Members};
 use crate::store::grid::block::BlockRef;
 use crate::store::layout::{Layout, SECTOR};
@@ -86,10 +86,10 @@ fn replica(me: u16) -> One {
 }
 
 fn one_of(members: Members, me: u16) -> One {
-    normal_on(Superblock::born(config(me), members), Start::with_seed([7; 32]))
+    normal_on(Superblock::born(config(me), members), StartOptions::with_seed([7; 32]))
 }
 
-fn normal_on(superblock: Superblock, start: Start) -> One {
+fn normal_on(superblock: Superblock, start: StartOptions) -> One {
     let config = &superblock.config;
     let (pool, chat) = (Pool::lazy(&pool_classes(config, 8)), Chat::new(config.limits, &config.layout));
     let mut one = Replica::new(
@@ -265,7 +265,7 @@ fn know_log(one: &mut One, head: u64) {
     headers(one, head)[1..].iter().for_each(|header| one.journal.append(*header, header.digest()));
 }
 
-fn message(one: &One, bytes: &(impl IntoBytes + zerocopy::Immutable + ?Sized)) -> Message {
+fn message(one: &One, bytes: &(impl IntoBytes + zerocopy::Immutable + ?Sized)) -> SharedBuffer {
     let mut draft = one.pool.draft(bytes.as_bytes().len()).unwrap();
     draft.extend(bytes.as_bytes()).unwrap();
     draft.seal()

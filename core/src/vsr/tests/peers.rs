@@ -125,7 +125,7 @@ fn hear(one: &mut One, from: ReplicaId, incarnation: u64, answers: bool) -> bool
 
 fn recalling(members: Members) -> One {
     let superblock = Superblock { incarnation: 2, ..Superblock::born(config(1), members) };
-    let mut one = normal_on(superblock, Start::with_seed([7; 32]));
+    let mut one = normal_on(superblock, StartOptions::with_seed([7; 32]));
     one.begin_recall(u64::MAX);
     one
 }
@@ -265,7 +265,7 @@ fn h60_of_two_processes_the_one_counts_that_is_let_through_or_else_the_later() {
     for (hears_once, runs) in [(true, 1), (false, 2)] {
         let mut one = normal_on(
             Superblock::born(config(0), voters(3)),
-            Start { hears_once, ..Start::with_seed([7; 32]) },
+            StartOptions { hears_once, ..StartOptions::with_seed([7; 32]) },
         );
         for process in [2, 1] {
             one.note_release(

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use mio::{Events, Poll, Token};
 
 use tigerchat_core::io::CloseCode;
-use tigerchat_core::pool::{Class, Message, Pool};
+use tigerchat_core::pool::{Class, Pool, SharedBuffer};
 use tigerchat_core::types::ConnectionId;
 
 use super::super::{Clients, Said, Site, Turn};
@@ -176,7 +176,7 @@ fn ask(door: &mut Door) -> (StdStream, ConnectionId) {
     (client, connection)
 }
 
-fn answer(bytes: &[u8]) -> Message {
+fn answer(bytes: &[u8]) -> SharedBuffer {
     let pool = Pool::new(&[Class { size: bytes.len(), count: 1 }]);
     let mut draft = pool.draft(bytes.len()).unwrap();
     draft.extend(bytes).unwrap();
