@@ -13,7 +13,14 @@ use crate::nest::{Nest, build_folder, write_whole};
 use crate::repository::Outcome;
 
 /// What is mutated: all of it in one build, whichever part mutants are drawn from.
-pub(crate) const FOLDERS: [&str; 2] = ["core/src/vsr", "core/src/store"];
+pub(crate) const FOLDERS: [&str; 6] = [
+    "core/src/vsr",
+    "core/src/store",
+    "core/src/shard",
+    "core/src/machine.rs",
+    "core/src/offline.rs",
+    "core/src/restore.rs",
+];
 /// Two builds more than any honest set of sites should need.
 const ATTEMPTS: usize = 40;
 

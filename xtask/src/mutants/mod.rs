@@ -1,5 +1,5 @@
 //! Mutation testing of replication and of what it stores: one small mistake at a time in `core/src/vsr` or
-//! `core/src/store`, and somebody must notice.
+//! `core/src/store` (or the rest of `farm::FOLDERS`), and somebody must notice.
 //!
 //! All mutants are in one build, chosen by an environment variable; a build for each would take days.
 
