@@ -333,13 +333,7 @@ struct Told {
 
 impl<M: Machine> Replica<M> {
     /// The state before recovery has read anything; see [`super::lifecycle::recovery`].
-    pub(super) fn new(
-        superblock: Writer,
-        machine: M,
-        pool: Pool,
-        start: StartOptions,
-        protocol_timeouts: ProtocolTimeouts,
-    ) -> Self {
+    pub(super) fn new(superblock: Writer, machine: M, pool: Pool, start: StartOptions) -> Self {
         let StartOptions { timeouts, binary, sealing, home: _, file_size, seed, hears_once } = start;
         let Superblock { config, members, .. } = superblock.durable().clone();
         Self {
@@ -403,7 +397,7 @@ impl<M: Machine> Replica<M> {
             reconfiguration: Reconfiguration::default(),
             superblock,
             timeouts,
-            protocol_timeouts,
+            protocol_timeouts: ProtocolTimeouts::default(),
             config,
             pool,
         }

@@ -317,8 +317,8 @@ impl<M: Machine> Replica<M> {
         let slots = config.layout.wal_slots as usize;
         let first_pair = superblock.weaker_pair(superblock_zone);
         let superblock = Writer::new(superblock, first_pair);
-        let mut replica = Self::new(superblock, machine, pool, start, protocol_timeouts);
-        replica.now = now;
+        let mut replica = Self::new(superblock, machine, pool, start);
+        (replica.protocol_timeouts, replica.now) = (protocol_timeouts, now);
         let durable = replica.superblock.durable();
         let checkpoint = durable.checkpoint.checkpoint().filter(|_| !durable.transferring);
         let shape = replica.machine.forest().shape().clone();

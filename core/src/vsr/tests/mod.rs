@@ -92,13 +92,7 @@ fn one_of(members: Members, me: u16) -> One {
 fn normal_on(superblock: Superblock, start: StartOptions) -> One {
     let config = &superblock.config;
     let (pool, chat) = (Pool::lazy(&pool_classes(config, 8)), Chat::new(config.limits, &config.layout));
-    let mut one = Replica::new(
-        Writer::new(superblock, 0),
-        chat,
-        pool,
-        start,
-        super::replica::ProtocolTimeouts::default(),
-    );
+    let mut one = Replica::new(Writer::new(superblock, 0), chat, pool, start);
     one.now = NOW;
     one.enter(Status::Normal);
     if one.is_primary() {
