@@ -75,7 +75,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Members(args) => admin::members(&args)?,
         Command::Standby(args) => admin::join(&args, |id, address| Change::Standby { id, address })?,
         Command::Promote(args) => {
-            admin::change(&args.shard, &Change::Promote { id: ReplicaId(args.replica) })?
+            admin::change(&args.shard, &Change::Promote { id: ReplicaId(args.replica) })?;
         }
         Command::Remove(args) => admin::change(&args.shard, &Change::Remove { id: ReplicaId(args.replica) })?,
         Command::ReplaceReplica(args) => {

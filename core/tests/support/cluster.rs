@@ -12,7 +12,6 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::*;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::shard::membership::{Change, Members};
 use tigerchat_core::store::home::Home;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
@@ -21,7 +20,7 @@ use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::types::*;
 use tigerchat_core::vsr::lifecycle::upgrade::Releases;
 use tigerchat_core::vsr::replica::{
-    ProtocolTimeouts, Replica, ReplicaInfo, ShardConfig, StartOptions, Status, Timeouts, pool_classes,
+    ProtocolTimeouts, Replica, ReplicaInfo, ShardConfig, StartOptions, Status, Timeouts,
 };
 use tigerchat_core::wire::chat::{Command as ChatCommand, Key, Outcome, Publish};
 use tigerchat_core::wire::codec::Reader;
@@ -30,7 +29,8 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
 use super::cipher::Key as NodeKey;
-use super::page_cache::{Cache, reach};
+pub(crate) use super::outside::Outside;
+use super::page_cache::reach;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xC1);
 pub(crate) const SHARD: ShardId = ShardId(1);
@@ -38,69 +38,6 @@ pub(crate) const EDGE: EdgeId = EdgeId(77);
 const FILE: FileId = FileId(0);
 /// All of a disk is read within this.
 pub(crate) const SCRUB_CYCLE: Duration = Duration::from_secs(5);
-
-pub(crate) struct Outside {
-    pub(crate) now: Now,
-    /// What a read finds: also what is not durable.
-    pub(crate) disk: Vec<u8>,
-    cache: Cache,
-    /// As long is the file: so far it was written to.
-    pub(crate) written: u64,
-    pub(crate) pool: Pool,
-    pub(crate) sent: VecDeque<(Address, Address, Frame)>,
-    pub(crate) submitted: Vec<DiskOp>,
-    /// How many of these there were when the last turn let go of what it had to say.
-    pub(crate) left: Option<usize>,
-    pub(crate) stopped: Option<Fatal>,
-}
-
-/// Whether two writes have a sector in common for which they have different stamps.
-fn differ((one, written): (u64, &SharedBuffer), (other, also): (u64, &SharedBuffer)) -> bool {
-    let stamped = |offset: u64, data: &SharedBuffer| -> Vec<(u64, Vec<u8>)> {
-        let stamps = data.chunks(SECTOR).map(|sector| sector[SECTOR - 32..SECTOR - 8].to_vec());
-        (offset..).step_by(SECTOR).zip(stamps).collect()
-    };
-    let is_apart = one + written.len() as u64 <= other || other + also.len() as u64 <= one;
-    let also = if is_apart { Vec::new() } else { stamped(other, also) };
-    let clash = |(at, stamp)| also.iter().any(|(place, other)| *place == at && *other != stamp);
-    !is_apart && stamped(one, written).into_iter().any(clash)
-}
-
-impl Clock for Outside {
-    fn now(&self) -> Now {
-        self.now
-    }
-}
-impl Network for Outside {
-    fn send(&mut self, from: Address, to: Address, frame: Frame) {
-        self.sent.push_back((from, to, frame));
-    }
-}
-impl Storage for Outside {
-    /// They are carried out in any order: of two writes to one place that say different things nobody knows which stays.
-    fn submit(&mut self, _: FileId, op: DiskOp) {
-        if let DiskOp::Write { offset, data, .. } = &op {
-            let clash = |other: &DiskOp| matches!(other, DiskOp::Write { offset: at, data: other, .. } if differ((*offset, data), (*at, other)));
-            assert!(!self.submitted.iter().any(clash), "two writes to {offset} are on their way");
-        }
-        self.submitted.push(op);
-    }
-    fn turn_ended(&mut self) {
-        self.left.get_or_insert(self.submitted.len());
-    }
-}
-impl Clients for Outside {
-    fn send(&mut self, _: ConnectionId, _: SharedBuffer) {}
-    fn close(&mut self, _: ConnectionId, _: CloseCode) {}
-}
-impl Io for Outside {
-    fn clients(&mut self) -> &mut dyn Clients {
-        self
-    }
-    fn stop(&mut self, _: FileId, why: Fatal) {
-        self.stopped = Some(why);
-    }
-}
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Option<Node>>,
@@ -154,33 +91,6 @@ pub(crate) struct AtStake {
 
 pub(crate) fn replica(at: usize) -> Address {
     Address::Replica { shard: SHARD, replica: ReplicaId(at as u16) }
-}
-
-impl Outside {
-    /// So many bytes of the disk from an offset on, whether anybody wrote there or not.
-    pub(crate) fn part(&mut self, offset: u64, len: usize) -> &mut [u8] {
-        let from = usize::try_from(offset).unwrap();
-        reach(&mut self.disk, from + len);
-        &mut self.disk[from..from + len]
-    }
-
-    fn members(&self) -> Members {
-        Superblock::open(&self.disk).unwrap().members
-    }
-
-    fn formatted(config: &ShardConfig, replica: ReplicaId, members: Members, now: Now) -> Self {
-        Self::on(&Superblock::born(ShardConfig { replica, ..config.clone() }, members), now)
-    }
-
-    fn on(superblock: &Superblock, now: Now) -> Self {
-        let config = &superblock.config;
-        let mut disk = vec![0; usize::try_from(config.layout.hot_size()).unwrap()];
-        disk[..SUPERBLOCK_ZONE].copy_from_slice(&superblock.zone());
-        let pool = Pool::lazy(&pool_classes(config, 8));
-        let (cache, sent, submitted) = (Cache::default(), VecDeque::new(), Vec::new());
-        let written = SUPERBLOCK_ZONE as u64;
-        Self { now, disk, cache, written, pool, sent, submitted, left: None, stopped: None }
-    }
 }
 
 impl Cluster {

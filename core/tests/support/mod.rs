@@ -3,4 +3,5 @@
 pub(crate) mod cipher;
 pub(crate) mod cluster;
 pub(crate) mod gateway;
+mod outside;
 pub(crate) mod page_cache;

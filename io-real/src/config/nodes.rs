@@ -110,10 +110,10 @@ impl Node {
                 "replica" => {
                     replica = Some(
                         scalar(value).and_then(|id| id.parse().ok()).map(ReplicaId).ok_or_else(invalid)?,
-                    )
+                    );
                 }
                 "roles" => {
-                    roles = Some(list(value).filter(|roles| roles.iter().all(is_role)).ok_or_else(invalid)?)
+                    roles = Some(list(value).filter(|roles| roles.iter().all(is_role)).ok_or_else(invalid)?);
                 }
                 _ => keys = Some(list(value).and_then(parse_all).ok_or_else(invalid)?),
             }

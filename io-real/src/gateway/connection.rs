@@ -291,7 +291,7 @@ impl Client {
                 self.answer("503 Service Unavailable", "text/plain", b"no session with the shard yet\n");
             }
             ("GET", "/metrics") if !site.hides_metrics => {
-                self.answer("200 OK", "text/plain; version=0.0.4", probes.1.as_bytes())
+                self.answer("200 OK", "text/plain; version=0.0.4", probes.1.as_bytes());
             }
             _ => self.answer(
                 "404 Not Found",

@@ -1,7 +1,7 @@
 //! What edges are told: replies, evictions, who leads.
 //!
 //! The one law: **an answer goes back the way its question came.** That is the edge's own link, or a backup that passes on
-//! what the edge asks of the primary ([`super::edges::relay`]).
+//! what the edge asks of the primary (`relay`).
 
 pub(crate) mod feed;
 pub(crate) mod leases;

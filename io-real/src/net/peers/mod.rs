@@ -146,7 +146,7 @@ impl Peers {
             // Copied, so that neither side can hold the other's buffers.
             match receiver.copy(frame.body()) {
                 Some(payload) => {
-                    self.arrived.push(Arrived::Frame { from, to, frame: Frame { payload, ..frame } })
+                    self.arrived.push(Arrived::Frame { from, to, frame: Frame { payload, ..frame } });
                 }
                 None => self.counters.dropped += 1,
             }
