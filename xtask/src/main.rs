@@ -5,12 +5,14 @@ mod bugs;
 mod built;
 mod errors;
 mod hazards;
+mod links;
 mod mutants;
 mod nest;
 mod processes;
 mod purity;
 mod repository;
 mod tidy;
+mod tutorial;
 
 use std::process::{Command, ExitCode};
 
@@ -26,9 +28,11 @@ cargo xtask COMMAND
   growth   says millions of messages to a shard of processes and prints how cost grows; `growth --help` says more
   hazards  checks that every test and every bug that docs/hazards.md names exists
   hosts    runs a cluster on network namespaces (as root), then measures failover and the cost of TLS and signatures
+  links    checks the links of all pages, and the pages that source code cites
   mutants  makes small mistakes in core/src/vsr or store, one at a time, and looks whether tests or swarm notice
   purity   checks that core cannot reach a clock, a socket, a thread or the operating system
-  tidy     checks lengths, leftovers, silenced lints and traces of one machine";
+  tidy     checks lengths, leftovers, silenced lints and traces of one machine
+  tutorial runs the commands of docs/getting-started.md with the given binary (as root)";
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
@@ -44,6 +48,8 @@ fn main() -> ExitCode {
         Some("errors") => errors::run(&arguments),
         Some(test @ ("faults" | "growth" | "hosts")) => processes::run(test, &arguments),
         Some("hazards") => hazards::run(&arguments),
+        Some("links") => links::run(&arguments),
+        Some("tutorial") => tutorial::run(&arguments),
         Some("purity") => purity::run(&arguments),
         Some("tidy") => tidy::run(&arguments),
         Some("--help" | "-h") | None => {

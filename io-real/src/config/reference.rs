@@ -28,7 +28,7 @@ Secrets are never part of the file. `TIGERCHAT_NODE_KEY` (the line of a key file
 `TIGERCHAT_MASTER_KEY` or `TIGERCHAT_MASTER_KEY_FILE` replaces `storage.master_key_file`.
 
 SIGHUP reloads `[nodes]`, the key and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
-the same on all nodes, and is used only when a data file is formatted; [operations](../operations.md) lists the sizes.
+the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes.
 ";
 
 const TIMEOUTS_PAGE: &str = "\

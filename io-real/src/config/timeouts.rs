@@ -121,6 +121,7 @@ pub const ORDER: &[(&str, u32, &str)] = &[
     ("edge_follow_renew", 2, "edge_disk_full_lifetime"),
     ("edge_follow_renew", 2, "edge_not_ready"),
     ("edge_follow_renew", 2, "edge_feed_silent"),
+    ("edge_follow_renew", 1, "edge_feed_silent_behind"),
 ];
 
 impl AllTimeouts {

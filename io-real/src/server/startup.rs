@@ -122,7 +122,9 @@ pub fn add_replica(reactor: &mut Reactor, path: &Path, plan: &ReplicaPlan<'_>) -
         Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, reactor.now(), &mut effects);
     let replica = replica.map_err(|error| fail(&error))?;
     let receiver = Receiver { address: replica.address(), pool, payload_max: config.layout.entry_max() };
-    let disk = Disk::start(file, config.layout.grid(), reactor.waker());
+    // The disk threads log in this span.
+    let span = tracing::error_span!("disk", file = %path.display());
+    let disk = span.in_scope(|| Disk::start(file, config.layout.grid(), reactor.waker()));
     reactor.add_replica(receiver, disk, replica, effects, plan.timeouts.ping);
     Ok(line)
 }
