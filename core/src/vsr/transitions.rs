@@ -54,7 +54,7 @@ mod tests {
     use super::super::replica;
     use super::super::view::view_change;
 
-    const PAGE: &str = include_str!("../../../docs/protocol.md");
+    const PAGE: &str = include_str!("../../../docs/internals/vsr/states.md");
 
     /// The names in a cell of a table.
     fn names(cell: &str) -> Vec<String> {
@@ -81,7 +81,10 @@ mod tests {
     #[test]
     fn the_page_of_the_protocol_draws_the_stages_as_they_are_declared() {
         assert_eq!(drawn("status"), declared(replica::Status::ALL, replica::Status::leads_to));
-        assert_eq!(drawn("recall"), declared(rollback_check::Stage::ALL, rollback_check::Stage::leads_to));
+        assert_eq!(
+            drawn("rollback check"),
+            declared(rollback_check::Stage::ALL, rollback_check::Stage::leads_to)
+        );
         assert_eq!(drawn("commit"), declared(commit::Stage::ALL, commit::Stage::leads_to));
         assert_eq!(drawn("view change"), declared(view_change::Stage::ALL, view_change::Stage::leads_to));
         assert_eq!(drawn("transfer"), declared(state_transfer::Stage::ALL, state_transfer::Stage::leads_to));
