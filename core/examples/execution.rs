@@ -1,5 +1,6 @@
-//! What a replica's state machine costs, alone: a message, an entry, a freeze, the entry behind it, and a step of a
-//! checkpoint's work. One thread, no replication, no disk: blocks stay in memory.
+//! A benchmark of the chat state machine alone. It times a message, an entry, a freeze, the first
+//! entry after a freeze, and one step of checkpoint work. It uses one thread, no replication and no
+//! disk: blocks stay in memory.
 //!
 //! `cargo run --release -p tigerchat-core --example execution -- [--rooms 100000] [--messages 1000000] [--entry 250]`
 
@@ -13,7 +14,7 @@ use tigerchat_core::store::layout::Layout;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::chat::{Command, KIND_MESSAGE, Key, Publish};
 
-/// Ops of an interval.
+/// Ops per checkpoint interval.
 const INTERVAL: u64 = 512;
 
 fn main() {
@@ -54,7 +55,7 @@ fn main() {
         chat.apply(At { op, index: 0, time: op * 1_000_000 }, 1, &commands, &mut reply, &mut feed);
         let took = begun.elapsed().as_nanos() as u64;
         entries.extend((said > rooms).then_some(took));
-        // Each page that it changes is still to be written.
+        // The first entry after a freeze must copy every captured page that it changes.
         behind.extend((op > INTERVAL && op % INTERVAL == 1).then_some(took));
         if op.is_multiple_of(INTERVAL) {
             while !chat.forest().is_complete() {
@@ -65,19 +66,19 @@ fn main() {
             chat.forest_mut().begin();
             freezes.push(begun.elapsed().as_nanos() as u64);
         } else if !chat.forest().is_complete() {
-            // As a replica paces it, more or less.
+            // Roughly the pace of a real replica.
             (0..3).for_each(|_| steps.push(work(&mut chat, &mut blocks)));
         }
     }
-    println!("{} ns for each message", entries.iter().sum::<u64>() / messages);
+    println!("{} ns per message", entries.iter().sum::<u64>() / messages);
     for (what, mut nanos) in
-        [("entry", entries), ("freeze", freezes), ("entry behind", behind), ("step", steps)]
+        [("entry", entries), ("freeze", freezes), ("after freeze", behind), ("step", steps)]
     {
         println!("{what:>12}, ms: {}", pauses(&mut nanos));
     }
 }
 
-/// A message of 100 bytes under a key of its own.
+/// A 100-byte message with a unique idempotency key.
 fn publish<'a>(room: &'a str, op: u64, dice: &mut u64) -> Command<'a> {
     let mut random = [0; 10];
     random[..8].copy_from_slice(&roll(dice, u64::MAX).to_le_bytes());
@@ -95,11 +96,11 @@ fn publish<'a>(room: &'a str, op: u64, dice: &mut u64) -> Command<'a> {
     })
 }
 
-/// A step of the checkpoint; what it reads and writes is there at once.
+/// Runs one step of checkpoint work and returns its duration in nanoseconds. IO completes at once.
 fn work(chat: &mut Chat, blocks: &mut BTreeMap<u64, Vec<u8>>) -> u64 {
     let begun = Instant::now();
     let forest = chat.forest_mut();
-    forest.advance(1).expect("there is room");
+    forest.advance(1).expect("the grid has space");
     let took = begun.elapsed().as_nanos() as u64;
     while let Some((reference, payload)) = forest.writer().next_write() {
         blocks.insert(reference.address, payload.to_vec());
@@ -107,7 +108,7 @@ fn work(chat: &mut Chat, blocks: &mut BTreeMap<u64, Vec<u8>>) -> u64 {
     }
     let wanted: Vec<BlockRef> = forest.wanted().copied().collect();
     for reference in wanted {
-        forest.give(&reference, &blocks[&reference.address]).expect("it is one of ours");
+        forest.give(&reference, &blocks[&reference.address]).expect("the block is valid");
     }
     took
 }
@@ -117,7 +118,7 @@ fn pauses(nanos: &mut [u64]) -> String {
     let at = |share: f64| {
         nanos.get((nanos.len() as f64 * share) as usize).or(nanos.last()).map_or(0.0, |n| *n as f64 / 1e6)
     };
-    format!("{:.2} median, {:.2} at 99 %, {:.2} the longest", at(0.5), at(0.99), at(1.0))
+    format!("{:.2} median, {:.2} p99, {:.2} max", at(0.5), at(0.99), at(1.0))
 }
 
 fn roll(dice: &mut u64, sides: u64) -> u64 {

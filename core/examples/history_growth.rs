@@ -1,11 +1,12 @@
-//! How the cost of history grows: bytes on disk per message, write amplification, blocks read for a cold page, memory
-//! of indexes, time to open, the longest pauses. One thread, no replication: it is the storage engine alone.
+//! A benchmark of the storage engine as history grows. It reports disk bytes per message, write
+//! amplification, blocks read for a cold history page, index memory, time to open and the longest
+//! pauses. It uses one thread and no replication.
 //!
 //! `cargo run --release -p tigerchat-core --example history_growth -- --messages 5000000 [--rooms 100000]
 //! [--interval 65536] [--file PATH]`
 //!
-//! Without `--file` blocks are kept in memory as payloads; with it they are sealed, written and read in one file
-//! (buffered, without a flush: flushing is measured by `tigerchat bench`).
+//! Without `--file`, block payloads stay in memory. With it, they are checksummed and stored in one
+//! file, using buffered IO and no flush (`tigerchat bench` measures flushes).
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,7 +28,7 @@ const PLACE: Place<'_> = Place { cluster: ClusterId(1), shard: ShardId(1), zone:
 const BODY: usize = 100;
 /// Author, content type, key, op, index, kind.
 const META: usize = 49;
-/// Keys that are remembered.
+/// Slots in the idempotency key table.
 const KEYS: u32 = 1 << 18;
 
 enum Disk {
@@ -41,7 +42,7 @@ struct Bench {
     disk: Disk,
     image: Vec<u8>,
     reads: u64,
-    /// Pauses that freezes and steps made since the last report, nanoseconds.
+    /// Durations of freezes and steps since the last report, in nanoseconds.
     freezes: Vec<u64>,
     steps: Vec<u64>,
 }
@@ -78,7 +79,7 @@ fn main() {
         Some(path) => {
             let mut options = File::options();
             let options = options.read(true).write(true).create(true).truncate(true);
-            Disk::File(options.open(path).expect("the file can be made"))
+            Disk::File(options.open(path).expect("the file can be created"))
         }
     };
     let image = vec![0; shape.grid.block_bytes()];
@@ -91,9 +92,7 @@ fn main() {
         freezes: Vec::new(),
         steps: Vec::new(),
     };
-    println!(
-        "what is written is counted in payloads of 233 bytes; pauses are in ms: median, 99.9 %, longest"
-    );
+    println!("writes are multiples of the 233-byte payload; pauses are in ms: median, p99.9, max");
     println!(
         "messages  kmsg/s  B/message  x payload | written: all records pages | runs index MiB | cold page: blocks mean max | open ms | freeze            | step"
     );
@@ -110,7 +109,7 @@ impl Bench {
             while said < end {
                 said += 1;
                 self.say(said, &mut heads, &mut dice);
-                // The work is paced by ops: so much in one interval that it ends within it.
+                // Pace checkpoint work by ops, so that it finishes within one interval.
                 if said.is_multiple_of(32) && !self.forest.is_complete() {
                     self.work();
                 }
@@ -159,13 +158,13 @@ impl Bench {
 
     fn work(&mut self) {
         let begun = Instant::now();
-        let standing = self.forest.advance(1).expect("there is room");
+        let standing = self.forest.advance(1).expect("the grid has space");
         self.steps.push(begun.elapsed().as_nanos() as u64);
         if standing == Standing::Reads {
             let wanted: Vec<BlockRef> = self.forest.wanted().copied().collect();
             for reference in wanted {
                 let payload = self.read(&reference);
-                self.forest.give(&reference, &payload).expect("it is one of ours");
+                self.forest.give(&reference, &payload).expect("the block is valid");
             }
         }
         while let Some((reference, payload)) = self.forest.writer().next_write() {
@@ -189,13 +188,13 @@ impl Bench {
         match &self.disk {
             Disk::Memory(blocks) => {
                 let payload = blocks[&reference.address].clone();
-                block::check(&self.shape.grid, reference, &payload).expect("what is referenced is whole");
+                block::check(&self.shape.grid, reference, &payload).expect("a referenced block is intact");
                 payload
             }
             Disk::File(file) => {
                 let (grid, mut payload) = (&self.shape.grid, Vec::new());
                 self.image.fill(0);
-                // The last block may end before its last sector.
+                // The file may end inside the last block.
                 let mut at = 0;
                 while let Ok(more) =
                     file.read_at(&mut self.image[at..], grid.offset_of(reference.address) + at as u64)
@@ -203,7 +202,7 @@ impl Bench {
                 {
                     at += more;
                 }
-                block::open(PLACE, grid, reference, &self.image, &mut payload).expect("it is whole");
+                block::open(PLACE, grid, reference, &self.image, &mut payload).expect("the block is intact");
                 payload
             }
         }
@@ -224,13 +223,14 @@ impl Bench {
             (sum, max) = (sum + blocks, max.max(blocks));
         }
         let begun = Instant::now();
-        let mut opening = Opening::new(self.shape.clone(), self.forest.newest().expect("one was made"));
+        let mut opening =
+            Opening::new(self.shape.clone(), self.forest.newest().expect("a checkpoint exists"));
         while let Some(reference) = opening.wanted().first().copied() {
             let payload = self.read(&reference);
-            opening.give(&payload).expect("it is one of ours");
+            opening.give(&payload).expect("the block is valid");
         }
         let opened = opening.done().is_some();
-        assert!(opened, "it opens");
+        assert!(opened, "the checkpoint opens");
         let open = begun.elapsed().as_secs_f64() * 1000.0;
         println!(
             "{said:>9} {rate:>6.0} {on_disk:>10.1} {:>9.2} {all:>14.2} {:>7.2} {:>6.2} {:>6} {:>9.1} {:>17.1} {max:>5} {open:>11.0}   {}   {}",
@@ -245,13 +245,14 @@ impl Bench {
         );
     }
 
-    /// Blocks read for a page of 50 messages when nothing of it is cached.
+    /// Counts the blocks read for a page of 50 messages with a cold cache.
     fn page(&mut self, room: u32, from: u64, head: u64) -> u32 {
         let mut page = Page::new(room, from, Direction::Up, 50, 1, head);
         let mut cache = Cache::new(8, self.shape.grid.payload_max());
         let mut reads = 0;
         loop {
-            let ended = page.go_on(&self.forest.view(), &mut cache, &mut |_| true).expect("it is there");
+            let ended =
+                page.go_on(&self.forest.view(), &mut cache, &mut |_| true).expect("the page is readable");
             let Ended::Needs(reference) = ended else { return reads };
             let payload = self.read(&reference);
             cache.put(reference, &payload);

@@ -1,8 +1,8 @@
-//! The seam: what goes into a state machine, what comes out, and the four traits that carry it to the world.
+//! The boundary between core and IO: events, effects, and the traits that perform the effects.
 //!
-//! *Pure effects inside, traits at the rim.* State machines see [`Event`]s and [`EdgeEvent`]s and write effects;
-//! [`crate::node::Node`] turns effects into calls of the traits. Nothing in here can branch on the result of IO:
-//! results come back as events that carry the [`Token`] of what they answer.
+//! State machines receive [`Event`]s or [`EdgeEvent`]s and emit effects, which
+//! [`crate::node::Node`] turns into trait calls. They cannot branch on the result of IO: it arrives
+//! later as an event with the request's [`Token`].
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -15,30 +15,32 @@ use crate::types::{Address, ConnectionId, Now, ShardId};
 use crate::vsr::lifecycle::upgrade::WrongRelease;
 use crate::wire::frame::Frame;
 
-/// What an effect's completion is for. Made by the state machine, opaque to the world.
+/// Matches a completion to its disk operation. Chosen by the state machine and opaque to the IO
+/// layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// A data file of this process: one for each replica.
+/// Identifies a data file in this process. Each replica has one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId(pub u32);
 
-/// Work for a disk. Offsets and lengths are multiples of 4 KiB.
+/// A disk operation. Offsets and lengths are multiples of 4 KiB.
 #[derive(Debug)]
 pub enum DiskOp {
-    /// Fills `into` (its length says how much) from `offset`; completes with the sealed message.
+    /// Reads `into.len()` bytes at `offset`, and completes with the filled buffer.
     Read { token: Token, offset: u64, into: Draft },
-    /// Writes `data` at `offset`. With `durable` it completes after a flush that began after the write; of other writes that
-    /// flush promises nothing.
+    /// Writes `data` at `offset`. A `durable` write completes after a flush that started after it.
+    /// That flush guarantees nothing about other writes.
     Write { token: Token, offset: u64, data: SharedBuffer, durable: bool },
-    /// Makes everything durable that was written or read before.
+    /// Makes everything durable that was previously written or read.
     Sync { token: Token },
-    /// Gives the room of so many bytes back to the file system: they read as zeros until somebody writes there. It may be
-    /// refused.
+    /// Returns a byte range to the file system. It reads as zeros until it is written again. The
+    /// operation may be refused.
     Discard { token: Token, offset: u64, len: u64 },
 }
 
-/// Why a disk operation failed. All but `Fsync` are repaired or answered; `Fsync` ends the replica (H31).
+/// Why a disk operation failed. `Fsync` stops the replica (H31); the others are repaired or
+/// reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskError {
     Read,
@@ -47,55 +49,59 @@ pub enum DiskError {
     Fsync,
 }
 
-/// What a replica is told.
+/// An input to a replica.
 #[derive(Debug)]
 pub enum Event {
     Received {
         from: Address,
         frame: Frame,
     },
-    /// A disk operation ended; reads carry what they read.
+    /// A disk operation completed. A read carries its data.
     Stored {
         token: Token,
         result: Result<Option<SharedBuffer>, DiskError>,
     },
-    /// The connection to this peer was reset and reconnecting was refused: its process is gone.
+    /// The connection to this peer was reset and reconnecting was refused, so its process has
+    /// exited.
     PeerReset(Address),
     /// The deadline passed.
     Elapsed,
 }
 
-/// Why a replica can't go on. The process reports it and stops this replica, not its neighbours.
+/// Why a replica must stop. The process reports it, and its other replicas keep running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fatal {
-    /// A flush failed: what was written last is unknown (H31).
+    /// A flush failed, so the state of recent writes is unknown (H31).
     FsyncFailed,
-    /// The disk refuses to write the superblock, however often it is tried.
+    /// Superblock writes keep failing.
     SuperblockLost,
-    /// The checkpoint that the superblock names can't be read, and there is no peer to repair it from.
+    /// The checkpoint is unreadable, and there is no peer to repair it from.
     CheckpointLost,
-    /// An entry of the log that may have been acknowledged can't be read, and nobody else has it.
+    /// A log entry that may have been acknowledged is unreadable, and no other replica has it.
     LogLost,
-    /// A checkpoint does not fit the grid: what does not fit is refused before it is in the log, so this is our own bug.
+    /// A checkpoint does not fit in the grid. This is a bug: commands that would not fit are
+    /// refused.
     GridFull,
-    /// It is no member of its shard any more.
+    /// The replica was removed from its shard.
     Removed,
-    /// Its data file is new, and its id is not: the disk before it may have acknowledged what this one lacks (H23).
+    /// The data file was reformatted under an existing id. The previous disk may have acknowledged
+    /// entries that this one lacks (H23).
     FormattedAnew,
-    /// Its data file is an older state of itself: others heard of more than its superblock has (H23).
+    /// The data file was rolled back: peers have seen a later state than its superblock has (H23).
     FileOlder,
-    /// Its data file has other sizes than those of the other replicas (H39).
+    /// The data file was formatted with different sizes than the other replicas (H39).
     SizesDiffer,
-    /// Its checkpoint of an op is another one than that of a majority (H39).
+    /// The replica's checkpoint differs from the majority's at the same op (H39).
     StateDiffers,
-    /// Its new shard can't be born: another voter's data file has other quorums, or another log.
+    /// Bootstrap failed, because another voter's data file has different quorums or a different
+    /// log.
     BegunOtherwise,
-    /// The log has ops of a release that this binary does not run.
+    /// The log has ops of a release that this binary does not support.
     Release(WrongRelease),
 }
 
 impl Fatal {
-    /// Why the work of a checkpoint can't go on.
+    /// The fatal error for failed checkpoint work.
     pub(crate) fn of_work(why: WorkError) -> Self {
         match why {
             WorkError::Full => Self::GridFull,
@@ -107,14 +113,14 @@ impl Fatal {
 impl fmt::Display for Fatal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = match self {
-            Self::FsyncFailed => "a flush failed, and what was written last is unknown: start it again",
+            Self::FsyncFailed => "a flush failed, so recent writes may be lost: restart the replica",
             Self::SuperblockLost => {
-                "the disk refuses to write the superblock: put another replica in its place (`replace-replica`)"
+                "the superblock cannot be written: replace this replica with `replace-replica`"
             }
-            Self::CheckpointLost => "its checkpoint can't be read, and no peer has another",
+            Self::CheckpointLost => "the checkpoint is unreadable and no peer has a copy",
             Self::LogLost => return ErrorCode::LogLost.fmt(f),
-            Self::GridFull => "its checkpoint does not fit the grid",
-            Self::Removed => "it is no member of its shard any more",
+            Self::GridFull => "the checkpoint does not fit in the grid",
+            Self::Removed => "this replica was removed from its shard",
             Self::FormattedAnew => return ErrorCode::FormattedAnew.fmt(f),
             Self::FileOlder => return ErrorCode::FileOlder.fmt(f),
             Self::SizesDiffer => return ErrorCode::SizesDiffer.fmt(f),
@@ -126,7 +132,7 @@ impl fmt::Display for Fatal {
     }
 }
 
-/// What a replica wants done.
+/// An output of a replica.
 #[derive(Debug)]
 pub enum Effect {
     Send { to: Address, frame: Frame },
@@ -134,32 +140,35 @@ pub enum Effect {
     Stop(Fatal),
 }
 
-/// Effects of one turn, in order. Reused from turn to turn, so that it stops allocating.
+/// The effects of one turn, in order. The vector is reused to avoid allocation.
 pub type Effects = Vec<Effect>;
 
-/// How a client talks. Each has its own encoding of the same envelope.
+/// A client's transport. Each has its own encoding of the same envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Transport {
-    /// WebSocket with JSON text frames: in, the payload of one frame; out, whole frames with their headers.
+    /// WebSocket with JSON text frames. Input is one frame's payload; output is complete frames
+    /// with headers.
     WebSocket,
-    /// The plain line protocol: in, one line without its end; out, whole lines.
+    /// The line protocol. Input is one line without its terminator; output is complete lines.
     Line,
-    /// One HTTP request: in, one JSON command; out, one JSON reply, after which the edge closes.
+    /// One HTTP request. Input is one JSON command; output is one JSON reply, after which the edge
+    /// closes.
     Http,
 }
 
-/// What an edge is told.
+/// An input to an edge.
 #[derive(Debug)]
 pub enum EdgeEvent<'a> {
-    /// A client came. `token` is what an `Authorization: Bearer` header carried.
+    /// A client connected. `token` is from its `Authorization: Bearer` header.
     Opened { connection: ConnectionId, transport: Transport, token: Option<&'a [u8]> },
-    /// One whole frame or line. One that is longer than the announced limit is refused.
+    /// One complete frame or line. It is refused if it exceeds the announced limit.
     Frame { connection: ConnectionId, bytes: &'a [u8] },
-    /// A frame or line that was longer than is read. Of a frame the rest is on its way, and nothing after it can be understood.
+    /// A frame or line was too long to read. After such a frame, the rest of the stream cannot be
+    /// parsed.
     TooLarge { connection: ConnectionId },
-    /// So many of the bytes handed to [`Clients::send`] went out to the socket.
+    /// This many of the bytes passed to [`Clients::send`] were written to the socket.
     Drained { connection: ConnectionId, bytes: usize },
-    /// The client is gone.
+    /// The client disconnected.
     Closed { connection: ConnectionId },
     /// A frame from a replica.
     Received { from: Address, frame: Frame },
@@ -169,12 +178,13 @@ pub enum EdgeEvent<'a> {
     Elapsed,
 }
 
-/// Why the edge closes a connection: the WebSocket close code. 3000-3499 reconnect, 3500-3999 do not.
+/// Why the edge closes a connection, as a WebSocket close code. Clients should reconnect after
+/// 3000-3499 but not after 3500-3999.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CloseCode(pub u16);
 
 impl CloseCode {
-    /// All was said (HTTP reply sent, `exit` typed).
+    /// A normal close: the HTTP reply was sent, or the user typed `exit`.
     pub const DONE: Self = Self(1000);
     pub const GOING_AWAY: Self = Self(3000);
     pub const SLOW_CONSUMER: Self = Self(3001);
@@ -184,7 +194,7 @@ impl CloseCode {
     pub const PROTOCOL: Self = Self(3501);
 }
 
-/// What an edge wants done.
+/// An output of an edge.
 #[derive(Debug)]
 pub enum EdgeEffect {
     Send { to: Address, frame: Frame },
@@ -194,38 +204,41 @@ pub enum EdgeEffect {
 
 pub type EdgeEffects = Vec<EdgeEffect>;
 
-/// Reads both clocks.
+/// The source of monotonic and wall-clock time.
 pub trait Clock {
     fn now(&self) -> Now;
 }
 
-/// Carries frames between replicas and edges. Bounded, never blocks, may drop.
+/// Sends frames between replicas and edges. It is bounded, never blocks and may drop frames.
 pub trait Network {
     fn send(&mut self, from: Address, to: Address, frame: Frame);
 }
 
-/// Carries disk operations. They complete later, in any order; a durable write completes after its own flush. Who opens a
-/// file makes sure that reads show what is on the disk, or what the next flush will write: nothing else that a system keeps in
-/// its memory after a flush has failed (H31).
+/// Performs disk operations. They complete later and in any order, and a durable write completes
+/// after its own flush.
+///
+/// An implementation must ensure that reads return what is on disk or what the next flush will
+/// write. They must not return pages that the OS still caches after a failed flush (H31).
 pub trait Storage {
     fn submit(&mut self, file: FileId, op: DiskOp);
-    /// Whatever there is to say and to write by now is to leave: start the flushes. Group commit per file, files in
-    /// parallel. Work that nobody waits for may follow in the same turn.
+    /// Sends pending output and starts the flushes, with group commit per file and files in
+    /// parallel. Background work may follow in the same turn.
     fn turn_ended(&mut self);
 }
 
-/// Carries bytes to clients. Nothing is dropped: [`EdgeEvent::Drained`] tells how much went out.
+/// Sends bytes to clients. Nothing is dropped, and [`EdgeEvent::Drained`] reports progress.
 pub trait Clients {
     fn send(&mut self, to: ConnectionId, bytes: SharedBuffer);
     fn close(&mut self, to: ConnectionId, why: CloseCode);
 }
 
-/// A process's whole outside.
+/// All IO of one process.
 pub trait Io: Clock + Network + Storage {
     /// The clients of this process's edge.
     fn clients(&mut self) -> &mut dyn Clients;
-    /// A shard's members are others now: where they are reached. What carries frames by itself need not know.
+    /// Reports a shard's new members and their addresses. A network that does not route by address
+    /// can ignore it.
     fn members_changed(&mut self, _shard: ShardId, _members: &Members) {}
-    /// This replica can't go on.
+    /// Reports that the replica on `file` has stopped.
     fn stop(&mut self, file: FileId, why: Fatal);
 }

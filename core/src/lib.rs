@@ -1,12 +1,13 @@
 //! All logic of TigerChat, without IO.
 //!
-//! A [`vsr::replica::Replica`] and an [`edge::Edge`] are state machines: an event goes in, effects come out. A
-//! [`node::Node`] drives them through the traits of [`io`], the same way in production (`io-real`) and in
-//! the simulated world (`io-sim`).
+//! [`vsr::replica::Replica`] and [`edge::Edge`] are state machines that turn events into effects. A
+//! [`node::Node`] drives them through the traits in [`io`], the same way in production (`io-real`)
+//! and in simulation (`io-sim`).
 //!
-//! The one law of this crate: **the same events in the same order give the same effects, on every machine, in
-//! every build profile.** No clock, no socket, no thread, no randomness that was not handed in as a seed, no
-//! iteration over a hash table, no float in a decision, no `usize` on the wire or on disk.
+//! Invariant: the same events in the same order produce the same effects, on every machine and in
+//! every build profile. This crate has no clock, socket, thread or unseeded randomness. It never
+//! iterates over a hash table, bases a decision on a float, or puts a `usize` on the wire or on
+//! disk.
 #![no_std]
 #![forbid(unsafe_code)]
 

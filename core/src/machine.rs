@@ -1,4 +1,5 @@
-//! What a replica replicates. Chat knows nothing of replication and is handed to it as its [`Machine`].
+//! The interface of the replicated state machine. Chat implements [`Machine`] and knows nothing
+//! about replication.
 
 use alloc::vec::Vec;
 
@@ -7,7 +8,7 @@ use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks;
 use crate::wire::codec::{Malformed, Put};
 
-/// Where in the order a command stands.
+/// The position of a request's commands in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct At {
     pub op: u64,
@@ -17,17 +18,19 @@ pub struct At {
     pub time: u64,
 }
 
-/// A deterministic state machine. `apply` is total: no input can stop it (H49).
+/// A deterministic state machine. `apply` is total: no input can make it fail or panic (H49).
 ///
-/// All output goes into buffers that the caller reuses, so that a warm machine does not allocate.
+/// All output goes into buffers that the caller reuses, so the steady state does not allocate.
 pub trait Machine {
-    /// By whose rules what follows is executed: the release of the entry, told before each. It is part of the state.
+    /// Sets the release whose rules apply. It is called before each entry, and the release is part
+    /// of the state.
     fn set_release(&mut self, release: u32);
 
-    /// Applies the commands of one request of session `session`. Appends one [`crate::wire::chat::Outcome`] for
-    /// each to `reply`, and what subscribers should see to `feed`. Returns how many commands there were.
-    /// A malformed rest is skipped with no effect: the edge and the primary checked it before. Without commands time passes,
-    /// and that is all.
+    /// Applies the commands of one request from `session`, and returns their number. Appends one
+    /// [`crate::wire::chat::Outcome`] per command to `reply`, and events for subscribers to `feed`.
+    ///
+    /// A malformed remainder is skipped without effect; the edge and the primary have already
+    /// checked the request. An empty request only advances time.
     fn apply(
         &mut self,
         at: At,
@@ -37,15 +40,19 @@ pub trait Machine {
         feed: &mut Vec<u8>,
     ) -> u32;
 
-    /// Whether ops that bring nothing lead to room, in a full grid, as time goes on to this: a hint.
+    /// For a full grid, whether empty ops that advance the clock to `time` would free space. This
+    /// is only a hint.
     fn makes_room(&self, time: u64) -> bool;
 
-    /// A session ended (lease ran out, or evicted): drop what it held. Returns how many indexes it used.
+    /// Drops the state of a session that expired or was evicted. Returns the number of command
+    /// indexes used.
     fn session_closed(&mut self, at: At, session: u64, feed: &mut Vec<u8>) -> u32;
 
-    /// Answers a read from what is committed. Trouble with the query is an answer with an error. What is not in memory
-    /// comes from `blocks`; when one is missing, what was put into the answer is to be thrown away, and the same query
-    /// asked again once the block is there.
+    /// Answers a query from the committed state. An invalid query gets an answer with an error
+    /// code.
+    ///
+    /// Data that is not in memory comes from `blocks`. On [`Unanswered::Needs`], discard the
+    /// partial answer and repeat the query once that block is available.
     fn query(
         &self,
         query: &[u8],
@@ -53,20 +60,22 @@ pub trait Machine {
         answer: &mut dyn PutAnswer,
     ) -> Result<(), Unanswered>;
 
-    /// The state as it is checkpointed: **all of it is in there**, so that a forest which was opened from a checkpoint
-    /// makes the machine what it was.
+    /// The forest, which holds the entire state: one opened from a checkpoint is enough to restore
+    /// the machine.
     fn forest(&self) -> &Forest;
 
     fn forest_mut(&mut self) -> &mut Forest;
 
-    /// Replaces the state by what a checkpoint holds. On error the state is unspecified and the caller discards it.
+    /// Replaces the state with a checkpoint's. On error the state is unspecified, and the caller
+    /// must discard it.
     fn restore(&mut self, forest: Forest) -> Result<(), Malformed>;
 
-    /// The tables as bytes, for comparisons: equal states give equal bytes, on every replica, whatever the way by which
-    /// they got there. (Chain values in them cover history.)
+    /// Encodes the tables for comparison. Equal states give equal bytes on every replica, however
+    /// they were reached. The chain values in the tables cover history.
     fn encode(&self, out: &mut Vec<u8>);
 
-    /// Whether commands are well-formed: a primary refuses what is not before it enters the log.
+    /// Whether commands are well-formed. The primary refuses malformed ones before they enter the
+    /// log.
     fn check(&self, commands: &[u8]) -> bool;
 }
 
@@ -75,7 +84,7 @@ pub trait Machine {
 pub enum Unanswered {
     /// This block is needed.
     Needs(BlockRef),
-    /// A block is what its name says and not what the index says: our own bug, on some replica.
+    /// A block matches its digest but contradicts the index. This indicates a bug on some replica.
     Malformed,
 }
 
@@ -85,11 +94,11 @@ impl From<Malformed> for Unanswered {
     }
 }
 
-/// Where an answer is written: bounded, so that a page ends where the frame ends.
+/// A bounded sink for an answer, so that a page ends when its frame is full.
 pub trait PutAnswer {
     fn remaining(&self) -> usize;
     fn put(&mut self, bytes: &[u8]) -> Result<(), crate::pool::Full>;
-    /// Overwrites bytes that were put before, from `at` on (to fill in a count).
+    /// Overwrites earlier bytes starting at `at`, for example to fill in a count.
     fn patch(&mut self, at: usize, bytes: &[u8]);
     fn len(&self) -> usize;
     fn is_empty(&self) -> bool {

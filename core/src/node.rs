@@ -1,9 +1,8 @@
-//! The driver: one process's state machines and the turn that moves them, the same in production and in
-//! simulation.
+//! The driver of one process's state machines, shared by production and simulation.
 //!
-//! The one law: **events first, then effects, in order, and then what nobody waits for.** A turn feeds every event to the
-//! state machine that it is for, tells each that the turn ended, carries the effects to the traits, and starts the
-//! flushes. Only when all of that has left do replicas go on with their checkpoints.
+//! Invariant: a turn handles events first, then effects in order, then background work. It delivers
+//! each event to its state machine, signals the end of the turn, performs the effects and starts
+//! the flushes. Only then do replicas continue their checkpoints.
 
 use alloc::vec::Vec;
 
@@ -14,7 +13,7 @@ use crate::io::{EdgeEffect, EdgeEffects, EdgeEvent, Effect, Effects, Event, File
 use crate::types::{Address, EdgeId, Instant, Now, ReplicaId};
 use crate::vsr::replica::Replica;
 
-/// What a turn is about.
+/// An event addressed to one of the node's state machines.
 #[derive(Debug)]
 pub enum NodeEvent<'a> {
     /// For the replica on this file.
@@ -23,13 +22,13 @@ pub enum NodeEvent<'a> {
     Edge(EdgeEvent<'a>),
 }
 
-/// The state machines of one loop: replicas of several shards, an edge, or both.
+/// The state machines of one event loop: replicas of one or more shards, an edge, or both.
 #[derive(Debug, Default)]
 pub struct Node {
     replicas: Vec<Seat>,
     edge: Option<Edge>,
     edge_counter: u64,
-    /// The config number of the edge's members that the world was told of.
+    /// The edge's config number that was last reported to the IO layer.
     edge_members: u32,
     effects: Effects,
     edge_effects: EdgeEffects,
@@ -39,10 +38,10 @@ pub struct Node {
 struct Seat {
     file: FileId,
     replica: Replica<Chat>,
-    /// The number of the last frame. They begin with the time, in microseconds: an older disk under an old id comes to
-    /// incarnations that there were, and still to none of the numbers that were heard of them (H60).
+    /// The counter of the last frame sent. It starts at the wall-clock time in microseconds, so a
+    /// rolled-back disk that repeats an incarnation still does not repeat a counter (H60).
     counter: u64,
-    /// The config number that the world was told of.
+    /// The config number that was last reported to the IO layer.
     members: u32,
     stopped: bool,
 }
@@ -53,7 +52,7 @@ impl Node {
         Self::default()
     }
 
-    /// Adds a replica; `effects` are what its opening asked for, carried out at the next turn.
+    /// Adds a replica and performs the `effects` that opening it produced.
     pub fn add_replica(&mut self, file: FileId, replica: Replica<Chat>, effects: Effects, io: &mut impl Io) {
         let counter = io.now().wall.0 / 1_000;
         self.replicas.push(Seat { file, replica, counter, members: 0, stopped: false });
@@ -86,7 +85,7 @@ impl Node {
         self.replicas.iter().find(|seat| seat.file == file).map(|seat| &seat.replica)
     }
 
-    /// One turn. Deadlines that have passed are taken care of too: the caller need not send `Elapsed`.
+    /// Runs one turn. It also handles expired deadlines, so the caller need not send `Elapsed`.
     pub fn turn<'a>(&mut self, io: &mut impl Io, events: impl Iterator<Item = NodeEvent<'a>>) {
         let now = io.now();
         for event in events {
@@ -115,7 +114,7 @@ impl Node {
         }
     }
 
-    /// When the node wants to be woken next.
+    /// The time at which the node next needs a turn.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         let replicas = self.replicas.iter().filter(|seat| !seat.stopped);
@@ -124,7 +123,8 @@ impl Node {
         replicas.chain(edge).min()
     }
 
-    /// Gives the lead of a shard to another of its replicas. Errors say why that can't be now.
+    /// Starts a leader transfer from the replica on `file` to `target`, or to a backup of its
+    /// choice. The error is the reason why a transfer cannot start now.
     pub fn hand_over(
         &mut self,
         file: FileId,
@@ -138,22 +138,22 @@ impl Node {
         result
     }
 
-    /// Whether the lead of some shard is being given away.
+    /// Whether any replica has a leader transfer in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         self.replicas.iter().any(|seat| !seat.stopped && seat.replica.is_handing_over())
     }
 
-    /// The process is about to stop: what it leads, others lead first. Turns go on while [`Node::is_handing_over`],
-    /// then comes [`Node::shutdown`].
+    /// Starts a leader transfer for every shard that this process leads, before a shutdown. Keep
+    /// running turns while [`Node::is_handing_over`], then call [`Node::shutdown`].
     pub fn give_up_lead(&mut self, io: &mut impl Io) {
         for at in 0..self.replicas.len() {
-            // Where nobody can take over now, the others find out by themselves.
+            // If no transfer is possible, the backups will detect the failure and change views.
             let _ = self.hand_over(self.replicas[at].file, None, io);
         }
     }
 
-    /// The process stops: the edge says good-bye to its clients.
+    /// Closes the edge's client connections before the process exits.
     pub fn shutdown(&mut self, io: &mut impl Io) {
         if let Some(edge) = &mut self.edge {
             edge.shutdown(io.now(), &mut self.edge_effects);
@@ -178,7 +178,7 @@ impl Node {
         self.carry_out(at, io);
     }
 
-    /// Flushes anew only if there was something to do.
+    /// Runs a replica's background work, and flushes again only if it produced effects.
     fn work(&mut self, at: usize, io: &mut impl Io) {
         let seat = &mut self.replicas[at];
         if seat.stopped {

@@ -1,10 +1,12 @@
-//! Reading a stopped replica's data file: what `inspect` shows.
+//! Read-only access to a stopped replica's data file, as used by `inspect`.
 //!
-//! The one law: **the file is read by the code that production opens it with, and not a byte of it is changed**:
-//! a replica is opened, its reads are answered from the file, its writes are dropped, and then it executes its
-//! log to the head, whether or not the end of it is known to be committed. Blocks of the grid are read when somebody
-//! asks for them, and each is checked by its digest. The checkpoint that comes by on the way is not made, but what follows from
-//! it for the ops behind (whether the grid is full, how many erasures there may be) is decided as it was.
+//! Invariant: the file is read by the production startup code and is never modified.
+//!
+//! A replica is opened with its reads served from the file and its writes dropped. It then executes
+//! its log up to the head, whether or not the end is known to be committed. Grid blocks are read on
+//! demand and verified by digest. A checkpoint that falls due is not written, but its consequences
+//! for later ops (whether the grid is full, how many erasures are allowed) are computed as on a
+//! live replica.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -28,7 +30,7 @@ use crate::types::Now;
 use crate::vsr::replica::{Replica, ReplicaInfo, StartOptions, Status, pool_classes};
 use crate::wire::entry::{Digest, EntryHeader};
 
-/// Fills a buffer from an offset of the file; false when it can't.
+/// Fills a buffer from a file offset. Returns false if the read fails.
 pub type ReadAt<'a> = dyn FnMut(u64, &mut [u8]) -> bool + 'a;
 
 /// Why a file could not be read to the end of its log.
@@ -43,7 +45,7 @@ impl fmt::Display for ReadError {
         match self {
             Self::Open(error) => error.fmt(f),
             Self::Fatal(Fatal::CheckpointLost) => {
-                write!(f, "the checkpoint that the superblock names is damaged")
+                write!(f, "the checkpoint is damaged")
             }
             Self::Fatal(Fatal::Release(wrong)) => wrong.fmt(f),
             Self::Fatal(other) => write!(f, "the replica could not start: {other:?}"),
@@ -53,42 +55,43 @@ impl fmt::Display for ReadError {
 
 impl core::error::Error for ReadError {}
 
-/// An op above the checkpoint whose entry a file does not yield: its replica has it from its peers, once it runs.
+/// An op above the checkpoint whose entry is not available in the file. A running replica repairs
+/// it from its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Missing {
     pub op: u64,
-    /// The disk had an entry there, and has damaged or lost it. Else nothing is wrong with the disk: the entry came only in
-    /// part before the process or the power ended, and was never acknowledged; or it is whole, and that it belongs there would
-    /// follow from one above it that is damaged.
+    /// Whether the disk corrupted or lost the entry. If false, the disk is healthy: either the
+    /// write was torn by a crash and never acknowledged, or the entry is intact but cannot be
+    /// linked to the log because a later one is damaged.
     pub is_damaged: bool,
 }
 
-/// A replica as its file has it.
+/// A replica's state, loaded from its data file.
 #[derive(Debug)]
 pub struct Stopped {
     pub superblock: Superblock,
     replica: Replica<Chat>,
-    /// Highest op of which the file says that it is committed.
+    /// The highest op that the file records as committed.
     pub known_commit: u64,
     /// Highest op that the file alone proves to be committed.
     pub proven: u64,
-    /// The head is uncertain: a damaged slot may have held a later entry.
+    /// Whether a damaged slot may have held an entry beyond the head.
     pub head_uncertain: bool,
 }
 
 impl Stopped {
-    /// Opens the file and executes its log as far as its entries are here.
+    /// Opens an unencrypted file and executes its log up to the first missing entry.
     pub fn read(read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
         Self::read_sealed(None, read)
     }
 
-    /// The same of a file that may be sealed.
+    /// Like [`Self::read`], for a file that may be encrypted.
     pub fn read_sealed(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
         Self::read_to(None, sealing, read)
     }
 
-    /// Reads the file again if need be, and executes only what it [proves](Self::proven): what is behind that may never have
-    /// been acknowledged, and be replaced by something else.
+    /// Returns the state at op [`Self::proven`], reading the file again if more was executed. Later
+    /// entries may never have been acknowledged and may yet be replaced.
     pub fn until_proven(self, sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
         if self.executed() <= self.proven {
             return Ok(self);
@@ -99,7 +102,7 @@ impl Stopped {
     fn read_to(proven: Option<u64>, sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Self, ReadError> {
         let (mut zone, superblock) = open(read)?;
         if superblock.birth != Birth::Born || superblock.has_vote_of_another_disk() {
-            // Who only reads waits for nobody, and needs no vote.
+            // An offline reader needs neither bootstrap nor a vote.
             zone = Superblock { birth: Birth::Born, disk: None, ..superblock.clone() }.zone();
         }
         let pool = Pool::lazy(&pool_classes(&superblock.config, 0));
@@ -108,22 +111,24 @@ impl Stopped {
         let start = StartOptions { sealing, ..StartOptions::with_seed([0; 32]) };
         let opened = Replica::open(&zone, machine, pool, start, Now::default(), &mut effects);
         let mut replica = opened.map_err(ReadError::Open)?;
-        // Before anything is executed: what a superblock knows to be committed is, as soon as the log is read. (A restored
-        // file knows all of it; a checkpoint made here would have blocks that nobody wrote.)
+        // Suspend first, because ops that the superblock records as committed execute as soon as
+        // the log is read. In a restored file that is the whole log, and a checkpoint here would
+        // reference blocks that were never written.
         replica.suspend_checkpoints();
         run(&mut replica, read, effects)?;
         let known_commit = replica.observe().commit_max;
         let head_uncertain = replica.observe().status == Status::RecoveringHead;
         let effects = replica.execute_to(proven.unwrap_or(u64::MAX));
         run(&mut replica, read, effects)?;
-        // No primary makes an entry before all but a pipeline of those below it are committed.
+        // A primary creates an entry only when at most a pipeline of ops is uncommitted.
         let pipeline = u64::from(superblock.config.pipeline);
         let behind = || replica.observe().commit.saturating_sub(pipeline);
         let proven = proven.unwrap_or_else(behind).max(known_commit);
         Ok(Self { superblock, replica, known_commit, proven, head_uncertain })
     }
 
-    /// The chat state at [`Self::executed`]; nothing when the [state is lost](Self::is_state_lost).
+    /// The chat state at [`Self::executed`]. It is empty if the [state is
+    /// lost](Self::is_state_lost).
     #[must_use]
     pub fn chat(&self) -> &Chat {
         self.replica.machine()
@@ -134,18 +139,18 @@ impl Stopped {
         self.replica.observe()
     }
 
-    /// The last op that is part of [`Self::chat`]: the head, unless an entry below it is missing here.
+    /// The last op applied to [`Self::chat`]: the head, unless an earlier entry is missing.
     #[must_use]
     pub fn executed(&self) -> u64 {
         self.replica.observe().commit
     }
 
-    /// The entries of the log above the checkpoint, ascending: headers, digests, and whether each is whole here.
+    /// The log entries above the checkpoint in ascending order, as (header, digest, is intact).
     pub fn log(&self) -> impl Iterator<Item = (EntryHeader, Digest, bool)> + '_ {
         self.replica.log_above(self.superblock.checkpoint.op())
     }
 
-    /// An entry of [`Self::log`], read from the file now.
+    /// Reads an entry of [`Self::log`] from the file. `None` if its slot does not hold it intact.
     #[must_use]
     pub fn entry(
         &self,
@@ -160,15 +165,16 @@ impl Stopped {
         }
     }
 
-    /// Entries above the checkpoint that are not whole here, ascending. Where a damaged one makes the head uncertain it is the
-    /// last of them.
+    /// The entries above the checkpoint that are not intact, in ascending order. A damaged slot
+    /// that makes the head uncertain comes last.
     #[must_use]
     pub fn missing(&self, sealing: Option<&dyn Sealing>, read: &mut ReadAt<'_>) -> Vec<Missing> {
         let last = self.view().op + u64::from(self.head_uncertain);
         let lacking = self.replica.lacking(self.superblock.checkpoint.op() + 1..=last);
         let mut entry = Vec::new();
         let missing = lacking.map(|(op, expected, was_here)| {
-            // What a witness saw counts as lost if nothing says that it is what lies there.
+            // An entry that was once durable counts as damaged, unless its header is unknown and
+            // the slot holds an intact entry of that op.
             let mut lies_here = || {
                 let found = self.look(op, sealing, read, &mut entry);
                 matches!(found, Some(SlotFound::Entry { header, .. }) if header.op.get() == op)
@@ -179,7 +185,7 @@ impl Stopped {
         missing.collect()
     }
 
-    /// What the slot of an op holds, read from the file now.
+    /// Reads and classifies the slot of an op.
     fn look(
         &self,
         op: u64,
@@ -196,13 +202,14 @@ impl Stopped {
         read(offset, &mut bytes).then(|| slot::examine(place, layout, offset, &bytes, entry))
     }
 
-    /// Whether the checkpoint that the superblock names is not whole here: its state has to come from peers.
+    /// Whether the checkpoint is incomplete in this file, so that the state must come from peers.
     #[must_use]
     pub fn is_state_lost(&self) -> bool {
         self.view().state_lost
     }
 
-    /// All blocks that the checkpoint names, each once; none when the [state is lost](Self::is_state_lost).
+    /// Every block that the checkpoint references, once each. Empty if the [state is
+    /// lost](Self::is_state_lost).
     pub fn references(&self) -> impl Iterator<Item = &BlockRef> {
         self.chat().forest().references()
     }
@@ -213,7 +220,7 @@ impl Stopped {
     }
 }
 
-/// The superblock zone of a file, and what it says.
+/// Reads the superblock zone and decodes it.
 fn open(read: &mut ReadAt<'_>) -> Result<(Vec<u8>, Superblock), ReadError> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     if !read(0, &mut zone) {
@@ -227,7 +234,7 @@ fn open(read: &mut ReadAt<'_>) -> Result<(Vec<u8>, Superblock), ReadError> {
     Ok((zone, superblock))
 }
 
-/// Answers reads from the file and drops writes, until the replica wants nothing more.
+/// Serves reads from the file and drops writes, until the replica has no more effects.
 fn run(replica: &mut Replica<Chat>, read: &mut ReadAt<'_>, mut effects: Effects) -> Result<(), ReadError> {
     let now = Now::default();
     while !effects.is_empty() {
@@ -241,7 +248,7 @@ fn run(replica: &mut Replica<Chat>, read: &mut ReadAt<'_>, mut effects: Effects)
                 Effect::Disk(
                     DiskOp::Write { token, .. } | DiskOp::Sync { token } | DiskOp::Discard { token, .. },
                 ) => (token, Ok(None)),
-                // A file that was left behind is read like any other, and of a damaged one what is whole.
+                // Still read the file of a removed replica, and the intact part of a damaged log.
                 Effect::Stop(Fatal::Removed | Fatal::LogLost) => continue,
                 Effect::Stop(why) => return Err(ReadError::Fatal(why)),
                 Effect::Send { .. } => continue,
@@ -255,7 +262,7 @@ fn run(replica: &mut Replica<Chat>, read: &mut ReadAt<'_>, mut effects: Effects)
     Ok(())
 }
 
-/// Blocks of a file, as [`Chat::messages`] asks for them.
+/// A block source that reads from a data file, for [`Chat::messages`].
 pub struct FileBlocks<'a> {
     read: &'a mut ReadAt<'a>,
     place: Place<'a>,
@@ -265,7 +272,7 @@ pub struct FileBlocks<'a> {
     payload: Vec<u8>,
 }
 
-/// Blocks that are kept: a room's messages lie in a few runs at a time.
+/// Cache size in blocks. A scan of one room uses only a few runs at a time.
 const KEPT: usize = 16;
 
 impl fmt::Debug for FileBlocks<'_> {
@@ -291,16 +298,16 @@ impl<'a> FileBlocks<'a> {
         }
     }
 
-    /// The same of a file that is sealed.
+    /// Sets the key for an encrypted file.
     #[must_use]
     pub fn under(mut self, sealing: Option<&'a dyn Sealing>) -> Self {
         self.place = self.place.under(sealing);
         self
     }
 
-    /// The payload of a block, read from the file now.
+    /// Reads and verifies a block, bypassing the cache.
     pub fn read(&mut self, reference: &BlockRef) -> Result<&[u8], Fault> {
-        // A file that was cut short has no such block.
+        // The read fails if the file is truncated before this block.
         if !self.grid.holds(reference.address)
             || !(self.read)(self.grid.offset_of(reference.address), &mut self.image)
         {
@@ -321,12 +328,13 @@ impl Blocks for FileBlocks<'_> {
     }
 }
 
-/// What became of the blocks of the checkpoint that a superblock names.
+/// The result of verifying a checkpoint's blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     pub whole: u64,
     pub damaged: Vec<BlockRef>,
-    /// All blocks were looked at: those by which others are known are whole, and what they say fits together.
+    /// Whether every block was checked. This requires the blocks that reference others to be intact
+    /// and consistent.
     pub is_complete: bool,
 }
 
@@ -342,12 +350,13 @@ impl Verified {
     }
 }
 
-/// Reads every block of the checkpoint, as far as they are known.
+/// Verifies every reachable block of an unencrypted file's checkpoint. Fails if the superblock
+/// cannot be opened.
 pub fn verify(read: &mut ReadAt<'_>) -> Result<Verified, ReadError> {
     verify_sealed(None, read)
 }
 
-/// The same of a file that may be sealed.
+/// Like [`verify`], for a file that may be encrypted. Also fails if the key does not match.
 pub fn verify_sealed(sealing: Option<&dyn Sealing>, read: &mut ReadAt<'_>) -> Result<Verified, ReadError> {
     let (_, superblock) = open(read)?;
     let fits = sealing::must_fit(superblock.envelope.as_ref(), sealing);
@@ -364,7 +373,8 @@ pub fn verify_sealed(sealing: Option<&dyn Sealing>, read: &mut ReadAt<'_>) -> Re
     let mut opening = Opening::new(chat::forest_shape(limits, layout), checkpoint);
     while let Some(reference) = opening.wanted().first().copied() {
         if !verified.look(&mut blocks, &reference) {
-            // What it names is not known; those beside it are.
+            // The blocks that this one references are unknown, but its siblings can still be
+            // checked.
             for reference in &opening.wanted()[1..] {
                 verified.look(&mut blocks, reference);
             }

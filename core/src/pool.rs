@@ -1,9 +1,11 @@
-//! Pooled buffers: [`Draft`] (unique, writable) is sealed into [`SharedBuffer`] (shared, immutable); the last reader
-//! returns it to its pool in O(1), from whichever thread that reader lives on.
+//! Pooled buffers. A [`Draft`] is unique and writable, and freezes into a [`SharedBuffer`], which
+//! is shared and immutable. The last reader returns the buffer to its pool in O(1), from any
+//! thread.
 //!
-//! The one law: **nothing allocates after the pool was made, and an empty pool is an answer (`None`), never
-//! growth.** After quiescence every class is full again: a leak check for free. Only a pool of [`Pool::lazy`] makes its
-//! buffers as they are needed, still never more of them.
+//! Invariant: a pool never grows. When a size class is exhausted, it returns `None`. A pool from
+//! [`Pool::new`] never allocates after construction, and one from [`Pool::lazy`] allocates on first
+//! use, up to the same limit. Every class is full again when the system is idle, which gives a leak
+//! check.
 
 use alloc::sync::{Arc, Weak};
 use alloc::vec;
@@ -18,10 +20,10 @@ use crossbeam_queue::ArrayQueue;
 #[doc(hidden)]
 pub use self::SharedBuffer as Message;
 
-/// Buffers of a class that are used again first.
+/// The number of recently returned buffers per class that are reused first.
 const WARM: usize = 4;
 
-/// Buffers of at least this size begin at an address that is a multiple of it, as direct IO demands.
+/// Buffers of at least this many bytes are aligned to it, as direct IO requires.
 pub const ALIGNMENT: usize = 4096;
 
 /// One size class: `count` buffers of `size` bytes.
@@ -39,28 +41,29 @@ pub struct Pool {
 
 struct Shelf {
     class: Class,
-    /// Those that came home last, as many as there is room for: a cache may still hold them. Used before the others,
-    /// which would otherwise each have their turn, and each come from memory.
+    /// A few recently returned buffers, likely still in the CPU cache. They are reused first,
+    /// because cycling through `free` would miss the cache every time.
     warm: ArrayQueue<Arc<Buffer>>,
     free: ArrayQueue<Arc<Buffer>>,
-    /// Those that were never used, after all others: as long as nobody has written to them, they take no memory.
+    /// Buffers never used. They are taken last, because untouched pages use no physical memory.
     fresh: ArrayQueue<Arc<Buffer>>,
-    /// Buffers of the class that a lazy pool has not made yet.
+    /// The number of buffers that a lazy pool has not allocated yet.
     unmade: AtomicUsize,
 }
 
 struct Buffer {
-    /// Weak, so that a pool which is dropped while messages live does not live for ever.
+    /// Weak, so that outstanding buffers do not keep a dropped pool alive.
     home: Weak<Shelf>,
-    /// Messages that share this buffer. Kept apart from the `Arc`'s own count because exactly one reader must
-    /// see itself as the last, and must then still hold the allocation to give it back.
+    /// The number of `SharedBuffer`s that share this buffer. It is separate from the `Arc` count
+    /// because exactly one reader must see itself as the last while it still holds the allocation
+    /// to return.
     readers: AtomicU32,
     start: usize,
     bytes: Vec<u8>,
 }
 
 impl Pool {
-    /// Makes all buffers now. Classes are tried in ascending order of size.
+    /// Creates a pool and allocates all its buffers.
     #[must_use]
     pub fn new(classes: &[Class]) -> Self {
         let mut classes = classes.to_vec();
@@ -68,8 +71,8 @@ impl Pool {
         Self { shelves: classes.into_iter().map(Shelf::stocked).collect() }
     }
 
-    /// The same, but each buffer is made when it is first needed: for processes, which are to serve soon after they start, and
-    /// for simulated ones, of which there are many. Both use few of theirs.
+    /// Creates a pool that allocates each buffer on first use. This speeds up startup and keeps
+    /// simulated processes small, since most buffers are never used.
     #[must_use]
     pub fn lazy(classes: &[Class]) -> Self {
         let mut classes = classes.to_vec();
@@ -77,13 +80,14 @@ impl Pool {
         Self { shelves: classes.into_iter().map(|class| Arc::new(Shelf::empty(class, 0))).collect() }
     }
 
-    /// A writable buffer that holds at least `size` bytes, from the smallest class that fits; `None` when that
-    /// class is used up. Never borrows from a larger class: small frames must not eat the room of batches.
+    /// Takes a writable buffer from the smallest class that holds `size` bytes. Returns `None` if
+    /// that class is exhausted or none is large enough. It never falls back to a larger class, so
+    /// small frames cannot starve batches.
     #[must_use]
     pub fn draft(&self, size: usize) -> Option<Draft> {
         let shelf = self.shelves.iter().find(|shelf| shelf.class.size >= size)?;
-        // The last reader pushes a buffer back a moment before other readers have let go of their `Arc`; such a
-        // buffer is put back and another one tried.
+        // The last reader may return a buffer just before other readers drop their `Arc`. Put such
+        // a buffer back and try another.
         for _ in 0..shelf.class.count.min(64) {
             let mut buffer = shelf.take()?;
             if Arc::get_mut(&mut buffer).is_some() {
@@ -94,34 +98,34 @@ impl Pool {
         None
     }
 
-    /// The same, but only as long as a quarter of the class stays free afterwards: for what can wait or be said in another
-    /// way, so that what can't still finds a buffer.
+    /// Like [`Self::draft`], but leaves a quarter of the class free. Use it for work that can wait
+    /// or has an alternative, so that essential work still gets a buffer.
     #[must_use]
     pub fn draft_of_plenty(&self, size: usize) -> Option<Draft> {
         let shelf = self.shelves.iter().find(|shelf| shelf.class.size >= size)?;
         if shelf.level() <= shelf.class.count / 4 { None } else { self.draft(size) }
     }
 
-    /// Whether half of the buffers that could hold `size` bytes would stay free beside so many. More than a quarter of the
-    /// class is never asked for: who needs more takes them one by one.
+    /// Whether half of the class for `size` would stay free after taking `buffers` more. `buffers`
+    /// is capped at a quarter of the class; a caller that needs more takes them one at a time.
     #[must_use]
     pub fn has_plenty(&self, size: usize, buffers: usize) -> bool {
         let shelf = self.shelves.iter().find(|shelf| shelf.class.size >= size);
         shelf.is_some_and(|shelf| shelf.level() >= shelf.class.count / 2 + buffers.min(shelf.class.count / 4))
     }
 
-    /// Free buffers and all buffers of each class.
+    /// Each class with its number of free buffers.
     pub fn levels(&self) -> impl Iterator<Item = (Class, usize)> + '_ {
         self.shelves.iter().map(|shelf| (shelf.class, shelf.level()))
     }
 
-    /// How many buffers that could hold `size` bytes (of the class that would serve it) are free.
+    /// The number of free buffers in the class that serves `size` bytes.
     #[must_use]
     pub fn free(&self, size: usize) -> usize {
         self.shelves.iter().find(|shelf| shelf.class.size >= size).map_or(0, |shelf| shelf.level())
     }
 
-    /// Whether every buffer is home.
+    /// Whether every buffer has been returned.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.shelves.iter().all(|shelf| shelf.level() == shelf.class.count)
@@ -148,9 +152,9 @@ impl Shelf {
     fn stocked(class: Class) -> Arc<Self> {
         let shelf = Arc::new(Self::empty(class, class.count));
         while let Some(buffer) = shelf.make() {
-            // Not inside the assertion: a build without them has to do it too.
+            // Keep the side effect outside the assertion.
             let held = shelf.fresh.push(buffer).is_ok();
-            assert!(held, "a shelf holds its own stock");
+            assert!(held, "the queue holds all buffers of its class");
         }
         shelf
     }
@@ -160,7 +164,7 @@ impl Shelf {
         used.or_else(|| self.fresh.pop()).or_else(|| self.make())
     }
 
-    /// One of the buffers that were not made yet.
+    /// Allocates a buffer, unless the class has reached its limit.
     fn make(self: &Arc<Self>) -> Option<Arc<Buffer>> {
         let one_less = |unmade: usize| unmade.checked_sub(1);
         self.unmade.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
@@ -172,7 +176,7 @@ impl Shelf {
         Some(Arc::new(Buffer { home, readers: AtomicU32::new(0), start, bytes }))
     }
 
-    /// Buffers that nobody holds.
+    /// The number of available buffers, including unallocated ones.
     fn level(&self) -> usize {
         self.warm.len() + self.free.len() + self.fresh.len() + self.unmade.load(Ordering::Relaxed)
     }
@@ -182,17 +186,17 @@ impl Buffer {
     fn give_back(self: Arc<Self>) {
         if let Some(home) = self.home.upgrade() {
             let home_at_last = home.warm.push(self).or_else(|buffer| home.free.push(buffer));
-            assert!(home_at_last.is_ok(), "a buffer came home twice");
+            assert!(home_at_last.is_ok(), "a buffer was returned twice");
         }
     }
 }
 
-/// No room for what should be written.
+/// The data does not fit in the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Full;
 
-/// A buffer with one owner. Its content is what was written since it was taken; the rest of the buffer holds
-/// old bytes that nobody reads.
+/// A writable buffer with one owner. Its contents are the bytes written since it was taken; the
+/// rest of the allocation holds stale data.
 pub struct Draft {
     buffer: Option<Arc<Buffer>>,
     len: usize,
@@ -215,7 +219,8 @@ impl Draft {
         self.capacity
     }
 
-    /// The same with room for no more than `most` bytes, however large its buffer: for what is filled until it is full.
+    /// Limits the capacity to `most` bytes, or to the current length if that is more. For writers
+    /// that fill a draft until it is full.
     #[must_use]
     pub fn limited(mut self, most: usize) -> Self {
         self.capacity = most.clamp(self.len, self.capacity);
@@ -237,7 +242,7 @@ impl Draft {
         self.capacity() - self.len
     }
 
-    /// Appends, or leaves the draft untouched when there is no room.
+    /// Appends `bytes`. If they do not fit, fails and leaves the draft unchanged.
     pub fn extend(&mut self, bytes: &[u8]) -> Result<(), Full> {
         if bytes.len() > self.remaining() {
             return Err(Full);
@@ -248,10 +253,10 @@ impl Draft {
         Ok(())
     }
 
-    /// Makes the content `len` bytes long: shorter keeps the beginning, longer appends zeroes.
+    /// Sets the length to `len`, truncating or appending zeros.
     ///
     /// # Panics
-    /// When `len` exceeds the capacity: our own bug.
+    /// If `len` exceeds the capacity.
     pub fn resize(&mut self, len: usize) {
         assert!(len <= self.capacity(), "a draft of {} bytes can't hold {len}", self.capacity());
         let old = self.len;
@@ -261,10 +266,11 @@ impl Draft {
         self.len = len;
     }
 
-    /// Makes the content `len` bytes long without zeroing it: for who overwrites all of it, or drops the draft.
+    /// Sets the length to `len` without zeroing. The caller must overwrite all of it or drop the
+    /// draft.
     ///
     /// # Panics
-    /// When `len` exceeds the capacity: our own bug.
+    /// If `len` exceeds the capacity.
     pub fn resize_to_overwrite(&mut self, len: usize) {
         assert!(len <= self.capacity(), "a draft of {} bytes can't hold {len}", self.capacity());
         self.len = len;
@@ -282,7 +288,7 @@ impl Draft {
         &buffer.bytes[buffer.start..buffer.start + self.len]
     }
 
-    /// From now on shared and immutable.
+    /// Freezes the draft into a shared, immutable buffer.
     #[must_use]
     pub fn seal(mut self) -> SharedBuffer {
         let buffer = self.buffer.take().expect("present until sealed");
@@ -313,10 +319,10 @@ pub struct SharedBuffer {
 }
 
 impl SharedBuffer {
-    /// A part of this message that shares its buffer.
+    /// Returns a subrange that shares this buffer.
     ///
     /// # Panics
-    /// When the range reaches beyond the message: our own bug.
+    /// If the range is out of bounds.
     #[must_use]
     pub fn slice(&self, range: Range<usize>) -> Self {
         assert!(range.start <= range.end && range.end <= self.len());

@@ -1,16 +1,16 @@
-//! Asking memory for what will be needed in a moment, without waiting for it.
+//! CPU cache prefetching.
 //!
-//! The one law: **nothing follows from it but time.** A wrong guess costs a moment, and where a processor has no such
-//! instruction nothing happens at all.
+//! Invariant: prefetching affects only performance. A wrong guess wastes a little time, and on a
+//! processor without the instruction it does nothing.
 
-/// Bytes that memory hands over at a time.
+/// Bytes of a cache line.
 const CACHE_LINE: usize = 64;
 
-/// Has all of it brought into the cache.
+/// Prefetches every cache line of `value`.
 #[inline]
 pub(crate) fn prefetch<T: ?Sized>(value: &T) {
     let first = core::ptr::from_ref(value).cast::<u8>();
-    // It begins anywhere in a line.
+    // The value may start in the middle of a line.
     let before = first.addr() % CACHE_LINE;
     for at in (0..before + size_of_val(value)).step_by(CACHE_LINE) {
         branches::prefetch_read_data::<u8, 0>(first.wrapping_sub(before).wrapping_add(at));

@@ -1,26 +1,32 @@
-//! What was said counts once: a frame that somebody records and says again means nothing.
+//! Replay detection for frames.
 //!
-//! A sender counts its frames, over all receivers, and each of its processes has an incarnation of its own. The one law:
-//! **of each sender one process counts, and of that each counter once** (H60). Of every sender the newest counters are
-//! remembered as bits, because frames overtake each other; what is older than these is dropped like a frame that got lost.
+//! Each process start of a sender has an incarnation, and numbers its frames with one counter
+//! across all receivers.
 //!
-//! | the frame is of | it counts |
+//! Invariant: for each sender, one incarnation is current, and each of its counters is accepted at
+//! most once (H60). Frames can be reordered, so recent counters are kept in a sliding window. Older
+//! frames are dropped as if they were lost.
+//!
+//! | the frame's incarnation | result |
 //! |---|---|
-//! | the process that counts | if its counter was not heard, and is not too old |
-//! | a later one than was ever heard | and from now on that process |
-//! | any | if it answers a question that was asked since the process that counts was last heard; and from now on its process |
+//! | the current one | accepted if its counter is new and within the window |
+//! | higher than any seen | accepted, and the incarnation becomes current |
+//! | any | the same, if it answers a question asked after the last accepted frame |
 //!
-//! The last row is for a disk that begins anew under its old id, and for one that was away while an older state of it ran
-//! in its place: incarnations are no higher then than what was heard, and only who is there can answer. The counters of a
-//! process begin with the time, so what was recorded of an earlier one with the same incarnation is too old for it. What a
-//! receiver that has just started may still be told: `docs/protocol.md`, "What is said again".
+//! The last row handles a disk reformatted under its old id, and a disk that returns after an older
+//! copy of it ran in its place. Their incarnations are no higher than those seen before, but only a
+//! live process can answer a new question. Counters start at the wall-clock time, so frames
+//! recorded from an earlier process with the same incarnation fall outside the window.
+//!
+//! A receiver that has just started has no window yet: see `docs/internals/peer-links.md`.
 
 use alloc::collections::BTreeMap;
 
 use crate::types::{Address, Instant};
 use crate::wire::frame::FrameHeader;
 
-/// Counters of one word of a window, and words: frames may overtake 960 others at the least.
+/// The window has `WORDS` words of `BITS` counters, so it tolerates reordering by at least 960
+/// frames.
 const BITS: u64 = 64;
 const WORDS: usize = 16;
 
@@ -51,10 +57,10 @@ impl Counters {
     }
 }
 
-/// Of one sender.
+/// The replay state of one sender.
 #[derive(Debug)]
 struct Window {
-    /// The process that counts, and the latest that was ever heard.
+    /// The current incarnation. `latest` is the highest ever seen.
     incarnation: u64,
     latest: u64,
     counters: Counters,
@@ -78,7 +84,7 @@ impl Window {
     }
 }
 
-/// See the module.
+/// The replay state of a bounded number of senders.
 #[derive(Debug)]
 pub(crate) struct Windows {
     of: BTreeMap<Address, Window>,
@@ -86,18 +92,18 @@ pub(crate) struct Windows {
 }
 
 impl Windows {
-    /// For so many senders. For none: then everything counts, however often it is said.
+    /// Tracks up to `most` senders. Zero disables replay detection.
     pub(crate) fn new(most: usize) -> Self {
         Self { of: BTreeMap::new(), most }
     }
 
-    /// How many senders are remembered, and how many may be.
+    /// The number of senders tracked, and the limit.
     pub(crate) fn holds(&self) -> (usize, usize) {
         (self.of.len(), self.most)
     }
 
-    /// Whether a frame counts that was heard now. Where there is no room for its sender, another one is forgotten: who was
-    /// silent for longest of those whom `keeps` does not name.
+    /// Records a frame and returns whether to accept it. If a new sender exceeds the limit, the one
+    /// silent for longest is evicted, preferring those for which `keeps` is false.
     pub(crate) fn hear(
         &mut self,
         from: Address,
@@ -114,14 +120,15 @@ impl Windows {
         }
         if self.of.len() == self.most {
             let silent = self.of.iter().min_by_key(|(other, window)| (keeps(**other), window.heard));
-            let silent = silent.map(|(other, _)| *other).expect("there is room for one at least");
+            let silent = silent.map(|(other, _)| *other).expect("the limit is at least one");
             self.of.remove(&silent);
         }
         self.of.entry(from).or_insert_with(|| Window::of(incarnation)).hear(incarnation, counter, now)
     }
 
-    /// A frame that does not count answers what was asked then. Whether its process is the one that is there: it counts from
-    /// now on.
+    /// Reconsiders a rejected frame that answers a question sent at `asked`. If nothing was
+    /// accepted from the sender since then, the frame's incarnation becomes current and this
+    /// returns true.
     pub(crate) fn answers(
         &mut self,
         from: Address,
@@ -147,7 +154,7 @@ mod tests {
     use crate::wire::frame::Command;
 
     const FROM: Address = Address::Edge(EdgeId(1));
-    /// The least that the window is wide.
+    /// The minimum width of the window.
     const WIDTH: u64 = BITS * (WORDS as u64 - 1);
 
     fn header(incarnation: u64, counter: u64) -> FrameHeader {
@@ -161,14 +168,14 @@ mod tests {
     }
 
     proptest! {
-        /// Against a list of all that was heard.
+        /// The model is a list of all counters received.
         #[test]
         fn each_counter_counts_once_and_none_that_is_no_older_than_the_window_is_lost(
             steps in prop::collection::vec((0..3_000_u64, 0..1_200_u64), 1..200)
         ) {
             let (mut windows, mut heard, mut newest) = (Windows::new(1), Vec::new(), 0);
             for (ahead, back) in steps {
-                // Mostly a little further, and now and then far.
+                // Mostly small steps forward, and sometimes a large jump.
                 let ahead = if ahead < 2_900 { ahead % 40 } else { ahead };
                 let counter = (newest + ahead).saturating_sub(back);
                 let first = hear(&mut windows, (1, counter), 1);
@@ -186,17 +193,17 @@ mod tests {
         let mut windows = Windows::new(1);
         assert!(hear(&mut windows, (3, 5), 10));
         assert!(!hear(&mut windows, (2, 900), 20));
-        assert!(hear(&mut windows, (4, 7), 30), "a later one begins anew");
+        assert!(hear(&mut windows, (4, 7), 30), "a later incarnation starts a new window");
         let mut answers = |said: (u64, u64), asked| {
             windows.answers(FROM, &header(said.0, said.1), Instant(asked), Instant(50))
         };
-        assert!(!answers((2, 901), 30), "the later one was there then");
+        assert!(!answers((2, 901), 30), "the later incarnation was alive then");
         assert!(answers((2, 901), 31));
         assert_eq!([901, 902].map(|counter| hear(&mut windows, (2, counter), 60)), [false, true]);
-        // What was recorded of the others does not bring them back.
+        // Replayed frames of other incarnations do not make them current again.
         assert_eq!([(4, 8), (3, 6)].map(|said| hear(&mut windows, said, 70)), [false; 2]);
         assert!(hear(&mut windows, (5, 1_000_000), 70));
-        // A new disk under the old id comes to the same incarnation, and counts from the beginning.
+        // A new disk under the old id reaches the same incarnation, with lower counters.
         assert!(!hear(&mut windows, (5, 1), 80));
         assert!(windows.answers(FROM, &header(5, 2), Instant(71), Instant(80)));
         assert!(hear(&mut windows, (5, 3), 80));
@@ -213,7 +220,7 @@ mod tests {
             assert!(from(id, 1, id));
         }
         assert_eq!([1, 3, 4].map(|id| from(id, 1, 5)), [false; 3]);
-        assert!(from(2, 1, 6), "it was silent for longest of those who may go");
+        assert!(from(2, 1, 6), "the longest silent unprotected sender was evicted");
         assert_eq!(windows.holds(), (3, 3));
     }
 

@@ -1,9 +1,10 @@
-//! A shard as another cluster goes on with it: what `restore` makes of a backup.
+//! Conversion of a backup into a data file of a new cluster, as done by `restore`.
 //!
-//! The one law: **what was said stays as it was, and nothing of the old cluster can be taken for the new one's**: rooms,
-//! chains, ops and sequences go on; the identity is another in the superblock, in every sector, and in every entry of
-//! the log, so that no frame, block or file of the one is accepted by the other. All replicas that are made of one
-//! backup have the same checkpoint and the same log, and hold all of it for committed.
+//! Invariant: the data is preserved, and nothing from the old cluster is valid in the new one.
+//! Rooms, chains, ops and sequences continue. The cluster id changes in the superblock, every
+//! sector and every log entry, so neither cluster accepts the other's frames, blocks or files. All
+//! replicas restored from one backup have the same checkpoint and log, and treat the whole log as
+//! committed.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -22,34 +23,34 @@ use crate::vsr::SUFFIX_MAX;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
 
-/// Why nothing can be made of it.
+/// Why a backup cannot be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// The new cluster is the old one.
+    /// The new cluster id equals the old one.
     SameCluster,
     /// The shard has no such member.
     NoMember,
-    /// It has no vote.
+    /// The member is not a voter.
     NoVoter,
-    /// Its checkpoint was worth nothing when the backup was made.
+    /// The backup was taken during a state transfer, when the checkpoint was unusable.
     Transferring,
-    /// The checkpoint is not one.
+    /// The checkpoint is unreadable or invalid.
     Checkpoint,
-    /// Not the entry that comes next in the log.
+    /// An entry is invalid or is not the next one in the log.
     Entry { expected: u64 },
 }
 
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::SameCluster => write!(f, "expected a new cluster, found the one that the backup is of"),
+            Self::SameCluster => write!(f, "expected a new cluster id, found the backup's own"),
             Self::NoMember => write!(f, "expected the id of a member of the shard"),
             Self::NoVoter => write!(
                 f,
-                "expected the id of a voter, found a standby: make its file with `format --standby` for the new cluster"
+                "expected the id of a voter, found a standby: create its file with `format --standby` for the new cluster"
             ),
-            Self::Transferring => write!(f, "it was made while a checkpoint of a peer was being taken over"),
-            Self::Checkpoint => write!(f, "its checkpoint can't be read"),
+            Self::Transferring => write!(f, "the backup was taken during a state transfer"),
+            Self::Checkpoint => write!(f, "the backup's checkpoint is unreadable"),
             Self::Entry { expected } => write!(f, "expected the entry of op {expected} in the log"),
         }
     }
@@ -57,20 +58,21 @@ impl fmt::Display for Refused {
 
 impl core::error::Error for Refused {}
 
-/// See the module.
+/// A restore in progress. Call [`Self::begin`], then [`Self::entry`] for each log entry, then
+/// [`Self::finish`].
 #[derive(Debug)]
 pub struct Reborn {
     superblock: Superblock,
     sealing: Sealer,
-    /// The newest entry so far, in the old cluster's log.
+    /// The header of the last entry processed, as it was in the old cluster.
     old: EntryHeader,
-    /// The newest headers so far in the new one's, ascending.
+    /// The newest headers of the new log, in ascending order.
     headers: Vec<EntryHeader>,
 }
 
 impl Reborn {
-    /// A replica of the new cluster, with the checkpoint that `old` names. `get` gives that one's blocks; returned are those
-    /// that are to be written in the place of the old ones of the same address.
+    /// Starts restoring `replica` of the new `cluster` from the checkpoint in `old`, whose blocks
+    /// `get` supplies. Also returns the blocks that replace the old ones at the same addresses.
     pub fn begin(
         old: &Superblock,
         cluster: ClusterId,
@@ -83,8 +85,8 @@ impl Reborn {
         if old.members.get(replica).is_none() {
             return Err(Refused::NoMember);
         }
-        // It would be born with its file, and be believed to have had the log all the time: also if it was made anew for one
-        // that had become a voter since (H23).
+        // A standby skips bootstrap, so peers would trust that it always had its log. That is
+        // unsafe if the file replaces a standby that has since become a voter (H23).
         if !old.members.is_voter(replica) {
             return Err(Refused::NoVoter);
         }
@@ -116,14 +118,15 @@ impl Reborn {
         Ok((Self { superblock, sealing: None, old: old.checkpoint.header, headers }, blocks))
     }
 
-    /// The same, in a sealed file.
+    /// Makes the restored file encrypted.
     #[must_use]
     pub fn sealed(mut self, envelope: Envelope, sealing: Sealer) -> Self {
         (self.superblock.envelope, self.sealing) = (Some(envelope), sealing);
         self
     }
 
-    /// The next entry of the old log above the checkpoint; returned is where it lies in the new file, and its sectors.
+    /// Converts the next entry above the checkpoint. Returns its offset in the new file and the
+    /// sectors to write there.
     pub fn entry(&mut self, entry: &[u8]) -> Result<(u64, Vec<u8>), Refused> {
         let newest = self.headers.last().expect("never empty").op.get();
         let refused = Refused::Entry { expected: newest + 1 };
@@ -163,7 +166,7 @@ impl Reborn {
         &self.superblock.config
     }
 
-    /// The superblock, once all entries were taken.
+    /// Returns the new superblock, after all entries have been converted.
     #[must_use]
     pub fn finish(self) -> Superblock {
         let Self { mut superblock, mut headers, .. } = self;
@@ -206,7 +209,7 @@ mod tests {
         old
     }
 
-    /// A log of so many entries behind op 0.
+    /// A log of `count` entries after op 0.
     fn log(old: &Superblock, count: u64) -> Vec<Vec<u8>> {
         let mut before = old.config.root();
         let one = |op: u64| {
@@ -277,7 +280,7 @@ mod tests {
             let mut changed = log[3].clone();
             changed[at] ^= 1;
             let taken = reborn.entry(&changed);
-            // A header's own digest is known from the entry behind it.
+            // A changed header is detected through the next entry's parent digest.
             let next = taken.and_then(|_| reborn.entry(&log[4]));
             assert!(next.is_err(), "byte {at}");
         }

@@ -1,9 +1,10 @@
-//! SHA-256, by one of two libraries, which give the same values.
+//! SHA-256, backed by either `sha2` or `ring`.
 //!
-//! `sha2` is Rust alone: whoever builds this crate by itself needs nothing else. Where the feature `ring` is on, it is
-//! ring's assembly: where a processor has no extensions for SHA, most of what a message costs is its digests, and they
-//! take half the time (`docs/performance.md`). With these extensions both use them, and what is digested in one go is
-//! left to `sha2`: most of it is short, and ring takes as long to begin and to end as to digest a frame's header.
+//! `sha2` is pure Rust, so this crate builds without a C compiler. The `ring` feature uses ring's
+//! assembly, which takes half the time on processors without SHA extensions, where hashing is most
+//! of a message's cost (`docs/performance.md`). With the extensions both libraries use them, and
+//! one-shot hashes go to `sha2`: most inputs are short, and ring's setup and finalization cost as
+//! much as hashing a frame header.
 
 #[cfg(feature = "ring")]
 use ring::digest::Context as State;
@@ -15,7 +16,7 @@ use sha2::Digest as _;
 #[cfg(all(feature = "ring", target_arch = "x86_64"))]
 cpufeatures::new!(extensions, "sha");
 
-/// See the module.
+/// Whether one-shot hashes should use ring.
 fn prefers_ring() -> bool {
     #[cfg(all(feature = "ring", target_arch = "x86_64"))]
     return !extensions::get();
@@ -23,7 +24,7 @@ fn prefers_ring() -> bool {
     return cfg!(feature = "ring");
 }
 
-/// A value in the making.
+/// An incremental SHA-256 hasher.
 #[derive(Clone)]
 pub struct Sha256(State);
 
@@ -37,13 +38,13 @@ impl Sha256 {
         Self(state)
     }
 
-    /// The value of these bytes alone.
+    /// Hashes `bytes`.
     #[must_use]
     pub fn digest(bytes: &[u8]) -> [u8; 32] {
         Self::of_parts([bytes])
     }
 
-    /// The value of these parts, one behind the other.
+    /// Hashes the concatenation of `parts`.
     #[must_use]
     pub fn of_parts<const N: usize>(parts: [&[u8]; N]) -> [u8; 32] {
         if prefers_ring() {
@@ -73,17 +74,17 @@ impl Sha256 {
     }
 }
 
-/// Short pieces whose value is wanted, one behind the other. They are put together first: each piece that a [`Sha256`] is fed
-/// with costs about as much as digesting it.
+/// A hasher for many short pieces. It buffers them, because each update of a [`Sha256`] costs about
+/// as much as hashing a short piece.
 #[derive(Debug)]
 pub struct Pieces {
     bytes: [u8; TOGETHER],
     len: usize,
-    /// Of what was more than that.
+    /// The hash state of the bytes that overflowed the buffer.
     before: Option<Sha256>,
 }
 
-/// What a message is digested by fits, unless its names are long.
+/// Buffer size in bytes: enough for a message's chain input, unless its names are long.
 const TOGETHER: usize = 320;
 
 impl Pieces {
@@ -145,7 +146,7 @@ mod tests {
     use alloc::vec::Vec;
     use sha2::Digest as _;
 
-    /// However the bytes come: in parts that fill blocks of 64, and others.
+    /// Covers updates both aligned and unaligned to the 64-byte block.
     #[test]
     fn the_values_are_those_of_the_other_library() {
         let bytes: Vec<u8> = (0..300_u16).map(|n| n.to_le_bytes()[0]).collect();
@@ -159,7 +160,7 @@ mod tests {
             }
         }
     }
-    /// Also where they are more than is put together, at once or piece by piece.
+    /// Covers inputs that overflow the buffer, in one piece or in many.
     #[test]
     fn pieces_have_the_value_of_all_their_bytes() {
         let bytes: Vec<u8> = (0..2 * TOGETHER + 9).map(|n| n as u8).collect();

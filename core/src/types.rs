@@ -1,23 +1,23 @@
-//! Identities and time, the words that every other module speaks.
+//! Identifiers and time types shared by all modules.
 //!
-//! Names follow the glossary of `docs/ARCHITECTURE.md`: *config number*, *incarnation*, *lineage*,
-//! *room incarnation* (a cursor's `epoch`), *owner term*. Nothing else is called an epoch.
+//! Names follow `docs/glossary.md`: *config number*, *incarnation*, *lineage*, *room incarnation*
+//! (a cursor's `epoch`) and *owner term*. Nothing else is called an epoch.
 
 use core::fmt;
 use core::time::Duration;
 
-/// Monotonic time in nanoseconds since an arbitrary start of this process (or of the simulated world).
+/// Monotonic time in nanoseconds, from an arbitrary origin in this process or simulation run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// The moment `after` later.
+    /// Adds a duration, saturating.
     #[must_use]
     pub fn after(self, after: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(after.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// The moment `before` earlier, or the first that there is.
+    /// Subtracts a duration, saturating at zero.
     #[must_use]
     pub fn before(self, before: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(before.as_nanos()).unwrap_or(u64::MAX)))
@@ -41,7 +41,7 @@ pub struct Now {
     pub wall: UnixNanos,
 }
 
-/// A cluster. Drawn at `format`; every frame and every sector carries it.
+/// A cluster's id, generated randomly at `format`. Every frame and every sector is bound to it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ClusterId(pub u128);
 
@@ -65,8 +65,8 @@ pub struct ShardId(pub u32);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId(pub u16);
 
-/// An edge: one process start of one gateway, drawn at random, so that no two ever share one (H46).
-/// It is also the client id of the edge's replication session.
+/// The id of one process start of an edge. It is random, so that no two share one (H46). It is also
+/// the client id of the edge's replication session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EdgeId(pub u64);
 
@@ -74,11 +74,11 @@ pub struct EdgeId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// Owner of rooms, users, keys and quotas.
+/// A tenant, which owns rooms, users, idempotency keys and quotas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TenantId(pub u32);
 
-/// Who speaks, who is spoken to.
+/// The sender or receiver of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Address {
     Replica { shard: ShardId, replica: ReplicaId },
@@ -94,8 +94,9 @@ impl fmt::Display for Address {
     }
 }
 
-/// The newest semantic version of the state machine that this build runs: see `vsr::release`.
+/// The newest release (version of the state machine's rules) that this build supports. See
+/// `vsr/lifecycle/upgrade.rs`.
 pub const RELEASE: u32 = 1;
 
-/// The release with which every log begins, and the oldest that this build runs.
+/// The release at which every log starts, and the oldest that this build supports.
 pub const FIRST_RELEASE: u32 = 1;

@@ -1,7 +1,8 @@
-//! How large a shard's state may become.
+//! Size limits of a shard's state.
 //!
-//! The one law: **every table of the state has its size here**, chosen at `format`, kept in the superblock and
-//! equal on all replicas of a shard, because what is refused or forgotten follows from it.
+//! Invariant: every table of the state gets its size from here. The limits are chosen at `format`,
+//! stored in the superblock and equal on all replicas of a shard, because they determine which
+//! commands are refused and which keys are evicted.
 
 use core::ops::RangeInclusive;
 
@@ -9,68 +10,71 @@ use crate::wire::chat::BODY_MAX;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::retention::Policy;
 
-/// Sizes of the state, chosen at format, equal on all replicas of a shard.
+/// Sizes of the state, chosen at `format` and equal on all replicas of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     pub rooms: u32,
-    /// Keys remembered for deduplication.
+    /// Maximum number of idempotency keys remembered for deduplication.
     pub keys: u32,
-    /// Age of a key, milliseconds, beyond which it is refused.
+    /// Maximum age of an idempotency key, in milliseconds. Older keys are refused.
     pub key_horizon_ms: u64,
-    /// (room, user, session) triples present.
+    /// Maximum number of presence entries, each a (room, user, session) triple.
     pub present: u32,
     pub body_max: u32,
-    /// Messages of a room that retention leaves, the oldest go first; 0: all are kept for ever.
+    /// Default retention by count: the newest messages kept per room. Zero keeps all.
     pub room_messages: u32,
-    /// Threads that have replies; 0: a shard that was formatted before there were threads, and takes none.
+    /// Maximum number of threads that have replies. Zero in a shard formatted before threads
+    /// existed, which accepts no replies.
     pub threads: u32,
-    /// Age of a message, seconds, beyond which retention removes it; 0: none. Rooms and tenants may have their own rules.
+    /// Default retention by age, in seconds. Zero means no limit. Rooms and tenants may override
+    /// it.
     pub room_age_s: u32,
-    /// Tenants that may have rules of retention.
+    /// Maximum number of tenants with their own retention rules.
     pub tenants: u32,
-    /// Times that are remembered of each room, by which its messages age; 0: a shard that was formatted before there were
-    /// any. Then there are no rules but the one of `room_messages`.
+    /// Time marks kept per room, from which retention by age is computed. Zero in a shard formatted
+    /// before marks existed, where `room_messages` is the only retention rule.
     pub marks: u32,
-    /// Runs of history that are merged into one.
+    /// Fan-out of the LSM tree: the number of runs that one compaction merges.
     pub fan_out: u32,
-    /// Erasures that may wait for a checkpoint.
+    /// Maximum number of erasures waiting for a checkpoint.
     pub erasures: u32,
-    /// Names of rooms have a table of their own, where each takes what it is long; false: a shard that was formatted before
-    /// there was one, and has room for the longest name in each room's row.
+    /// Whether room names are packed into their own table. False in a shard formatted before that
+    /// table existed, where each room's row has space for the longest name.
     pub names: bool,
 }
 
-/// Runs that are merged into one, and erasures that may wait, unless somebody says otherwise.
+/// Default fan-out and erasure limit.
 const MERGING: (u32, u32) = (24, 256);
-/// The same for simulated worlds: there merges happen all the time.
+/// Fan-out and erasure limit for simulation runs, small enough to compact constantly.
 const MERGING_TINY: (u32, u32) = (2, 16);
-/// Where a file does not say, it is older than the choice: then those with logs up to this length had the latter.
+/// Older files store zero for fan-out and erasure limit. Those whose log has at most this many
+/// slots use `MERGING_TINY`, the others `MERGING`.
 const TINY_SLOTS: u32 = 64;
 
 /// Bytes of encoded [`Limits`].
 pub const LIMITS: usize = 64;
-/// Bytes of its fields; the rest is zero.
+/// Bytes used by the encoded fields. The rest is zero.
 const FIELDS: usize = 56;
 
-/// Most entries that any table may be given.
+/// Maximum number of entries in any table.
 const TABLE_MAX: u32 = 1 << 24;
-/// Largest body that may be configured.
+/// Upper bound of `body_max`, in bytes.
 const BODY_MAX_MAX: u32 = 1 << 20;
-/// Fewest and most marks of a room.
+/// Allowed number of time marks per room.
 pub(crate) const MARKS: RangeInclusive<u32> = 4..=64;
-/// Fewest and most runs that are merged into one.
+/// Allowed fan-outs.
 const FAN_OUTS: RangeInclusive<u32> = 2..=64;
 const ERASURES_MAX: u32 = 1 << 12;
 const TENANTS_MAX: u32 = 1 << 16;
 
-/// One author holds at most this part of all remembered keys, so that one who floods the table moves their own
-/// horizon and nobody else's.
+/// One author holds at most one in this many remembered keys, so an author who floods the table
+/// shortens only their own deduplication horizon.
 const AUTHOR_SHARE: u32 = 8;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
 impl Default for Limits {
-    /// For production: the tables take about 200 MiB of memory.
+    /// Limits for production. The tables take about 200 MiB of memory.
     fn default() -> Self {
         Self {
             rooms: 100_000,
@@ -91,13 +95,13 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// For a developer's machine: the pages of the state stay below 10 MiB.
+    /// Limits for development. The tables stay below 10 MiB.
     #[must_use]
     pub fn dev() -> Self {
         Self { rooms: 4096, keys: 1 << 15, present: 1 << 13, threads: 1 << 13, ..Self::default() }
     }
 
-    /// For simulated worlds: cheap to make, and small enough to run over.
+    /// Limits for simulation runs: cheap to allocate and small enough to reach.
     #[must_use]
     pub fn tiny() -> Self {
         Self {
@@ -114,17 +118,17 @@ impl Limits {
         }
     }
 
-    /// Keys of one author that are remembered.
+    /// Maximum number of idempotency keys remembered per author.
     #[must_use]
     pub fn keys_per_author(&self) -> u32 {
         (self.keys / AUTHOR_SHARE).max(2)
     }
 
-    /// Whether a machine can be made with these limits.
+    /// Whether a state machine can be built with these limits.
     #[must_use]
     pub fn is_sane(&self) -> bool {
         let tables = [self.rooms, self.keys, self.present];
-        // Rooms and the lanes of threads are numbered together.
+        // Rooms and thread lanes share one number space in history.
         let lanes = u64::from(self.rooms) + u64::from(self.threads);
         tables.iter().all(|entries| (1..=TABLE_MAX).contains(entries))
             && lanes <= u64::from(TABLE_MAX)
@@ -138,13 +142,13 @@ impl Limits {
             }
     }
 
-    /// What is kept where nobody made a rule.
+    /// The shard's default retention policy.
     #[must_use]
     pub fn retention(&self) -> Policy {
         Policy { messages: self.room_messages, age_s: self.room_age_s }
     }
 
-    /// As the superblock keeps them.
+    /// Encodes the limits for the superblock.
     #[must_use]
     pub fn encode(&self) -> [u8; LIMITS] {
         let mut bytes = [0; LIMITS];
@@ -161,7 +165,8 @@ impl Limits {
         bytes
     }
 
-    /// Refuses what no machine could be made with. `wal_slots`: of the log in the same file.
+    /// Decodes the limits, refusing any that are not [sane](Self::is_sane). `wal_slots` is the size
+    /// of the log in the same file, which selects the defaults for older files.
     pub fn decode(bytes: &[u8; LIMITS], wal_slots: u32) -> Result<Self, Malformed> {
         let mut fields = Reader::new(bytes);
         let (fan_out, erasures) = if wal_slots <= TINY_SLOTS { MERGING_TINY } else { MERGING };

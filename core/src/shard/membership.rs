@@ -1,8 +1,10 @@
-//! Who the shard is: its members with their roles, the quorums among them, and the number of this configuration.
+//! The configuration of a shard: its members, their roles, the quorums and the config number.
 //!
-//! The one law: **a replica acts by the members that its durable superblock names** (H57), and every frame and entry
-//! carries their number. Voters decide; standbys receive the log and decide nothing. The order of the list is part
-//! of it: the primary of view v is voter v mod n.
+//! Invariant: a replica acts on the configuration in its durable superblock (H57). Every frame and
+//! entry carries the config number.
+//!
+//! Voters take part in quorums; standbys only receive the log. The order of the list matters: the
+//! primary of view v is voter v mod n.
 
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
@@ -12,30 +14,32 @@ use crate::errors::ErrorCode;
 use crate::types::ReplicaId;
 use crate::wire::codec::{Malformed, Reader};
 
-/// Most members that a shard may have: seven voters and a standby.
+/// Maximum number of members: seven voters and a standby.
 pub const MEMBERS_MAX: usize = 8;
-/// Most bytes of a member's address.
+/// Maximum length of a member's address, in bytes.
 pub const ADDRESS_MAX: usize = 64;
 
-/// What a member does.
+/// A member's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Role {
-    /// Acknowledges, votes, leads.
+    /// Acknowledges entries, votes in view changes and can be primary.
     Voter = 1,
-    /// Receives the log; counts for nothing.
+    /// Receives the log but counts toward no quorum.
     Standby = 2,
-    /// A standby that takes a lost voter's place: the primary promotes it as soon as it has caught up.
+    /// A standby that replaces a lost voter. The primary promotes it as soon as it has caught up.
     Successor = 3,
 }
 
-/// The highest config number. No shard lives to see so many changes: a higher one is damage, or a lie.
+/// The highest config number. No shard sees this many changes, so a higher one is corrupt or
+/// forged.
 const NUMBER_MAX: u32 = u32::MAX / 2;
 
-/// Tells a disk that was made to join from every other one that was made so under the same id: drawn at its first start.
+/// A random id that distinguishes data files formatted to join under the same replica id. It is
+/// generated when the replica first starts.
 pub type DiskId = NonZeroU64;
 
-/// In the place of a role: a voter, and behind its address the disk that was promoted.
+/// The encoded role of a promoted voter. Its disk id follows its address.
 const VOTER_ON_DISK: u8 = 4;
 
 /// One replica of the shard.
@@ -43,40 +47,41 @@ const VOTER_ON_DISK: u8 = 4;
 pub struct Member {
     pub id: ReplicaId,
     pub role: Role,
-    /// Where it is reached; empty when that is told otherwise. Opaque to the protocol.
+    /// The member's network address, opaque to the protocol. Empty if it is configured elsewhere.
     pub address: Vec<u8>,
-    /// Of a voter that was promoted: the disk that its vote belongs to (H23).
+    /// For a promoted voter, the disk that owns the vote. Another disk under the same replica id
+    /// may lack acknowledged entries (H23).
     pub disk: Option<DiskId>,
 }
 
-/// One change. What it does to the voters is at most one of them more or less, so that quorums before and after
+/// A membership change. It adds or removes at most one voter, so that old and new quorums
 /// intersect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new replica receives the log.
+    /// Adds a standby.
     Standby { id: ReplicaId, address: Vec<u8> },
-    /// A standby that has caught up becomes a voter.
+    /// Makes a standby that has caught up a voter.
     Promote { id: ReplicaId },
-    /// A replica leaves for good.
+    /// Removes a replica permanently.
     Remove { id: ReplicaId },
-    /// The disk of `lost` is gone: it leaves, and a new replica receives the log and becomes a voter once it has
-    /// caught up.
+    /// Removes `lost`, whose disk is gone, and adds a [successor](Role::Successor), which becomes a
+    /// voter once it has caught up.
     Replace { lost: ReplicaId, id: ReplicaId, address: Vec<u8> },
 }
 
-/// See the module.
+/// One configuration of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Members {
-    /// The config number: 0 as formatted, one more with each change.
+    /// The config number: 0 after `format`, incremented by each change.
     pub number: u32,
-    /// The highest id that was ever given away. Ids are never reused.
+    /// The highest id ever assigned. Ids are never reused.
     pub highest: ReplicaId,
     quorums: Quorums,
     list: Vec<Member>,
 }
 
 impl Members {
-    /// Those of a new shard: voters 0 to n-1. `None` when the quorums are not safe.
+    /// The configuration of a new shard, with voters 0 to n-1. `None` if the quorums are not safe.
     #[must_use]
     pub fn first(replicas: u8, replication_quorum: u8) -> Option<Self> {
         let quorums = Quorums::of(replicas, replication_quorum)?;
@@ -85,7 +90,8 @@ impl Members {
         Some(Self { number: 0, highest: ReplicaId(u16::from(replicas) - 1), quorums, list })
     }
 
-    /// What a replica knows whose file was made to join a shard: it is told the rest.
+    /// The empty configuration of a replica that was formatted to join a shard. It learns the real
+    /// one from its peers.
     #[must_use]
     pub fn unknown() -> Self {
         let quorums = Quorums { replicas: 0, replication: 0, view_change: 0, nack: 0 };
@@ -126,8 +132,11 @@ impl Members {
         self.get(id).is_some_and(|member| member.role == Role::Voter)
     }
 
-    /// The members after a change, in which `leader` goes on leading `view` if it is still a voter. Errors say why
-    /// there can be none.
+    /// Returns the configuration after `change`, ordered so that `leader` stays primary of `view`
+    /// if it is still a voter.
+    ///
+    /// Fails if the change names an unsuitable or already used id, exceeds [`MEMBERS_MAX`], or
+    /// leaves no safe quorums.
     pub fn after(&self, change: &Change, leader: ReplicaId, view: u64) -> Result<Self, ErrorCode> {
         let mut next = self.clone();
         next.number += 1;
@@ -155,7 +164,7 @@ impl Members {
         Ok(next)
     }
 
-    /// The vote of this voter belongs to that disk.
+    /// Records the disk that owns this voter's vote.
     pub(crate) fn bind(&mut self, id: ReplicaId, disk: Option<DiskId>) {
         self.list.iter_mut().filter(|member| member.id == id).for_each(|member| member.disk = disk);
     }
@@ -175,14 +184,15 @@ impl Members {
         Ok(())
     }
 
-    /// The smallest quorums (of those the one with most copies) that are safe among the voters of `next` and against ours: any two of one decision each
-    /// share a voter, whichever of the two configurations they belong to (H57).
+    /// The smallest quorums that are safe among the voters of `next` and also intersect the current
+    /// ones (H57). Ties go to the larger replication quorum.
     fn quorums_for(&self, next: &Self) -> Option<Quorums> {
         let voters = u8::try_from(next.voters().count()).ok()?;
         let ours = self.voters().count();
         let common = self.voters().filter(|id| next.is_voter(*id)).count();
         if (ours, ours) == (common, usize::from(voters)) {
-            // After a change of voters that left no smaller ones both may be larger than a majority: the next change heals that.
+            // An earlier change of voters may have forced both quorums above a majority. A change
+            // that keeps the voters shrinks them again.
             let (Quorums { replication, view_change, .. }, majority) = (self.quorums, voters / 2 + 1);
             let is_costly = replication == view_change && replication > majority;
             return if is_costly {
@@ -192,7 +202,7 @@ impl Members {
             };
         }
         let intersect = |mine: u8, theirs: u8| {
-            // How many of each quorum must be voters of both, at least.
+            // The minimum number of voters in each quorum that belong to both configurations.
             let (mine, theirs) = (usize::from(mine), usize::from(theirs));
             let mine = mine.saturating_sub(ours - common);
             let theirs = theirs.saturating_sub(usize::from(voters) - common);
@@ -208,7 +218,8 @@ impl Members {
         all.min_by_key(|one| (one.replication.max(one.view_change), voters - one.replication))
     }
 
-    /// Turns the list until `leader` is the voter that leads `view`, so that a change costs no view change.
+    /// Rotates the list until `leader` is the primary of `view`, so that a change needs no view
+    /// change.
     fn keep_leader(&mut self, leader: ReplicaId, view: u64) {
         for _ in 0..self.list.len() {
             if !self.is_voter(leader) || self.primary_of(view) == leader {
@@ -218,21 +229,21 @@ impl Members {
         }
     }
 
-    /// The voter that leads a view.
+    /// The primary of a view.
     #[must_use]
     ///
     /// # Panics
-    /// When the members are unknown: nobody asks then.
+    /// If the configuration is [unknown](Self::unknown).
     pub fn primary_of(&self, view: u64) -> ReplicaId {
         let at =
             usize::try_from(view % u64::from(self.quorums.replicas)).expect("below the number of voters");
-        self.voters().nth(at).expect("as many voters as the quorums say")
+        self.voters().nth(at).expect("the quorums match the number of voters")
     }
 
-    /// Writes what [`Self::decode`] reads.
+    /// Appends the encoded configuration to `out`.
     ///
     /// # Panics
-    /// When there are more members, or longer addresses, than there may be: our own bug.
+    /// If the number of members or the length of an address does not fit in a byte.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.number.to_le_bytes());
         out.extend_from_slice(&self.highest.0.to_le_bytes());
@@ -247,7 +258,8 @@ impl Members {
         }
     }
 
-    /// Reads what `encode` wrote. What could not be a shard's members is malformed.
+    /// Decodes a configuration. Duplicate ids, unsafe quorums and values out of range are
+    /// malformed.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let (number, highest) = (reader.u32()?, ReplicaId(reader.u16()?));
         let (replication, view_change, count) = (reader.u8()?, reader.u8()?, reader.u8()?);
@@ -290,7 +302,7 @@ impl Member {
 }
 
 impl Change {
-    /// The replica that it takes away.
+    /// The replica that this change removes, if any.
     #[must_use]
     pub fn leaving(&self) -> Option<ReplicaId> {
         match self {
@@ -300,7 +312,7 @@ impl Change {
         }
     }
 
-    /// What a `reconfigure` frame carries.
+    /// Encodes the change as the payload of a `reconfigure` frame.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (kind, id, lost, address): (u8, _, _, &[u8]) = match self {
@@ -318,7 +330,7 @@ impl Change {
         out
     }
 
-    /// Reads what [`Self::encode`] wrote.
+    /// Decodes what [`Self::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         let (kind, id, lost) = (reader.u8()?, ReplicaId(reader.u16()?), ReplicaId(reader.u16()?));
@@ -334,12 +346,12 @@ impl Change {
             4 => Self::Replace { lost, id, address },
             _ => return Err(Malformed),
         };
-        // What a kind has no use for is empty, so that a change is written in one way only.
+        // Unused fields must be empty, so that each change has exactly one encoding.
         if change.encode() == bytes { Ok(change) } else { Err(Malformed) }
     }
 }
 
-/// Something about each of some members. Who is not among them has nothing and changes nothing (I29).
+/// A value per member. Reads for a non-member return nothing and writes are ignored (I29).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ByMember<T>(Vec<(ReplicaId, T)>);
 
@@ -362,7 +374,8 @@ impl<T: Clone> ByMember<T> {
         }
     }
 
-    /// For other members: who stays keeps what is known, who is new begins anew.
+    /// Switches to a new set of members. Remaining members keep their values and new ones get the
+    /// default.
     pub(crate) fn reshape(&mut self, members: impl Iterator<Item = ReplicaId>)
     where
         T: Default,
@@ -395,7 +408,7 @@ mod tests {
         let mut bytes = Vec::new();
         members.encode(&mut bytes);
         assert_eq!(Members::decode(&mut Reader::new(&bytes)), Ok(members.clone()));
-        assert!(bytes.ends_with(&[2, 0, 4, 0, 77, 0, 0, 0, 0, 0, 0, 0]), "as docs/formats.md has it");
+        assert!(bytes.ends_with(&[2, 0, 4, 0, 77, 0, 0, 0, 0, 0, 0, 0]), "see docs/reference/wire-format.md");
         for len in 0..bytes.len() {
             assert_eq!(Members::decode(&mut Reader::new(&bytes[..len])), Err(Malformed));
         }
@@ -408,11 +421,11 @@ mod tests {
         assert_eq!(
             Members::decode(&mut Reader::new(&bytes)),
             Err(Malformed),
-            "a number that has no next one"
+            "a config number that cannot be incremented"
         );
     }
 
-    /// Every set of so many of these.
+    /// All subsets of the given size.
     fn subsets(of: &[ReplicaId], size: u8) -> Vec<Vec<ReplicaId>> {
         let sets = (0..1_u32 << of.len()).filter(|set| set.count_ones() == u32::from(size));
         sets.map(|set| (0..of.len()).filter(|at| set >> at & 1 == 1).map(|at| of[at]).collect()).collect()
@@ -492,7 +505,7 @@ mod tests {
         }
     }
 
-    /// However many there are: of an even number too, and with standbys among them.
+    /// Covers every shard size, including even ones and those with standbys.
     #[test]
     fn h57_a_change_costs_no_primary_the_lead_whatever_is_changed() {
         for replicas in 2..=7 {

@@ -1,41 +1,42 @@
 //! Quorum arithmetic (H16, I08).
 
-/// How many replicas each decision needs.
+/// The number of replicas that each kind of decision needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorums {
     pub replicas: u8,
-    /// Durable copies that make an entry committed.
+    /// Durable copies needed to commit an entry.
     pub replication: u8,
-    /// Votes that make a view.
+    /// Votes needed to start a view.
     pub view_change: u8,
-    /// Replicas that never had an entry, which prove that it was not committed.
+    /// Replicas that must report never having had an entry, to prove that it was not committed.
     pub nack: u8,
 }
 
 impl Quorums {
-    /// Majorities. `None` for a group that can't be: 0 replicas, or more than 7.
+    /// Majority quorums. `None` unless there are 1 to 7 replicas.
     #[must_use]
     pub fn majority(replicas: u8) -> Option<Self> {
         let majority = replicas / 2 + 1;
         Self::flexible(replicas, majority, majority)
     }
 
-    /// The smallest safe view-change quorum for a replication quorum, and with it the rest. Fewer copies make commits
-    /// faster and ask for more votes: of six replicas three copies and four votes.
+    /// Quorums with the given replication quorum and the smallest view-change quorum that is safe
+    /// with it. Fewer copies make commits faster but need more votes: with six replicas, three
+    /// copies need four votes.
     #[must_use]
     pub fn of(replicas: u8, replication: u8) -> Option<Self> {
         let votes = replicas.checked_sub(replication)? + 1;
         Self::flexible(replicas, replication, votes.max(replicas / 2 + 1))
     }
 
-    /// Replicas that may be gone while the others both elect and commit.
+    /// The number of replicas that may fail while the rest can still change views and commit.
     #[must_use]
     pub fn tolerated(&self) -> u8 {
         self.replicas - self.replication.max(self.view_change)
     }
 
-    /// Quorums as configured, or `None` when they are not safe: a replication and a view-change quorum must
-    /// intersect, and so must two view-change quorums.
+    /// Quorums as given, or `None` if they are unsafe. A replication quorum must intersect every
+    /// view-change quorum, and any two view-change quorums must intersect.
     #[must_use]
     pub fn flexible(replicas: u8, replication: u8, view_change: u8) -> Option<Self> {
         let bounded = (1..=7).contains(&replicas)
@@ -74,7 +75,7 @@ mod tests {
                         && v + v > n;
                     let quorums = Quorums::flexible(n, r, v);
                     assert_eq!(quorums.is_some(), safe, "{n} {r} {v}");
-                    // Fewer than a nack quorum may lack a committed entry.
+                    // A committed entry is missing on fewer replicas than a nack quorum.
                     assert!(quorums.is_none_or(|quorums| quorums.nack + r > n));
                 }
             }

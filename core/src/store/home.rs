@@ -1,32 +1,34 @@
-//! Where a data file lies, as whoever opens it found out: what tells the file from a copy of it (H23).
+//! File identity, which distinguishes a data file from a copy of it. A copy may lack acknowledged
+//! entries (H23).
 //!
-//! The one law: **core compares, and never looks.** A file notes its home at its first start; from then on it is refused
-//! anywhere else (`docs/decisions/0014-copies.md`).
+//! Invariant: core only compares identities; the code that opens the file determines them. A file
+//! records its identity at its first start, and is refused if that changes. See
+//! `docs/internals/decisions/0014-copies.md`.
 
 use crate::wire::codec::{Malformed, Reader};
 
-/// What is the same for a file as long as nobody copies it, and another for every copy.
+/// The identity of a file in its file system. Every copy has a different one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Home {
-    /// The number by which the file system knows the file; never zero.
+    /// The inode number. Never zero.
     pub inode: u64,
-    /// When that number was given to this file, nanoseconds since 1970; zero where that is not told. Numbers are given
-    /// again at once when a file is removed.
+    /// The inode's creation time in Unix nanoseconds, or zero if the file system does not report
+    /// it. It is needed because inode numbers are reused as soon as a file is removed.
     pub made: u64,
 }
 
 impl Home {
-    /// Reads back as none.
+    /// A placeholder that decodes as `None`.
     pub(super) const NOWHERE: Self = Self { inode: 0, made: 0 };
 
-    /// Whether a file that lay there lies here now: by what both say.
+    /// Whether both identify the same file. Creation times are compared only if both are known.
     #[must_use]
     pub fn is(&self, other: &Self) -> bool {
         let told = self.made != 0 && other.made != 0;
         self.inode == other.inode && (!told || self.made == other.made)
     }
 
-    /// Inode and time: nothing where none is noted, so that a file without one is as it was before there were any.
+    /// Appends inode and time. `None` appends nothing, so the encoding matches that of older files.
     pub(super) fn encode(home: Option<&Self>, out: &mut alloc::vec::Vec<u8>) {
         if let Some(home) = home {
             out.extend_from_slice(&home.inode.to_le_bytes());
@@ -34,7 +36,7 @@ impl Home {
         }
     }
 
-    /// What stands behind the suffix of a superblock: perhaps zeros, perhaps nothing.
+    /// Decodes the identity after a superblock's suffix. Zeros or the end of the input mean `None`.
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Option<Self>, Malformed> {
         if reader.is_empty() {
             return Ok(None);
@@ -53,8 +55,8 @@ mod tests {
         let home = |inode, made| Home { inode, made };
         assert!(home(7, 5).is(&home(7, 5)));
         assert!(!home(7, 5).is(&home(8, 5)), "another file");
-        assert!(!home(7, 5).is(&home(7, 6)), "the number was given again");
-        assert!(home(7, 5).is(&home(7, 0)) && home(7, 0).is(&home(7, 5)), "not told");
+        assert!(!home(7, 5).is(&home(7, 6)), "the inode number was reused");
+        assert!(home(7, 5).is(&home(7, 0)) && home(7, 0).is(&home(7, 5)), "unknown creation time");
         assert!(!home(7, 0).is(&home(8, 0)));
     }
 }

@@ -1,8 +1,11 @@
-//! Whole sectors that lie where others belong: what a disk that mixed up addresses, or somebody with a copying tool, left.
+//! Detection of intact sectors at the wrong offset, as left by misdirected writes or a copying
+//! tool.
 //!
-//! The one law: **a sector is only said to be another place's if its tag proves it there**: what a trailer claims is a hint
-//! where to look, and nothing else. A replica does not ask this: for it such a sector is damaged, and peers repair it. It is
-//! for people, who are to know what became of their disk.
+//! Invariant: a sector is attributed to another offset only if its tag verifies there. Its trailer
+//! is only a hint where to check.
+//!
+//! This is a diagnostic for operators. A replica treats such a sector as corrupt and repairs it
+//! from its peers.
 
 use alloc::vec::Vec;
 
@@ -11,7 +14,7 @@ use super::sealing::Sealing;
 use super::sector::{self, Found, Zone};
 use super::superblock::ShardConfig;
 
-/// The offset that this sector, which was read from `offset`, was written for, if that is another one.
+/// The offset for which `sector` was written, if that differs from the `offset` it was read from.
 #[must_use]
 pub fn home(
     config: &ShardConfig,
@@ -79,7 +82,7 @@ mod tests {
                     |offset: u64, sector: &[u8]| home(&config, sealing, offset, sector, &mut scratch);
                 for (index, sector) in image.chunks(SECTOR).enumerate() {
                     let own = at + (index * SECTOR) as u64;
-                    assert_eq!(home(own, sector), None, "it lies where it belongs");
+                    assert_eq!(home(own, sector), None, "the sector is at its own offset");
                     for other in [layout.slot_offset(1), layout.grid().offset_of(9), own ^ SECTOR as u64] {
                         assert_eq!(home(other, sector), Some(own));
                     }

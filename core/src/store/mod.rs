@@ -1,8 +1,12 @@
-//! The data file of a replica: sealed sectors, superblock, write-ahead log, checkpoints.
+//! A replica's data file: checksummed or encrypted sectors, the superblock, the write-ahead log and
+//! checkpoints.
 //!
-//! Pure functions over bytes; [`crate::vsr`] decides when they are read and written. Formats: `docs/formats.md`.
-//! The one law: **no byte that was read is trusted without its digest**, and what can't be trusted is told apart
-//! into *never written*, *torn* (never acknowledged) and *corrupt* (may have been acknowledged).
+//! This module does no IO; [`crate::vsr`] decides when bytes are read and written. The formats are
+//! in `docs/reference/data-file.md` and `docs/reference/grid-format.md`.
+//!
+//! Invariant: no byte read from disk is trusted until its digest or tag is verified. Data that
+//! fails is classified as *never written*, *torn* (never acknowledged) or *corrupt* (possibly
+//! acknowledged).
 
 pub mod forest;
 pub mod grid;

@@ -1,15 +1,18 @@
-//! Another node key for a data file, while no replica runs on it: what `key rotate` does (`docs/storage.md`, "Rotation").
+//! Offline rotation of a data file's file key, as done by `key rotate`. See
+//! `docs/internals/storage/encryption.md`.
 //!
-//! The one law: **the old key goes only when a whole look at the file, after a flush, found nothing under it**. Until
-//! then the superblock holds both keys, and whoever opens the file, be it a replica, tries the one and then the other;
-//! so a crash at any point leaves a file that opens, and what is left to do is found by looking.
+//! Invariant: the old key is dropped only after a full scan, following a flush, finds no sector
+//! encrypted with it. Until then the superblock holds both keys and every reader tries both. A
+//! crash at any point therefore leaves a file that opens, and another scan finds the remaining
+//! work.
 //!
 //! ```text
-//! superblock (A)  ->  superblock (B, before it A)  ->  sectors, one by one, from A to B  ->  flush, look  ->  superblock (B)
+//! superblock (A)  ->  superblock (B, A)  ->  re-encrypt A to B  ->  flush, scan  ->  superblock (B)
 //! ```
 //!
-//! A sector is written over with what it held, under its own stamp and a salt of its own: it is the old one or the new
-//! one, whatever a crash tears. One that opens under neither key is damaged, and stays so: it must not look unwritten.
+//! Each sector is overwritten in place with the same plaintext and stamp and a fresh salt, so after
+//! a crash it is valid under one of the keys. A sector that neither key opens is left corrupt: it
+//! must not look unwritten.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -21,23 +24,23 @@ use super::sector::{self, Place, Resealed, Zone};
 use super::superblock::{OpenError, Superblock};
 use crate::io::DiskError;
 
-/// A data file that nobody else has open.
+/// Exclusive, synchronous access to a data file.
 pub trait DataFile {
-    /// Bytes of it.
+    /// The file's size, in bytes.
     fn size(&mut self) -> Result<u64, DiskError>;
     fn read(&mut self, offset: u64, into: &mut [u8]) -> Result<(), DiskError>;
-    /// Whole sectors. A crash leaves any subset of them until a flush.
+    /// Writes whole sectors. Until the next flush, a crash may keep any subset of them.
     fn write(&mut self, offset: u64, sectors: &[u8]) -> Result<(), DiskError>;
-    /// What was written before is durable, and what is read next comes from the disk.
+    /// Makes earlier writes durable and ensures that later reads come from the disk.
     fn flush(&mut self) -> Result<(), DiskError>;
 }
 
-/// Why it could not be done. What was done of it stays, and the file opens as before.
+/// Why a rotation failed. Progress so far is kept, and the file still opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failed {
     Open(OpenError),
     Disk(DiskError),
-    /// After so many looks there still was something under the old key: the disk does not keep what is written.
+    /// Sectors under the old key remained after several scans: the disk is losing writes.
     NotKept,
 }
 
@@ -45,8 +48,10 @@ impl fmt::Display for Failed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Open(error) => error.fmt(f),
-            Self::Disk(error) => write!(f, "the disk failed ({error:?}): both keys stay, run it again"),
-            Self::NotKept => write!(f, "the disk does not keep what is written to it: both keys stay"),
+            Self::Disk(error) => {
+                write!(f, "disk error ({error:?}): the file keeps both keys; run the command again")
+            }
+            Self::NotKept => write!(f, "the disk is losing writes: the file keeps both keys"),
         }
     }
 }
@@ -59,43 +64,44 @@ impl From<DiskError> for Failed {
     }
 }
 
-/// What was found of the sectors.
+/// Sector counts of a rotation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Sealed anew.
+    /// Re-encrypted with the new key.
     pub rewritten: u64,
-    /// Found under the new key by the last look.
+    /// Valid under the new key in the last scan.
     pub whole: u64,
-    /// Found under neither key by the last look: damaged, for peers to repair.
+    /// Valid under neither key in the last scan. Peers must repair these.
     pub damaged: u64,
 }
 
-/// Looks at the file until nothing is found under the old key.
+/// Maximum number of scans.
 const LOOKS: u32 = 4;
-/// Sectors that are looked at together.
+/// Sectors per read.
 const CHUNK: usize = 64;
 
-/// The superblock of a file.
+/// Reads the file's superblock.
 pub fn superblock(file: &mut dyn DataFile) -> Result<Superblock, Failed> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     file.read(0, &mut zone)?;
     Superblock::open(&zone).map_err(Failed::Open)
 }
 
-/// Writes another envelope into the superblock.
+/// Replaces the envelope in the superblock and returns the new superblock.
 pub fn replace(file: &mut dyn DataFile, envelope: Envelope) -> Result<Superblock, Failed> {
     change(file, |superblock| superblock.envelope = Some(envelope))
 }
 
-/// Changes the superblock: pair after pair, so that it is the old or the new one.
+/// Applies `change` to the superblock and returns the result. The pairs of copies are written one
+/// after the other, so a crash leaves the old or the new superblock.
 pub fn change(file: &mut dyn DataFile, change: impl FnOnce(&mut Superblock)) -> Result<Superblock, Failed> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     file.read(0, &mut zone)?;
     let old = Superblock::open(&zone).map_err(Failed::Open)?;
     let first = old.weaker_pair(&zone);
     let (sequence, parent) = (old.sequence + 1, old.digest());
-    // Of what was read the newest pair may be in the page cache alone, if the replica was killed: then the first write
-    // would go over the only pair that is durable.
+    // If the replica was killed, the newest pair may be only in the page cache. Without this flush,
+    // the first write could overwrite the only durable pair.
     file.flush()?;
     let mut new = Superblock { sequence, parent, ..old };
     change(&mut new);
@@ -110,8 +116,8 @@ pub fn change(file: &mut dyn DataFile, change: impl FnOnce(&mut Superblock)) -> 
     Ok(new)
 }
 
-/// Seals with the newer of the superblock's two keys what the older one sealed, and drops that one. `sealing` has both.
-/// `tell` hears how many bytes of how many were looked at.
+/// Re-encrypts every sector that is under the old key, then drops that key from the superblock.
+/// `sealing` must have both keys. `tell` receives progress as (bytes scanned, total bytes).
 pub fn finish(
     file: &mut dyn DataFile,
     sealing: &dyn Sealing,
@@ -124,8 +130,8 @@ pub fn finish(
     if sealing.before().is_none() {
         return Ok(Counts::default());
     }
-    // Whoever began may have been interrupted between the pairs of copies: the one that knows the new key must not be the only
-    // one when sectors need it.
+    // An earlier attempt may have stopped between the two pairs of copies. Both must have the new
+    // key before any sector depends on it.
     replace(file, envelope)?;
     let mut rewritten = 0;
     for _ in 0..LOOKS {
@@ -145,7 +151,7 @@ pub fn finish(
     Err(Failed::NotKept)
 }
 
-/// One look at all sectors.
+/// One scan over all sectors.
 struct Look<'a> {
     place: Place<'a>,
     counts: Counts,
@@ -167,7 +173,7 @@ impl Look<'_> {
             let (zone, end) = if at < log { (Zone::Wal, log.min(size)) } else { (Zone::Grid, size) };
             let sectors = usize::try_from((end - at) / SECTOR as u64).unwrap_or(CHUNK).min(CHUNK);
             if sectors == 0 {
-                // A file that was cut short ends within a sector.
+                // A truncated file ends inside a sector.
                 self.counts.damaged += 1;
                 break;
             }
@@ -186,7 +192,8 @@ impl Look<'_> {
         for ((sector, offset), changed) in
             image.chunks_exact_mut(SECTOR).zip((at..).step_by(SECTOR)).zip(&mut changed)
         {
-            // What can't be read is damaged; what lies beside it is not.
+            // After a failed read, retry sector by sector, so that only unreadable ones count as
+            // damaged.
             if whole || file.read(offset, sector).is_ok() {
                 *changed = self.sector(offset, sector);
             } else {
@@ -204,7 +211,7 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Whether it was sealed anew.
+    /// Re-encrypts one sector if needed, and returns whether it changed.
     fn sector(&mut self, offset: u64, sector: &mut [u8]) -> bool {
         let resealed = sector::reseal(self.place, offset, sector, &mut self.payload);
         match resealed {
@@ -231,11 +238,11 @@ mod tests {
     use crate::store::superblock::ShardConfig;
     use crate::types::{ClusterId, ReplicaId, ShardId};
 
-    /// A file in memory, whose machine crashes in the midst of a write: of those since the last flush so many sectors stay.
+    /// An in-memory file that can crash in the middle of a write and lose unflushed sectors.
     struct Memory {
         durable: Vec<u8>,
         cached: Vec<(usize, Vec<u8>)>,
-        /// Sectors that are written until it crashes.
+        /// Sectors that can be written before the crash.
         left: usize,
         /// Every salt and index that was written outside the superblock.
         written: Vec<([u8; SALT], u32)>,
@@ -257,7 +264,7 @@ mod tests {
             bytes
         }
 
-        /// The power goes: those sectors stay that `kept` says.
+        /// Simulates a power loss that keeps the unflushed sectors selected by `kept`.
         fn crash(&mut self, kept: impl Fn(usize) -> bool) {
             for (number, (at, sector)) in core::mem::take(&mut self.cached).into_iter().enumerate() {
                 if kept(number) {
@@ -300,7 +307,7 @@ mod tests {
             Ok(())
         }
         fn flush(&mut self) -> Result<(), DiskError> {
-            // Wear, so that a crash point lies between the last write and its flush too.
+            // A flush can fail too, which adds a crash point between the last write and its flush.
             if self.left == 0 {
                 return Err(DiskError::Fsync);
             }
@@ -330,7 +337,7 @@ mod tests {
         }
     }
 
-    /// A sealed file: some of its sectors are written, two are blank, one is damaged.
+    /// An encrypted file with some written sectors, two blank ones and a corrupt one.
     fn file(sealing: &Toy) -> Vec<u8> {
         let config = config();
         let members = Members::first(3, 2).unwrap();
@@ -357,7 +364,7 @@ mod tests {
         bytes
     }
 
-    /// What each sector says under a key.
+    /// The result of opening each sector with a key.
     fn seen(bytes: &[u8], sealing: &dyn Sealing) -> Vec<(Found, Vec<u8>)> {
         let config = config();
         let offsets = (SUPERBLOCK_ZONE..bytes.len()).step_by(SECTOR);
@@ -371,7 +378,7 @@ mod tests {
         offsets.map(one).collect()
     }
 
-    /// As whoever has the master key has it: with the keys that the superblock names.
+    /// The keys that the superblock lists, as the holder of the master key would unwrap them.
     fn as_named(bytes: &[u8]) -> Toy {
         let envelope = Superblock::open(bytes).unwrap().envelope.unwrap();
         let newest = u64::from_le_bytes(envelope.check) ^ u64::MAX;
@@ -407,13 +414,14 @@ mod tests {
         assert_eq!(seen(&file.durable, &new), expected);
         assert!(seen(&file.durable, &old).iter().all(|(found, _)| !matches!(found, Found::Valid(_))));
         let salts: BTreeSet<_> = file.written.iter().collect();
-        assert_eq!(salts.len(), file.written.len(), "a salt for each");
+        assert_eq!(salts.len(), file.written.len(), "every write has its own salt");
         assert!(Superblock::read_copies(&file.durable).iter().all(|copy| {
             copy.as_ref().is_ok_and(|copy| copy.envelope.is_some_and(|envelope| envelope.before.is_none()))
         }));
     }
 
-    /// After each sector that is written, before and after its flush, with each subset of a kind kept.
+    /// Crashes after every sector write, before and after its flush, with several patterns of
+    /// surviving sectors.
     #[test]
     fn h41_a_crash_anywhere_in_a_rotation_leaves_a_file_that_opens_and_that_can_be_rotated_to_the_end() {
         let old = Toy::new(1);
@@ -437,7 +445,7 @@ mod tests {
                 let named = as_named(&file.durable);
                 phases.insert((named.check(), named.before().is_some()));
                 assert_eq!(seen(&file.durable, &named), expected, "point {point}");
-                // Again, with another crash in it.
+                // Resume, and crash a second time.
                 file.left = 5;
                 if all(&mut file).is_err() {
                     file.crash(kept);
@@ -454,17 +462,18 @@ mod tests {
                 assert_eq!(seen(&file.durable, &new), expected, "point {point}, in the end");
             }
         }
-        assert_eq!(phases.len(), 3, "crashes before, within and behind it");
+        assert_eq!(phases.len(), 3, "crashes before, during and after the rotation");
     }
 
-    /// The replica was killed with a superblock half way to its disk; the power goes while the key is changed.
+    /// The replica is killed before its superblock is flushed, and then power fails during the
+    /// rotation.
     #[test]
     fn h41_what_was_read_of_a_killed_replica_is_made_durable_before_it_is_relied_on() {
         let old = Toy::new(1);
         let mut file = Memory::new(file(&old));
         let durable = Superblock::open(&file.durable).unwrap();
         let newer = Superblock { sequence: durable.sequence + 1, ..durable }.zone();
-        // Another replacement was torn before: one pair is durable, the other in the cache.
+        // An earlier update was torn: one pair is durable and the other is only in the cache.
         let pair = 2 * Superblock::COPY;
         file.durable[..pair].fill(7);
         file.write(0, &newer[..pair]).unwrap();
@@ -472,12 +481,13 @@ mod tests {
         let both = Toy::after(Toy::new(1));
         assert!(replace(&mut file, envelope(&both)).is_err());
         let lost = file.cached.len().saturating_sub(3);
-        // The first sectors of both copies that were being written, and nothing of what was in the cache before.
+        // Keep the first sector of both copies being written, and nothing that was cached earlier.
         file.crash(|number| number >= lost && (number - lost).is_multiple_of(2));
-        assert!(Superblock::open(&file.durable).is_ok(), "a whole one is left");
+        assert!(Superblock::open(&file.durable).is_ok(), "an intact superblock remains");
     }
 
-    /// Only the first pair of copies came to know of the new key. Whoever goes on tells the other one first.
+    /// Only the first pair of copies has the new key. A resumed rotation must update the other pair
+    /// first.
     #[test]
     fn h41_no_single_copy_of_the_superblock_is_needed_to_read_a_file_half_way_to_its_new_key() {
         let old = Toy::new(1);
@@ -515,6 +525,6 @@ mod tests {
         assert_eq!(all(&mut file), Err(Failed::NotKept));
         assert!(as_named(&file.durable).before().is_some());
         file.forgets = false;
-        assert_eq!(all(&mut file).unwrap().damaged, 2, "the one that can't be read, and not those beside it");
+        assert_eq!(all(&mut file).unwrap().damaged, 2, "only the unreadable sector is added");
     }
 }

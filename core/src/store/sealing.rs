@@ -1,8 +1,9 @@
-//! What at-rest sealing is to core: a trait. The ciphers are the world's (`docs/decisions/0010-sealing.md`).
+//! The interface for encryption at rest. The IO layer supplies the ciphers. See
+//! `docs/internals/decisions/0010-sealing.md`.
 //!
-//! The one law: **a key belongs to one write**. Each write draws a salt that nobody drew before, its key follows from
-//! that, and each of its sectors has a nonce of its own; so no key meets a nonce twice, whatever is truncated,
-//! restored or cloned (H41).
+//! Invariant: each write has its own key, derived from the file key and a fresh random salt, and
+//! each sector of the write has its own nonce. No key and nonce are ever reused together, even
+//! after truncation, restore or cloning (H41).
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -10,31 +11,30 @@ use core::fmt;
 use super::layout::PAYLOAD;
 use crate::wire::codec::{Malformed, Reader};
 
-/// Bytes of a salt, and of a tag.
+/// Bytes of a salt. A tag has the same size.
 pub const SALT: usize = 16;
 pub const TAG: usize = 16;
-/// Bytes that a tag binds beside the payload: see [`super::sector`].
+/// Bytes of associated data that a tag covers in addition to the payload: see [`super::sector`].
 pub const BOUND: usize = 60;
 
-/// Seals with the node key of one data file. Its `Debug` shows no secret.
+/// Encryption with the file key of one data file. `Debug` must not reveal secrets.
 pub trait Sealing: fmt::Debug + Send + Sync {
-    /// The salt of one write: random, and never drawn before.
+    /// Generates a random salt for one write. It must never repeat.
     fn draw_salt(&self) -> [u8; SALT];
 
-    /// Derives the key of the write with this salt, for as long as `with` runs.
+    /// Derives the key of the write with this salt and passes it to `with`.
     fn with_key(&self, salt: &[u8; SALT], with: &mut dyn FnMut(&dyn SectorKey));
 
-    /// Follows from the node key and tells nothing of it.
+    /// A check value that identifies the file key without revealing it.
     fn check(&self) -> [u8; 8];
 
-    /// The node key before this one, as long as sectors may be left that it sealed (`super::rotation`). It opens those,
-    /// and seals nothing.
+    /// The previous file key during a [rotation](super::rotation). It is used only to decrypt.
     fn before(&self) -> Option<&dyn Sealing> {
         None
     }
 }
 
-/// The newest of two keys, without the one before it: that one is gone from the file.
+/// A wrapper that hides the previous key once a rotation has finished.
 #[derive(Debug)]
 pub(crate) struct Alone(pub(crate) Arc<dyn Sealing>);
 
@@ -52,39 +52,40 @@ impl Sealing for Alone {
 
 /// The key of one write.
 pub trait SectorKey {
-    /// Encrypts a payload where it is.
+    /// Encrypts a payload in place and returns its tag.
     fn seal(&self, nonce: u32, bound: &[u8; BOUND], payload: &mut [u8; PAYLOAD]) -> [u8; TAG];
 
-    /// Decrypts a payload where it is; false when it is not what was sealed, and then the bytes mean nothing.
+    /// Decrypts a payload in place. Returns false if authentication fails, leaving the bytes
+    /// unspecified.
     #[must_use]
     fn open(&self, nonce: u32, bound: &[u8; BOUND], tag: &[u8; TAG], payload: &mut [u8; PAYLOAD]) -> bool;
 }
 
-/// How a data file is sealed, if it is.
+/// A data file's encryption, or `None` if it is not encrypted.
 pub type Sealer = Option<Arc<dyn Sealing>>;
 
-/// What the superblock of a sealed file says of its keys.
+/// The key material in the superblock of an encrypted file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// Which master key wraps the node key. Follows from that key and tells nothing of it.
+    /// The id of the master key that wraps the file key. It is derived from that key and does not
+    /// reveal it.
     pub master: [u8; 8],
-    /// The [check value](Sealing::check) of the node key.
+    /// The [check value](Sealing::check) of the file key.
     pub check: [u8; 8],
-    /// The node key under the master key. Opaque to core.
+    /// The file key, encrypted with the master key. Opaque to core.
     pub wrapped: [u8; WRAPPED],
-    /// The node key before this one, as long as sectors may be left that it sealed: a file with two keys has a format
-    /// version of its own.
+    /// The previous file key during a rotation. A file with two keys has its own format version.
     pub before: Option<NodeKeyBefore>,
 }
 
-/// A node key that is on its way out, under the same master key.
+/// The file key being rotated out, wrapped by the same master key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeKeyBefore {
     pub check: [u8; 8],
     pub wrapped: [u8; WRAPPED],
 }
 
-/// Bytes of a wrapped node key: salt 16, key 32, tag 16.
+/// Bytes of a wrapped file key: salt 16, key 32, tag 16.
 pub const WRAPPED: usize = SALT + 32 + TAG;
 
 impl Envelope {
@@ -106,14 +107,14 @@ impl Envelope {
     }
 }
 
-/// Why a key does not fit a data file.
+/// Why a key does not match a data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WrongKey {
-    /// The file is sealed, and there is no key.
+    /// The file is encrypted, but no key was given.
     Missing { master: [u8; 8] },
-    /// The file is not sealed.
+    /// A key was given, but the file is not encrypted.
     NotSealed,
-    /// The node key is another one.
+    /// The key is not this file's key.
     Another { master: [u8; 8] },
 }
 
@@ -121,23 +122,17 @@ impl fmt::Display for WrongKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing { master } => {
-                write!(f, "the file is sealed: expected master key {}, found none", KeyId(master))
+                write!(f, "the file is encrypted: expected master key {}, found none", KeyId(master))
             }
-            Self::NotSealed => {
-                f.write_str("expected a sealed file for this key, found one that is not sealed")
-            }
+            Self::NotSealed => f.write_str("a key was given, but the file is not encrypted"),
             Self::Another { master } => {
-                write!(
-                    f,
-                    "expected the file's own key, wrapped by master key {}, found another",
-                    KeyId(master)
-                )
+                write!(f, "wrong key: expected the file key wrapped by master key {}", KeyId(master))
             }
         }
     }
 }
 
-/// The id of a master key, as people see it.
+/// Displays the id of a master key in hexadecimal.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyId<'a>(pub &'a [u8; 8]);
 
@@ -147,7 +142,7 @@ impl fmt::Display for KeyId<'_> {
     }
 }
 
-/// Whether a key and a file belong together.
+/// Checks that the given keys are exactly those of the file.
 pub(crate) fn must_fit(envelope: Option<&Envelope>, sealing: Option<&dyn Sealing>) -> Result<(), WrongKey> {
     match (envelope, sealing) {
         (None, None) => Ok(()),
@@ -163,7 +158,8 @@ pub(crate) fn must_fit(envelope: Option<&Envelope>, sealing: Option<&dyn Sealing
     }
 }
 
-/// A cipher for tests of this crate: it keeps no secret, but each bit of key, nonce, payload and what is bound counts.
+/// An insecure cipher for this crate's tests. Its tag depends on every bit of the key, nonce,
+/// payload and associated data.
 #[cfg(test)]
 pub(crate) mod toy {
     use super::*;
@@ -182,7 +178,7 @@ pub(crate) mod toy {
             Self { node, drawn: AtomicU64::new(0), before: None }
         }
 
-        /// The key that follows on this one, and opens what it sealed.
+        /// The next key in a rotation, which can also decrypt what `before` encrypted.
         pub(crate) fn after(before: Self) -> Self {
             let node = before.node + 1;
             Self { before: Some(alloc::boxed::Box::new(Self { before: None, ..before })), ..Self::new(node) }

@@ -1,8 +1,12 @@
-//! The unit of disk: 4,032 bytes of payload and a trailer of 64: tag, salt, stamp.
+//! Sectors, the unit of disk IO: 4,032 bytes of payload and a 64-byte trailer with tag, salt and
+//! stamp.
 //!
-//! The one law: **the tag covers payload, salt, stamp, cluster, shard, zone and address**, so that a sector can't be
-//! taken for another one (H29, H42). While at-rest sealing is off it is a plain digest, otherwise the payload is
-//! encrypted and only a tag of the file's own key counts; the format is the same either way.
+//! Invariant: the tag covers payload, salt, stamp, cluster, shard, zone and offset, so a
+//! misdirected or transplanted sector is detected (H29, H42).
+//!
+//! In an unencrypted file the tag is a checksum. In an encrypted file it is an authentication tag
+//! under the file key. The layout is the same, and "to seal" a sector means to apply whichever the
+//! file uses.
 
 use alloc::vec::Vec;
 
@@ -12,7 +16,7 @@ use super::layout::{PAYLOAD, SECTOR};
 use super::sealing::{BOUND, Sealing};
 use crate::types::{ClusterId, ShardId};
 
-/// Part of the data file. Numbers are never reused.
+/// A region of the data file. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Zone {
@@ -22,32 +26,35 @@ pub enum Zone {
     Grid = 4,
 }
 
-/// Which write a sector belongs to.
+/// Identifies the write that a sector belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp {
-    /// Of an entry its op and view; of a superblock its sequence and copy; of a checkpoint its op and zero; of a
-    /// block of the grid its checkpoint's number and its address.
+    /// The meaning of `op` and `view` depends on the zone. Log: the entry's op and view.
+    /// Superblock: its sequence and copy. Checkpoint: its op and zero. Grid: the block's checkpoint
+    /// number and address.
     pub op: u64,
     pub view: u64,
-    /// Up to here the writer's log was durable when it wrote this entry: what a later look does not find of that
-    /// was lost by the disk, not left out. Of a block of the grid the first 8 bytes of its digest. Zero in other zones.
+    /// Log: the op up to which the log was durable when this entry was written. An entry up to
+    /// there that is later missing was lost by the disk. Grid: the first 8 bytes of the block's
+    /// digest. Zero in other zones.
     pub witness: u64,
     /// Index of the sector in its write.
     pub index: u32,
 }
 
-/// Whose sectors, and in which zone.
+/// The context that a sector's tag binds it to, and the key to use.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
     pub cluster: ClusterId,
     pub shard: ShardId,
     pub zone: Zone,
-    /// `None`: plain digests. Never for the superblock, which must be readable without a key.
+    /// `None` for checksums without encryption. Always `None` for the superblock, which must be
+    /// readable without a key.
     pub sealing: Option<&'a dyn Sealing>,
 }
 
 impl Place<'_> {
-    /// The same, sealed.
+    /// The same place with the given encryption, which is ignored for the superblock.
     #[must_use]
     pub fn under(self, sealing: Option<&dyn Sealing>) -> Place<'_> {
         let Self { cluster, shard, zone, .. } = self;
@@ -55,18 +62,18 @@ impl Place<'_> {
     }
 }
 
-/// What a sector turned out to be.
+/// The result of verifying a sector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// All zero: never written since format.
+    /// All zeros: never written since `format`.
     Blank,
     Valid(Stamp),
     Corrupt,
 }
 
-/// What is digested of a payload is a multiple of this.
+/// The checksummed part of a payload is a multiple of this many bytes.
 const STEP: usize = 64;
-/// Long padding is looked at in so many bytes at once.
+/// Long padding is skipped in strides of this many bytes.
 const STRIDE: usize = 8 * STEP;
 
 const TAG: usize = PAYLOAD;
@@ -85,11 +92,12 @@ pub fn sectors_for(len: usize) -> usize {
     len.div_ceil(PAYLOAD)
 }
 
-/// Fills `image` (a whole number of sectors) with `payload`, zero-padded, and seals each sector: one write, with one
-/// salt. `offset` is where the image will lie in the file; `stamp.index` is the first sector's.
+/// Encodes one write: fills `image`, a whole number of sectors, with the zero-padded `payload`,
+/// then checksums or encrypts each sector. All share one salt. `offset` is the image's offset in
+/// the file, and `stamp.index` is the index of its first sector.
 ///
 /// # Panics
-/// When the payload does not fit: our own bug.
+/// If `image` is not a whole number of sectors or the payload does not fit.
 pub fn seal(place: Place<'_>, offset: u64, stamp: Stamp, payload: &[u8], image: &mut [u8]) {
     assert!(image.len().is_multiple_of(SECTOR) && sectors_for(payload.len()) * SECTOR <= image.len());
     let salt = place.sealing.map_or([0; SALT_LEN], Sealing::draw_salt);
@@ -124,7 +132,8 @@ pub fn seal(place: Place<'_>, offset: u64, stamp: Stamp, payload: &[u8], image: 
     });
 }
 
-/// Looks at one sector that was read from `offset`. A valid one's payload is appended to `out`.
+/// Verifies a sector that was read from `offset`. If it is valid, appends its plaintext payload to
+/// `out`.
 #[must_use]
 pub fn open(place: Place<'_>, offset: u64, sector: &[u8], out: &mut Vec<u8>) -> Found {
     if sector.len() != SECTOR {
@@ -145,7 +154,7 @@ pub fn open(place: Place<'_>, offset: u64, sector: &[u8], out: &mut Vec<u8>) -> 
             Some(sealing) => {
                 unseal(sealing, place, offset, sector, out)
                     || match sealing.before() {
-                        // What was sealed before the node key changed.
+                        // During a rotation, the sector may still be under the previous key.
                         Some(older) => unseal(older, place, offset, sector, out),
                         None => false,
                     }
@@ -154,20 +163,21 @@ pub fn open(place: Place<'_>, offset: u64, sector: &[u8], out: &mut Vec<u8>) -> 
     if whole { Found::Valid(stamp(sector)) } else { Found::Corrupt }
 }
 
-/// What became of a sector as the node key changed.
+/// The result of [`reseal`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resealed {
     Blank,
-    /// It was under the newest key before.
+    /// The sector was already under the new key.
     Whole,
-    /// It was under the key before: it is under the newest one now.
+    /// The sector was re-encrypted from the previous key to the new one.
     Anew,
-    /// It opens under neither, and was left as it is: blank would mean never written (H24).
+    /// Neither key opens the sector. It is left unchanged, because a blank sector would mean never
+    /// written (H24).
     Corrupt,
 }
 
-/// Seals a sector that was read from `offset` anew, in its place and under its own stamp, if only the key before the newest
-/// one opens it. `scratch` is for its payload.
+/// Re-encrypts a sector read from `offset` in place, with the same stamp, if only the previous key
+/// opens it. `scratch` is a buffer for the plaintext.
 pub fn reseal(place: Place<'_>, offset: u64, sector: &mut [u8], scratch: &mut Vec<u8>) -> Resealed {
     scratch.clear();
     let Some((newest, before)) = place.sealing.and_then(|newest| Some((newest, newest.before()?))) else {
@@ -189,7 +199,8 @@ pub fn reseal(place: Place<'_>, offset: u64, sector: &mut [u8], scratch: &mut Ve
     Resealed::Anew
 }
 
-/// Decrypts at the end of `out`, of which nothing is left if the tag is not right.
+/// Appends the decrypted payload to `out`. If authentication fails, returns false and leaves `out`
+/// unchanged.
 fn unseal(sealing: &dyn Sealing, place: Place<'_>, offset: u64, sector: &[u8], out: &mut Vec<u8>) -> bool {
     let before = out.len();
     out.extend_from_slice(&sector[..PAYLOAD]);
@@ -210,8 +221,8 @@ fn salt(sector: &[u8]) -> &[u8; SALT_LEN] {
     sector[SALT..OP].first_chunk().expect("16 bytes")
 }
 
-/// What a tag of a sealed sector covers beside the payload: whose it is, where it lies, and its stamp. The salt is in
-/// the key.
+/// The associated data of an encrypted sector: cluster, shard, offset and stamp. The salt is bound
+/// through the key.
 fn bound(place: Place<'_>, offset: u64, sector: &[u8]) -> [u8; BOUND] {
     let mut bound = [0; BOUND];
     bound[..16].copy_from_slice(&place.cluster.0.to_le_bytes());
@@ -221,7 +232,7 @@ fn bound(place: Place<'_>, offset: u64, sector: &[u8]) -> [u8; BOUND] {
     bound
 }
 
-/// What a sector's trailer says of it, proven by nothing.
+/// The stamp in a sector's trailer, unverified.
 pub(super) fn claim(sector: &[u8]) -> Option<Stamp> {
     (sector.len() == SECTOR).then(|| stamp(sector))
 }
@@ -232,13 +243,13 @@ fn stamp(sector: &[u8]) -> Stamp {
     Stamp { op: number(OP), view: number(VIEW), witness: number(WITNESS), index }
 }
 
-/// The payloads of consecutive sectors that are not sealed, in order.
+/// The payloads of consecutive unencrypted sectors, in order and unverified.
 pub fn payloads(image: &[u8]) -> impl Iterator<Item = &[u8]> {
     image.chunks_exact(SECTOR).map(|sector| &sector[..PAYLOAD])
 }
 
-/// Bytes of a payload before the zeros at its end, which are taken off 64 at a time: most sectors of a log are mostly padding,
-/// and looking for zeros costs a tenth of digesting them.
+/// The length of a payload without its trailing zeros, which are removed in steps of 64 bytes. Most
+/// log sectors are mostly padding, and scanning for zeros costs a tenth of hashing them.
 #[must_use]
 pub fn filled(payload: &[u8]) -> usize {
     without_zeros::<STEP>(without_zeros::<STRIDE>(payload)).len()
@@ -246,7 +257,7 @@ pub fn filled(payload: &[u8]) -> usize {
 
 fn without_zeros<const BY: usize>(mut bytes: &[u8]) -> &[u8] {
     while let Some((before, last)) = bytes.split_last_chunk::<BY>()
-        // Without a way out in between, the processor looks at many words at once.
+        // With no early exit, the compiler can vectorize this.
         && last.as_chunks().0.iter().fold(0, |seen, word| seen | u64::from_ne_bytes(*word)) == 0
     {
         bytes = before;
@@ -254,7 +265,8 @@ fn without_zeros<const BY: usize>(mut bytes: &[u8]) -> &[u8] {
     bytes
 }
 
-/// Whole steps at once: a look at each byte by itself is several times as slow, and most of a new log is zero.
+/// Whether all bytes are zero. Checking in steps is several times faster than byte by byte, and
+/// most of a new log is zero.
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
     bytes[..filled(bytes)].iter().rev().all(|byte| *byte == 0)
 }
@@ -310,7 +322,7 @@ mod tests {
         }
     }
 
-    /// What is not digested is zero, and a bit there that is not changes how much is digested.
+    /// Padding is not hashed, but a set bit in it changes the hashed length.
     #[test]
     fn h28_every_flipped_bit_of_the_padding_is_found() {
         let mut image = vec![0; SECTOR];
@@ -325,7 +337,7 @@ mod tests {
         }
     }
 
-    /// A write of two sectors under a key.
+    /// An encrypted write of two sectors.
     fn under_key(sealing: &Toy, payload: &[u8]) -> Vec<u8> {
         let mut image = vec![0; 2 * SECTOR];
         seal(PLACE.under(Some(sealing)), 8192, STAMP, payload, &mut image);
@@ -337,7 +349,7 @@ mod tests {
         let (key, other) = (Toy::new(1), Toy::new(2));
         let payload = [9; PAYLOAD + 10];
         let image = under_key(&key, &payload);
-        assert!(!image.windows(8).any(|bytes| bytes == [9; 8]), "nothing of it can be read");
+        assert!(!image.windows(8).any(|bytes| bytes == [9; 8]), "no plaintext is visible");
         let mut out = vec![7];
         let place = PLACE.under(Some(&key));
         assert_eq!(super::open(place, 8192, &image[..SECTOR], &mut out), Found::Valid(STAMP));
@@ -347,9 +359,13 @@ mod tests {
         assert!(out[0] == 7 && out[payload.len() + 1..].iter().all(|byte| *byte == 0));
         for place in [PLACE, PLACE.under(Some(&other))] {
             assert_eq!(super::open(place, 8192, &image[..SECTOR], &mut out), Found::Corrupt);
-            assert_eq!(out.len(), 1 + 2 * PAYLOAD, "what is not whole leaves nothing behind");
+            assert_eq!(out.len(), 1 + 2 * PAYLOAD, "a corrupt sector appends nothing");
         }
-        assert_eq!(open(place, 8192, &sealed()[..SECTOR]), Found::Corrupt, "a plain sector in a sealed file");
+        assert_eq!(
+            open(place, 8192, &sealed()[..SECTOR]),
+            Found::Corrupt,
+            "a plain sector in an encrypted file"
+        );
         assert_eq!(open(place, 8192, &[0; SECTOR]), Found::Blank);
     }
 
@@ -381,7 +397,7 @@ mod tests {
         for other in others {
             assert_eq!(open(other, 8192, sector), Found::Corrupt, "{other:?}");
         }
-        // An older sector of this place opens with its own stamp, and with no other.
+        // An old sector at this offset opens only with its original stamp.
         for at in [OP, VIEW, INDEX, WITNESS] {
             let mut newer = sector.to_vec();
             newer[at] ^= 1;
@@ -393,7 +409,7 @@ mod tests {
     fn h28_every_flipped_bit_of_a_sealed_sector_is_found() {
         let key = Toy::new(1);
         let mut image = under_key(&key, &[9; 100]);
-        // All of the trailer, and of the payload what is filled and some of what is not.
+        // Flip every bit of the trailer, the data and some of the padding.
         for bit in (0..8 * 128).chain(8 * PAYLOAD..8 * SECTOR) {
             image[bit / 8] ^= 1 << (bit % 8);
             assert_eq!(open(PLACE.under(Some(&key)), 8192, &image[..SECTOR]), Found::Corrupt, "bit {bit}");

@@ -1,24 +1,26 @@
-//! What a slot of the write-ahead log holds after a crash: the torn/corrupt decision (H24, PAR FAST'18).
+//! Classification of a write-ahead log slot after a crash: torn or corrupt (H24; Protocol-Aware
+//! Recovery, FAST '18).
 //!
-//! An entry is one write of one or more sectors; each carries the write's stamp. A crash leaves any subset of the
-//! sectors of writes that were not yet durable. A slot is overwritten only when its old entry is dispensable
-//! (checkpointed, or truncated by a durable view change). So, looking at a slot's first sector and as many more as
-//! the entry in it claims:
+//! An entry is one write of one or more sectors, each with the write's stamp. A crash keeps any
+//! subset of the sectors that were not yet durable. A slot is overwritten only when its old entry
+//! is no longer needed: it is checkpointed, or was truncated by a durable view change. The decision
+//! uses the slot's first sector and as many more as its entry header claims:
 //!
-//! | first sector | the others | finding | why |
+//! | first sector | other sectors | result | reason |
 //! |---|---|---|---|
-//! | valid | all valid with its stamp | `Entry` | whole; sectors beyond it do not matter |
-//! | valid | the same, at least one, and the body is not the header's | `Torn` | neither of two writes with one stamp became durable |
-//! | valid | one is corrupt | `Faulty`, header known | was whole once, may have been acknowledged |
-//! | valid | none corrupt, one blank or of another write | `Torn` | that write, or one over it, never became durable |
+//! | valid | all valid, same stamp | `Entry` | intact; later sectors do not matter |
+//! | valid | at least one, same stamp, wrong body digest | `Torn` | two unfinished writes with one stamp |
+//! | valid | one corrupt | `Faulty`, header known | may have been acknowledged |
+//! | valid | none corrupt, one blank or of another write | `Torn` | this write or a later one never finished |
 //! | blank | all blank | `Blank` | never written |
-//! | blank | none corrupt, one valid | `Torn` | a first write that never became durable |
-//! | blank | one corrupt | `Faulty` | can't be told from a damaged entry |
+//! | blank | none corrupt, one valid | `Torn` | the first write never finished |
+//! | blank | one corrupt | `Faulty` | indistinguishable from a damaged entry |
 //! | corrupt | any | `Faulty` | may have been acknowledged |
 //!
-//! Two writes with one stamp have equal bytes (one primary makes one entry for an op in a view), so mixing them
-//! makes a whole entry. That holds of sealed ones too, though each has its own salt: sectors are opened one by one. A replica
-//! without others is the exception: it starts again as the primary of its view, and where an entry was torn it writes another.
+//! Two writes with the same stamp normally have the same bytes, because a primary creates one entry
+//! per op and view. A mix of their sectors is then an intact entry, even in an encrypted file,
+//! where each sector is decrypted with its own salt. The exception is a single-replica shard: it
+//! restarts as primary of the same view and may write a different entry over a torn one.
 
 use alloc::vec::Vec;
 
@@ -27,27 +29,27 @@ use super::sector::{self, Found, Place, sectors_for};
 use crate::wire::entry::{ENTRY_HEADER, ENTRY_VERSION, EntryHeader};
 use zerocopy::FromBytes;
 
-/// See the module.
+/// The state of a log slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SlotFound {
     Blank,
-    /// The newest write of which something is there: of this op, made in this view.
+    /// An unfinished write. `op` and `view` are those of the newest write that left a sector.
     Torn {
         op: u64,
         view: u64,
     },
-    /// Whole, the body's digest was checked.
+    /// An intact entry whose body digest was verified.
     Entry {
         header: EntryHeader,
-        /// Up to here the log was durable at this replica when it wrote the entry.
+        /// The op up to which this replica's log was durable when it wrote the entry.
         witness: u64,
     },
-    /// Damaged; the header if it could be read.
+    /// A corrupt slot, with its header if that is readable.
     Faulty(Option<EntryHeader>),
 }
 
-/// Decides over the bytes of a slot that were read from `offset`. `scratch` is for putting the entry together,
-/// and holds it when the finding is `Entry`.
+/// Classifies the bytes of a slot that were read from `offset`. If the result is `Entry`, `scratch`
+/// holds the entry.
 pub fn examine(
     place: Place<'_>,
     layout: &Layout,
@@ -102,9 +104,9 @@ pub fn examine(
     }
 }
 
-/// What the first sector of a slot says alone. `Entry` promises no more than that its beginning was written, and that no
-/// write over it became durable: whether the rest is whole only [`examine`] says. So it does when this is `Blank` or
-/// `Torn`; `Faulty` stands.
+/// Classifies a slot by its first sector alone. Only `Faulty` is final; [`examine`] decides the
+/// other cases. `Entry` here means only that the entry's start was written and that no later write
+/// over it became durable.
 pub fn look_at_first(
     place: Place<'_>,
     layout: &Layout,
@@ -165,7 +167,7 @@ mod tests {
         Place { cluster: ClusterId(7), shard: ShardId(1), zone: Zone::Wal, sealing: None };
     const OFFSET: u64 = 1 << 16;
 
-    /// The sectors of an entry of `sectors` sectors, written over nothing.
+    /// The image of an entry that fills `sectors` sectors.
     fn written(op: u64, view: u64, sectors: usize) -> Vec<u8> {
         let body = vec![u8::try_from(op).unwrap(); (sectors - 1) * PAYLOAD + 100];
         let mut header = EntryHeader::read_from_bytes(&[0; ENTRY_HEADER]).unwrap();
@@ -196,8 +198,8 @@ mod tests {
         }
     }
 
-    /// Each sector of the slot is what one of these says: all 4^4 combinations of old entry, new entry, blank
-    /// and garbage, against the table of the module, which this states again in other words.
+    /// Checks all 4^4 combinations of old entry, new entry, blank and garbage sectors against an
+    /// independent statement of the module's table.
     #[test]
     fn h24_every_mixture_of_sectors_is_decided_by_the_table() {
         for (old_sectors, new_sectors) in [(1, 1), (1, 4), (4, 1), (3, 2), (2, 3), (4, 4)] {
@@ -250,7 +252,7 @@ mod tests {
         }
     }
 
-    /// A replica without others began an entry twice in one view, and neither was finished.
+    /// A single replica started to write an entry twice in one view and finished neither.
     #[test]
     fn h24_two_unfinished_writes_with_one_stamp_are_torn() {
         let (first, mut second) = (written(9, 2, 3), written(9, 2, 3));

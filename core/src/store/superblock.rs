@@ -1,17 +1,20 @@
-//! The superblock: what a replica must know before it may speak. Four copies, replaced in two pairs.
+//! The superblock: the durable state that a replica needs before it sends any message. It has four
+//! copies, updated in two pairs.
 //!
-//! The one law: **a new superblock is written over one pair of copies (0 and 1, or 2 and 3), made durable, then over
-//! the other**; so whatever a crash tears, one pair holds a whole older or newer version. Opening takes the highest
-//! sequence of which a pair is whole, or the highest whole copy when there is no such pair. The next
-//! replacement begins with the pair that lacks it ([`Superblock::weaker_pair`]); a start makes one before it speaks, so
-//! that no copy of what was never durable is left to come up later:
+//! Invariant: an update writes one pair of copies (0 and 1, or 2 and 3), flushes, and then writes
+//! the other. Whatever a crash tears, one pair holds an intact old or new version.
+//!
+//! Opening takes the highest sequence that has an intact pair or, if there is no such pair, the
+//! highest intact copy. The next update starts with the pair that lacks that version
+//! ([`Superblock::weaker_pair`]). A starting replica does one update before it sends anything, so
+//! that no copy of a version that was never durable can reappear later.
 //!
 //! ```text
 //! copies 0 1 | 2 3      version 5 everywhere
 //!        6 6 | x x      version 6, crash while its second pair was written; opened as 6
-//!        x x | x x      version 7 must not begin with 0 and 1: a second crash would leave nothing
-//!        5 6 | 5 6      the disk lost a write of either pair; that two copies agree does not make 5 the newest:
-//!        5 x | 5 6      a crash as version 7 was written; opened as 6
+//!        x x | x x      version 7 must not start with 0 and 1: a second crash would leave nothing
+//!        5 6 | 5 6      the disk lost one write per pair; two equal copies do not make 5 the newest
+//!        5 x | 5 6      then a crash while version 7 was written; opened as 6
 //! ```
 
 use alloc::vec;
@@ -36,42 +39,42 @@ use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader};
 
 const MAGIC: &[u8; 16] = b"TigerChat\0shard\0";
-/// The format of data files that this release writes and reads.
+/// The format version of unencrypted data files.
 pub const FORMAT_VERSION: u32 = 2;
-/// The same of sealed ones.
+/// The format version of encrypted data files.
 pub const SEALED_FORMAT_VERSION: u32 = 3;
-/// The same of sealed ones with two node keys, while the one takes the place of the other.
+/// The format version of encrypted data files that have two file keys during a rotation.
 pub const ROTATING_FORMAT_VERSION: u32 = 4;
 const FORMAT_UNFIT: u32 = ErrorCode::FormatUnfit as u32;
 const COPY: usize = SUPERBLOCK_COPY_SECTORS * SECTOR;
 const COPY_PAYLOAD: usize = SUPERBLOCK_COPY_SECTORS * PAYLOAD;
 
-/// What is decided at `format` and never changes by itself.
+/// The identity and sizes of a replica, fixed at `format`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardConfig {
     pub cluster: ClusterId,
     pub shard: ShardId,
     pub replica: ReplicaId,
-    /// Entries in flight; at most [`crate::vsr::PIPELINE_MAX`].
+    /// Maximum number of uncommitted entries in flight; at most [`crate::vsr::PIPELINE_MAX`].
     pub pipeline: u8,
-    /// Sessions (edges) of the shard.
+    /// Maximum number of sessions, one per edge.
     pub sessions: u16,
-    /// Requests of one session in flight.
+    /// Maximum number of requests in flight per session.
     pub window: u8,
     pub layout: Layout,
     /// Limits of the chat state machine: equal on all replicas of the shard.
     pub limits: Limits,
 }
 
-/// Where a checkpoint lies and what it must be.
+/// The superblock's reference to a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointRef {
-    /// Header of the last entry that it holds. Kept here too, so that a replica whose checkpoint is damaged still
-    /// knows where its log goes on.
+    /// The header of the checkpoint's last entry. It is duplicated here so that a replica with a
+    /// corrupt checkpoint still knows where its log continues.
     pub header: EntryHeader,
-    /// 1, 2, 3, ...; zero for the state at op 0, which needs no blocks.
+    /// The checkpoint's number. Zero is the empty state at op 0, which has no blocks.
     pub number: u64,
-    /// The block that names all others.
+    /// The root block, from which all others are reachable.
     pub root: BlockRef,
 }
 
@@ -79,13 +82,13 @@ pub struct CheckpointRef {
 pub const CHECKPOINT_REF: usize = ENTRY_HEADER + 8 + BLOCK_REF;
 
 impl CheckpointRef {
-    /// The last op that it holds.
+    /// The last op that the checkpoint includes.
     #[must_use]
     pub fn op(&self) -> u64 {
         self.header.op.get()
     }
 
-    /// As a forest is opened from it; none for the state at op 0.
+    /// The checkpoint from which to open a forest, or `None` for the empty state.
     #[must_use]
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         (self.number > 0).then(|| Checkpoint { number: self.number, op: self.op(), root: self.root })
@@ -97,7 +100,7 @@ impl CheckpointRef {
         self.root.encode(out);
     }
 
-    /// Refuses what can be no checkpoint of this layout.
+    /// Decodes a reference. Its root and op must be possible for this layout.
     pub fn decode(reader: &mut Reader<'_>, layout: &Layout) -> Result<Self, Malformed> {
         let header = EntryHeader::read_from_bytes(reader.take(ENTRY_HEADER)?).map_err(|_| Malformed)?;
         let number = reader.u64()?;
@@ -112,77 +115,82 @@ impl CheckpointRef {
 /// The root of the state at op 0.
 const NO_BLOCK: BlockRef = BlockRef { address: 0, digest: Digest::ZERO };
 
-/// How far a replica has come on its way into a new shard (`vsr/lifecycle/bootstrap.rs`).
+/// A replica's progress through the bootstrap of a new shard (`vsr/lifecycle/bootstrap.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Birth {
-    /// As `format` left it: nobody may have relied on this disk yet, or on one that was here before it (H23).
+    /// Freshly formatted. The replica must first learn that no peer relied on an earlier disk with
+    /// its id (H23).
     Formatted = 1,
-    /// All voters were there, and none had a history.
+    /// All voters have responded, and none had any history.
     Ready = 2,
-    /// It takes part, for ever. Zero where it is kept, as in files from before there were births.
+    /// Bootstrap is complete, permanently. Encoded as zero, so files that predate bootstrap read as
+    /// complete.
     Born = 0,
 }
 
 impl Birth {
-    /// The stage with this number.
+    /// Decodes a stage. `None` if the code is unknown.
     #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {
         [Self::Formatted, Self::Ready, Self::Born].into_iter().find(|stage| *stage as u8 == code)
     }
 }
 
-/// See the module.
+/// The decoded contents of a superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
     pub config: ShardConfig,
-    /// Of a sealed file: what its keys are. The superblock itself is never sealed.
+    /// The keys of an encrypted file. The superblock itself is never encrypted.
     pub envelope: Option<Envelope>,
     pub sequence: u64,
-    /// Digest of the superblock before.
+    /// The digest of the previous superblock.
     pub parent: Digest,
     pub incarnation: u64,
     /// The newest view that this replica takes part in.
     pub view: u64,
-    /// The newest view in which it was normal: whose log its log is.
+    /// The last view in which this replica's status was normal. Its log is that view's log.
     pub log_view: u64,
-    /// The newest members that this replica knows of, by whom it acts.
+    /// The newest configuration that this replica knows, and the one it acts on.
     pub members: Members,
-    /// Raised by a restore from backup.
+    /// Incremented by each restore from a backup.
     pub lineage: u32,
-    /// A lower bound of what is committed.
+    /// A lower bound of the commit number.
     pub commit: u64,
-    /// Up to here the log was durable at this replica: what is not found of it was lost by the disk (H32).
+    /// The op up to which this replica's log was durable. A missing entry up to here was lost by
+    /// the disk (H32).
     pub witness: u64,
     pub checkpoint: CheckpointRef,
-    /// A state transfer is under way: blocks of our checkpoint are being overwritten, and are worth nothing.
+    /// A state transfer is overwriting the checkpoint's blocks, so the checkpoint is unusable.
     pub transferring: bool,
-    /// How far the replica is from taking part for the first time.
+    /// The bootstrap stage.
     pub birth: Birth,
-    /// The newest headers of the log as `log_view` began here, descending by op; the first is that log's head.
+    /// The newest log headers at the time this replica entered `log_view`, in descending op order.
+    /// The first is that log's head.
     pub suffix: Vec<EntryHeader>,
-    /// Where the file lay when a replica was last started on it; none before the first start.
+    /// The file's identity when a replica last started on it. `None` before the first start.
     pub home: Option<Home>,
-    /// Of a file that was made to join, from its first start on.
+    /// The disk id of a file that was formatted to join a shard, from its first start on.
     pub disk: Option<DiskId>,
 }
 
-/// Why a data file can't be opened.
+/// Why a data file cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenError {
-    /// Shorter than a superblock zone.
+    /// The file is shorter than the superblock zone.
     TooShort,
-    /// No copy begins like one of ours.
+    /// No superblock copy starts with the magic bytes.
     NotTigerChat,
-    /// Ours, but no copy is whole.
+    /// The magic bytes are present, but no copy is intact.
     Damaged,
-    /// Of another format version; and what it says of the release that it is for, which has its place in all versions.
+    /// The format version is unsupported. `release` is the release that the file requires, which
+    /// has the same offset in all versions.
     Version { found: u32, release: u32 },
-    /// Of a release that this binary does not run.
+    /// The file requires a release that this binary does not support.
     Release(WrongRelease),
-    /// Its key is not here.
+    /// The key is missing or wrong.
     Key(WrongKey),
-    /// It lies elsewhere than its replica left it: it is a copy.
+    /// The file's identity differs from the recorded one, so it is a copy.
     Copied,
 }
 
@@ -201,14 +209,14 @@ impl fmt::Display for OpenError {
                 write!(
                     f,
                     "{FORMAT_UNFIT}: expected a data file of format version {FORMAT_VERSION} to {ROTATING_FORMAT_VERSION}, found \
-                     {found}: it was made before release {FIRST_RELEASE}, and no release reads it"
+                     {found}: the file predates release {FIRST_RELEASE}, and no release reads it"
                 )
             }
             Self::Version { found, release } => {
                 write!(
                     f,
                     "{FORMAT_UNFIT}: expected a data file of format version {FORMAT_VERSION} to {ROTATING_FORMAT_VERSION}, found \
-                     {found}: a newer binary made it, and this one is too old: start one that runs release {release}"
+                     {found}: this binary is too old for the file; start one that runs release {release}"
                 )
             }
         }
@@ -254,8 +262,8 @@ impl ShardConfig {
         Ok(Self { cluster, shard, replica, pipeline, sessions, window, layout, limits })
     }
 
-    /// Stands for the sizes that all replicas of a shard must have in common: who has others executes the log otherwise, or makes
-    /// other checkpoints. Never zero.
+    /// A nonzero fingerprint of the sizes that all replicas of a shard must share. A replica with
+    /// other sizes would execute the log differently or write different checkpoints.
     #[must_use]
     pub fn sizes(&self) -> u16 {
         let layout = Layout { grid_step: 0, ..self.layout };
@@ -278,7 +286,7 @@ impl ShardConfig {
         root
     }
 
-    /// Where this shard's sectors of a zone lie, as long as they are not sealed ([`Place::under`]).
+    /// The sector context of a zone, without encryption. [`Place::under`] adds a key.
     #[must_use]
     pub fn place(&self, zone: Zone) -> Place<'static> {
         Place { cluster: self.cluster, shard: self.shard, zone, sealing: None }
@@ -286,8 +294,8 @@ impl ShardConfig {
 }
 
 impl Superblock {
-    /// The superblock of a new data file. Whoever votes in a new shard with others waits for them before it takes part;
-    /// who is alone, or was made to join, has nobody to wait for.
+    /// The superblock of a new data file. A voter in a shard with other voters must bootstrap
+    /// first. A sole voter or a joining replica need not.
     #[must_use]
     pub fn format(config: ShardConfig, members: Members) -> Self {
         let waits = members.is_voter(config.replica) && members.voters().count() > 1;
@@ -295,7 +303,7 @@ impl Superblock {
         Self { birth, ..Self::born(config, members) }
     }
 
-    /// The same of a shard that has begun: for tests.
+    /// Like [`Self::format`], but with bootstrap already complete. For tests.
     #[must_use]
     pub fn born(config: ShardConfig, members: Members) -> Self {
         let root = config.root();
@@ -323,11 +331,12 @@ impl Superblock {
         }
     }
 
-    /// Stands for what all voters of a new shard must begin with: the same quorums, or the same backup.
+    /// A fingerprint of the initial state that all voters of a new shard must share: the same
+    /// configuration, or the same backup.
     #[must_use]
     pub fn beginning(&self) -> u64 {
         let mut bytes = Vec::new();
-        // A restored log may change its members as it is executed.
+        // Executing a restored log may change its members.
         if self.lineage == 0 {
             self.members.encode(&mut bytes);
         }
@@ -337,15 +346,16 @@ impl Superblock {
         u64::from_le_bytes(digest[..8].try_into().expect("8 bytes"))
     }
 
-    /// Whether the members give this replica a vote that another disk has earned (H23). A file that was restored has no id of its
-    /// own: it is born with the others, and takes the place of whichever disk its backup names.
+    /// Whether the configuration ties this replica's vote to a different disk (H23). A restored
+    /// file has no disk id: it bootstraps with the others and replaces whichever disk the backup
+    /// names.
     #[must_use]
     pub fn has_vote_of_another_disk(&self) -> bool {
         let promoted = self.members.get(self.config.replica).and_then(|member| member.disk);
         promoted.zip(self.disk).is_some_and(|(promoted, own)| promoted != own)
     }
 
-    /// The whole superblock zone, all copies alike: what `format` writes at offset 0.
+    /// The superblock zone with four equal copies, which `format` writes at offset 0.
     #[must_use]
     pub fn zone(&self) -> Vec<u8> {
         let mut zone = vec![0; SUPERBLOCK_ZONE];
@@ -363,27 +373,28 @@ impl Superblock {
         (copy * COPY) as u64
     }
 
-    /// Seals one copy into `image` ([`Self::COPY`] bytes).
+    /// Encodes one copy as sectors into `image`, which has [`Self::COPY`] bytes.
     pub fn write_copy(&self, copy: usize, image: &mut [u8]) {
         self.write_copy_of(&self.payload(), copy, image);
     }
 
-    /// What all copies of it hold.
+    /// The encoded superblock, which is the same in all copies.
     #[must_use]
     pub fn payload(&self) -> Vec<u8> {
         let payload = self.encode();
-        debug_assert_eq!(Self::decode(&payload).as_ref(), Ok(self), "what is written reads back");
+        debug_assert_eq!(Self::decode(&payload).as_ref(), Ok(self), "the superblock round-trips");
         payload
     }
 
-    /// The same as [`Self::write_copy`], of a payload that was made before.
+    /// Like [`Self::write_copy`], with a precomputed [`Self::payload`].
     pub fn write_copy_of(&self, payload: &[u8], copy: usize, image: &mut [u8]) {
         let place = self.config.place(Zone::Superblock);
         let stamp = Stamp { op: self.sequence, view: copy as u64, witness: 0, index: 0 };
         sector::seal(place, Self::copy_offset(copy), stamp, payload, image);
     }
 
-    /// The release that a binary must run to open this file: that of the newest entry that is named here.
+    /// The release that a binary must support to open this file: that of the newest entry header
+    /// stored here.
     #[must_use]
     pub fn release(&self) -> u32 {
         self.suffix
@@ -392,7 +403,7 @@ impl Superblock {
             .fold(self.checkpoint.header.release.get(), u32::max)
     }
 
-    /// The version of the format that the file is in.
+    /// The file's format version.
     #[must_use]
     pub fn version(&self) -> u32 {
         match &self.envelope {
@@ -402,7 +413,7 @@ impl Superblock {
         }
     }
 
-    /// The superblock's identity, which the next one names as its parent.
+    /// The superblock's digest, which the next one stores as its parent.
     #[must_use]
     pub fn digest(&self) -> Digest {
         Digest::of(&self.encode())
@@ -430,7 +441,7 @@ impl Superblock {
         let headers = u32::try_from(self.suffix.len()).expect("bounded above");
         out.extend_from_slice(&headers.to_le_bytes());
         self.suffix.iter().for_each(|header| out.extend_from_slice(header.as_bytes()));
-        // What is not there takes no room, unless something follows it.
+        // Absent trailing fields are omitted. A disk id needs a placeholder identity before it.
         Home::encode(self.home.or(self.disk.and(Some(Home::NOWHERE))).as_ref(), &mut out);
         out.extend(self.disk.iter().flat_map(|disk| disk.get().to_le_bytes()));
         assert!(out.len() <= COPY_PAYLOAD, "a superblock fits its copy");
@@ -491,8 +502,8 @@ impl Superblock {
         if superblock.release() == release { Ok(superblock) } else { Err(Malformed) }
     }
 
-    /// Copies in a zone with a sector that nobody wrote so. One that a crash tore has none: each of its sectors is of an older
-    /// or a newer superblock.
+    /// The copies in `zone` that have a corrupt sector. A copy torn by a crash does not count,
+    /// because each of its sectors is a valid part of an older or newer superblock.
     #[must_use]
     pub fn rotten_copies(&self, zone: &[u8]) -> Vec<usize> {
         let (place, mut payload) = (self.config.place(Zone::Superblock), Vec::new());
@@ -506,7 +517,8 @@ impl Superblock {
         copies
     }
 
-    /// Reads one copy. Its place is taken from its own content: the tag then proves it.
+    /// Decodes and verifies one copy. Cluster and shard are taken from its contents and then
+    /// confirmed by the tags.
     pub fn read_copy(copy: usize, image: &[u8]) -> Result<Self, OpenError> {
         if image.len() != COPY || image[..MAGIC.len()] != *MAGIC {
             return Err(OpenError::NotTigerChat);
@@ -532,7 +544,7 @@ impl Superblock {
         Ok(superblock)
     }
 
-    /// Reads all copies of a zone: what `inspect` shows.
+    /// Decodes each copy in a zone separately, as `inspect` shows them.
     #[must_use]
     pub fn read_copies(zone: &[u8]) -> Vec<Result<Self, OpenError>> {
         zone.chunks(COPY)
@@ -542,7 +554,8 @@ impl Superblock {
             .collect()
     }
 
-    /// Opens a superblock zone: see the module.
+    /// Selects the current superblock from a zone, by the rule in the module documentation. Fails
+    /// if no copy is readable.
     pub fn open(zone: &[u8]) -> Result<Self, OpenError> {
         if zone.len() < SUPERBLOCK_ZONE {
             return Err(OpenError::TooShort);
@@ -551,8 +564,8 @@ impl Superblock {
         let whole = |copy: &'_ Result<Self, OpenError>| copy.as_ref().ok().map(|copy| copy.sequence);
         let pairs = copies.chunks_exact(2).filter(|pair| pair[0] == pair[1]).map(|pair| &pair[0]);
         let newest = pairs.filter(|copy| copy.is_ok()).max_by_key(|copy| whole(copy));
-        // A replacement that a crash ended may have left a copy, and the next one had the same number: that one is there more
-        // often, and if a start made it, it is of a later process.
+        // An interrupted update may have left one copy with the same sequence as the next update.
+        // Prefer the version with more copies, then the later incarnation.
         let rank = |copy: &&Result<Self, OpenError>| {
             let incarnation = copy.as_ref().ok().map(|copy| copy.incarnation);
             (whole(copy), copies.iter().filter(|other| other == copy).count(), incarnation)
@@ -563,7 +576,8 @@ impl Superblock {
         }
     }
 
-    /// The first copy (0 or 2) of the pair that holds this superblock less: the next replacement begins there.
+    /// The first copy (0 or 2) of the pair with fewer copies of this superblock. The next update
+    /// starts there.
     #[must_use]
     pub fn weaker_pair(&self, zone: &[u8]) -> usize {
         let copies = Self::read_copies(zone);
@@ -572,14 +586,14 @@ impl Superblock {
         if whole(2) < whole(0) { 2 } else { 0 }
     }
 
-    /// The head of the log as `log_view` began here.
+    /// The head op at the time this replica entered `log_view`.
     #[must_use]
     pub fn suffix_head(&self) -> u64 {
         self.suffix[0].op.get()
     }
 }
 
-/// The most telling of the reasons why no copy could be read.
+/// The most informative of the errors, when no copy is readable.
 fn worst(copies: &[Result<Superblock, OpenError>]) -> OpenError {
     let reasons = || copies.iter().filter_map(|copy| copy.as_ref().err());
     let version = reasons().find(|reason| matches!(reason, OpenError::Version { .. }));
@@ -610,7 +624,8 @@ mod tests {
         superblock
     }
 
-    /// Writes one pair of a replacement; `survivors` says which of its four sectors reach the disk.
+    /// Writes one pair of an update. `survivors` is a bitmask of the four sectors that reach the
+    /// disk.
     fn write_pair(zone: &mut [u8], new: &[u8], pair: usize, survivors: u32) {
         for sector in 0..2 * SUPERBLOCK_COPY_SECTORS {
             let at = pair * COPY + sector * SECTOR;
@@ -620,7 +635,7 @@ mod tests {
         }
     }
 
-    /// All ways to tear three replacements in a row, each in its first or its second pair.
+    /// Tries every way to tear consecutive updates, each in its first or its second pair.
     #[test]
     fn torn_replacements_leave_the_old_or_the_new_superblock_however_often() {
         fn tear_again(zone: &[u8], sequence: u64, depth: u32) {
@@ -656,7 +671,7 @@ mod tests {
         }
     }
 
-    /// Of each pair one copy is older than the disk had said, and then a replacement is torn.
+    /// The disk loses the write of one copy in each pair, and then the next update is torn.
     #[test]
     fn h32_copies_that_the_disk_lost_bring_no_older_superblock_back_though_they_agree() {
         let (older, newer) = (superblock(5).zone(), superblock(6).zone());
@@ -676,7 +691,8 @@ mod tests {
         }
     }
 
-    /// A sealed file names itself and its keys without a key, and says in its version that it is sealed.
+    /// An encrypted file's identity and envelope are readable without a key, and its version shows
+    /// that it is encrypted.
     #[test]
     fn h42_the_superblock_of_a_sealed_file_is_read_without_a_key() {
         let mut envelope = Envelope { master: [1; 8], check: [2; 8], wrapped: [3; WRAPPED], before: None };
@@ -689,7 +705,7 @@ mod tests {
         assert_eq!(Superblock::open(&zone).as_ref(), Ok(&sealed));
         assert_eq!((zone[16], plain[16]), (3, 2));
         assert_ne!(sealed.digest(), superblock(5).digest());
-        // One that claims to be plain is damaged.
+        // A superblock whose version was changed to "unencrypted" is damaged.
         let mut claims = zone;
         claims.chunks_exact_mut(COPY).for_each(|copy| copy[16] = 2);
         assert_eq!(Superblock::open(&claims), Err(OpenError::Damaged));

@@ -1,14 +1,16 @@
-//! Reading and writing of variable-length fields, for everything that is not a fixed header.
+//! Encoding and decoding of variable-length data: everything other than the fixed headers.
 
 use alloc::vec::Vec;
 
 use crate::pool::{Draft, Full};
 
-/// Bytes that are not what their format says. Never an assertion: they come from outside.
+/// The input does not match its format. This is an error and never a panic, because input is
+/// untrusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
-/// Takes fields from the front of a slice.
+/// A cursor that decodes little-endian fields from a slice. Reading past the end fails with
+/// [`Malformed`].
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
@@ -30,7 +32,7 @@ impl<'a> Reader<'a> {
         self.bytes
     }
 
-    /// Fails when bytes are left over: a format says everything.
+    /// Fails if any bytes are left over.
     pub fn finish(self) -> Result<(), Malformed> {
         if self.bytes.is_empty() { Ok(()) } else { Err(Malformed) }
     }
@@ -67,25 +69,25 @@ impl<'a> Reader<'a> {
         self.array().map(u128::from_le_bytes)
     }
 
-    /// Bytes behind a one-byte length.
+    /// Reads bytes with a one-byte length prefix.
     pub fn short(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.u8()?;
         self.take(usize::from(len))
     }
 
-    /// Text behind a one-byte length.
+    /// Reads UTF-8 text with a one-byte length prefix.
     pub fn short_str(&mut self) -> Result<&'a str, Malformed> {
         core::str::from_utf8(self.short()?).map_err(|_| Malformed)
     }
 
-    /// Bytes behind a four-byte length.
+    /// Reads bytes with a four-byte length prefix.
     pub fn long(&mut self) -> Result<&'a [u8], Malformed> {
         let len = self.u32()?;
         self.take(len as usize)
     }
 }
 
-/// Somewhere to write fields to: a `Vec`, which is never full, or a [`Draft`].
+/// A sink for little-endian fields: a `Vec`, which is never full, or a [`Draft`].
 pub trait Put {
     fn put(&mut self, bytes: &[u8]) -> Result<(), Full>;
 
@@ -104,7 +106,7 @@ pub trait Put {
     fn put_u128(&mut self, value: u128) -> Result<(), Full> {
         self.put(&value.to_le_bytes())
     }
-    /// At most 255 bytes behind a one-byte length; longer is `Full`.
+    /// Writes bytes with a one-byte length prefix. More than 255 bytes fail with `Full`.
     fn put_short(&mut self, bytes: &[u8]) -> Result<(), Full> {
         self.put_u8(u8::try_from(bytes.len()).map_err(|_| Full)?)?;
         self.put(bytes)

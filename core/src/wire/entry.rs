@@ -1,7 +1,8 @@
-//! An entry of the shard's log: an immutable header and a body, the same bytes wherever it lies.
+//! Log entries: an immutable header and a body, with the same bytes on the wire and on every disk.
 //!
-//! The SHA-256 of the header is the entry's digest; `parent` makes the chain (I09). Layout: `docs/formats.md`.
-//! The body of an entry is a sequence of requests, each a [`RequestHeader`] and its commands.
+//! An entry's digest is the SHA-256 of its header, and `parent` links entries into a hash chain
+//! (I09). The body is a sequence of requests, each a [`RequestHeader`] followed by its commands.
+//! Layouts are in `docs/reference/wire-format.md`.
 
 use core::fmt;
 
@@ -38,14 +39,14 @@ impl Digest {
         Self(Sha256::digest(bytes))
     }
 
-    /// The first half, for frames that have no room for all of it.
+    /// The first 16 bytes, for frame fields that cannot hold a full digest.
     #[must_use]
     pub fn half(&self) -> u128 {
         let (half, _) = self.0.split_first_chunk::<16>().expect("32 bytes hold 16");
         u128::from_le_bytes(*half)
     }
 
-    /// The first eight bytes, for people and traces.
+    /// The first eight bytes, for logs and traces.
     #[must_use]
     pub fn short(&self) -> u64 {
         let (head, _) = self.0.split_first_chunk::<8>().expect("32 bytes hold 8");
@@ -65,7 +66,7 @@ impl fmt::Display for Digest {
     }
 }
 
-/// Identifies a log entry wherever it lies. 128 bytes.
+/// The 128-byte header that identifies a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct EntryHeader {
@@ -74,7 +75,7 @@ pub struct EntryHeader {
     pub parent: Digest,
     /// SHA-256 of the body.
     pub body: Digest,
-    /// The view in which a primary made this entry. Non-decreasing along the log (I10).
+    /// The view in which a primary created this entry. Non-decreasing along the log (I10).
     pub view: U64,
     pub op: U64,
     /// Unix nanoseconds, strictly increasing along the log; command `i` of the op has `timestamp + i`.
@@ -83,7 +84,8 @@ pub struct EntryHeader {
     pub size: U32,
     pub shard: U32,
     pub config: U32,
-    /// Under whose rules it is executed. Non-decreasing along the log (I26).
+    /// The release whose rules apply when the entry is executed. Non-decreasing along the log
+    /// (I26).
     pub release: U32,
     pub version: u8,
     pub reserved: [u8; 7],
@@ -93,10 +95,11 @@ pub struct EntryHeader {
 pub const ENTRY_HEADER: usize = 128;
 const _: () = assert!(size_of::<EntryHeader>() == ENTRY_HEADER);
 
-/// No entry is later: our clocks count signed nanoseconds, until 2262. So the next entry has a time too.
+/// The latest allowed timestamp, in the year 2262. Clocks count signed nanoseconds, and the next
+/// entry's timestamp must not overflow.
 const TIME_MAX: u64 = i64::MAX as u64;
 
-/// The format of entries that this release writes.
+/// The format version of entries.
 pub const ENTRY_VERSION: u8 = 1;
 
 impl EntryHeader {
@@ -106,14 +109,16 @@ impl EntryHeader {
         Digest::of(self.as_bytes())
     }
 
-    /// A header that a peer sent without its entry. None: it counts further than anybody has.
+    /// Decodes a header that a peer sent without its body. `None` if its view, op or timestamp is
+    /// out of range.
     #[must_use]
     pub fn decode(bytes: &[u8; ENTRY_HEADER]) -> Option<Self> {
         let header = Self::read_from_bytes(bytes).expect("any 128 bytes are a header");
         header.leaves_room().then_some(header)
     }
 
-    /// Whether an entry can follow this one, whoever made it.
+    /// Whether view, op and timestamp are small enough for another entry to follow without
+    /// overflow.
     #[must_use]
     pub fn leaves_room(&self) -> bool {
         let counted = [self.view, self.op].iter().all(|number| number.get() <= NUMBER_MAX);
@@ -140,11 +145,12 @@ pub enum RequestKind {
     Commands = 1,
     /// Opens a replication session for a client (an edge).
     Register = 2,
-    /// Closes a session whose lease ran out. Made by the primary alone.
+    /// Closes a session whose lease expired. Only the primary creates these.
     Expire = 3,
-    /// The members from the next entry on; empty: they stay as they are. Made by the primary alone.
+    /// Sets the members from the next entry on; an empty payload leaves them unchanged. Only the
+    /// primary creates these.
     Reconfigure = 4,
-    /// The header of this entry has the next release. Made by the primary alone.
+    /// Marks the entry whose header has the next release. Only the primary creates these.
     Upgrade = 5,
 }
 
@@ -162,15 +168,17 @@ impl RequestKind {
     }
 }
 
-/// Precedes each request in an entry's body, and is the beginning of a request frame's payload. 48 bytes.
+/// The 48-byte header of a request, both in an entry's body and at the start of a request frame's
+/// payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct RequestHeader {
     /// The edge's id.
     pub client: U64,
-    /// The op that registered the session; zero in a register.
+    /// The op that registered the session. In a registration, the client's previous session, or
+    /// zero.
     pub session: U64,
-    /// 1, 2, 3, ... within the session; zero in a register.
+    /// The request's number within the session, from 1. Zero in a registration.
     pub number: U64,
     /// Bytes of the commands that follow.
     pub size: U32,
@@ -185,14 +193,15 @@ pub const REQUEST_HEADER: usize = 48;
 const _: () = assert!(size_of::<RequestHeader>() == REQUEST_HEADER);
 
 impl RequestHeader {
-    /// What `digest` must be for these commands.
+    /// Computes the `digest` field for these commands.
     #[must_use]
     pub fn digest_of(commands: &[u8]) -> u128 {
         Digest::of(commands).half()
     }
 }
 
-/// Walks the requests of an entry's body. Ends early at anything malformed: a primary checks before it builds.
+/// An iterator over the requests in an entry's body. It stops at malformed data, which a primary
+/// never puts in an entry.
 #[derive(Clone, Debug)]
 pub struct Requests<'a> {
     body: &'a [u8],

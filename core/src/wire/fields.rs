@@ -1,8 +1,8 @@
 //! Typed access to the header fields whose meaning depends on the command: `a`, `b` and `nonce`.
 //!
-//! There is one getter and one setter for each meaning in the command table of `docs/formats.md`. Each
-//! asserts in debug builds that the header's command has that field, so a caller must check the command of
-//! a received frame first. The value itself is never asserted: it comes from a peer.
+//! There is one getter and one setter for each meaning listed in `docs/reference/wire-format.md`.
+//! Each asserts in debug builds that the header's command has that field, so a caller must check
+//! the command of a received frame first. The value itself is never asserted: it comes from a peer.
 
 use core::num::NonZeroU64;
 

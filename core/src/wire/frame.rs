@@ -1,9 +1,10 @@
-//! A frame: one transmission between replicas and edges, around an entry or another payload.
+//! Frames: the messages between replicas and edges, each a header and an optional payload.
 //!
-//! The header carries sender, *receiver*, incarnation and counter, so that a frame can't be replayed to someone
-//! else, reflected or sent again. 256 bytes; the last 64 are reserved and zero, because signatures cover whole batches
-//! ([`crate::link`]).
-//! Layout and the use of each field by each command: `docs/formats.md`.
+//! The header carries sender, receiver, incarnation and counter, so that a frame that is
+//! redirected, reflected or replayed can be rejected. It has 256 bytes. The last 64 are reserved
+//! and zero, because signatures cover whole batches ([`crate::link`]).
+//!
+//! `docs/reference/wire-format.md` has the layout and the meaning of each field for each command.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -12,7 +13,7 @@ use super::entry::{Digest, ENTRY_HEADER, REQUEST_HEADER};
 use crate::pool::SharedBuffer;
 use crate::types::{Address, ClusterId, EdgeId, ReplicaId, ShardId};
 
-/// What a frame is about. Numbers are never reused.
+/// The type of a frame. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Command {
@@ -86,37 +87,38 @@ impl Command {
         Self::ALL.get(usize::from(code).checked_sub(1)?).copied()
     }
 
-    /// Whether the payload is a log entry, whose digest then stands for the payload's.
+    /// Whether the payload is a log entry, whose digest then serves as the payload digest.
     #[must_use]
     pub fn carries_entry(self) -> bool {
         matches!(self, Self::Prepare)
     }
 }
 
-/// See the module. All integers little-endian.
+/// The header of a frame. All integers are little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub struct FrameHeader {
     /// SHA-256 of bytes 32..192 of this header.
     pub digest: Digest,
-    /// SHA-256 of the payload; of one that begins with a header which stands for the rest, an entry or a request, that of
-    /// this header; zero without payload.
+    /// SHA-256 of the payload, or zero if there is none. For an entry or a request it covers only
+    /// that header, which has the digest of the rest.
     pub payload_digest: Digest,
     pub cluster: U128,
-    /// By command, mostly to tie an answer to its question; [`super::fields`] has the accessors.
+    /// Depends on the command, and usually matches an answer to its question. See
+    /// [`super::fields`].
     pub nonce: U128,
-    /// One process start of the sender.
+    /// Identifies one process start of the sender.
     pub incarnation: U64,
-    /// Counts the frames that this incarnation of the sender sent.
+    /// Increases with each frame that this incarnation sends, for replay detection.
     pub counter: U64,
     /// The sender's view, durable at the sender.
     pub view: U64,
     pub op: U64,
     /// The sender's commit number.
     pub commit: U64,
-    /// By command; [`super::fields`] has the accessors.
+    /// Depends on the command. See [`super::fields`].
     pub a: U64,
-    /// By command; [`super::fields`] has the accessors.
+    /// Depends on the command. See [`super::fields`].
     pub b: U64,
     /// Header and payload, in bytes.
     pub size: U32,
@@ -130,9 +132,10 @@ pub struct FrameHeader {
     pub receiver_kind: u8,
     pub command: u8,
     pub version: u8,
-    /// By command.
+    /// Depends on the command.
     pub flags: U16,
-    /// Of a replica: stands for the sizes that it was formatted with ([`ShardConfig::sizes`]). Zero: it says nothing of them.
+    /// The fingerprint of a replica's format sizes ([`ShardConfig::sizes`]), or zero if not
+    /// reported.
     ///
     /// [`ShardConfig::sizes`]: crate::store::superblock::ShardConfig::sizes
     pub sizes: U16,
@@ -145,16 +148,17 @@ pub const FRAME_HEADER: usize = 256;
 const _: () = assert!(size_of::<FrameHeader>() == FRAME_HEADER);
 const SIGNED: core::ops::Range<usize> = 32..192;
 
-/// The format of frames that this release sends.
+/// The format version of frames.
 pub const FRAME_VERSION: u8 = 1;
 
-/// No view, op or commit number of a replica comes near this: counting on from one never overflows.
+/// The highest view, op or commit number accepted from a replica. Real values stay far below it,
+/// and counting on from it cannot overflow.
 pub const NUMBER_MAX: u64 = (1 << 62) - 1;
 
 const KIND_REPLICA: u8 = 1;
 const KIND_EDGE: u8 = 2;
 
-/// Why a frame was dropped before its content was looked at.
+/// Why a frame was dropped before it was processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FrameError {
     HeaderDigest,
@@ -162,7 +166,7 @@ pub enum FrameError {
     Version,
     Command,
     Size,
-    /// A view, op or commit number that nobody has counted to.
+    /// A view, op or commit number exceeds [`NUMBER_MAX`].
     Number,
     Cluster,
     Address,
@@ -186,7 +190,8 @@ fn unpack(kind: u8, id: u64, shard: u32) -> Option<Address> {
 }
 
 impl FrameHeader {
-    /// A header with everything zero but what every frame of this shard has.
+    /// Creates a header with command, version, cluster, shard and release set, and all other fields
+    /// zero.
     #[must_use]
     pub fn new(command: Command, cluster: ClusterId, shard: ShardId) -> Self {
         let mut header = Self::new_zeroed();
@@ -202,8 +207,8 @@ impl FrameHeader {
         Self::read_from_bytes(&[0; FRAME_HEADER]).expect("any 256 bytes are a header")
     }
 
-    /// Parses and checks a header from outside: digest, version, command, sizes. `payload_max` bounds what the
-    /// receiver will read next.
+    /// Decodes an untrusted header, checking its digest, version, command, size, numbers and
+    /// addresses. `payload_max` is the largest payload to accept, in bytes.
     pub fn decode(bytes: &[u8; FRAME_HEADER], payload_max: usize) -> Result<Self, FrameError> {
         let header = Self::read_from_bytes(bytes).expect("any 256 bytes are a header");
         if Digest::of(&bytes[SIGNED]) != header.digest {
@@ -219,7 +224,8 @@ impl FrameHeader {
         if size < FRAME_HEADER || size - FRAME_HEADER > payload_max {
             return Err(FrameError::Size);
         }
-        // What an edge asks for may be a client's number; replicas answer that there is no such op.
+        // An edge may forward a number chosen by a client. Replicas answer that there is no such
+        // op.
         let counted = [header.view, header.op, header.commit];
         if header.sender_kind == KIND_REPLICA && counted.iter().any(|number| number.get() > NUMBER_MAX) {
             return Err(FrameError::Number);
@@ -230,8 +236,10 @@ impl FrameHeader {
         Ok(header)
     }
 
+    /// The frame's command.
+    ///
     /// # Panics
-    /// On a header that was not decoded: our own bug.
+    /// If the command is invalid, which [`Self::decode`] and [`Self::new`] rule out.
     #[must_use]
     pub fn command(&self) -> Command {
         Command::from_code(self.command).expect("checked by decode")
@@ -253,7 +261,7 @@ impl FrameHeader {
     }
 }
 
-/// A header and what follows it. Cloning shares the payload.
+/// A header and its payload. Cloning shares the payload.
 #[derive(Clone, Debug)]
 pub struct Frame {
     pub header: FrameHeader,
@@ -267,8 +275,8 @@ impl Frame {
         self.payload.as_deref().unwrap_or(&[])
     }
 
-    /// Fills in addresses, counters, sizes and digests: the last step before a frame leaves.
-    /// `payload_digest` is set here unless its maker already did (one digest for all receivers).
+    /// Fills in addresses, counters, size and digests, as the last step before sending. A
+    /// `payload_digest` that is already set is kept, so a broadcast hashes its payload once.
     pub fn seal(&mut self, from: Address, to: Address, incarnation: u64, counter: u64) {
         let header = &mut self.header;
         let (kind, id, _) = pack(from);
@@ -286,8 +294,9 @@ impl Frame {
         header.digest = Digest::of(&header.as_bytes()[SIGNED]);
     }
 
-    /// Joins a decoded header and the payload that followed it, checking the payload's digest. The body of an
-    /// entry is checked by [`EntryHeader::split`](super::entry::EntryHeader::split), the commands of a request by who executes it.
+    /// Joins a decoded header and its payload, checking the payload's size and digest. An entry's
+    /// body is verified later by [`EntryHeader::split`](super::entry::EntryHeader::split), and a
+    /// request's commands by the replica that handles it.
     pub fn join(header: FrameHeader, payload: Option<SharedBuffer>) -> Result<Self, FrameError> {
         let frame = Self { header, payload };
         let body = frame.body();
@@ -302,7 +311,8 @@ impl Frame {
     }
 }
 
-/// What is too short for its own header is told by whoever looks for that.
+/// A payload too short for its own header is hashed as it is, and rejected when that header is
+/// parsed.
 fn payload_digest(command: Command, payload: &[u8]) -> Digest {
     let own_header = match command {
         command if command.carries_entry() => ENTRY_HEADER,
@@ -367,7 +377,7 @@ mod tests {
         }
     }
 
-    /// Each bit of a payload, flipped by itself: whether the frame is refused.
+    /// For each bit of a payload, whether flipping it makes the frame invalid.
     fn refused(command: Command, payload: &[u8]) -> Vec<bool> {
         let pool = Pool::new(&[Class { size: payload.len(), count: 2 }]);
         let message = |bytes: &[u8]| {

@@ -1,5 +1,7 @@
-//! Bytes between processes and on disks: checked decoding with explicit sizes, little-endian, no padding that
-//! is not covered by a digest. `docs/formats.md` draws every layout. Numbers are never reused.
+//! Wire and log formats, with checked decoding. Integers are little-endian, sizes are explicit, all
+//! padding is covered by a digest, and numeric codes are never reused.
+//!
+//! Layouts are in `docs/reference/wire-format.md` and `docs/reference/chat-format.md`.
 
 pub mod chat;
 pub mod codec;

@@ -1,46 +1,47 @@
-//! What somebody who reads back asks for: a page of a room or of a thread. Layout: `docs/formats.md`, "Chat".
+//! Queries for a page of a room's or a thread's history. The layout is in
+//! `docs/reference/chat-format.md`.
 //!
-//! The one law: **a page is asked for in one way only**: every span is written as a kind and two numbers, and what
-//! says nothing is zero.
+//! Invariant: each query has exactly one encoding. A span is a kind and two numbers, and unused
+//! numbers are zero.
 
 use super::codec::{Malformed, Put, Reader};
 use crate::pool::Full;
 use crate::types::TenantId;
 
-/// See the module.
+/// A query for up to `limit` messages of a room or a thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageQuery<'a> {
     pub tenant: TenantId,
     pub room: &'a str,
-    /// The parent whose replies are wanted; zero: all messages of the room.
+    /// The sequence of the parent whose replies are wanted, or zero for the whole room.
     pub thread: u64,
     pub span: Span,
     pub limit: u32,
 }
 
-/// Which messages a page has. Positions are sequences of the room; of a thread they are numbers of replies.
+/// Which messages a page contains. Positions are sequences in a room, or reply numbers in a thread.
 /// Times are Unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Span {
-    /// The newest.
+    /// The newest messages.
     Newest,
-    /// This one and newer ones.
+    /// The messages from this position on.
     From(u64),
-    /// Those that are older than this one, the newest of them.
+    /// The messages immediately before this position.
     Before(u64),
-    /// Half of them older than this one, then this one and newer ones.
+    /// Half a page before this position, and the rest from it on.
     Around(u64),
-    /// The first that were committed at this time or later, and before the other time if there is one.
+    /// The first messages committed at or after `since`, and before `until` if that is set.
     Since { since: u64, until: Option<u64> },
-    /// The last that were committed before this time.
+    /// The last messages committed before this time.
     Until(u64),
 }
 
-/// No time is given.
+/// The encoding of an absent `until`.
 const NEVER: u64 = u64::MAX;
 
 impl<'a> PageQuery<'a> {
-    /// What follows tenant and room.
+    /// Encodes the fields after tenant and room.
     pub(super) fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
         let (kind, at, until) = match self.span {
             Span::Newest => (0, 0, 0),
@@ -107,7 +108,7 @@ mod tests {
             assert_eq!(Query::decode(&bytes), Err(Malformed));
             seen.push(bytes);
         }
-        // The newest are asked for without a position.
+        // A query for the newest messages must have no position.
         let mut newest = seen[0].clone();
         let kind = newest.len() - 21;
         newest[kind..kind + 2].copy_from_slice(&[0, 1]);

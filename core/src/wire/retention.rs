@@ -1,19 +1,19 @@
-//! What an operator says of how long messages are kept, and what the state machine answers. Layouts: `docs/formats.md`,
-//! "Chat".
+//! Retention policies, the command that changes them and the answer that reports them. Layouts are
+//! in `docs/reference/chat-format.md`.
 //!
-//! The one law: **a rule that nobody made is not a rule.** Zero says that whoever is above decides (a room's tenant, a
-//! tenant's shard), the highest number says that nothing is ever removed; so an empty row is no policy.
+//! Invariant: zero means "not set", so an empty table row is no policy. A room inherits unset rules
+//! from its tenant, and a tenant from the shard. The maximum value means "keep forever".
 
 use super::codec::{Malformed, Put, Reader};
 use crate::pool::Full;
 use crate::types::TenantId;
 
-/// A rule of a [`Policy`]: whoever is above decides.
+/// A [`Policy`] rule that is inherited from the tenant or the shard.
 pub const INHERITED: u32 = 0;
-/// A rule of a [`Policy`]: no limit.
+/// A [`Policy`] rule that sets no limit.
 pub const FOREVER: u32 = u32::MAX;
 
-/// What of a room stays: so many of its newest messages, and those no older than so many seconds.
+/// Retention limits: a room keeps at most `messages` messages, none older than `age_s` seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     pub messages: u32,
@@ -21,32 +21,32 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// Each rule that is not made here as it is above.
+    /// Fills in each inherited rule from `above`.
     #[must_use]
     pub fn or(self, above: Self) -> Self {
         let or = |rule, above| if rule == INHERITED { above } else { rule };
         Self { messages: or(self.messages, above.messages), age_s: or(self.age_s, above.age_s) }
     }
 
-    /// Whether any rule is made.
+    /// Whether both rules are inherited.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self == Self::default()
     }
 
-    /// How many messages stay, if not all do.
+    /// The maximum number of messages, if there is one.
     #[must_use]
     pub fn most(self) -> Option<u32> {
         Some(self.messages).filter(|rule| !matches!(*rule, INHERITED | FOREVER))
     }
 
-    /// How old they may be, seconds, if that is limited.
+    /// The maximum age in seconds, if there is one.
     #[must_use]
     pub fn oldest_s(self) -> Option<u32> {
         Some(self.age_s).filter(|rule| !matches!(*rule, INHERITED | FOREVER))
     }
 
-    /// Whether it removes anything.
+    /// Whether the policy sets any limit.
     #[must_use]
     pub fn is_limited(self) -> bool {
         self.most().is_some() || self.oldest_s().is_some()
@@ -62,15 +62,15 @@ impl Policy {
     }
 }
 
-/// Changes how long messages of a room are kept, or those of a tenant's rooms that have no rule of their own.
+/// A command that changes a room's retention policy, or a tenant's default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retain<'a> {
     pub tenant: TenantId,
-    /// Empty: the tenant's default.
+    /// The room, or empty for the tenant's default.
     pub room: &'a str,
-    /// Who changes it.
+    /// The user who makes the change.
     pub user: &'a str,
-    /// The rules that change; the others stay as they are.
+    /// The new rules. `None` leaves a rule unchanged.
     pub messages: Option<u32>,
     pub age_s: Option<u32>,
 }
@@ -79,7 +79,7 @@ pub struct Retain<'a> {
 pub(super) const RULES: usize = 1 + 4 + 4;
 
 impl Retain<'_> {
-    /// What becomes of a policy.
+    /// Returns `before` with this change applied.
     #[must_use]
     pub fn change(&self, before: Policy) -> Policy {
         Policy {
@@ -95,7 +95,7 @@ impl Retain<'_> {
     }
 }
 
-/// The rules of a [`Retain`]; each in one way only.
+/// Decodes the rules of a [`Retain`]. A rule that is not being changed must be zero.
 pub(super) fn decode_rules(fields: &mut Reader<'_>) -> Result<[Option<u32>; 2], Malformed> {
     let which = fields.u8()?;
     let mut rules = [None; 2];
@@ -109,21 +109,24 @@ pub(super) fn decode_rules(fields: &mut Reader<'_>) -> Result<[Option<u32>; 2], 
     if which > 0b11 { Err(Malformed) } else { Ok(rules) }
 }
 
-/// What is asked for with [`Query::Retention`](super::chat::Query::Retention): the one item of the answer.
+/// The single item in the answer to [`Query::Retention`](super::chat::Query::Retention).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retained {
-    /// What was said of the room, of its tenant, and at `format`.
+    /// The room's own policy. `tenant` is its tenant's default, and `shard` the default set at
+    /// `format`.
     pub room: Policy,
     pub tenant: Policy,
     pub shard: Policy,
-    /// The time by which ages are told, Unix seconds: that of the last command that did something.
+    /// The clock against which ages are measured, in Unix seconds: the time of the last command
+    /// that had an effect.
     pub clock_s: u32,
-    /// How much longer than it may a message is served at most, seconds; zero: there is no limit of age.
+    /// How long a message may still be served after it expires, in seconds. Zero if there is no age
+    /// limit.
     pub late_s: u32,
 }
 
 impl Retained {
-    /// By what the room's messages go.
+    /// The policy in force for the room.
     #[must_use]
     pub fn effective(&self) -> Policy {
         self.room.or(self.tenant).or(self.shard)
@@ -177,7 +180,11 @@ mod tests {
         for (at, byte) in [(rules, 4), (rules + 1, 1), (rules + 8, 1)] {
             let mut other = bytes.clone();
             other[at] = byte;
-            assert_eq!(Command::decode(&mut Reader::new(&other)), Err(Malformed), "one way to say it");
+            assert_eq!(
+                Command::decode(&mut Reader::new(&other)),
+                Err(Malformed),
+                "the encoding is canonical"
+            );
         }
     }
 

@@ -142,7 +142,7 @@ fn h42_a_sealed_file_shows_nothing_is_served_with_its_key_and_says_which_key_it_
     let unverified = tigerchat().args(["verify", &sealed]).output().unwrap();
     let complaint = String::from_utf8(unverified.stderr).unwrap();
     assert_eq!(unverified.status.code(), Some(2), "{complaint}");
-    let expected = format!("17001 key_missing: the file is sealed: expected master key {id}, found none");
+    let expected = format!("17001 key_missing: the file is encrypted: expected master key {id}, found none");
     assert!(complaint.contains(&expected), "{complaint}");
 
     let peers = free_port().to_string();
@@ -158,14 +158,14 @@ fn h42_a_sealed_file_shows_nothing_is_served_with_its_key_and_says_which_key_it_
         refused(
             &sealed,
             None,
-            &format!("17001 key_missing: the file is sealed: expected master key {id}, found none"),
+            &format!("17001 key_missing: the file is encrypted: expected master key {id}, found none"),
         );
         refused(
             &sealed,
             Some(&other),
             &format!("17002 wrong_key: the file of replica 0 of shard 1 in cluster {CLUSTER}"),
         );
-        refused(&plain, Some(&key), "found one that is not sealed: leave --key out");
+        refused(&plain, Some(&key), "the file is not encrypted: leave --key out");
     }
 }
 

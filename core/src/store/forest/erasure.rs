@@ -1,11 +1,15 @@
-//! Getting rid of what was erased, within a bound.
+//! Removal of erased message content from the grid, in bounded time.
 //!
-//! The one law: **the checkpoint of the interval in which a message was erased names no block that holds its content, and
-//! soon after no block at all does.** (When there are many, so many for each checkpoint, the oldest among them.) Each work writes the blocks that
-//! hold it anew, without it. The work after that begins a *wipe*: zeros are written over every block that is free, because older copies of a message lie
-//! wherever merges left them. A wipe takes at most [`WIPE_SHARE`] checkpoints.
+//! Invariant: the checkpoint of the interval in which a message was erased references no block that
+//! holds its content, and soon afterwards no block holds it at all. With a backlog, each checkpoint
+//! handles a bounded number of erasures, always including the oldest.
 //!
-//! Only the grid is spoken of here: the log, and what backups hold, have their own bounds.
+//! Checkpoint work rewrites the blocks that hold the content. The next checkpoint starts a *wipe*,
+//! which writes zeros over every free block, because compaction may have left old copies anywhere.
+//! A wipe takes at most [`WIPE_SHARE`] checkpoints.
+//!
+//! This covers only the grid. The log and backups have their own bounds: see
+//! `docs/internals/storage/erasure.md`.
 
 use alloc::vec::Vec;
 
@@ -18,42 +22,42 @@ use crate::store::history::record::Record;
 use crate::store::history::run::{Builder, Records};
 use crate::wire::entry::Digest;
 
-/// A wipe does at least this part of the grid that is in use in each work,
+/// A checkpoint wipes up to one in this many blocks below the high-water mark.
 const WIPE_SHARE: u64 = 64;
-/// and at least so many blocks.
+/// The lower bound of that quota, in blocks.
 const WIPE_LEAST: u64 = 16;
-/// The same in a hurry.
+/// The same two values for an urgent wipe.
 const WIPE_SHARE_HURRIED: u64 = 8;
 const WIPE_LEAST_HURRIED: u64 = 4096;
-/// Checkpoints that hurry: the one that erases, one more if a merge was in the midst of the block, the rest of a wipe that
-/// was under way, and a whole one.
+/// The number of checkpoints that an urgent erasure speeds up: the one that erases, one more if a
+/// compaction was partway through the block, the rest of a wipe in progress, and a full wipe.
 pub(super) const HURRY: u64 = 2 * WIPE_SHARE_HURRIED + 3;
 
-/// How far a step got.
+/// The result of one erasure step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Erased {
-    /// A block was seen to, or an erasure.
+    /// One block or one erasure was handled.
     Some,
-    /// All of this work were.
+    /// All erasures of this checkpoint are handled.
     All,
-    /// A block is needed.
+    /// A block must be read first.
     Waits,
 }
 
-/// Going after one erasure after the other.
+/// Progress through the pending erasures of one checkpoint.
 #[derive(Debug, Default)]
 pub(super) struct Erasing {
-    /// How many were seen to.
+    /// The number of erasures handled so far.
     at: usize,
-    /// Blocks that hold the one at hand, or may.
+    /// Blocks that may hold the current message.
     blocks: Vec<BlockRef>,
     is_sought: bool,
-    /// The last of these, read.
+    /// The payload of the last of `blocks`, once it has been read.
     payload: Option<Vec<u8>>,
 }
 
 impl Erasing {
-    /// The block that is to be read.
+    /// The block to read next.
     pub(super) fn wants(&self) -> Option<&BlockRef> {
         self.blocks.last().filter(|_| self.payload.is_none())
     }
@@ -66,10 +70,11 @@ impl Erasing {
 }
 
 impl Forest {
-    /// Sees to the next block that holds what was erased.
+    /// Handles the next block that holds erased content.
     pub(super) fn erase_step(&mut self, work: &mut Work) -> Result<Erased, WorkError> {
         let erasing = &mut work.erasing;
-        // It takes blocks before it frees any: where they are scarce, merges have to do.
+        // A rewrite allocates blocks before it frees any. When space is low, leave the erasure to
+        // compaction.
         let affords = self.writer.free.free() >= work.kept_from_erasures + STEP_BLOCKS as u64;
         let is_left = erasing.at < self.shape.erasures_per_work as usize && affords;
         let Some(key) = self.erasures.nth(erasing.at).filter(|_| is_left) else { return Ok(Erased::All) };
@@ -78,9 +83,10 @@ impl Forest {
             erasing.blocks = self.holders(key);
         }
         let Some(reference) = erasing.blocks.last().copied() else {
-            // Older copies may lie anywhere, also of what was on its way from block to block.
+            // Old copies may be anywhere, even of a message that was moving between blocks.
             self.wipe_again = true;
-            // What is in memory becomes part of this checkpoint's run, without its content; unless retention removed it.
+            // A message in the frozen memtable loses its content as this checkpoint's run is
+            // written, and is counted there, unless retention removed it.
             let is_removed = key.seq < self.cuts.first[key.room as usize];
             if is_removed || self.frozen.get(key).is_none() {
                 work.erased.push(key);
@@ -98,9 +104,9 @@ impl Forest {
         Ok(Erased::Some)
     }
 
-    /// Writes a block of messages anew without what was erased: four blocks at most.
+    /// Rewrites a records block without the erased content. Creates at most four blocks.
     fn rewrite(&mut self, reference: &BlockRef, body: &[u8]) -> Result<(), WorkError> {
-        // Nothing is cut here: what retention does is for merges.
+        // Pass no cuts: retention is left to compaction.
         let is_erased = |record: &Record<'_>| judge(&[], &self.erasures.pending, record) == Verdict::Erase;
         if !Records::new(body).any(|record| is_erased(&record)) {
             return Ok(());
@@ -115,7 +121,8 @@ impl Forest {
             } else {
                 record
             };
-            // A short content is shorter than its digest: a full block may become two.
+            // The digest may be longer than the content it replaces, so a full block may become
+            // two.
             if bodies[which].len() + kept.size() > self.shape.grid.body_max() {
                 which += 1;
             }
@@ -140,8 +147,8 @@ impl Forest {
         Err(WorkError::Malformed)
     }
 
-    /// The blocks in which this message's content lies: the one from which it is read, and blocks of inputs that a merge
-    /// has handled in part.
+    /// The blocks that hold this message's content: the one that readers use, and any input block
+    /// that a compaction has partly consumed.
     fn holders(&self, key: Key) -> Vec<BlockRef> {
         let read = self.tree.find(key).map(|(entry, _)| entry.reference);
         let mut blocks: Vec<BlockRef> = read.into_iter().collect();
@@ -150,8 +157,9 @@ impl Forest {
         blocks
     }
 
-    /// What this work has seen to is done. What a merge left out is not, as long as the block from which it came is in use
-    /// for what comes behind it: the next work writes that one anew.
+    /// Marks the erasures of this checkpoint as done. One that compaction applied stays pending
+    /// while its input block is still in use for later records; the next checkpoint rewrites that
+    /// block.
     pub(super) fn settle_erasures(&mut self, work: &mut Work) {
         self.wipe_again |= !work.merged.is_empty();
         work.merged.retain(|key| !self.tree.inputs().any(|input| partly_handled(input, *key).is_some()));
@@ -159,33 +167,34 @@ impl Forest {
         self.erasures.done.append(&mut work.merged);
     }
 
-    /// Before a work's first step: whether a wipe begins. One that is under way is finished first.
+    /// Starts a wipe if one is needed and none is in progress. Called before the first step of
+    /// checkpoint work.
     pub(super) fn begin_wipe(&mut self) {
         if self.wipe == 0 && core::mem::take(&mut self.wipe_again) {
             self.wipe = 1;
         }
     }
 
-    /// Blocks that a work wipes at most, of a grid whose blocks were in use up to this one.
+    /// The maximum number of blocks that one checkpoint wipes, given the high-water mark `end`.
     fn wiped_most(&self, end: u64) -> u64 {
         let (share, least) =
             if self.hurries { (WIPE_SHARE_HURRIED, WIPE_LEAST_HURRIED) } else { (WIPE_SHARE, WIPE_LEAST) };
         (end / share).max(least)
     }
 
-    /// Erasures that the work which has just begun goes after.
+    /// The number of erasures that the checkpoint work just begun will handle.
     pub(super) fn erasures_expected(&self) -> u64 {
         (self.erasures.pending.len() as u64).min(self.shape.erasures_per_work.into())
     }
 
-    /// Blocks that the work which has just begun will wipe, more or less.
+    /// An estimate of the blocks that the checkpoint work just begun will wipe.
     pub(super) fn wipe_expected(&self) -> u64 {
         let end = self.high_water;
         let free = end.saturating_sub(self.writer.free.used());
         if self.wipe == 0 { 0 } else { self.wiped_most(end).min(free) }
     }
 
-    /// Writes zeros over the next free block; false: enough for this work.
+    /// Writes zeros over the next free block. Returns false when this checkpoint has wiped enough.
     pub(super) fn wipe_step(&mut self, work: &mut Work) -> bool {
         let free = &self.writer.free;
         let end = self.high_water();
@@ -206,7 +215,7 @@ impl Forest {
     }
 }
 
-/// The block of an input that a merge has handled in part, if this message may lie in it.
+/// The input block that a compaction has partly consumed, if its key range includes `key`.
 fn partly_handled(Input { run, consumed }: &Input, key: Key) -> Option<BlockRef> {
     let entry = run.entries.get(*consumed)?;
     let end = run.entries.get(consumed + 1).map_or(Key::END, |next| next.first);

@@ -1,9 +1,9 @@
-//! What a checkpoint consists of, as bytes: the root names the blocks of the manifest and of the free set; the manifest
-//! names all others.
+//! The encoding of a checkpoint. The root references the blocks of the manifest and the free set,
+//! and the manifest references all other blocks.
 //!
-//! The one law: **equal states give equal bytes, and whatever is read is checked before it is relied on**: counts
-//! against what is left, addresses against the grid, and all references together against the free set. Layouts:
-//! `docs/formats.md`, "Checkpoint".
+//! Invariant: equal states encode to equal bytes, and everything decoded is validated before use:
+//! counts against the remaining bytes, addresses against the grid, and the set of all references
+//! against the free set. Layouts are in `docs/reference/grid-format.md`.
 
 use alloc::vec::Vec;
 
@@ -15,10 +15,10 @@ use crate::store::history::tree::Tree;
 use crate::store::pages::PageLog;
 use crate::wire::codec::{Malformed, Reader};
 
-/// The format of roots and manifests that this release writes.
+/// The format version of roots and manifests.
 const VERSION: u32 = 1;
 
-/// The first block of a checkpoint to be read.
+/// The root block of a checkpoint, which is read first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Root {
     pub(super) number: u64,
@@ -53,7 +53,7 @@ impl Root {
     }
 }
 
-/// As many blocks as so many bytes are cut into.
+/// Decodes the references of the blocks that hold a stream of `size` bytes.
 fn references(fields: &mut Reader<'_>, shape: &GridShape, size: u64) -> Result<Vec<BlockRef>, Malformed> {
     let count = fields.u32()?;
     require(u64::from(count) == size.div_ceil(shape.body_max() as u64))?;
@@ -82,7 +82,7 @@ impl Forest {
         out.extend_from_slice(&self.tail);
     }
 
-    /// Bytes of the largest manifest after so many more blocks were made.
+    /// An upper bound of the manifest's size in bytes, after `blocks` more blocks are created.
     pub(super) fn manifest_size_max(&self, blocks: u64) -> u64 {
         let keys = 2 * 12 * u64::from(self.shape.erasures_max) + 8;
         let runs = self.tree.runs().count() as u64 + u64::from(self.shape.fan_out) + 4;
@@ -92,10 +92,10 @@ impl Forest {
     }
 }
 
-/// A manifest whose runs and pages are still to be read from the blocks that it names.
+/// A decoded manifest. Its run indexes and pages have yet to be read from the blocks it references.
 #[derive(Debug)]
 pub(super) struct Manifest {
-    /// The oldest first.
+    /// Pending erasures, oldest first.
     pub(super) pending: Vec<Key>,
     pub(super) done: Vec<Key>,
     pub(super) wipe: u64,

@@ -1,9 +1,9 @@
-//! History, tables and the free set as one: what of the state lies in the grid, and how each interval's changes become
-//! a checkpoint there.
+//! The state stored in the grid (the history LSM tree, the tables and the free set), and the
+//! checkpoints that persist each interval's changes.
 //!
-//! The one law: **checkpoint `k` follows from checkpoint `k - 1` and the ops between, and from nothing else**: not
-//! from when reads and writes end, what was in the cache, or how often a replica was restarted. So it is the same
-//! blocks at the same addresses on every replica (I34).
+//! Invariant: checkpoint `k` depends only on checkpoint `k - 1` and the ops in between. IO timing,
+//! cache contents and restarts do not affect it, so every replica writes the same blocks at the
+//! same addresses (I34).
 //!
 //! ```text
 //!            op C(k-1)                op C(k)                   op C(k+1)
@@ -13,8 +13,9 @@
 //!                                           run, merges, pages, manifest, free set, root        before freeze(k+1)
 //! ```
 //!
-//! Nothing here waits or calls back: [`Forest::advance`] makes blocks until it lacks one or has enough under way; what
-//! is to be read and written is asked for, and what ended is told. Design, formats, costs: `docs/storage.md`.
+//! Nothing here blocks or calls back. [`Forest::advance`] creates blocks until it needs a read or
+//! has too many writes in flight. The caller polls for IO to start and reports its completion. See
+//! `docs/internals/storage/checkpoints.md`.
 
 mod erasure;
 mod manifest;
@@ -46,51 +47,56 @@ pub use self::space::Admits;
 pub use self::work::Standing;
 pub use super::history::job::WorkError;
 
-/// Sizes of a forest, chosen at format, equal on all replicas of a shard but for what [`GridShape`] says of itself.
+/// Sizes of a forest, chosen at `format`. They are equal on all replicas of a shard, with the
+/// exception noted on [`GridShape`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForestShape {
     pub grid: GridShape,
-    /// Rooms that there may be; they are numbered from 0.
+    /// Maximum number of rooms. They are numbered from 0.
     pub rooms: u32,
-    /// Runs of a level that become one of the next.
+    /// The number of runs in a level that are merged into one run of the next.
     pub fan_out: u32,
-    /// Bytes of the largest record.
+    /// Maximum size of a record, in bytes.
     pub record_max: u32,
-    /// Bytes of a page.
+    /// Size of a table page, in bytes.
     pub page_bytes: u32,
-    /// The tables of the caller.
+    /// The caller's tables.
     pub tables: Vec<TableShape>,
-    /// Erasures that may be pending.
+    /// Maximum number of pending erasures.
     pub erasures_max: u32,
-    /// Erasures that one work goes after at most; zero: they are left to merges.
+    /// Maximum number of erasures that one checkpoint handles directly. Zero leaves them all to
+    /// compaction.
     pub erasures_per_work: u32,
-    /// Bytes of the largest record that says of an erasure.
+    /// Maximum size of the record that announces an erasure, in bytes.
     pub erasure_bytes: u32,
-    /// Blocks that may be on their way to the disk at a time.
+    /// Maximum number of block writes in flight.
     pub under_way: u32,
-    /// What an interval brings, and bytes of it: so much memory is set aside, twice. One that brings more takes more.
+    /// Expected records and bytes per interval. Each of the two memtables preallocates this much,
+    /// and grows if an interval adds more.
     pub interval_records: u32,
     pub interval_bytes: u32,
-    /// Most bytes of records that an interval can bring: what [`Forest::is_full`] sets aside.
+    /// Maximum bytes of records that one interval can add. [`Forest::is_full`] reserves grid space
+    /// for this much.
     pub interval_bytes_max: u64,
 }
 
-/// Blocks that one step of the work makes at most: two of messages and two of the index, where something is erased.
+/// Maximum number of blocks that one step creates: two records blocks and two index blocks, for an
+/// erasure.
 const STEP_BLOCKS: usize = 4;
-/// Room is scarce when less than this part of the grid lies free beyond what is set aside.
+/// Space is scarce when less than one in this many blocks is free beyond the reserve.
 const SCARCE_SHARE: u64 = 16;
-/// The forest's own table: of each room the first sequence that retention left.
+/// The forest's own table, which holds each room's first retained sequence.
 const CUTS: usize = 0;
 
 impl ForestShape {
-    /// Whether a forest can be made of this shape.
+    /// Whether a forest can be built with this shape.
     #[must_use]
     pub fn is_sane(&self) -> bool {
         let body = if self.grid.is_sane() { self.grid.body_max() } else { return false };
         let slots = self.tables.iter().map(|table| table.slot_bytes).chain([8]);
         (1..=1 << 24).contains(&self.rooms)
             && (2..=64).contains(&self.fan_out)
-            // Blocks are then at least two thirds full.
+            // This keeps blocks at least two thirds full.
             && self.record_max as usize <= body / 3
             && self.tables.len() <= 64
             && self.tables.iter().all(|table| table.slot_bytes > 0 && table.slots <= 1 << 28)
@@ -106,87 +112,90 @@ impl ForestShape {
     }
 }
 
-/// Names a checkpoint: what the superblock keeps.
+/// The identity of a checkpoint, as stored in the superblock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// 1, 2, 3, ...
+    /// Checkpoints are numbered from 1.
     pub number: u64,
-    /// The last op that it holds.
+    /// The last op that the checkpoint includes.
     pub op: u64,
     pub root: BlockRef,
 }
 
-/// See the module.
+/// History, tables and free set, together with the checkpoint in progress.
 #[derive(Debug)]
 pub struct Forest {
     shape: ForestShape,
     writer: Writer,
     tree: Tree,
-    /// Messages of this interval, and of the one before.
+    /// Messages of the current interval. `frozen` has those of the previous one.
     active: Memtable,
     frozen: Memtable,
     pages: Pages,
     log: PageLog,
     cuts: Cuts,
     erasures: Erasures,
-    /// Number and op of the checkpoint that is due or was made last.
+    /// Number and op of the most recently frozen checkpoint.
     number: u64,
     op: u64,
-    /// What the caller keeps in the manifest, as of that op.
+    /// The caller's data for the manifest, as of that op.
     tail: Vec<u8>,
-    /// Manifest, free set and root of the last checkpoint.
+    /// The manifest, free set and root blocks of the last checkpoint.
     trailer: Vec<BlockRef>,
     newest: Option<Checkpoint>,
-    /// A checkpoint is due, and its work has not begun.
+    /// A checkpoint is frozen and its work has not begun.
     due: bool,
     work: Option<Work>,
-    /// The free block that is to be wiped next, or one before it; zero: none is.
+    /// The address from which the wipe continues, or zero if no wipe is in progress.
     wipe: u64,
-    /// Something was erased since the wipe began: another one follows.
+    /// Something was erased after the wipe began, so another must follow.
     wipe_again: bool,
     /// See [`Self::generation`].
     generation: u64,
-    /// The highest block that ever held anything.
+    /// The highest address ever used.
     high_water: u64,
-    /// What the interval that goes on now may bring.
+    /// What the current interval may add.
     admits: Admits,
     /// See [`Self::erasures_seen`].
     erasures_seen: u64,
-    /// Works up to this checkpoint wipe in large steps, and whether that which is due or under way is one of them.
+    /// Checkpoints up to this number wipe in large steps. `hurries` is set if the current one does.
     hurry_until: u64,
     hurries: bool,
     /// See [`Self::erased_through`].
     erased_through: u64,
-    /// What was erased up to this op the wipe that is under way rids the grid of, if it is one that began here.
+    /// The op up to which the current wipe removes erased content, if the wipe began in this
+    /// process.
     wipe_covers: u64,
     cleared: u64,
 }
 
-/// Where retention cut rooms off.
+/// Retention's cuts.
 #[derive(Debug)]
 struct Cuts {
-    /// Of each room the first sequence that remains, as of the last freeze.
+    /// Each room's first retained sequence, as of the last freeze.
     first: Vec<u64>,
-    /// Rooms that were cut since.
+    /// Rooms cut since the last freeze.
     moved: Vec<u32>,
 }
 
-/// Messages whose content is to go.
+/// Messages whose content must be removed from disk.
 #[derive(Debug, Default)]
 struct Erasures {
-    /// As of the last freeze, ascending.
+    /// Pending as of the last freeze, in key order.
     pending: Vec<Key>,
-    /// The same, the oldest first. Each with the op up to which all is done once it is the first; zero: not known.
+    /// The same keys, oldest first. Each has the op up to which all erasures are done once it is
+    /// the oldest, or zero if that is unknown.
     order: Vec<(Key, u64)>,
-    /// Of these, what the work of that checkpoint did away with.
+    /// The pending erasures that the last checkpoint's work completed.
     done: Vec<Key>,
-    /// Since then, ascending.
+    /// Erasures since the last freeze, in key order.
     fresh: Vec<Key>,
 }
 
 impl Erasures {
-    /// The one that a work goes after as its nth: the oldest, and then those that lie behind it, because they may share its
-    /// blocks. So whoever erases much keeps nobody else's waiting for ever, and each block that is written anew does for many.
+    /// The nth erasure for a checkpoint to handle: the oldest, then its successors in key order.
+    /// Starting with the oldest prevents starvation, and neighbors often share a block, so one
+    /// rewrite serves many.
     fn nth(&self, nth: usize) -> Option<Key> {
         let (oldest, _) = self.order.first()?;
         let first = self.pending.binary_search(oldest).expect("it is pending");
@@ -195,19 +204,20 @@ impl Erasures {
 }
 
 impl Forest {
-    /// Whether blocks that may hold what was erased are still being wiped, or will be.
+    /// Whether a wipe is in progress or scheduled.
     #[must_use]
     pub fn is_wiping(&self) -> bool {
         self.wipe != 0 || self.wipe_again
     }
 
-    /// An empty forest.
+    /// Creates an empty forest.
     ///
     /// # Panics
-    /// When its shape is not [sane](ForestShape::is_sane): our own bug, shapes are checked where they come from.
+    /// If the shape is not [sane](ForestShape::is_sane). Callers validate shapes when they read
+    /// them.
     #[must_use]
     pub fn new(shape: ForestShape) -> Self {
-        assert!(shape.is_sane(), "a shape is checked where it comes from: {shape:?}");
+        assert!(shape.is_sane(), "the caller validates the shape: {shape:?}");
         let pages = Pages::new(shape.page_bytes as usize, &shape.all_tables());
         let free = FreeSet::new(shape.grid.blocks_max);
         let (records, bytes) = (shape.interval_records as usize, shape.interval_bytes as usize);
@@ -251,19 +261,20 @@ impl Forest {
         &self.shape
     }
 
-    /// Appends the next message of its room. It must be no larger than the shape says.
+    /// Appends the next message of its room. The record must not exceed
+    /// [`ForestShape::record_max`].
     pub fn append(&mut self, record: &Record<'_>) {
         debug_assert!(record.size() <= self.shape.record_max as usize);
         self.active.append(record);
     }
 
-    /// A message is about to be appended to this room: its cut, and what says where its newest message is.
+    /// Prefetches the room's cut and memtable slot before an append.
     pub fn prefetch_room(&self, room: u32) {
         prefetch(self.pages.slot(CUTS, room));
         self.active.prefetch_room(room);
     }
 
-    /// And then, once that has come, the place of that message.
+    /// Prefetches the room's newest message. Call it some time after [`Self::prefetch_room`].
     pub fn prefetch_newest(&self, room: u32) {
         self.active.prefetch_newest(room);
     }
@@ -274,31 +285,32 @@ impl Forest {
         self.pages.slot(table + 1, slot)
     }
 
-    /// All bytes of such a table, one slot after the other. Its slots are whole pages.
+    /// All bytes of one of the caller's tables. Its slots must be exactly one page each.
     #[must_use]
     pub fn table(&self, table: usize) -> &[u8] {
         self.pages.table(table + 1)
     }
 
-    /// The slots of such a table that may hold anything, ascending; all others are zeros.
+    /// The slots of a table that may be nonzero, in ascending order.
     pub fn used_slots(&self, table: usize) -> impl Iterator<Item = u32> {
         self.pages.used_slots(table + 1)
     }
 
-    /// The same, to be changed.
+    /// A slot of one of the caller's tables, for writing. Marks its page dirty.
     pub fn slot_mut(&mut self, table: usize, slot: u32) -> &mut [u8] {
         self.pages.slot_mut(table + 1, slot)
     }
 
-    /// The first sequence of a room that retention left.
+    /// The room's first retained sequence.
     #[must_use]
     pub fn first(&self, room: u32) -> u64 {
         let slot = self.pages.slot(CUTS, room);
         u64::from_le_bytes(slot.try_into().expect("a cut has 8 bytes")).max(1)
     }
 
-    /// Retention: what a room has before `first` goes; the message before it stays as an anchor. Cuts never move back,
-    /// and not beyond the message that comes next.
+    /// Applies retention: drops the room's messages before `first`, keeping the last of them as an
+    /// anchor for the hash chain. A cut never moves back. `first` must not exceed the room's next
+    /// sequence.
     pub fn cut(&mut self, room: u32, first: u64) {
         let before = self.first(room);
         if first > before {
@@ -309,8 +321,11 @@ impl Forest {
         }
     }
 
-    /// From now on nobody is shown this message's content; `forest/erasure.rs` says when it is gone from disks. False: too many
-    /// are pending, or their entries find no more room. The message exists.
+    /// Hides a message's content from readers and schedules its removal from disk
+    /// (`forest/erasure.rs`). The message must exist.
+    ///
+    /// Returns false if too many erasures are pending, or if the grid has no space for the
+    /// erasure's record.
     pub fn erase(&mut self, key: Key) -> bool {
         if !self.admits_erasure() {
             return false;
@@ -328,14 +343,15 @@ impl Forest {
         }
     }
 
-    /// The wipes of the next checkpoints are to take large steps. Says until which: the caller keeps that with its state,
-    /// and gives it [back](Self::hurry_until) to a forest that was opened.
+    /// Makes the next checkpoints wipe in large steps, and returns the number of the last one that
+    /// does. The caller stores that number in its state and [restores](Self::hurry_until) it after
+    /// opening a forest.
     pub fn hurry(&mut self) -> u64 {
         self.hurry_until = self.number + erasure::HURRY;
         self.hurry_until
     }
 
-    /// Whether what was erased is to be gone soon.
+    /// Whether an urgent erasure is speeding up wipes.
     #[must_use]
     pub fn hurries(&self) -> bool {
         self.hurry_until > 0 && self.number <= self.hurry_until
@@ -345,40 +361,44 @@ impl Forest {
         self.hurry_until = checkpoint;
     }
 
-    /// What was erased up to this op is in no block of the grid, as of the newest checkpoint. Zero until a wipe began
-    /// and ended here: nothing is known of what this disk held before.
+    /// The op up to which erased content is in no block of the grid, as of the newest checkpoint.
+    /// Zero until this process has run a complete wipe, because the disk's earlier contents are
+    /// unknown.
     #[must_use]
     pub fn cleared(&self) -> u64 {
         self.cleared
     }
 
-    /// What was erased up to this op is in none of the blocks that are in use, nor in any that is given up from now on: only
-    /// in some that lie free since the last work began. Zero until one did.
+    /// The op up to which erased content is in no block that is in use or released from now on. It
+    /// may remain in blocks that were already free when the last checkpoint work began. Zero until
+    /// such work has begun.
     #[must_use]
     pub fn erased_through(&self) -> u64 {
         self.erased_through
     }
 
-    /// Goes up with each erasure that is executed here: who keeps copies of what was said throws them away.
+    /// A counter of the erasures executed in this process. Caches of message content must be
+    /// dropped when it changes.
     #[must_use]
     pub fn erasures_seen(&self) -> u64 {
         self.erasures_seen
     }
 
-    /// Of each room the first sequence that has a place on disk; `u64::MAX`: none has.
+    /// Each room's first sequence on disk, or `u64::MAX` if it has none.
     #[must_use]
     pub fn oldest(&self) -> Vec<u64> {
         self.tree.oldest(self.shape.rooms)
     }
 
-    /// Records on disk that no cut has removed; during a merge some of them count twice.
+    /// An upper bound of the records on disk that retention has not cut. Some count twice during a
+    /// compaction.
     #[must_use]
     pub fn alive_at_most(&self) -> u64 {
         self.tree.records().saturating_sub(self.tree.dead)
     }
 
-    /// History as readers see it. What a [page](super::history::reader::Page) is given as its first and last sequence
-    /// are [`Self::first`] and the room's head.
+    /// A read view of history. Bound a [page](super::history::reader::Page) by [`Self::first`] and
+    /// the room's head.
     #[must_use]
     pub fn view(&self) -> View<'_> {
         View {
@@ -389,14 +409,15 @@ impl Forest {
         }
     }
 
-    /// The interval ends with this op: what the checkpoint holds is settled now, and written while others follow.
-    /// `tail` is kept in the manifest.
+    /// Ends the interval at `op`. This fixes the checkpoint's contents, which are written while
+    /// later ops execute. `tail` is stored in the manifest.
     ///
     /// # Panics
-    /// While the checkpoint before is not complete: the caller waits for [`Standing::Complete`].
+    /// If the previous checkpoint is incomplete (wait for [`Standing::Complete`]), or if `op` is
+    /// not beyond it.
     pub fn freeze(&mut self, op: u64, tail: &[u8]) {
         assert!(self.is_complete(), "one checkpoint at a time");
-        assert!(op > self.op, "ops go on");
+        assert!(op > self.op, "checkpoint ops increase");
         let before = self.op;
         (self.number, self.op, self.due) = (self.number + 1, op, true);
         self.hurries = self.number <= self.hurry_until;
@@ -415,9 +436,10 @@ impl Forest {
         for room in moved.iter().copied() {
             let (before, first) = (self.cuts.first[room as usize], self.first(room));
             self.cuts.first[room as usize] = first;
-            // The message before the cut stays as its anchor, in the place of the anchor before.
+            // The message before the cut stays as the anchor and replaces the previous anchor.
             let dead = first.max(2) - before.max(2);
-            // Cuts are bounded by the sums of a manifest, and those may hold any number.
+            // Saturate: cuts are bounded only by the totals in a manifest, which may hold any
+            // value.
             self.tree.dead = self.tree.dead.saturating_add(dead);
             self.tree.cut = self.number;
         }
@@ -425,8 +447,9 @@ impl Forest {
         self.cuts.moved.clear();
     }
 
-    /// Says up to which op all that was erased is done. What is left of later ones is still in blocks. `before`: the op of the
-    /// checkpoint before.
+    /// Drops completed erasures and makes the new ones pending. Returns the op up to which all
+    /// erasures are done; later ones may still have content in blocks. `before` is the op of the
+    /// previous checkpoint.
     fn apply_erasures(&mut self, before: u64) -> u64 {
         let Erasures { pending, order, done, fresh } = &mut self.erasures;
         done.sort_unstable();
@@ -434,7 +457,8 @@ impl Forest {
         pending.retain(is_left);
         order.retain(|(key, _)| is_left(key));
         let through = order.first().map_or(before, |(_, since)| *since);
-        // Those too that retention has removed since: what it removed lies in blocks until these are merged.
+        // Include messages that retention has since cut: they stay in their blocks until
+        // compaction.
         fresh.retain(|key| pending.binary_search(key).is_err());
         order.extend(fresh.iter().map(|key| (*key, before)));
         pending.append(fresh);
@@ -443,11 +467,12 @@ impl Forest {
         through
     }
 
-    /// Begins the work of the checkpoint that is due: once an op behind it is committed, because then the checkpoint
-    /// before it is durable on a quorum and what that one released may be overwritten.
+    /// Begins the work of the frozen checkpoint. Call this once a later op is committed: the
+    /// previous checkpoint is then durable on a quorum, so the blocks it released may be
+    /// overwritten.
     ///
     /// # Panics
-    /// When none is due: our own bug.
+    /// If no checkpoint is due.
     pub fn begin(&mut self) {
         assert!(self.due && self.work.is_none(), "a checkpoint is due");
         self.due = false;
@@ -462,56 +487,57 @@ impl Forest {
         self.work = Some(Work::new(&self.tree, hurried, kept, kept + self.run_admitted()));
     }
 
-    /// Offline, where nobody writes: the work that has just [begun](Self::begin) is not done. What was decided as it began
-    /// (whether there [is room](Self::is_full), which erasures count) holds for the ops of the interval that follows.
+    /// Abandons the work that has just [begun](Self::begin), for offline readers that cannot write.
+    /// The decisions made at its start (whether the grid [is full](Self::is_full), which erasures
+    /// count) still apply to the next interval.
     pub fn leave_work(&mut self) {
         self.work = None;
     }
 
-    /// The number of the checkpoint that is due, is made, or was made last.
+    /// The number of the most recently frozen checkpoint, complete or not.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// Whether no checkpoint is due or under way.
+    /// Whether no checkpoint is due or in progress.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         !self.due && self.work.is_none()
     }
 
-    /// Whether a checkpoint is due whose work has not [begun](Self::begin).
+    /// Whether a checkpoint is frozen and its work has not [begun](Self::begin).
     #[must_use]
     pub fn is_due(&self) -> bool {
         self.due
     }
 
-    /// The last checkpoint that is complete: all its blocks are written. The superblock may name it once they are
-    /// durable.
+    /// The last checkpoint whose blocks are all written. The superblock may reference it once they
+    /// are durable.
     #[must_use]
     pub fn newest(&self) -> Option<Checkpoint> {
         self.newest
     }
 
-    /// What the caller kept in that checkpoint's manifest.
+    /// The caller's data in the manifest, as passed to [`Self::freeze`].
     #[must_use]
     pub fn tail(&self) -> &[u8] {
         &self.tail
     }
 
-    /// Blocks on their way to the disk.
+    /// The queue of block writes.
     pub fn writer(&mut self) -> &mut Writer {
         &mut self.writer
     }
 
-    /// The payload of a block that is still on its way to the disk.
+    /// The payload of a block whose write has not completed.
     #[must_use]
     pub fn under_way(&self, reference: &BlockRef) -> Option<&[u8]> {
         self.writer.get(reference)
     }
 
-    /// The highest block that ever held anything. Not only the highest in use: a file that shrank inside has old copies
-    /// beyond.
+    /// The highest address ever used. It can exceed the highest in use, and the blocks in between
+    /// may hold old copies of messages.
     #[must_use]
     pub fn high_water(&self) -> u64 {
         self.high_water.max(self.writer.free.highest())
@@ -532,16 +558,16 @@ impl Forest {
         &self.pages
     }
 
-    /// All blocks that the newest checkpoint names, each once: for scrubbing, state transfer and checks. Only while no
-    /// work is under way.
+    /// Every block that the newest checkpoint references, once each, for scrubbing, state transfer
+    /// and checks. Must not be called while checkpoint work is in progress.
     pub fn references(&self) -> impl Iterator<Item = &BlockRef> {
         debug_assert!(self.work.is_none(), "the newest checkpoint is complete");
         self.trailer.iter().chain(self.tree.references()).chain(self.log.references())
     }
 
-    /// The next `limit` blocks by address, from `from` on, of those that readers and the next checkpoint may need: for
-    /// scrubbing, at any time. Each is that block as long as it is not [released](FreeSet::is_referenced).
-    /// `into` is used again, and holds nothing else afterwards.
+    /// Replaces the contents of `into` with the `limit` lowest references at or above address
+    /// `from`, among those that readers or the next checkpoint may need. The scrubber may call this
+    /// at any time. A reference stays valid until its block is [released](FreeSet::is_referenced).
     pub fn references_from(&self, from: u64, limit: usize, into: &mut Vec<BlockRef>) {
         into.clear();
         into.reserve(limit + 1);
@@ -558,30 +584,31 @@ impl Forest {
         *into = lowest.into_sorted_vec();
     }
 
-    /// Goes up whenever a block is not referred to any more.
+    /// A counter that increases whenever blocks stop being referenced.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Blocks that the work which has just [begun](Self::begin) will make, more or less: to pace it by.
+    /// An estimate of the blocks that the work just [begun](Self::begin) will create, for pacing.
     #[must_use]
     pub fn work_expected(&self) -> u64 {
         let body = self.shape.grid.body_max();
         let merged: usize = self.quotas().map(|(_, quota)| quota).sum();
         let blocks = (self.frozen.bytes().div_ceil(body) + merged + self.log.left()) as u64;
-        // A block of the index for twenty of messages, where rooms are many; and one for each that an erasure writes anew.
+        // With many rooms there is about one index block per twenty records blocks. An erasure
+        // rewrites one of each.
         let erased = 2 * self.erasures_expected();
         blocks + blocks / 16 + erased + self.wipe_expected() + (self.tail.len() / body) as u64 + 8
     }
 
-    /// Blocks that it will read, more or less.
+    /// An estimate of the blocks that the work just begun will read.
     #[must_use]
     pub fn reads_expected(&self) -> u64 {
         self.quotas().map(|(job, quota)| job.reads(quota) as u64).sum::<u64>() + self.erasures_expected()
     }
 
-    /// Its jobs, and how many blocks each is expected to consume.
+    /// The compaction jobs, each with the number of blocks that it is expected to consume.
     fn quotas(&self) -> impl Iterator<Item = (&Job, usize)> {
         let brought = self.frozen.bytes().div_ceil(self.shape.grid.body_max());
         let hurried = self.work.as_ref().and_then(|work| work.hurried);
@@ -590,20 +617,20 @@ impl Forest {
         jobs.map(move |(at, job)| (job, self.quota(job, hurried == Some(at), brought)))
     }
 
-    /// What this interval may bring: as it began it was sure that its checkpoint would find room for that. Follows from the
-    /// log alone, so the state machine acts by it (H35).
+    /// What the current interval may add, given the space guaranteed to its checkpoint. This
+    /// depends only on the log, so the state machine can refuse commands by it (H35).
     #[must_use]
     pub fn admits(&self) -> Admits {
         self.admits
     }
 
-    /// Whether no messages are to come.
+    /// Whether new messages must be refused for lack of space.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.admits != Admits::Anything
     }
 
-    /// Bytes of memory that indexes of runs take.
+    /// Memory used by the run indexes, in bytes.
     #[must_use]
     pub fn index_memory(&self) -> usize {
         self.tree.runs().map(super::history::run::Run::memory).sum()

@@ -1,11 +1,11 @@
-//! Opening a checkpoint: from the root that the superblock names to a forest that goes on from there.
+//! The loader of a checkpoint, which rebuilds a forest from the root in the superblock.
 //!
-//! The one law: **what a checkpoint names and what its free set says are one and the same**: a block that is named
-//! twice, or named and free, or neither named nor free, makes it no checkpoint of ours (H38). Nothing is deleted, and
-//! nothing is taken for empty, because something could not be read.
+//! Invariant: a checkpoint's references and its free set agree exactly. A block that is referenced
+//! twice, both referenced and free, or neither, makes the checkpoint invalid (H38). A failed read
+//! never causes data to be deleted or treated as empty.
 //!
-//! Blocks may come from this replica's disk or from a peer: whoever opens does not care. So this is state transfer too:
-//! first what is opened here, then the blocks of messages, which [`Forest::references`] lists.
+//! Blocks may come from the local disk or from a peer, so state transfer uses this too. It opens
+//! the checkpoint first, then fetches the records blocks that [`Forest::references`] lists.
 
 use alloc::vec::Vec;
 
@@ -15,18 +15,18 @@ use crate::store::grid::block::{self, BlockRef, Kind};
 use crate::store::grid::free_set::FreeSet;
 use crate::wire::codec::Malformed;
 
-/// See the module.
+/// A checkpoint being loaded. Supply the [wanted](Self::wanted) blocks until none is left.
 #[derive(Debug)]
 pub struct Opening {
     forest: Forest,
     checkpoint: Checkpoint,
     stage: Stage,
-    /// The blocks of this stage, and how many of them are here.
+    /// The blocks of this stage. `here` counts those received.
     blocks: Vec<BlockRef>,
     here: usize,
     root: Option<Root>,
     stream: Vec<u8>,
-    /// Whose index each block of the stage belongs to: the run, and entries.
+    /// For each index block of this stage: its run and its number of entries.
     index: Vec<(usize, u32)>,
     pages: Vec<BlockRef>,
 }
@@ -42,8 +42,10 @@ enum Stage {
 }
 
 impl Opening {
+    /// Starts loading `checkpoint`.
+    ///
     /// # Panics
-    /// When the shape is not sane.
+    /// If the shape is not sane.
     #[must_use]
     pub fn new(shape: ForestShape, checkpoint: Checkpoint) -> Self {
         Self {
@@ -59,14 +61,18 @@ impl Opening {
         }
     }
 
-    /// The blocks that are needed next, in this order. They may be read ahead, and are [given](Self::give) in order.
+    /// The blocks needed next. They may be read ahead, but must be [given](Self::give) in this
+    /// order.
     #[must_use]
     pub fn wanted(&self) -> &[BlockRef] {
         &self.blocks[self.here..]
     }
 
-    /// The first of the [wanted](Self::wanted) blocks. It is checked here: what all else is known by is digested whenever a file
-    /// is opened, not known by the name that its sectors have.
+    /// Supplies the first [wanted](Self::wanted) block. Fails if the block, or the checkpoint so
+    /// far, is invalid.
+    ///
+    /// The full digest is verified here, not just the prefix in the sector stamps, because all
+    /// other blocks are found through these.
     pub fn give(&mut self, payload: &[u8]) -> Result<(), Malformed> {
         let reference = *self.wanted().first().ok_or(Malformed)?;
         let shape = self.forest.shape.grid;
@@ -97,7 +103,7 @@ impl Opening {
         self.next_stage()
     }
 
-    /// Goes on to the next stage that needs blocks.
+    /// Advances to the next stage that needs blocks.
     fn next_stage(&mut self) -> Result<(), Malformed> {
         while self.here == self.blocks.len() && self.stage != Stage::Done {
             let root = self.root.as_ref().ok_or(Malformed)?;
@@ -151,7 +157,7 @@ impl Opening {
         forest.erasures.order = manifest.pending.iter().map(|key| (*key, 0)).collect();
         (forest.erasures.pending, forest.erasures.done) = (manifest.pending, manifest.done);
         forest.erasures.pending.sort_unstable();
-        // Each once.
+        // Reject duplicates.
         require(forest.erasures.pending.is_sorted_by(|one, next| one < next))?;
         (forest.number, forest.op) = (self.checkpoint.number, self.checkpoint.op);
         (forest.wipe, forest.wipe_again) = (manifest.wipe, manifest.wipe_again);
@@ -170,7 +176,7 @@ impl Opening {
         }
     }
 
-    /// All is here: see the one law.
+    /// Checks the module's invariant once all blocks are loaded.
     fn finish(&mut self) -> Result<(), Malformed> {
         let root = self.root.take().ok_or(Malformed)?;
         let forest = &mut self.forest;
@@ -191,7 +197,7 @@ impl Opening {
         Ok(())
     }
 
-    /// The forest, once nothing is wanted any more.
+    /// The loaded forest, or `None` if blocks are still wanted.
     #[must_use]
     pub fn done(self) -> Option<Forest> {
         (self.stage == Stage::Done).then_some(self.forest)

@@ -1,11 +1,12 @@
-//! How much of the grid has to lie free, so that there is always another checkpoint.
+//! The space reserve of the grid, which guarantees that the next checkpoint always fits.
 //!
-//! The one law: **a message is taken only if there is room for all that it may ever cost**: its run, every merge that it
-//! will go through, and the checkpoints meanwhile. So no work finds no free block, and what retention removes can always be
-//! swept, however full the grid is (H35, I39).
+//! Invariant: a message is accepted only if there is space for everything it may ever cost: its
+//! run, every compaction it goes through, and the checkpoints in the meantime. Checkpoint work
+//! therefore never runs out of blocks, and records cut by retention can be swept however full the
+//! grid is (H35, I39).
 //!
-//! Everything here follows from the checkpoint before and the log (I34). The arithmetic: `docs/storage.md`, "What is set
-//! aside".
+//! Every value here depends only on the previous checkpoint and the log (I34). The arithmetic is
+//! explained in `docs/internals/storage/space.md`.
 
 use super::{Forest, STEP_BLOCKS};
 use crate::store::grid::free_set::FreeSet;
@@ -14,27 +15,30 @@ use crate::store::history::run::{ENTRY, Run};
 use crate::store::pages::PageLog;
 use crate::wire::codec::Malformed;
 
-/// So many blocks, or this part of the grid, may be used up by entries of erasures when nothing else is taken any more.
+/// Space for erasure records once messages are refused: this many blocks or one in
+/// `FOR_ERASURES_SHARE` of the grid, whichever is more.
 const FOR_ERASURES: u64 = 32;
 const FOR_ERASURES_SHARE: u64 = 256;
 
-/// Levels that are counted with from the beginning. Two more than there are always count, so this is enough for six of them: for
-/// 16 million intervals, or 64 where the fan-out is two, as in simulated worlds. Set aside as they came, they would use up room
-/// that a full shard was promised (seed 20202608).
+/// Levels for which space is reserved from the start. The reserve always covers two more levels
+/// than exist, so it is constant up to six: 16 million intervals, or 64 with the simulator's
+/// fan-out of two. Reserving for each level as it appears would take space already guaranteed to a
+/// full shard.
 const LEVELS: u64 = 8;
 
-/// What an interval may bring, because there is sure to be room for it. Decided as it begins, from what lies free then.
+/// What an interval may add to the state. It is decided from the free space when the interval
+/// begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Admits {
     #[default]
     Anything,
-    /// Erasures, of which each adds an entry to its room: as many as may be pending.
+    /// Only erasures, up to the pending limit. Each adds a record to its room.
     Erasures,
     Nothing,
 }
 
 impl Admits {
-    /// As the manifest keeps it. (Who wrote one before there was room for erasures knew the first two.)
+    /// The code in the manifest. `Erasures` was added last, so older manifests have only 0 and 1.
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Anything => 0,
@@ -49,8 +53,9 @@ impl Admits {
 }
 
 impl Forest {
-    /// Blocks that have to lie free as the work of the next checkpoint begins, when its interval brings so many bytes of
-    /// records: all that it takes, and those by which merges may make history larger later on.
+    /// Free blocks needed at the start of the next checkpoint, if its interval adds `bytes` of
+    /// records. This covers the checkpoint itself and any later growth of history through
+    /// compaction.
     #[must_use]
     pub fn blocks_needed(&self, bytes: u64) -> u64 {
         let levels = self.tree.levels.len() as u64;
@@ -58,21 +63,23 @@ impl Forest {
         blocks + self.trailer_max(blocks)
     }
 
-    /// The same, and what is set aside so that it will be true of every later checkpoint too, as long as no more messages
-    /// come.
+    /// [`Self::blocks_needed`] plus the reserve that lets every later checkpoint fit too, provided
+    /// that no more messages arrive.
     #[must_use]
     pub fn blocks_kept(&self, bytes: u64) -> u64 {
         let needed = self.blocks_needed(bytes);
-        // Of each input of a merge a block is in use twice as long as it is handled in part, and one of its index.
+        // Each input of a merge has one partly consumed records block and one index block whose
+        // contents are stored twice.
         let now = self.tree.levels.len() as u64;
         let levels = LEVELS.max(now + 2);
         let merges = levels * 2 * u64::from(self.shape.fan_out) + (levels - now) * self.step_least();
-        // Pages take twice what they fill before blocks are emptied.
+        // Page blocks may take twice the size of the pages before they are compacted.
         needed + merges + self.pages_max() + self.trailer_max(needed)
     }
 
-    /// Where fewer blocks lie free as a work begins whose interval brought so many bytes of records, the next interval is to
-    /// bring no messages: it might bring as many as there can be, and erasures are to find room after it.
+    /// Free blocks needed for the next interval to accept messages, at the start of a checkpoint
+    /// whose interval added `bytes` of records. It allows for a maximal interval, followed by
+    /// erasures.
     #[must_use]
     pub fn blocks_wanted(&self, bytes: u64) -> u64 {
         let share = self.shape.grid.blocks_max / FOR_ERASURES_SHARE;
@@ -80,7 +87,8 @@ impl Forest {
         self.blocks_kept(bytes) + self.run_max(Admits::Anything.bytes(self)) + erasures
     }
 
-    /// What the interval that follows may bring, when so many blocks lie free as a work begins that keeps so many.
+    /// What the next interval may add, given the free blocks at the start of checkpoint work and
+    /// the results of `blocks_kept` and `blocks_wanted`.
     pub(super) fn admitted(&self, free: u64, kept: u64, wanted: u64) -> Admits {
         if free >= wanted {
             Admits::Anything
@@ -91,32 +99,35 @@ impl Forest {
         }
     }
 
-    /// Blocks that the erasures of an interval take when it brings nothing else: those of their entries, and those that are
-    /// made anew by one work, for each erasure the one from which the message is read and one that a merge is in the midst of.
+    /// Blocks needed by an interval of only erasures: their records, plus one checkpoint's
+    /// rewrites. Each erasure may rewrite the block that readers use and one that a compaction has
+    /// partly consumed.
     fn erasures_need(&self) -> u64 {
         let anew = 2 * u64::from(self.shape.erasures_per_work) + 1;
         self.run_max(Admits::Erasures.bytes(self)) + anew * STEP_BLOCKS as u64
     }
 
-    /// Blocks of the run that the interval that goes on now may come to.
+    /// The maximum size of the current interval's run, in blocks.
     pub(super) fn run_admitted(&self) -> u64 {
         self.run_max(self.admits.bytes(self))
     }
 
-    /// Whether the entry of another erasure is sure to find room.
+    /// Whether the record of one more erasure is guaranteed to fit.
     pub(super) fn admits_erasure(&self) -> bool {
         let brought = self.active.bytes() as u64 + u64::from(self.shape.erasure_bytes);
         self.admits == Admits::Anything || brought <= self.admits.bytes(self)
     }
 
-    /// Whether the next checkpoint is sure to find room when its interval brings so many bytes of records (H35).
+    /// Whether the next checkpoint is guaranteed to fit if its interval adds `bytes` of records
+    /// (H35).
     #[must_use]
     pub fn has_room(&self, bytes: u64) -> bool {
         self.writer.free.free() + self.writer.free.released() >= self.blocks_needed(bytes)
     }
 
-    /// Where the grid is full: whether checkpoints lead to room though nothing more is said, because what retention cut off is
-    /// still to go, or is gone and free with the next one. A hint, for who may leave it at that.
+    /// For a full grid, whether further checkpoints would free space: records cut by retention are
+    /// waiting to be swept, or their blocks become free with the next checkpoint. This is only a
+    /// hint.
     #[must_use]
     pub fn frees(&self) -> bool {
         let free = self.writer.free.free() + self.writer.free.released();
@@ -124,18 +135,19 @@ impl Forest {
         is_next || !self.cuts.moved.is_empty() || self.tree.is_swept(true)
     }
 
-    /// Bytes that every block of messages holds at least, but for the last of a run: the next record did not fit.
+    /// The minimum bytes in a records block other than a run's last. A block is closed only when
+    /// the next record does not fit.
     fn filled_least(&self) -> u64 {
         self.shape.grid.body_max() as u64 - u64::from(self.shape.record_max)
     }
 
-    /// Blocks of so many bytes of records in one run, however badly they fill them.
+    /// Worst-case blocks, including the index, for a run with `bytes` of records.
     fn run_max(&self, bytes: u64) -> u64 {
         with_index(bytes.div_ceil(self.filled_least()))
     }
 
-    /// Blocks by which history may become larger than it is though nothing is added: records that fill blocks well in the
-    /// order of one run may fill them badly in that of the next.
+    /// Worst-case growth of history through compaction alone, in blocks. Records that pack well in
+    /// one run may pack badly in the merged one.
     fn growth_max(&self) -> u64 {
         let body = self.shape.grid.body_max() as u64;
         let growth = |bytes: u64, blocks: usize, runs: &mut dyn Iterator<Item = &Run>| {
@@ -143,14 +155,16 @@ impl Forest {
             let (index, used) = runs.fold((more * ENTRY as u64, 0), |(bytes, blocks), run| {
                 (bytes + run.index_bytes() as u64, blocks + run.index.len() as u64)
             });
-            // An entry takes a quarter of a block at most, so that three quarters of each are filled.
+            // An index entry takes at most a quarter of a block, so index blocks are three quarters
+            // full.
             more + (index * 4).div_ceil(body * 3).saturating_sub(used)
         };
         let of_run = |run: &Run| growth(run.totals.bytes, run.entries.len(), &mut [run].into_iter());
         let of_job = |job: &Job| {
             let (output, left) = (&job.output.run, job.remaining());
             let all: u64 = job.inputs.iter().map(|input| input.run.totals.bytes).sum();
-            // What was dropped is not told apart from what is left, but that is no more than its blocks hold.
+            // Dropped bytes are not tracked, so bound the remaining input by the capacity of its
+            // blocks.
             let bytes = all.saturating_sub(output.totals.bytes).min(left as u64 * body) + output.totals.bytes;
             let runs = &mut job.inputs.iter().map(|input| &input.run).chain([output]);
             growth(bytes, left + output.entries.len(), runs)
@@ -161,20 +175,20 @@ impl Forest {
             .sum()
     }
 
-    /// Blocks that a merge or a sweep may always make: enough to use up one of an input, of which each has at most one that
-    /// is handled in part.
+    /// Blocks that a compaction step may always create. This is enough to finish one input block,
+    /// since each input has at most one partly consumed block.
     pub(super) fn step_least(&self) -> u64 {
         let blocks = 1 + u64::from(self.shape.fan_out);
         with_index((blocks * self.shape.grid.body_max() as u64).div_ceil(self.filled_least()) + 2)
     }
 
-    /// Blocks of all pages.
+    /// Blocks needed to write every table page.
     fn pages_max(&self) -> u64 {
         let capacity = PageLog::capacity(&self.shape.grid, self.shape.page_bytes as usize) as u64;
         (self.pages.len() as u64).div_ceil(capacity) + 4
     }
 
-    /// Blocks that manifest, free set and root take at most, after so many others were made.
+    /// Worst-case blocks for the manifest, free set and root, after `blocks` others are created.
     pub(super) fn trailer_max(&self, blocks: u64) -> u64 {
         let body = self.shape.grid.body_max() as u64;
         let free_set = FreeSet::encoded_max(self.shape.grid.blocks_max);
@@ -183,7 +197,7 @@ impl Forest {
 }
 
 impl Admits {
-    /// Most bytes of records that such an interval brings.
+    /// Maximum bytes of records that such an interval adds.
     fn bytes(self, forest: &Forest) -> u64 {
         let shape = &forest.shape;
         match self {
@@ -194,8 +208,9 @@ impl Admits {
     }
 }
 
-/// So many blocks of messages, and those of their index: a block costs 68 bytes there and a record 12 at most, a quarter of
-/// what records take. They are at least half full, and the index is closed three times at most.
+/// Adds worst-case index blocks to a number of records blocks. The index costs 68 bytes per block
+/// and at most 12 per record, under a quarter of the records' size. Index blocks are at least half
+/// full, and the index is closed at most three times.
 fn with_index(blocks: u64) -> u64 {
     blocks + blocks.div_ceil(2) + 3
 }

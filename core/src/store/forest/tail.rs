@@ -1,7 +1,7 @@
-//! A checkpoint that says something else in its tail: for a restored shard, whose cluster is another.
+//! A rewrite of a checkpoint's tail, used by restore to change the cluster id.
 //!
-//! The one law: **nothing but the tail changes**: the same blocks at the same addresses; of those that hold the manifest,
-//! and of the root, which names them, the digests are others. So all replicas that do it get the same checkpoint.
+//! Invariant: only the tail changes. Every block keeps its address, and only the manifest and root
+//! blocks get new digests. All replicas that do the rewrite get the same checkpoint.
 
 use alloc::vec::Vec;
 
@@ -11,14 +11,14 @@ use crate::store::grid::GridShape;
 use crate::store::grid::block::{self, BlockRef, Kind};
 use crate::wire::codec::Malformed;
 
-/// Gives the payload of a block.
+/// Returns the payload of a block, or `None` if it is unavailable.
 pub type GetBlock<'a> = dyn FnMut(&BlockRef) -> Option<Vec<u8>> + 'a;
 
 /// A block and its payload.
 pub type Made = (BlockRef, Vec<u8>);
 
-/// The checkpoint as it is once `change` was done to its tail, and the blocks that have to be written anew at their
-/// addresses.
+/// Applies `change` to the checkpoint's tail. Returns the new checkpoint and the blocks to
+/// overwrite in place. Fails if a block is unavailable or invalid, or if `change` fails.
 pub fn with_tail(
     shape: &ForestShape,
     checkpoint: Checkpoint,
@@ -34,7 +34,7 @@ pub fn with_tail(
     }
     let mut stream = bodies.concat();
     let tail = Manifest::decode(&stream, shape)?.tail.len();
-    // It is the last of the manifest.
+    // The tail is the last field of the manifest.
     let from = stream.len().checked_sub(tail).ok_or(Malformed)?;
     change(&mut stream[from..])?;
     let (mut made, mut rest) = (Vec::new(), &stream[..]);

@@ -1,10 +1,11 @@
-//! The work of one checkpoint, step by step.
+//! Checkpoint work: the steps that write one checkpoint, including its share of compaction.
 //!
-//! The one law: **blocks are made in one order: erasures, run, merges by level, pages, wiped blocks,
-//! manifest, free set, root.** Addresses
-//! follow from that order. A step that lacks a block to read waits for it and nothing overtakes it.
+//! Invariant: blocks are created in a fixed order, which determines their addresses: erasures, the
+//! new run, compaction by level, pages, wiped blocks, manifest, free set, root. A step that needs a
+//! read waits for it, and no later step overtakes it.
 //!
-//! Readers see the runs of the checkpoint before until all blocks of the new ones are written (`Settle`).
+//! Readers see the previous checkpoint's runs until all blocks of the new ones are written
+//! (`Settle`).
 
 use alloc::vec::Vec;
 
@@ -20,46 +21,46 @@ use crate::store::history::tree::Tree;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
-/// How a checkpoint stands.
+/// The status of checkpoint work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// No work is under way: [`Forest::newest`] is complete, or nothing was frozen yet.
+    /// No work is in progress: [`Forest::newest`] is complete, or nothing has been frozen yet.
     Complete,
     /// A checkpoint is due and its work has not begun: see [`Forest::begin`].
     Due,
-    /// There is more to do, now.
+    /// More work can be done immediately.
     More,
-    /// Blocks are to be read: [`Forest::wanted`].
+    /// Waiting for the blocks in [`Forest::wanted`].
     Reads,
-    /// Writes have to end.
+    /// Waiting for writes to complete.
     Writes,
 }
 
-/// See the module.
+/// The state of the checkpoint being written.
 #[derive(Debug)]
 pub(super) struct Work {
     stage: Stage,
-    /// So many free blocks are not for merges, beyond the least that they do.
+    /// Free blocks that compaction must leave, apart from its minimum step.
     kept: u64,
-    /// So many are not for erasures, of which what they take may stay in use.
+    /// Free blocks that erasures must leave, because the blocks they take may stay in use.
     pub(super) kept_from_erasures: u64,
     pub(super) erasing: Erasing,
-    /// The run of the interval.
+    /// The run built from the frozen memtable.
     run: Builder,
     cursor: Cursor,
-    /// The level of which the merge does what a sweep would.
+    /// The level whose merge runs faster because it is doing the job of a sweep.
     pub(super) hurried: Option<usize>,
-    /// The step of the job of the level that is being merged.
+    /// The compaction step of the current level.
     step: Option<Step>,
-    /// How far each level's job got.
+    /// The position that each level's job has reached.
     positions: Vec<Option<Key>>,
     dropped: u64,
-    /// Erasures that were done, and blocks that were wiped.
+    /// Completed erasures. `wiped` counts wiped blocks.
     pub(super) erased: Vec<Key>,
     pub(super) wiped: u64,
-    /// What merges did not take over.
+    /// Messages whose content compaction erased.
     pub(super) merged: Vec<Key>,
-    /// Bytes that are being cut into blocks, and how many of them were.
+    /// The bytes being split into blocks. `cut` counts those already in blocks.
     stream: Vec<u8>,
     cut: usize,
     manifest: Vec<BlockRef>,
@@ -76,7 +77,7 @@ enum Stage {
     },
     Pages,
     Wipe,
-    /// Waits until all of that is written.
+    /// Waits until all blocks so far are written.
     Settle,
     Manifest,
     FreeSet,
@@ -87,11 +88,11 @@ enum Stage {
     },
 }
 
-/// A sweep consumes so many blocks for each that the interval brought: enough to keep up with retention when one record in
-/// four is dead.
+/// Blocks that a sweep consumes per block that the interval added. This keeps up with retention
+/// when one record in four is dead.
 pub(super) const SWEPT: usize = 4;
-/// An interval that may bring nothing, because the grid is full, counts as if it had brought so many: merges and sweeps are what
-/// makes room.
+/// While the grid is full, compaction is paced as if each interval added this many blocks, because
+/// only compaction frees space.
 const BROUGHT_WHILE_FULL: usize = 64;
 
 impl Work {
@@ -119,7 +120,7 @@ impl Work {
     }
 }
 
-/// What becomes of a record, by what retention and erasure said as of the checkpoint's op.
+/// Decides what happens to a record, given the cuts and pending erasures as of the checkpoint's op.
 pub(super) fn judge(cuts: &[u64], pending: &[Key], record: &Record<'_>) -> Verdict {
     let first = cuts.get(record.room as usize).copied().unwrap_or(1);
     if record.seq + 1 < first {
@@ -134,8 +135,10 @@ pub(super) fn judge(cuts: &[u64], pending: &[Key], record: &Record<'_>) -> Verdi
 }
 
 impl Forest {
-    /// Does up to `steps` steps of the checkpoint's work, each of which makes a block or two (H39: how many at a time
-    /// changes nothing).
+    /// Runs up to `steps` steps of checkpoint work, each of which creates a few blocks at most. The
+    /// result does not depend on how steps are batched (H39).
+    ///
+    /// Fails if the grid is full or a block is malformed. Either indicates a bug.
     pub fn advance(&mut self, steps: u32) -> Result<Standing, WorkError> {
         for _ in 0..steps {
             let standing = self.step()?;
@@ -146,15 +149,15 @@ impl Forest {
         Ok(if self.is_complete() { Standing::Complete } else { Standing::More })
     }
 
-    /// The blocks without which the work can't go on: to be read, [checked](crate::store::grid::block::open) and
-    /// [given](Self::give). Those that are still under way need not be read: the [writer](Self::writer) has them.
+    /// The blocks that the work is waiting for. Read them,
+    /// [verify](crate::store::grid::block::open) them and [give](Self::give) them. Blocks with a
+    /// write in flight are available from the [writer](Self::writer).
     pub fn wanted(&self) -> impl Iterator<Item = &BlockRef> {
         let erasing = self.work.as_ref().and_then(|work| work.erasing.wants());
         self.merging().into_iter().flat_map(|(step, job)| step.wants(job)).chain(erasing)
     }
 
-    /// The blocks that the work will need next: they may be given before they are wanted, and then it
-    /// need not wait for them.
+    /// The blocks that the work will need soon. Giving them early avoids waiting.
     pub fn ahead(&self) -> impl Iterator<Item = &BlockRef> {
         self.merging().into_iter().flat_map(|(step, job)| step.ahead(job))
     }
@@ -165,12 +168,14 @@ impl Forest {
         Some((work.step.as_ref()?, self.tree.levels[level].job.as_ref()?))
     }
 
-    /// A block that was wanted, or will be. Its digest was checked.
+    /// Supplies a block from [`Self::wanted`] or [`Self::ahead`]. The caller must have verified its
+    /// digest.
     pub fn give(&mut self, reference: &BlockRef, payload: &[u8]) -> Result<(), Malformed> {
         self.hand_over(reference, &mut payload.to_vec())
     }
 
-    /// The same with its buffer, for which the caller may get another one: what a merge reads is not copied.
+    /// Like [`Self::give`], but may swap the buffer for a spare one, so that compaction input is
+    /// not copied.
     pub fn hand_over(&mut self, reference: &BlockRef, payload: &mut Vec<u8>) -> Result<(), Malformed> {
         if let Some(work) = &mut self.work {
             work.erasing.give(reference, payload);
@@ -238,7 +243,7 @@ impl Forest {
         Ok(Standing::More)
     }
 
-    /// Makes the next block of the interval's run.
+    /// Creates the next block of the interval's run.
     fn run_step(&mut self, work: &mut Work) -> Result<(), WorkError> {
         loop {
             let mut cursor = work.cursor;
@@ -274,11 +279,12 @@ impl Forest {
         }
     }
 
-    /// Blocks that a job consumes for this checkpoint, if there is room for what is made of them.
+    /// Input blocks that a job consumes in this checkpoint, if there is space for its output.
+    /// `brought` is the number of blocks that the interval added.
     pub(super) fn quota(&self, job: &Job, is_hurried: bool, brought: usize) -> usize {
         let brought = if self.is_full() { brought.max(BROUGHT_WHILE_FULL) } else { brought };
         let in_measure = match job.purpose {
-            // So it has ended when as much has come again as it merges.
+            // At this pace the merge ends by the time as much new data has arrived as it merges.
             Purpose::Merge if !is_hurried => brought,
             Purpose::Merge | Purpose::Sweep { .. } => SWEPT * (brought + 1),
         };
@@ -295,13 +301,13 @@ impl Forest {
             return Ok(Standing::More);
         };
         if work.step.is_none() {
-            // What is kept for others is kept, but for the least that each level may take.
+            // Respect the reserve, but always allow each level its minimum step.
             let others = work.kept.min(self.writer.free.free().saturating_sub(self.step_least()));
             let quota = self.quota(job, work.hurried == Some(level), work.run.run.entries.len());
             work.step = Some(Step::new(job, quota, others + STEP_BLOCKS as u64));
         }
-        let job = self.tree.levels[level].job.as_mut().expect("looked at");
-        let step = work.step.as_mut().expect("it was made");
+        let job = self.tree.levels[level].job.as_mut().expect("checked above");
+        let step = work.step.as_mut().expect("set above");
         let (cuts, pending) = (&self.cuts.first, &self.erasures.pending);
         let progress = step.advance(job, &mut self.writer, &|record| judge(cuts, pending, record))?;
         match progress {
@@ -318,7 +324,8 @@ impl Forest {
         }
     }
 
-    /// All blocks of runs and pages are written: from now on they are what is read, and what they replace is released.
+    /// Switches readers to the new runs and pages, which are now written, and releases the blocks
+    /// they replace.
     fn settle(&mut self, work: &mut Work) {
         let mut run = core::mem::take(&mut work.run).run;
         run.totals.filtered = self.number;
@@ -336,7 +343,7 @@ impl Forest {
         work.stage = Stage::Manifest;
     }
 
-    /// Makes the next block of the stream; true: all of it is in blocks.
+    /// Creates the next block of the stream. Returns true if nothing was left.
     fn cut_stream(&mut self, work: &mut Work, kind: Kind) -> Result<bool, WorkError> {
         let end = (work.cut + self.shape.grid.body_max()).min(work.stream.len());
         let part = &work.stream[work.cut..end];

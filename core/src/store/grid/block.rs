@@ -1,10 +1,12 @@
-//! A block: a header that says what it is, a body, and a digest over both.
+//! Grid blocks. A block's payload is a header and a body, identified by a digest over both.
 //!
-//! The one law: **every byte that is used was covered by the digest that somebody else keeps.** Payloads are what the
-//! digest is of, so two replicas have equal blocks though their sectors are sealed each with its own salt.
+//! Invariant: every byte used is covered by the digest in the block's reference. The digest is over
+//! the plaintext payload, so replicas have equal blocks even though each encrypts with its own key
+//! and salts.
 //!
-//! A block is written whole, zeros behind its payload, so that nothing is left of the block that lay there before; only
-//! the sectors that the payload fills are looked at. Layout: `docs/formats.md`, "Block".
+//! A block is always written in full, padded with zeros, so nothing of the previous block at that
+//! address remains. Reads check only the sectors that the payload fills. The layout is in
+//! `docs/reference/grid-format.md`.
 
 use alloc::vec::Vec;
 
@@ -17,7 +19,7 @@ use crate::store::sector::{self, Found, Place, Stamp, sectors_for};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 
-/// Names a block: where it lies and what it is.
+/// A reference to a block: its address and its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlockRef {
     pub address: u64,
@@ -34,7 +36,7 @@ impl BlockRef {
         out.extend_from_slice(&self.digest.0);
     }
 
-    /// Refuses addresses that the grid does not have.
+    /// Decodes a reference. An address outside the grid is malformed.
     pub fn decode(reader: &mut Reader<'_>, shape: &GridShape) -> Result<Self, Malformed> {
         let reference = Self { address: reader.u64()?, digest: Digest(reader.array()?) };
         if shape.holds(reference.address) { Ok(reference) } else { Err(Malformed) }
@@ -45,7 +47,7 @@ impl BlockRef {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
-    /// Names all else of a checkpoint.
+    /// The root of a checkpoint.
     Root = 1,
     /// A part of the manifest.
     Manifest = 2,
@@ -53,11 +55,12 @@ pub enum Kind {
     FreeSet = 3,
     /// Entries of a run's index.
     Index = 4,
-    /// Messages.
+    /// Message records.
     Records = 5,
-    /// Pages of tables.
+    /// Table pages.
     Pages = 6,
-    /// Zeros, over a free block that held what was erased. No checkpoint names one.
+    /// Zeros written over a free block that may have held erased content. Never referenced by a
+    /// checkpoint.
     Wiped = 7,
 }
 
@@ -73,7 +76,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 struct Header {
-    /// Header and body, bytes.
+    /// Size of header and body, in bytes.
     size: U32,
     kind: u8,
     version: u8,
@@ -88,17 +91,17 @@ struct Header {
 pub const BLOCK_HEADER: usize = 32;
 const _: () = assert!(size_of::<Header>() == BLOCK_HEADER);
 
-/// The format of blocks that this release writes.
+/// The format version of blocks.
 const VERSION: u8 = 1;
 
-/// Begins a payload in `out`: the body is appended by the caller, then [`finish`] completes it.
+/// Starts a payload in `out`. The caller appends the body and then calls [`finish`].
 pub fn begin(kind: Kind, address: u64, checkpoint: u64, out: &mut Vec<u8>) {
     out.clear();
     out.resize(BLOCK_HEADER, 0);
     put_header(kind, address, checkpoint, out);
 }
 
-/// The same where the body is there already, behind room for the header.
+/// Writes the header into the space reserved at the start of `payload`.
 pub(super) fn put_header(kind: Kind, address: u64, checkpoint: u64, payload: &mut [u8]) {
     let header = Header {
         size: 0.into(),
@@ -112,10 +115,10 @@ pub(super) fn put_header(kind: Kind, address: u64, checkpoint: u64, payload: &mu
     payload[..BLOCK_HEADER].copy_from_slice(header.as_bytes());
 }
 
-/// Completes a payload whose body was appended, and names the block.
+/// Fills in the payload's size and returns the block's reference.
 ///
 /// # Panics
-/// When it is larger than a block: our own bug.
+/// If the payload is shorter than a header or larger than a block.
 pub fn finish(shape: &GridShape, payload: &mut [u8]) -> BlockRef {
     assert!((BLOCK_HEADER..=shape.payload_max()).contains(&payload.len()), "a payload fits its block");
     let size = u32::try_from(payload.len()).expect("blocks are below 4 GiB");
@@ -124,7 +127,7 @@ pub fn finish(shape: &GridShape, payload: &mut [u8]) -> BlockRef {
     BlockRef { address: header.address.get(), digest: Digest::of(payload) }
 }
 
-/// A payload that was checked.
+/// A verified payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Block<'a> {
     pub kind: Kind,
@@ -132,13 +135,13 @@ pub struct Block<'a> {
     pub body: &'a [u8],
 }
 
-/// Checks that a payload is the block that `reference` names: from a disk, a peer or a cache.
+/// Verifies that a payload from a disk, a peer or a cache is the block that `reference` identifies.
 pub fn check<'a>(shape: &GridShape, reference: &BlockRef, payload: &'a [u8]) -> Result<Block<'a>, Malformed> {
     let block = look(shape, reference.address, payload)?;
     if Digest::of(payload) == reference.digest { Ok(block) } else { Err(Malformed) }
 }
 
-/// Reads a payload whose digest was checked before.
+/// Parses a payload whose digest is already verified.
 pub(crate) fn look<'a>(shape: &GridShape, address: u64, payload: &'a [u8]) -> Result<Block<'a>, Malformed> {
     let (header, body) = Header::read_from_prefix(payload).map_err(|_| Malformed)?;
     let kind = Kind::from_code(header.kind).ok_or(Malformed)?;
@@ -151,41 +154,47 @@ pub(crate) fn look<'a>(shape: &GridShape, address: u64, payload: &'a [u8]) -> Re
     if whole { Ok(Block { kind, checkpoint: header.checkpoint.get(), body }) } else { Err(Malformed) }
 }
 
-/// Whether a finished payload is zeros over a free block.
+/// Whether a finished payload is a [`Kind::Wiped`] block.
 pub(crate) fn is_wiped(payload: &[u8]) -> bool {
     Header::read_from_prefix(payload).is_ok_and(|(header, _)| header.kind == Kind::Wiped as u8)
 }
 
-/// Seals a finished payload, which `reference` names, into `image`, a whole block that goes to [`GridShape::offset_of`] its
-/// address. Each sector says which block it is a part of, and whoever opens them believes it: so the caller has digested the payload.
+/// Encodes a finished payload as sectors into `image`, a full block to be written at
+/// [`GridShape::offset_of`] its address.
+///
+/// The caller must have verified that `reference` matches the payload: each sector is stamped with
+/// a prefix of the digest, and [`open`] trusts it.
 pub fn seal(place: Place<'_>, shape: &GridShape, reference: &BlockRef, payload: &[u8], image: &mut [u8]) {
     let (header, _) = Header::read_from_prefix(payload).expect("a payload begins with a header");
-    debug_assert_eq!(header.size.get() as usize, payload.len(), "it was finished");
-    debug_assert_eq!(header.address.get(), reference.address, "it is that block");
+    debug_assert_eq!(header.size.get() as usize, payload.len(), "the payload is finished");
+    debug_assert_eq!(header.address.get(), reference.address, "the reference matches the payload");
     let stamp =
         Stamp { op: header.checkpoint.get(), view: reference.address, witness: name(reference), index: 0 };
     sector::seal(place, shape.offset_of(reference.address), stamp, payload, image);
 }
 
-/// The first bytes of the digest. No two blocks that ever lay at one address have the same.
+/// The digest prefix in a block's sector stamps. It distinguishes the blocks ever stored at one
+/// address.
 fn name(reference: &BlockRef) -> u64 {
     u64::from_le_bytes(*reference.digest.0.first_chunk().expect("32 bytes hold 8"))
 }
 
-/// Why what was read is not the block that was asked for.
+/// Why a read did not yield the requested block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A sector is damaged, or was never written.
+    /// A sector is corrupt or was never written.
     Damaged,
-    /// Whole, but another block: an older or newer one of this address, or none of ours.
+    /// The sectors are intact but hold something else: an older or newer block at this address, or
+    /// no valid block.
     Another,
 }
 
-/// Opens what was read from a block's place (at least the sectors of its payload) and puts the payload into `out`.
-/// On a fault `out` holds nothing.
+/// Verifies the sectors read from a block's offset and puts the payload into `out`. `image` must
+/// cover at least the payload's sectors. On a fault, `out` is empty.
 ///
-/// Each tag is over what was digested before it was sealed, and over the name that it had by that: if that is the one that was
-/// asked for, it is not digested again. (Files of earlier builds have no names there.)
+/// Each sector's tag covers its data and the digest prefix in its stamp. If the prefix matches
+/// `reference`, the payload is not hashed again. Older files have no prefix, so their blocks are
+/// hashed.
 pub fn open(
     place: Place<'_>,
     shape: &GridShape,
@@ -194,7 +203,7 @@ pub fn open(
     out: &mut Vec<u8>,
 ) -> Result<(), Fault> {
     out.clear();
-    // At once, rather than sector by sector.
+    // Allocate once, not per sector.
     out.reserve(image.len());
     let opened = gather(place, shape, reference.address, image, out).and_then(|stamp| {
         let is_it = look(shape, reference.address, out).is_ok()
@@ -207,7 +216,7 @@ pub fn open(
     opened
 }
 
-/// Puts the payload together from sectors that belong to one write. Returns the stamp of the first.
+/// Assembles the payload from the sectors of one write. Returns the first sector's stamp.
 fn gather(
     place: Place<'_>,
     shape: &GridShape,
@@ -234,7 +243,7 @@ fn gather(
     for index in 1..sectors_for(size) {
         let found = found(index, out)?;
         if (Stamp { index: 0, ..found }) != first {
-            // Sectors of two writes: a torn one, that no checkpoint can name.
+            // Sectors of two different writes: a torn block, which no checkpoint can reference.
             return Err(Fault::Damaged);
         }
     }
@@ -296,7 +305,7 @@ mod tests {
             assert!(out.is_empty());
             image[bit / 8] ^= 1 << (bit % 8);
         }
-        // Also where sealing is not looked at: a payload from a peer or a cache.
+        // The same for a payload from a peer or a cache, which has no sector tags.
         let mut payload = payload;
         for bit in 0..payload.len() * 8 {
             payload[bit / 8] ^= 1 << (bit % 8);
@@ -311,7 +320,7 @@ mod tests {
         let image = sealed(&(five, payload.clone()));
         let mut out = Vec::new();
         let six = BlockRef { address: 6, ..five };
-        assert_eq!(open(PLACE, &SHAPE, &six, &image, &mut out), Err(Fault::Damaged), "written astray");
+        assert_eq!(open(PLACE, &SHAPE, &six, &image, &mut out), Err(Fault::Damaged), "a misdirected write");
         assert_eq!(check(&SHAPE, &six, &payload), Err(Malformed), "even where its digest is known");
         let (newer, _) = made(5, b"newer");
         assert_eq!(open(PLACE, &SHAPE, &newer, &image, &mut out), Err(Fault::Another), "a lost write");
@@ -325,7 +334,8 @@ mod tests {
     fn sectors_of_two_writes_make_no_block() {
         let one = made(5, &[3; 8000]);
         let (_, mut other) = made(5, &[4; 8000]);
-        // For the same checkpoint, as work that is done again after a crash, and for another one.
+        // A second write for the same checkpoint (work redone after a crash), then for a different
+        // one.
         for checkpoint in [9, 8] {
             other[16] = checkpoint;
             let newer = sealed(&(finish(&SHAPE, &mut other), other.clone()));
@@ -335,7 +345,7 @@ mod tests {
         }
     }
 
-    /// Two replicas, each with a key of its own, have one block: either gives it to the other (H42).
+    /// Replicas with different file keys hold the same block, so either can repair the other (H42).
     #[test]
     fn h42_a_block_is_the_same_under_any_key_and_an_older_one_is_not_taken_for_it() {
         let (mine, yours) = (Toy::new(1), Toy::new(2));
@@ -351,10 +361,14 @@ mod tests {
         let [one, other] = images;
         assert!(one[..SECTOR] != other[..SECTOR] && one[..SECTOR] != sealed(&(reference, payload))[..SECTOR]);
         let place = PLACE.under(Some(&mine));
-        assert_eq!(open(place, &SHAPE, &reference, &other, &mut out), Err(Fault::Damaged), "another's disk");
+        assert_eq!(
+            open(place, &SHAPE, &reference, &other, &mut out),
+            Err(Fault::Damaged),
+            "another replica's disk"
+        );
         let (newer, mut payload) = made(5, &[4; 8000]);
         assert_eq!(open(place, &SHAPE, &newer, &one, &mut out), Err(Fault::Another), "rolled back");
-        // What lies there is put right from a peer's payload.
+        // Repair the block from a peer's payload.
         let mut image = one;
         seal(place, &SHAPE, &newer, &payload, &mut image);
         assert_eq!(open(place, &SHAPE, &newer, &image, &mut out), Ok(()));
@@ -362,7 +376,7 @@ mod tests {
         assert_eq!(check(&SHAPE, &newer, &payload), Err(Malformed));
     }
 
-    /// Earlier builds wrote no names: what they sealed is known by its digest.
+    /// Older files have no digest prefix in their stamps, so their blocks are verified by hashing.
     #[test]
     fn a_block_without_a_name_is_digested() {
         let (reference, payload) = made(5, &[3; 8000]);

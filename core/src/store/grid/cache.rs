@@ -1,24 +1,24 @@
-//! Blocks that were read lately: bounded, set-associative, each set a clock.
+//! The block cache: bounded and set-associative, with CLOCK eviction in each set.
 //!
-//! The one law: **what is asked for by address and digest is that block or nothing**: an address that was written anew
-//! never yields what lay there before (H40). Only payloads that were checked are put in.
+//! Invariant: a lookup by address and digest returns exactly that block or nothing, so a reused
+//! address never yields its previous contents (H40). Only verified payloads are inserted.
 //!
-//! What is in the cache changes how long a read takes and nothing else: no block, address or order follows from it.
+//! The cache affects only read latency. No block, address or ordering depends on it.
 
 use alloc::vec::Vec;
 
 use super::block::BlockRef;
 
-/// Frames of a set.
+/// Frames per set.
 const WAYS: usize = 8;
 
-/// See the module.
+/// A cache of verified block payloads.
 #[derive(Debug)]
 pub struct Cache {
     frames: Vec<Frame>,
-    /// The frame of each set that is looked at next.
+    /// Each set's clock hand: the next frame to consider for eviction.
     hands: Vec<u8>,
-    /// Bytes of the largest payload. A frame has its buffer from its first block on.
+    /// Maximum payload size, in bytes. A frame allocates its buffer on first use.
     payload_max: usize,
     hits: u64,
     misses: u64,
@@ -29,12 +29,13 @@ struct Frame {
     /// `None`: the frame is empty.
     holds: Option<BlockRef>,
     payload: Vec<u8>,
-    /// Asked for since the hand came by.
+    /// Used since the clock hand last passed.
     recent: bool,
 }
 
 impl Cache {
-    /// A cache of at least `blocks` blocks (and no less than one set) whose payloads have up to `payload_max` bytes.
+    /// Creates a cache of at least `blocks` blocks (and at least one set) for payloads of up to
+    /// `payload_max` bytes.
     #[must_use]
     pub fn new(blocks: usize, payload_max: usize) -> Self {
         let sets = blocks.div_ceil(WAYS).max(1);
@@ -48,13 +49,13 @@ impl Cache {
         }
     }
 
-    /// Times that a block was there, and was not.
+    /// The numbers of hits and misses so far.
     #[must_use]
     pub fn hits_and_misses(&self) -> (u64, u64) {
         (self.hits, self.misses)
     }
 
-    /// The payload of this very block.
+    /// The payload with this address and digest, if it is cached.
     pub fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
         let Some(at) = self.find(self.set(reference), reference) else {
             self.misses += 1;
@@ -65,7 +66,7 @@ impl Cache {
         Some(&self.frames[at].payload)
     }
 
-    /// Keeps a payload that was checked.
+    /// Inserts a payload that the caller has verified.
     pub fn put(&mut self, reference: BlockRef, payload: &[u8]) {
         let set = self.set(&reference);
         let at = self.find(set, &reference).unwrap_or_else(|| self.victim(set));
@@ -77,7 +78,7 @@ impl Cache {
     }
 
     fn set(&self, reference: &BlockRef) -> usize {
-        // Neighbours go to different sets: runs are read in order of their addresses.
+        // Adjacent addresses go to different sets, because runs are read in address order.
         (reference.address % self.hands.len() as u64) as usize
     }
 
@@ -85,7 +86,7 @@ impl Cache {
         (set * WAYS..(set + 1) * WAYS).find(|at| self.frames[*at].holds.as_ref() == Some(reference))
     }
 
-    /// The next frame of the set that was not asked for since the hand came by last.
+    /// The next frame in the set that is empty or unused since the hand last passed.
     fn victim(&mut self, set: usize) -> usize {
         loop {
             let at = set * WAYS + usize::from(self.hands[set]);

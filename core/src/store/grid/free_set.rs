@@ -1,11 +1,12 @@
-//! Which blocks are in use.
+//! The free set: the grid's block allocator.
 //!
-//! The one law: **a block that the newest durable checkpoint names is never given out.** A block that a checkpoint's
-//! work releases is still named by the checkpoint before; it becomes free when the next work begins, and that
-//! begins only after the checkpoint that no longer names it is durable on a quorum (`docs/storage.md`, "When a block
-//! is free again").
+//! Invariant: a block referenced by the newest durable checkpoint is never allocated. A block
+//! released during checkpoint work is still referenced by the previous checkpoint. It becomes free
+//! when the next work begins, which happens only after the checkpoint that dropped it is durable on
+//! a quorum. See `docs/internals/storage/grid.md`.
 //!
-//! The lowest free address is given out first, so addresses follow from the order of taking and releasing alone.
+//! The lowest free address is allocated first, so addresses depend only on the order of allocations
+//! and releases.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,24 +16,24 @@ use crate::wire::codec::{Malformed, Reader};
 
 #[derive(Clone, Debug)]
 pub struct FreeSet {
-    /// A bit for each block that is not free: the block of address `a` is bit `a - 1`.
+    /// One bit per block, set if it is not free. Address `a` is bit `a - 1`.
     used: Vec<u64>,
-    /// A bit for each of these that becomes free when the next work begins.
+    /// The used blocks that become free when the next checkpoint work begins.
     released: Vec<u64>,
     blocks_max: u64,
     used_count: u64,
     released_count: u64,
     /// No word before this one has a free block.
     hint: usize,
-    /// The words of what is in use: the last of them is not zero, and all behind them are. A grid may have thousands of times as
-    /// many as are in use, and nobody goes through those.
+    /// One past the last nonzero word of `used`. Scans stop here, because a grid may be thousands
+    /// of times larger than its used part.
     end: usize,
 }
 
 const WORD: u64 = 64;
 
 impl FreeSet {
-    /// All blocks free.
+    /// Creates a set in which all blocks are free.
     #[must_use]
     pub fn new(blocks_max: u64) -> Self {
         let words = usize::try_from(blocks_max.div_ceil(WORD)).expect("shapes are sane");
@@ -40,39 +41,39 @@ impl FreeSet {
         Self { used, released, blocks_max, used_count: 0, released_count: 0, hint: 0, end: 0 }
     }
 
-    /// Blocks that are not free, those that were released included.
+    /// The number of blocks that are not free, including released ones.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.used_count
     }
 
-    /// Blocks that become free when the next work begins.
+    /// The number of blocks that become free when the next checkpoint work begins.
     #[must_use]
     pub fn released(&self) -> u64 {
         self.released_count
     }
 
-    /// Blocks that may be taken now.
+    /// The number of blocks that can be allocated now.
     #[must_use]
     pub fn free(&self) -> u64 {
         self.blocks_max - self.used_count
     }
 
-    /// Whether a block is named by the newest checkpoint (and not released since).
+    /// Whether a block is allocated and not released.
     #[must_use]
     pub fn is_referenced(&self, address: u64) -> bool {
         let (word, bit) = place(address);
         (1..=self.blocks_max).contains(&address) && self.used[word] & !self.released[word] & bit != 0
     }
 
-    /// Whether a block may be taken now.
+    /// Whether a block can be allocated now.
     #[must_use]
     pub fn is_free(&self, address: u64) -> bool {
         let (word, bit) = place(address);
         (1..=self.blocks_max).contains(&address) && self.used[word] & bit == 0
     }
 
-    /// The highest address in use; zero: none.
+    /// The highest address in use, or zero if there is none.
     #[must_use]
     pub fn highest(&self) -> u64 {
         self.used[..self.end]
@@ -80,7 +81,7 @@ impl FreeSet {
             .map_or(0, |word| self.end as u64 * WORD - u64::from(word.leading_zeros()))
     }
 
-    /// How many of the blocks behind the address `from`, up to `to`, are not free.
+    /// The number of blocks with addresses in `from + 1..=to` that are not free.
     #[must_use]
     pub fn used_among(&self, from: u64, to: u64) -> u64 {
         let mut at = from;
@@ -88,7 +89,7 @@ impl FreeSet {
         while at < to {
             let (word, bit) = place(at + 1);
             let left = (WORD - at % WORD).min(to - at);
-            // From that bit on, `left` of them.
+            // `left` bits, starting at `bit`.
             let mask = if left == WORD { u64::MAX } else { ((1 << left) - 1) * bit };
             count += u64::from((self.used[word] & mask).count_ones());
             at += left;
@@ -96,7 +97,7 @@ impl FreeSet {
         count
     }
 
-    /// Takes the lowest free block.
+    /// Allocates the lowest free block and returns its address.
     pub fn take(&mut self) -> Result<u64, GridFull> {
         if self.free() == 0 {
             return Err(GridFull);
@@ -111,7 +112,7 @@ impl FreeSet {
         Ok(self.hint as u64 * WORD + bit + 1)
     }
 
-    /// Takes this very block, when a checkpoint is opened; false when it is taken already or not one of the grid's.
+    /// Allocates a specific block. Returns false if it is already in use or outside the grid.
     pub fn take_at(&mut self, address: u64) -> bool {
         if !(1..=self.blocks_max).contains(&address) {
             return false;
@@ -124,10 +125,10 @@ impl FreeSet {
         free
     }
 
-    /// The checkpoint under way no longer names this block.
+    /// Releases a block that the checkpoint in progress no longer references.
     ///
     /// # Panics
-    /// When it is free, or was released before: our own bug, and one that would lose data.
+    /// If the block is free or already released. Such a bug would lose data.
     pub fn release(&mut self, address: u64) {
         assert!(self.is_referenced(address), "block {address} is released while it is referenced");
         let (word, bit) = place(address);
@@ -135,7 +136,7 @@ impl FreeSet {
         self.released_count += 1;
     }
 
-    /// The next work begins: what the last one released is free.
+    /// Frees the released blocks, at the start of the next checkpoint work.
     pub fn begin(&mut self) {
         if self.released_count > 0 {
             for (used, released) in self.used[..self.end].iter_mut().zip(&mut self.released) {
@@ -149,8 +150,9 @@ impl FreeSet {
         self.hint = 0;
     }
 
-    /// Appends the blocks that the checkpoint under way names, as words in runs: zeros u32, ones u32, others u32, and
-    /// then the others. Ends with the last word that is not zero.
+    /// Appends the bitmap of referenced blocks, up to its last nonzero word. It is run-length
+    /// encoded: three u32 counts (all-zero words, all-one words, mixed words), then the mixed
+    /// words, repeatedly.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let word = |at: usize| self.used[at] & !self.released[at];
         let end = (0..self.end).rposition(|at| word(at) != 0).map_or(0, |last| last + 1);
@@ -171,7 +173,8 @@ impl FreeSet {
         }
     }
 
-    /// Most bytes that a free set is encoded to. Each run of words costs 12 bytes, and each has a word at least.
+    /// An upper bound of the encoded size, in bytes. Each run costs 12 bytes and covers at least
+    /// one word.
     #[must_use]
     pub fn encoded_max(blocks_max: u64) -> u64 {
         blocks_max.div_ceil(WORD) * 20
@@ -203,7 +206,7 @@ impl FreeSet {
         Ok(set)
     }
 
-    /// Addresses of all blocks that are named by the newest checkpoint, ascending.
+    /// The addresses of all referenced blocks, in ascending order.
     pub fn referenced(&self) -> impl Iterator<Item = u64> + '_ {
         (1..=self.highest()).filter(|address| self.is_referenced(*address))
     }
@@ -256,7 +259,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against two sets: what is referenced, and what was released in this interval.
+        /// The model is two sets: the referenced blocks and those released in this interval.
         #[test]
         fn the_lowest_free_block_is_taken_and_a_released_one_not_before_the_next_work(steps in steps()) {
             let mut set = FreeSet::new(150);

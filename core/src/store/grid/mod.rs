@@ -1,7 +1,9 @@
-//! The grid: numbered blocks of one size, written once and never over what a checkpoint still needs.
+//! The grid: numbered, fixed-size, immutable blocks. A block is never overwritten while a
+//! checkpoint needs it.
 //!
-//! The one law: **a block is what its digest says, or it is not there.** Whoever refers to a block names its address
-//! and the digest of its payload; the address alone says nothing. Design: `docs/storage.md`.
+//! Invariant: a block either matches its digest or counts as missing. Every reference holds both
+//! the address and the payload's digest; an address alone identifies nothing. See
+//! `docs/internals/storage/grid.md`.
 
 pub mod block;
 pub mod cache;
@@ -10,27 +12,27 @@ pub mod writer;
 
 use super::layout::{PAYLOAD, SECTOR};
 
-/// Where the grid lies in a data file, and how it is cut. Chosen at `format`, equal on all replicas of a shard but for
-/// `offset`.
+/// The position and geometry of the grid in a data file. Chosen at `format` and, except for
+/// `offset`, equal on all replicas of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GridShape {
-    /// Offset of the first block in the file, a multiple of the sector.
+    /// File offset of the first block, in bytes. A multiple of the sector size.
     pub offset: u64,
-    /// Sectors of a block.
+    /// Sectors per block.
     pub block_sectors: u32,
-    /// Blocks that there may ever be. Addresses go from 1 to this.
+    /// Maximum number of blocks. Addresses are `1..=blocks_max`.
     pub blocks_max: u64,
     /// Blocks by which a file grows at a time.
     pub step: u32,
 }
 
-/// Most sectors of a block: 4 MiB.
+/// Maximum sectors per block (4 MiB).
 const BLOCK_SECTORS_MAX: u32 = 1024;
-/// Most blocks of a grid: their free set takes 2 x 32 MiB of memory.
+/// Maximum blocks per grid. The free set then takes 2 x 32 MiB of memory.
 const BLOCKS_MAX: u64 = 1 << 28;
 
 impl GridShape {
-    /// Whether a grid can be made of this shape.
+    /// Whether a grid can have this shape.
     #[must_use]
     pub fn is_sane(&self) -> bool {
         self.offset.is_multiple_of(SECTOR as u64)
@@ -46,19 +48,19 @@ impl GridShape {
         self.block_sectors as usize * SECTOR
     }
 
-    /// Most bytes of a block's payload, header included.
+    /// Maximum size of a block's payload, including its header, in bytes.
     #[must_use]
     pub fn payload_max(&self) -> usize {
         self.block_sectors as usize * PAYLOAD
     }
 
-    /// Most bytes of a block's body.
+    /// Maximum size of a block's body, in bytes.
     #[must_use]
     pub fn body_max(&self) -> usize {
         self.payload_max() - block::BLOCK_HEADER
     }
 
-    /// Whether there can be such a block.
+    /// Whether `address` is within the grid.
     #[must_use]
     pub fn holds(&self, address: u64) -> bool {
         (1..=self.blocks_max).contains(&address)
@@ -71,13 +73,13 @@ impl GridShape {
         self.offset + (address - 1) * self.block_bytes() as u64
     }
 
-    /// The last block that begins in a file of so many bytes; zero: none.
+    /// The last block that starts within a file of `file_size` bytes, or zero if none does.
     #[must_use]
     pub fn last_in(&self, file_size: u64) -> u64 {
         file_size.saturating_sub(self.offset).div_ceil(self.block_bytes() as u64).min(self.blocks_max)
     }
 
-    /// Bytes of a file that holds the blocks up to `address`: files grow in whole steps.
+    /// The file size, in bytes, that holds all blocks up to `address`. Files grow in whole steps.
     #[must_use]
     pub fn file_size(&self, address: u64) -> u64 {
         let blocks = address.next_multiple_of(u64::from(self.step)).min(self.blocks_max);
@@ -85,7 +87,8 @@ impl GridShape {
     }
 }
 
-/// No block is free. Equal on all replicas; a disk that can't grow is another matter, and each replica's own.
+/// No block is free. All replicas reach this state together, unlike a full disk, which is local to
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GridFull;
 

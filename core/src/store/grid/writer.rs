@@ -1,7 +1,8 @@
-//! Blocks on their way to the disk: addresses are given in the order in which blocks are made, writes end in any.
+//! The queue of block writes. Addresses are assigned in creation order, and writes may complete in
+//! any order.
 //!
-//! The one law: **what a block holds and where it lies is settled before its write begins**, so that neither follows
-//! from when writes end. A bounded number of blocks is under way; when that many are, whoever makes blocks waits.
+//! Invariant: a block's contents and address are fixed before its write starts, so neither depends
+//! on IO timing. The number of writes in flight is bounded, and the producer waits at the limit.
 
 use alloc::vec::Vec;
 
@@ -9,27 +10,27 @@ use super::block::{self, BlockRef, Kind};
 use super::free_set::FreeSet;
 use super::{GridFull, GridShape};
 
-/// See the module.
+/// Allocates blocks and holds their payloads until they are written.
 #[derive(Debug)]
 pub struct Writer {
     pub shape: GridShape,
     pub free: FreeSet,
-    /// Number of the checkpoint that blocks are made for, and how many were.
+    /// The number of the current checkpoint. `made` counts the blocks created for it.
     checkpoint: u64,
     made: u64,
     under_way: Vec<UnderWay>,
     limit: usize,
-    /// Buffers of blocks that are written.
+    /// Buffers of completed writes, for reuse.
     spare: Vec<Vec<u8>>,
     counts: Counts,
 }
 
-/// What was written since the process began.
+/// Totals of the blocks created since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// By [`Kind`] (its number less one): blocks.
+    /// Blocks, indexed by [`Kind`] minus one.
     pub blocks: [u64; 7],
-    /// By kind: bytes of their payloads.
+    /// Payload bytes, indexed the same way.
     pub bytes: [u64; 7],
 }
 
@@ -41,20 +42,20 @@ struct UnderWay {
 }
 
 impl Writer {
-    /// `limit`: blocks that may be under way at a time.
+    /// Creates a writer that allows `limit` blocks in flight.
     #[must_use]
     pub fn new(shape: GridShape, free: FreeSet, limit: usize) -> Self {
         let (under_way, spare) = (Vec::with_capacity(limit), Vec::with_capacity(limit));
         Self { shape, free, checkpoint: 0, made: 0, under_way, limit, spare, counts: Counts::default() }
     }
 
-    /// Begins the work of a checkpoint: what the last one released is free.
+    /// Begins a checkpoint's work, freeing the blocks that the previous one released.
     pub fn begin(&mut self, checkpoint: u64) {
         (self.checkpoint, self.made) = (checkpoint, 0);
         self.free.begin();
     }
 
-    /// Blocks that were made for the checkpoint under way.
+    /// The number of blocks created for the current checkpoint.
     #[must_use]
     pub fn made(&self) -> u64 {
         self.made
@@ -65,29 +66,30 @@ impl Writer {
         &self.counts
     }
 
-    /// Whether so many blocks can be made now.
+    /// Whether the queue can take `blocks` more blocks.
     #[must_use]
     pub fn has_room(&self, blocks: usize) -> bool {
         self.under_way.len() + blocks <= self.limit
     }
 
-    /// Whether all that was made is written.
+    /// Whether all writes have completed.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.under_way.is_empty()
     }
 
-    /// Makes a block: `fill` appends its body.
+    /// Allocates and queues a block whose body `fill` appends. Fails if no block is free.
     ///
     /// # Panics
-    /// When too many are under way: the caller asks [`Self::has_room`] first.
+    /// If the queue is full. Check [`Self::has_room`] first.
     pub fn make(&mut self, kind: Kind, fill: impl FnOnce(&mut Vec<u8>)) -> Result<BlockRef, GridFull> {
         let address = self.free.take()?;
         Ok(self.make_at(address, kind, fill))
     }
 
-    /// Makes a block of a payload whose body is there, behind [room](block::BLOCK_HEADER) for its header. An empty buffer takes the
-    /// place of the payload, so that nothing is copied.
+    /// Like [`Self::make`], for a payload that already has its body after
+    /// [space](block::BLOCK_HEADER) for the header. The payload is swapped for an empty buffer, not
+    /// copied.
     pub fn make_of(&mut self, kind: Kind, payload: &mut Vec<u8>) -> Result<BlockRef, GridFull> {
         let address = self.free.take()?;
         let mut made = self.buffer();
@@ -97,10 +99,10 @@ impl Writer {
         Ok(self.finish(kind, made))
     }
 
-    /// Writes zeros over a free block. It is free again when the next work begins.
+    /// Writes zeros over a free block. It becomes free again when the next checkpoint work begins.
     pub fn wipe(&mut self, address: u64) {
         let is_free = self.free.take_at(address);
-        assert!(is_free, "only what nobody needs is wiped");
+        assert!(is_free, "only free blocks are wiped");
         let zeros = self.shape.body_max();
         self.make_at(address, Kind::Wiped, |out| out.resize(out.len() + zeros, 0));
         self.free.release(address);
@@ -118,7 +120,7 @@ impl Writer {
     }
 
     fn finish(&mut self, kind: Kind, mut payload: Vec<u8>) -> BlockRef {
-        assert!(self.has_room(1), "blocks are made when there is room for them");
+        assert!(self.has_room(1), "the write queue has space");
         let reference = block::finish(&self.shape, &mut payload);
         let at = kind as usize - 1;
         self.made += 1;
@@ -132,22 +134,23 @@ impl Writer {
         self.free.release(reference.address);
     }
 
-    /// The payload of a block that is still under way: it can't be read from the disk yet.
+    /// The payload of a queued block, which cannot be read from disk yet.
     #[must_use]
     pub fn get(&self, reference: &BlockRef) -> Option<&[u8]> {
         let block = self.under_way.iter().find(|block| block.reference == *reference)?;
         Some(&block.payload)
     }
 
-    /// The next block to write. It counts as submitted; [`Self::written`] or [`Self::refused`] says what became of it.
+    /// Returns the next block to write and marks it submitted. Report the result with
+    /// [`Self::written`] or [`Self::refused`].
     pub fn next_write(&mut self) -> Option<(BlockRef, &[u8])> {
         let next = self.under_way.iter_mut().find(|block| !block.submitted)?;
         next.submitted = true;
         Some((next.reference, &next.payload))
     }
 
-    /// The write of a block has ended; whether it is durable is the superblock's affair. What is not under way is
-    /// ignored.
+    /// Records a completed write, ignoring addresses that are not in flight. The block is not
+    /// necessarily durable: that is ensured before the superblock references it.
     pub fn written(&mut self, address: u64) {
         if let Some(at) = self.submitted(address) {
             let block = self.under_way.remove(at);
@@ -155,7 +158,7 @@ impl Writer {
         }
     }
 
-    /// The disk refused a block: it is given out again.
+    /// Records a failed write. [`Self::next_write`] will return the block again.
     pub fn refused(&mut self, address: u64) {
         if let Some(at) = self.submitted(address) {
             self.under_way[at].submitted = false;

@@ -1,11 +1,14 @@
-//! The bytes of a memtable: they come in order of time and are read in order of rooms, so they are put down roughly sorted.
+//! The memtable's allocator. Messages arrive in time order but are read in room order, so it stores
+//! them roughly sorted by room.
 //!
-//! The one law: **nothing follows from where they lie but time.** Neighbouring rooms share a *partition*, and a partition
-//! fills one *chunk* after the other. Whoever reads room after room stays within one partition for a while, which a cache
-//! holds; in one long row each message would be on another page of memory (`docs/performance.md`, "Cheaper checkpoints").
+//! Invariant: placement affects only performance.
+//!
+//! Neighboring rooms share a *partition*, which fills one *chunk* after another. A scan in room
+//! order then stays within one partition for a while, and that fits in the CPU cache. In a single
+//! append-only buffer, each message would be on a different memory page.
 //!
 //! ```text
-//!  rooms        0 .. 1,503   1,504 .. 3,167   ...        borders: so that each would have got as much the last time
+//!  rooms        0 .. 1,503   1,504 .. 3,167   ...        boundaries balance the last interval's load
 //!  partitions       A              B          ...
 //!  bytes        │ B │ A │ C │ A │ B │ ...                chunks, in the order in which they were needed
 //! ```
@@ -16,41 +19,42 @@ use core::ops::Range;
 
 use crate::prefetch::prefetch;
 
-/// More would be read faster, and each be another page for whoever appends.
+/// More partitions would speed up scans, but each is one more memory page that appends touch.
 const PARTITIONS: usize = 64;
-/// Borders lie between groups of rooms, of which there are so many at most.
+/// Maximum number of room groups. Partition boundaries fall between groups.
 const GROUPS: u32 = 8192;
-/// Chunks that each partition fills in a full interval, so that the last, which is half empty, hardly counts.
+/// Chunks per partition in a full interval, enough that the half-empty last one wastes little.
 const CHUNKS: usize = 16;
-/// Bytes of a chunk at least, so that short messages of small files, and so of simulated worlds, lie in chunks too.
+/// Minimum chunk size in bytes, so that the small configurations of the simulator use chunks too.
 const CHUNK_LEAST: usize = 2048;
-/// What is larger than this part of a chunk lies by itself: so no more than that of a chunk is left unused.
+/// An allocation larger than one part in this many of a chunk is placed on its own. This bounds the
+/// waste per chunk.
 const LARGE: usize = 8;
 
-/// See the module.
+/// A bump allocator partitioned by room.
 #[derive(Debug)]
 pub(super) struct Arena {
-    /// Never shortened: what was used before need not be zeroed again.
+    /// Never truncated, so that reused bytes need no zeroing.
     bytes: Vec<u8>,
-    /// So many of them are given away.
+    /// Bytes allocated so far.
     taken: usize,
     chunk: usize,
-    /// A room's group is its number without so many bits.
+    /// A room's group is `room >> shift`.
     shift: u32,
     groups: Vec<Group>,
-    /// Of the last chunk of each partition.
+    /// The unused range of each partition's last chunk.
     left: Vec<Range<usize>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Group {
     partition: u8,
-    /// Pieces that were taken for it.
+    /// Allocations for this group since the last clear.
     pieces: u32,
 }
 
 impl Arena {
-    /// With room for so many bytes before it has to allocate.
+    /// Creates an arena that holds `bytes` bytes before it must grow.
     pub(super) fn new(rooms: u32, bytes: usize) -> Self {
         let shift = rooms.div_ceil(GROUPS).next_power_of_two().ilog2();
         let chunk = (bytes / (PARTITIONS * CHUNKS)).next_power_of_two().max(CHUNK_LEAST);
@@ -66,11 +70,11 @@ impl Arena {
         arena
     }
 
-    /// Forgets all, and draws the borders anew.
+    /// Frees everything and rebalances the partitions by the last interval's load.
     pub(super) fn clear(&mut self) {
         self.taken = 0;
         self.left.fill(0..0);
-        // Each counts once more, or rooms that were silent would all be in one partition.
+        // Add one to each weight, or all idle rooms would fall into one partition.
         let weight = |group: &Group| u64::from(group.pieces) + 1;
         let (all, mut before) = (self.groups.iter().map(weight).sum::<u64>(), 0);
         for group in &mut self.groups {
@@ -80,7 +84,7 @@ impl Arena {
         }
     }
 
-    /// Where a piece of so many bytes for this room begins. What it holds is left from before.
+    /// Allocates `len` bytes for `room` and returns their offset. They are not zeroed.
     pub(super) fn take(&mut self, room: u32, len: usize) -> usize {
         if len > self.chunk / LARGE {
             return self.take_at_end(len);
@@ -104,7 +108,7 @@ impl Arena {
         self.taken - len
     }
 
-    /// All bytes from the beginning of a piece on.
+    /// All bytes from `start` on.
     pub(super) fn at(&self, start: usize) -> &[u8] {
         &self.bytes[start..]
     }
@@ -113,13 +117,13 @@ impl Arena {
         &mut self.bytes[start..]
     }
 
-    /// Where the next piece of this room will lie, as a rule.
+    /// Prefetches the likely location of this room's next allocation.
     pub(super) fn prefetch_next(&self, room: u32, len: usize) {
         let partition = self.groups[(room >> self.shift) as usize].partition;
         self.prefetch(self.left[usize::from(partition)].start, len);
     }
 
-    /// So many bytes, as far as there are any.
+    /// Prefetches up to `len` bytes at `start`.
     pub(super) fn prefetch(&self, start: usize, len: usize) {
         self.bytes.get(start..).inspect(|bytes| prefetch(&bytes[..bytes.len().min(len)]));
     }
@@ -134,7 +138,7 @@ mod tests {
     /// Chunks of 4,096 bytes.
     const BYTES: usize = 4 << 20;
 
-    /// Takes a piece for each of these rooms in turn, 32 times; says for each the chunks in which its pieces lie.
+    /// Allocates for each room in turn, 32 times. Returns the chunks that each room used.
     fn chunks_of(arena: &mut Arena, rooms: &[u32]) -> Vec<BTreeSet<usize>> {
         let mut chunks = vec![BTreeSet::new(); rooms.len()];
         for _ in 0..32 {
@@ -162,7 +166,7 @@ mod tests {
             chunks[0].is_disjoint(&chunks[1])
         };
         assert_eq!([are_apart(&rooms), are_apart(&rooms), are_apart(&[600, 601])], [false, true, false]);
-        assert!(!are_apart(&rooms), "what was before the last time counts no more");
+        assert!(!are_apart(&rooms), "only the last interval counts");
     }
 
     proptest! {

@@ -1,9 +1,12 @@
-//! A merge: some runs become one, a bounded part of it in each interval.
+//! Compaction jobs. A job merges several runs into one, doing a bounded part in each interval.
 //!
-//! The one law: **how far a merge gets in an interval follows from the checkpoint before and the log, never from
-//! time.** A job counts the blocks that it consumes; its position (the first key that it has not handled) is part of
-//! the checkpoint. Keys before the position are read from its output, the others from its inputs, whose blocks are
-//! released as they are consumed: a merge of any size takes hardly any space of its own.
+//! Invariant: a job's progress in an interval depends on the previous checkpoint and the log, never
+//! on time.
+//!
+//! A job counts the blocks it consumes. Its position, the first key not yet processed, is part of
+//! the checkpoint. Keys before the position are read from the output and the rest from the inputs.
+//! Input blocks are released as they are consumed, so a compaction of any size needs almost no
+//! extra space.
 
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
@@ -18,58 +21,59 @@ use crate::store::grid::{GridFull, GridShape};
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
-/// What a job is for.
+/// The kind of a compaction job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// The oldest runs of a level become one of the next level.
+    /// Merges the oldest runs of a level into one run of the next level.
     Merge,
-    /// A run is written anew without what retention cut off, and takes its own place again: the one of this number
-    /// among the runs of its level.
+    /// Rewrites runs without the records that retention cut. The output goes to index `place` among
+    /// the runs of the same level.
     Sweep { place: u32 },
 }
 
-/// A run that is consumed.
+/// An input run of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Input {
     pub run: Run,
-    /// Blocks, from the first that the run still has, that are wholly handled and released.
+    /// The number of leading entries of `run` whose blocks are fully processed and released.
     pub consumed: usize,
 }
 
-/// See the module.
+/// A compaction in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     pub purpose: Purpose,
-    /// The number of the first checkpoint for which nothing of it may be left to do.
+    /// The deadline: the job must be finished before the checkpoint with this number.
     pub due: u64,
     /// Oldest first.
     pub inputs: Vec<Input>,
-    /// The first key that was not handled as of the last checkpoint.
+    /// The first key not yet processed, as of the last checkpoint.
     pub position: Key,
     pub output: Builder,
 }
 
-/// Blocks beyond its quota that a step may consume to fill its last block.
+/// Blocks that a step may consume beyond its quota, to fill its last output block.
 const OVERRUN: usize = 64;
-/// Blocks of an input that are read while the one before them is merged: inputs of equal rooms run out of theirs one after
-/// the other, and a merge that waited for each of them would take a look at the disk for every block.
+/// Blocks of read-ahead per input. Inputs with the same rooms exhaust their blocks one after
+/// another, so without read-ahead the merge would wait for the disk at every block.
 const AHEAD: usize = 2;
-/// Blocks of an input that are asked for together: as a rule they lie side by side, and are one read then.
+/// Blocks of an input that are requested together. They are usually adjacent and then take one
+/// read.
 const TOGETHER: usize = 2;
-/// Bytes of an input that are prefetched: two usual records and the head of a third.
+/// Bytes of an input to prefetch: two typical records and the header of a third.
 const PREFETCHED: usize = 576;
 
 impl Job {
-    /// Blocks that are still to be consumed.
+    /// The number of input blocks left to consume.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.inputs.iter().map(|input| input.run.entries.len() - input.consumed).sum()
     }
 
-    /// Blocks of the inputs that are consumed for checkpoint `number` at least, so that all are when it is due.
+    /// The minimum number of input blocks to consume in checkpoint `number` to meet the deadline.
     #[must_use]
     pub fn quota(&self, number: u64) -> usize {
-        // Sweeps that earlier builds began were due at once, and meant nothing by it.
+        // Sweeps in older files have no real deadline: `due` is the checkpoint at which they began.
         if self.due <= self.output.run.totals.filtered {
             return 1;
         }
@@ -77,15 +81,16 @@ impl Job {
         self.remaining().div_ceil(usize::try_from(steps).unwrap_or(usize::MAX))
     }
 
-    /// Blocks that a step reads which consumes so many: it ends in the midst of one of each input, and has read ahead; of
-    /// every other input one block more, which came together with those.
+    /// The blocks read by a step that consumes `quota`. It also reads each input's partly consumed
+    /// block and read-ahead, and on average half a block per input because reads are paired.
     #[must_use]
     pub fn reads(&self, quota: usize) -> usize {
         let inputs = self.inputs.len();
         (quota + inputs * (1 + AHEAD) + inputs.div_ceil(TOGETHER)).min(self.remaining())
     }
 
-    /// After a checkpoint's work: the index forgets what was consumed.
+    /// Drops consumed entries from the input indexes after checkpoint work, passing each freed
+    /// index block to `gone`.
     pub(super) fn prune(&mut self, mut gone: impl FnMut(&BlockRef)) {
         for input in &mut self.inputs {
             input.consumed -= input.run.prune(input.consumed, &mut gone);
@@ -93,20 +98,21 @@ impl Job {
     }
 }
 
-/// What becomes of a record on its way from run to run.
+/// What compaction does with a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Keep,
-    /// Retention cut it off.
+    /// Retention removed the record.
     Drop,
-    /// Retention cut behind it: its chain value stays.
+    /// The record is the last one before retention's cut, so its chain value is kept.
     Anchor,
-    /// Its content goes.
+    /// The record's content is replaced by its digest.
     Erase,
 }
 
 impl Verdict {
-    /// Puts what is left of a record into the block under way; false: that does not fit any more.
+    /// Appends what remains of the record to the open output block. Returns false if it does not
+    /// fit.
     fn carry_out(self, record: &Record<'_>, encoded: &[u8], output: &mut Builder, shape: &GridShape) -> bool {
         match self {
             Self::Keep => output.copy(record, encoded, shape),
@@ -117,65 +123,67 @@ impl Verdict {
     }
 }
 
-/// A step of a job: its part of one checkpoint's work.
+/// The part of a job that runs in one checkpoint.
 #[derive(Debug)]
 pub struct Step {
     streams: Vec<Stream>,
-    /// Buffers of blocks that were used up.
+    /// Buffers of consumed blocks, for reuse.
     spare: Vec<Vec<u8>>,
-    /// The first blocks of all inputs were here.
+    /// The first block of every input has arrived.
     has_begun: bool,
     quota: usize,
-    /// Blocks that stay free for others.
+    /// Free blocks that this step must leave.
     kept: u64,
     consumed: usize,
-    /// Records that were dropped.
+    /// The number of records dropped.
     pub dropped: u64,
-    /// Records whose content went.
+    /// The records whose content was erased.
     pub erased: Vec<Key>,
 }
 
-/// One input as it is read.
+/// A read cursor over one input.
 #[derive(Debug, Default)]
 struct Stream {
     payload: Vec<u8>,
-    /// Where in the payload the current record begins; `None`: the block is not here.
+    /// Offset of the current record in the payload, or `None` if the block has not arrived.
     at: Option<usize>,
-    /// The key of that record, so that choosing the lowest of all streams reads none of them.
+    /// The current record's key, cached so that choosing the lowest stream touches no payload.
     key: Option<Key>,
-    /// The block of this entry.
+    /// The index entry of the current block.
     entry: usize,
-    /// Payloads of the blocks of later entries that came already.
+    /// Payloads that were read ahead, with their index entries.
     ahead: Vec<(usize, Vec<u8>)>,
 }
 
-/// Why no more records are taken over for now.
+/// Why copying from an input stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Taken {
-    /// The next one comes behind one of another input.
+    /// Another input has a lower key.
     Row,
-    /// The block of an input is used up.
+    /// The input's block is exhausted.
     UsedUp,
-    /// The next one does not go into the block under way.
+    /// The next record does not fit in the open output block.
     Full,
 }
 
-/// How a step stands.
+/// The status of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// A block was made, and there is more to do.
+    /// A block was created, and there is more to do.
     More,
     /// Blocks of the inputs are needed: see [`Step::wants`].
     Reads,
-    /// The step is done, and its blocks are made. All inputs are used up when the position is [`Key::END`].
+    /// The step is finished and its blocks are queued. The whole job is finished if `position` is
+    /// [`Key::END`].
     Done { position: Key },
 }
 
-/// Why work can't go on.
+/// Why checkpoint work cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkError {
     Full,
-    /// A block has the digest that its referrer says and yet is none of ours: our own bug, on some replica.
+    /// A block matches its digest but its contents are invalid. This indicates a bug on some
+    /// replica.
     Malformed,
 }
 
@@ -192,7 +200,8 @@ impl From<Malformed> for WorkError {
 }
 
 impl Step {
-    /// A step that consumes about `quota` blocks, and fewer when so many are left free that are `kept` for others.
+    /// Creates a step that consumes about `quota` blocks. It stops early when only `kept` blocks
+    /// are free.
     #[must_use]
     pub fn new(job: &Job, quota: usize, kept: u64) -> Self {
         let stream = |input: &Input| Stream { entry: input.consumed, ..Stream::default() };
@@ -208,14 +217,14 @@ impl Step {
         }
     }
 
-    /// The blocks without which the step can't go on.
+    /// The blocks that the step is waiting for.
     pub fn wants<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a BlockRef> {
         let missing = self.streams.iter().zip(&job.inputs).filter(|(stream, _)| stream.at.is_none());
         missing
             .filter_map(|(stream, input)| input.run.entries.get(stream.entry).map(|entry| &entry.reference))
     }
 
-    /// The blocks that it will need next, input by input: to be given as soon as they are here.
+    /// The blocks to read ahead, input by input. Give each as soon as it arrives.
     pub fn ahead<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a BlockRef> {
         self.streams.iter().zip(&job.inputs).flat_map(|(stream, input)| {
             let missing = (stream.entry + 1..stream.reach()).filter(|entry| !stream.has_ahead(*entry));
@@ -223,8 +232,8 @@ impl Step {
         })
     }
 
-    /// A block that was wanted, or will be, and was checked. Of the buffer it makes use, and leaves another one that means
-    /// nothing.
+    /// Supplies a verified block from [`Self::wants`] or [`Self::ahead`]. The buffer may be swapped
+    /// for one with arbitrary contents. Fails if it is not a records block.
     pub fn give(
         &mut self,
         job: &Job,
@@ -250,13 +259,14 @@ impl Step {
             if is_next {
                 stream.begin(job.position, &mut self.spare);
             }
-            // It is a block of one input.
+            // A block belongs to only one input.
             break;
         }
         Ok(())
     }
 
-    /// Goes on until a block is made (two with one of the index; three at the end of the step), or reads are needed.
+    /// Merges until a records block is created or a read is needed. A call creates at most two
+    /// blocks, counting the index, or three at the end of the step.
     pub fn advance(
         &mut self,
         job: &mut Job,
@@ -265,8 +275,9 @@ impl Step {
     ) -> Result<Progress, WorkError> {
         loop {
             self.finish_blocks(job, writer);
-            // An erasure may have made two blocks of one that was handled in part: the first of them is used up at once, and
-            // that may be all of the quota. Where the step stands is known only when every input has said where it does.
+            // An erasure may have split a partly consumed block in two. The first half is then
+            // consumed immediately, which may use up the quota. The step's position is known only
+            // once every input's first block has arrived.
             let waits = self.wants(job).next().is_some();
             self.has_begun |= !waits;
             if self.has_begun && self.is_at_end(job, writer.free.free()) {
@@ -276,7 +287,7 @@ impl Step {
             if waits {
                 return Ok(Progress::Reads);
             }
-            // Until a block is made or used up nothing of this changes.
+            // The conditions above cannot change until a block is filled or exhausted.
             if self.take_records(&mut job.output, &writer.shape, judge)? == Taken::Full {
                 job.output.close_block(writer)?;
                 return Ok(Progress::More);
@@ -284,7 +295,7 @@ impl Step {
         }
     }
 
-    /// Takes records over in their order, until one does not fit or the block of an input is used up.
+    /// Copies records in key order until the output block is full or an input block is exhausted.
     fn take_records(
         &mut self,
         output: &mut Builder,
@@ -292,11 +303,12 @@ impl Step {
         judge: &dyn Fn(&Record<'_>) -> Verdict,
     ) -> Result<Taken, WorkError> {
         loop {
-            // Every block is here. Where none has a record, one that is not used up is none of ours.
+            // Every input has its block. If none yields a record, an unconsumed block is malformed.
             let (lowest, others) = self.lowest().ok_or(WorkError::Malformed)?;
             let stream = &mut self.streams[lowest];
             let mut at = stream.at.ok_or(WorkError::Malformed)?;
-            // Messages of a room lie in a row in each input: so many are taken without a look at the others.
+            // A room's messages are contiguous in each input, so copy them without consulting the
+            // other inputs.
             let taken = loop {
                 let rest = &stream.payload[at..];
                 let Some(record) = Records::new(rest).next() else {
@@ -305,7 +317,7 @@ impl Step {
                 let (key, size) = (record.key(), record.size());
                 if key.number() >= others {
                     stream.key = Some(key);
-                    // Its turn comes when all other inputs have had theirs.
+                    // This input is next read after the others have had their turn.
                     prefetch(&rest[..rest.len().min(PREFETCHED)]);
                     break Taken::Row;
                 }
@@ -327,7 +339,7 @@ impl Step {
         }
     }
 
-    /// Releases the blocks that are used up.
+    /// Releases exhausted input blocks.
     fn finish_blocks(&mut self, job: &mut Job, writer: &mut Writer) {
         for (stream, input) in self.streams.iter_mut().zip(&mut job.inputs) {
             while stream.at == Some(stream.payload.len()) {
@@ -340,27 +352,29 @@ impl Step {
         }
     }
 
-    /// A step ends with a full block of its output where it can, so that merging many small runs makes large blocks.
+    /// Whether the step should end. It prefers to end on a full output block, so that merging many
+    /// small runs yields full blocks.
     fn is_at_end(&self, job: &Job, free: u64) -> bool {
         let enough = (self.consumed >= self.quota || free <= self.kept) && job.output.is_at_boundary();
         enough || self.consumed >= self.quota + OVERRUN || job.remaining() == 0
     }
 
-    /// The stream with the lowest record, and the [number](Key::number) of the lowest key of all others. All blocks are here.
+    /// The stream with the lowest key, and the [number](Key::number) of the lowest key among the
+    /// others. Every stream must have its block.
     fn lowest(&self) -> Option<(usize, u128)> {
         let (mut lowest, mut least, mut others) = (0, Key::END.number(), Key::END.number());
-        // Without a branch: which input is next can't be foreseen, and where rooms are many it is asked for most records.
+        // Branchless: the winner is unpredictable, and with many rooms this runs for most records.
         for (at, stream) in self.streams.iter().enumerate() {
             let key = stream.key.unwrap_or(Key::END).number();
             let is_lower = key < least;
             others = others.min(select_unpredictable(is_lower, least, key));
             (lowest, least) = select_unpredictable(is_lower, (at, key), (lowest, least));
         }
-        // No two inputs have the same message.
+        // No two inputs hold the same message.
         (least < others).then_some((lowest, others))
     }
 
-    /// The first key that was not handled.
+    /// The first key not yet processed.
     fn position(&self, job: &Job) -> Key {
         let next = self.streams.iter().zip(&job.inputs).map(|(stream, input)| {
             stream.key.or_else(|| input.run.entries.get(stream.entry).map(|entry| entry.first))
@@ -370,7 +384,7 @@ impl Step {
 }
 
 impl Stream {
-    /// The first entry whose block is not asked for yet.
+    /// The first entry beyond the read-ahead window.
     fn reach(&self) -> usize {
         (self.entry + 1 + AHEAD).next_multiple_of(TOGETHER)
     }
@@ -379,13 +393,13 @@ impl Stream {
         self.ahead.iter().any(|(of, _)| *of == entry)
     }
 
-    /// Goes on with the block of its entry, if that is here.
+    /// Moves to the block of the current entry, if it has arrived.
     fn begin(&mut self, position: Key, spare: &mut Vec<Vec<u8>>) {
         let entry = self.entry;
         let Some(at) = self.ahead.iter().position(|(of, _)| *of == entry) else { return self.move_to(None) };
         let (_, payload) = self.ahead.swap_remove(at);
         spare.push(core::mem::replace(&mut self.payload, payload));
-        // What was handled in an earlier step is passed over.
+        // Skip records that an earlier step processed.
         let records = Records::new(&self.payload[BLOCK_HEADER..]);
         let handled = records.take_while(|record| record.key() < position);
         self.move_to(Some(BLOCK_HEADER + handled.map(|record| record.size()).sum::<usize>()));

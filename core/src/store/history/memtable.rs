@@ -1,8 +1,9 @@
-//! The messages of one interval, in memory: appended as they are committed, looked up by room and sequence, and read
-//! room after room when they become a run.
+//! The memtable: one interval's messages in memory. They are appended as they commit, looked up by
+//! room and sequence, and scanned in room order to build a run.
 //!
-//! The one law: **appending never sorts.** Messages of a room come in order, so a list for each room is sorted as it
-//! grows, and rooms are numbers that can be walked in order: nothing has to be done at once when an interval ends.
+//! Invariant: nothing is ever sorted. A room's messages arrive in order, so its list is always
+//! sorted, and rooms are numbers that can be iterated in order. The end of an interval therefore
+//! causes no burst of work.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -17,32 +18,35 @@ use super::record::{RECORD_HEAD, Record};
 use crate::prefetch::prefetch;
 use crate::wire::codec::Reader;
 
-/// Of a room's messages the first is found by the room, one in so many behind it by the index, and the others by following
-/// these. So most messages, and all of a room that says little, need no place in a table that no cache holds.
+/// One in this many of a room's messages is in the hash index. The first is found through the room
+/// and the others by following links. Most messages, and all those of quiet rooms, thus avoid a
+/// cache miss in the index.
 const STRIDE: u32 = 8;
 
-/// In order of rooms each message lies elsewhere. So many are prefetched before the one that is read, and the links of so many
-/// rooms before these.
+/// Prefetch distance of a scan, where consecutive messages are scattered in memory. Records are
+/// prefetched this many messages ahead, and links this many rooms further.
 const AHEAD: usize = 12;
-/// Bytes of a record as a rule. Of a longer one the processor finds the rest by itself.
+/// Typical record size, in bytes. The hardware prefetcher handles the rest of a longer one.
 const RECORD: usize = 256;
 
-/// Rooms in a line of the cache. With more rooms than these lines spoken in, all are cleared sooner than those.
+/// Entries of `rooms` per cache line. With more active rooms than cache lines, clearing the whole
+/// array is faster than clearing each.
 const ROOMS_OF_LINE: usize = 8;
 
-/// No place.
+/// The null place.
 const NONE: u32 = u32::MAX;
 
-/// See the module. A message's *place* is where it begins in the arena: a `Link`, then its record.
+/// The messages of one interval. A message's *place* is its offset in the arena, where a `Link`
+/// precedes its record.
 pub struct Memtable {
     arena: Arena,
     len: usize,
     bytes: usize,
     /// First and last place of each room.
     rooms: Vec<(u32, u32)>,
-    /// The rooms that have any.
+    /// The rooms that have messages.
     spoken: Vec<u32>,
-    /// Places by key, one in [`STRIDE`]. Never iterated.
+    /// The places of one in [`STRIDE`] messages, by key. Never iterated.
     index: HashTable<u32>,
 }
 
@@ -51,17 +55,17 @@ pub struct Memtable {
 struct Link {
     /// The place of the next message of the same room.
     next: U32,
-    /// Messages of that room before this one.
+    /// The number of earlier messages of that room in this table.
     before: U32,
 }
 
 const LINK: usize = size_of::<Link>();
 
-/// How far a table was read, room after room.
+/// The position of a scan in room order.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cursor {
     read: Position,
-    /// How far it was prefetched, and by how many messages that is further.
+    /// The prefetch position, which is `lead` messages ahead of `read`.
     prefetched: Position,
     lead: usize,
 }
@@ -69,12 +73,12 @@ pub struct Cursor {
 #[derive(Clone, Copy, Debug, Default)]
 struct Position {
     room: u32,
-    /// Messages of that room that were read, as the place of the next; `None`: none yet.
+    /// The place of the room's next message, or `None` at the start of the room.
     place: Option<u32>,
 }
 
 impl Memtable {
-    /// An empty table with room for so many messages and bytes before it has to allocate.
+    /// Creates an empty table that holds `messages` records totaling `bytes` before it must grow.
     #[must_use]
     pub fn new(rooms: u32, messages: usize, bytes: usize) -> Self {
         Self {
@@ -103,7 +107,7 @@ impl Memtable {
         self.bytes
     }
 
-    /// Forgets all. Commits wait for it, at each freeze.
+    /// Empties the table. This delays commits at each freeze, so it must be fast.
     pub fn clear(&mut self) {
         if self.spoken.len() > self.rooms.len() / ROOMS_OF_LINE {
             self.rooms.fill((NONE, NONE));
@@ -119,11 +123,12 @@ impl Memtable {
     /// Appends the next message of its room.
     ///
     /// # Panics
-    /// When the room has no such number or the message does not follow the room's last one here: our own bug.
+    /// If the room number is out of range, or the sequence does not follow the room's last one in
+    /// this table.
     pub fn append(&mut self, record: &Record<'_>) {
         let (key, (first, last)) = (record.key(), self.rooms[record.room as usize]);
         let start = self.arena.take(key.room, LINK + record.size());
-        let place = u32::try_from(start).expect("an interval brings far less than 4 GiB");
+        let place = u32::try_from(start).expect("an interval adds far less than 4 GiB");
         let before = if last == NONE {
             self.spoken.push(key.room);
             0
@@ -144,18 +149,18 @@ impl Memtable {
         }
     }
 
-    /// What says where the newest message of a room is, and where the next will be.
+    /// Prefetches the room's list ends and the likely place of its next message.
     pub fn prefetch_room(&self, room: u32) {
         prefetch(&self.rooms[room as usize]);
         self.arena.prefetch_next(room, RECORD);
     }
 
-    /// That newest message, which the next one is linked to.
+    /// Prefetches the room's newest message, to which the next one will be linked.
     pub fn prefetch_newest(&self, room: u32) {
         self.arena.prefetch(self.rooms[room as usize].1 as usize, LINK + RECORD_HEAD);
     }
 
-    /// The message of this key.
+    /// Looks up a message by key.
     #[must_use]
     pub fn get(&self, key: Key) -> Option<Record<'_>> {
         let (first, _) = self.ends(key.room)?;
@@ -169,14 +174,14 @@ impl Memtable {
         place.map(|place| record_at(&self.arena, place))
     }
 
-    /// The room's first message here.
+    /// The room's first sequence in this table.
     #[must_use]
     pub fn first(&self, room: u32) -> Option<u64> {
         self.ends(room).map(|(first, _)| record_at(&self.arena, first).seq)
     }
 
-    /// The room's first message here whose time is not before `time`. They are numbered without a gap, and time goes on with
-    /// them: so it is looked for as in a sorted list.
+    /// The room's first sequence in this table whose time is at least `time`. Sequences have no
+    /// gaps and times increase with them, so this is a binary search.
     #[must_use]
     pub fn first_since(&self, room: u32, time: u64) -> Option<u64> {
         let (first, last) = self.ends(room)?;
@@ -196,7 +201,7 @@ impl Memtable {
         self.step(&mut cursor.read).map(|place| record_at(&self.arena, place))
     }
 
-    /// One more message is read.
+    /// Advances the prefetch position for one more message read.
     fn prefetch_ahead(&self, cursor: &mut Cursor) {
         for _ in cursor.lead..=AHEAD {
             let from = cursor.prefetched.room as usize;
@@ -228,17 +233,17 @@ impl Memtable {
 
     /// The place of the next message of the same room.
     fn after(&self, place: u32) -> u32 {
-        Link::ref_from_prefix(self.arena.at(place as usize)).expect("it was taken for one").0.next.get()
+        Link::ref_from_prefix(self.arena.at(place as usize)).expect("a link is stored here").0.next.get()
     }
 
-    /// With the bytes behind it.
+    /// The link at `place` and the bytes that follow it.
     fn link_mut(&mut self, place: u32) -> (&mut Link, &mut [u8]) {
-        Link::mut_from_prefix(self.arena.at_mut(place as usize)).expect("it was taken for one")
+        Link::mut_from_prefix(self.arena.at_mut(place as usize)).expect("a link is stored here")
     }
 }
 
 fn record_at(arena: &Arena, place: u32) -> Record<'_> {
-    Record::decode(&mut Reader::new(arena.at(place as usize + LINK))).expect("it was encoded here")
+    Record::decode(&mut Reader::new(arena.at(place as usize + LINK))).expect("a record is stored here")
 }
 
 impl core::fmt::Debug for Memtable {
@@ -247,8 +252,8 @@ impl core::fmt::Debug for Memtable {
     }
 }
 
-/// Of no meaning outside this table, and of no consequence: the table is never iterated. Rooms are numbered by the
-/// log and sequences have no gaps, so nobody can choose keys that collide.
+/// Needs no seed: the table is never iterated, and clients cannot choose colliding keys, because
+/// the log assigns room numbers and sequences.
 fn hash(key: Key) -> u64 {
     let word = (u64::from(key.room) << 40 ^ key.seq).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     word ^ word >> 32

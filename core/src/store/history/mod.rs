@@ -1,15 +1,16 @@
-//! History: every message since a room began (or since retention cut it), on disk, in sorted runs.
+//! Message history: an LSM tree of every retained message, sorted by room and sequence. See
+//! `docs/internals/storage/lsm.md`.
 //!
-//! The one law: **runs never change, and which of them holds a message follows from their indexes alone.** Sequences
-//! of a room grow with time, so runs of different age hold disjoint ranges of a room's sequences, and a page of a
-//! room is read from one run after the other.
+//! Invariant: runs are immutable, and their indexes alone determine which run holds a message. A
+//! room's sequences increase with time, so runs of different ages hold disjoint ranges of them, and
+//! a page of history is read from one run after another.
 //!
 //! ```text
 //!  messages of this interval    memtable       append, look up
-//!  of the interval before       memtable       becomes a run while this interval goes on
+//!  of the previous interval     memtable       becomes a run during this interval
 //!  older                        level 0        a run for each interval
-//!                               level 1        a run for each 8 of level 0
-//!                               level 2 ...    a merge is a job that lasts many intervals
+//!                               level 1        a run for each `fan_out` runs of level 0
+//!                               level 2 ...    a compaction job spans many intervals
 //! ```
 
 mod arena;
@@ -21,7 +22,7 @@ pub mod rest;
 pub mod run;
 pub mod tree;
 
-/// A message's place in a run. History is sorted by room and sequence.
+/// The sort key of a message: its room, then its sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     pub room: u32,
@@ -29,12 +30,12 @@ pub struct Key {
 }
 
 impl Key {
-    /// Before all keys.
+    /// Less than every valid key.
     pub const MIN: Self = Self { room: 0, seq: 0 };
-    /// Behind all keys: no room has this number, no message this sequence.
+    /// Greater than every valid key.
     pub const END: Self = Self { room: u32::MAX, seq: u64::MAX };
 
-    /// In the order of keys, and compared in one go.
+    /// The key as one integer with the same ordering, for fast comparison.
     fn number(self) -> u128 {
         u128::from(self.room) << u64::BITS | u128::from(self.seq)
     }

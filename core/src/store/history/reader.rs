@@ -1,11 +1,11 @@
-//! Pages of a room's history, from memory and from runs.
+//! Reads of a room's history, from the memtables and the runs.
 //!
-//! The one law: **a page has no gap: it is what lies between the room's first and last sequence, or it says which
-//! block it waits for.** A page keeps only how far it got and looks anew where the next message lies each time it goes
-//! on, so that whatever merges do between two of its reads does not concern it.
+//! Invariant: a page has no gaps. It yields consecutive messages between the room's first and last
+//! sequence, or reports the block it needs. A page stores only its position and looks up the next
+//! message each time it resumes, so compaction between two reads does not affect it.
 //!
-//! What a page reads: the messages of a page lie in a row in each run that it crosses, so that is at most one block
-//! more than they fill, for each run ([`Page`]'s test counts it).
+//! A page's messages are contiguous in each run that it crosses, so per run it reads at most one
+//! block more than they fill.
 
 use alloc::vec::Vec;
 
@@ -20,12 +20,13 @@ use crate::store::grid::cache::Cache;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
-/// Blocks that were read and checked.
+/// A source of verified blocks.
 pub trait Blocks {
-    /// The payload of this very block, if it is here.
+    /// The payload with this address and digest, if it is available.
     fn get(&mut self, reference: &BlockRef) -> Option<&[u8]>;
 
-    /// Told of a read that lacks a block: this one it needs too, unless it ends before. So all can be fetched together.
+    /// A hint from a read that is missing a block: it will need this one too, unless it ends early.
+    /// This lets the source fetch them together.
     fn expect(&mut self, _: &BlockRef) {}
 }
 
@@ -35,7 +36,7 @@ impl Blocks for Cache {
     }
 }
 
-/// No block is ever here: for histories that are in memory, and tests of what waits for blocks.
+/// A source with no blocks, for in-memory histories and for tests of reads that must wait.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoBlocks;
 
@@ -45,21 +46,21 @@ impl Blocks for NoBlocks {
     }
 }
 
-/// All of history as a reader sees it.
+/// A read-only view of all history.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     pub shape: &'a GridShape,
     pub tree: &'a Tree,
-    /// Newest last.
+    /// The memtables, newest last.
     pub memory: [&'a Memtable; 2],
-    /// Messages whose content nobody is shown any more, each part ascending.
+    /// Erased messages whose content may still be stored and must be hidden. Each slice is sorted.
     pub erased: [&'a [Key]; 2],
 }
 
 /// How a read ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// All that was asked for was yielded, or whoever takes it had enough.
+    /// The page is complete, or the sink asked to stop.
     Done,
     /// This block is needed.
     Needs(BlockRef),
@@ -83,31 +84,31 @@ fn records<'a>(shape: &GridShape, reference: &BlockRef, payload: &'a [u8]) -> Re
     }
 }
 
-/// Messages of a room one after the other, in either direction.
+/// A resumable scan over a room's messages, in either direction.
 #[derive(Clone, Debug)]
 pub struct Page {
     room: u32,
-    /// The next to yield.
+    /// The next sequence to yield.
     next: u64,
     first: u64,
     last: u64,
     direction: Direction,
     left: u32,
-    /// Blocks that it had to look into.
+    /// The number of blocks examined so far.
     pub blocks: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Towards newer ones.
+    /// Toward newer messages.
     Up,
-    /// Towards older ones.
+    /// Toward older messages.
     Down,
 }
 
 impl Page {
-    /// Up to `limit` messages of a room from `from` on. The room's history goes from `first` to `last`; what lies
-    /// outside is not yielded.
+    /// Creates a scan of up to `limit` messages starting at `from`, restricted to the sequences
+    /// `first..=last`.
     #[must_use]
     pub fn new(room: u32, from: u64, direction: Direction, limit: u32, first: u64, last: u64) -> Self {
         let next = match direction {
@@ -117,14 +118,14 @@ impl Page {
         Self { room, next, first, last, direction, left: limit, blocks: 0 }
     }
 
-    /// Where the page that follows begins; `None`: there is none.
+    /// The sequence at which the next page starts, or `None` at the end of history.
     #[must_use]
     pub fn next(&self) -> Option<u64> {
         (self.first..=self.last).contains(&self.next).then_some(self.next)
     }
 
-    /// Goes on: yields messages to `sink` (which says whether it wants more) until the page is done or a block is
-    /// needed that is not here. [`Malformed`]: a block is not what the index says.
+    /// Yields messages to `sink` until the page is complete, `sink` returns false or a block is
+    /// unavailable. Fails with [`Malformed`] if a block contradicts the index.
     pub fn go_on(
         &mut self,
         view: &View<'_>,
@@ -152,7 +153,8 @@ impl Page {
         }
     }
 
-    /// Names the blocks that what is left of the page lies in, those that it needs first before the others.
+    /// Passes the blocks that hold the rest of the page to [`Blocks::expect`], in the order they
+    /// are needed.
     pub fn expect(&self, view: &View<'_>, blocks: &mut dyn Blocks) {
         let Some(next) = self.next().filter(|_| self.left > 0) else { return };
         let others = u64::from(self.left) - 1;
@@ -160,7 +162,7 @@ impl Page {
             Direction::Up => (next, next.saturating_add(others).min(self.last)),
             Direction::Down => (next.saturating_sub(others).max(self.first), next),
         };
-        // What is in memory is read from there, though the newest run has some of it too.
+        // Messages in a memtable are read from there, even if the newest run has them too.
         let in_memory = view.memory.iter().find_map(|table| table.first(self.room));
         let high = in_memory.map_or(high, |first| high.min(first - 1));
         let mut holders = view.tree.holders(self.room, low, high);
@@ -170,7 +172,8 @@ impl Page {
         holders.iter().for_each(|reference| blocks.expect(reference));
     }
 
-    /// Yields what a block has of the page, from sequence `counts` on; an error when it has not even the next one.
+    /// Yields the page's messages in one block, ignoring sequences below `counts`. Returns whether
+    /// the sink wants more. Fails if the block lacks the next message.
     fn take(
         &mut self,
         view: &View<'_>,
@@ -210,7 +213,7 @@ impl Page {
         if found { Ok(true) } else { Err(Malformed) }
     }
 
-    /// Yields a message, without its content when that was erased.
+    /// Yields a message, without its content if it was erased.
     fn show(
         &mut self,
         view: &View<'_>,
@@ -232,27 +235,28 @@ impl Page {
     }
 }
 
-/// Where a room's messages since some time begin.
+/// A resumable search for a room's first message at or after a given time.
 #[derive(Clone, Copy, Debug)]
 pub struct Seek {
     room: u32,
     time: u64,
     last: u64,
-    /// Messages before this one are known to be older, or do not count.
+    /// Sequences below this are known to be too old or are not retained.
     from: u64,
 }
 
-/// What a [`Seek`] found.
+/// The result of a [`Seek`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sought {
-    /// The first sequence whose time is not before; `last + 1`: there is none yet.
+    /// The first sequence at or after the time, or `last + 1` if there is none yet.
     Seq(u64),
-    /// This block is needed. A seek needs one; three when the room is being merged just now.
+    /// This block is needed. A seek needs one block, or up to three while the room is being
+    /// compacted.
     Needs(BlockRef),
 }
 
 impl Seek {
-    /// `time` in Unix nanoseconds; the room's history goes from `first` to `last`.
+    /// Creates a search for `time`, in Unix nanoseconds, among the sequences `first..=last`.
     #[must_use]
     pub fn new(room: u32, time: u64, first: u64, last: u64) -> Self {
         Self { room, time, last, from: first }
@@ -271,7 +275,8 @@ impl Seek {
             };
             let of_room = records(view.shape, &entry.reference, payload)?;
             let mut of_room = of_room.filter(|record| record.key() >= from && record.room == self.room);
-            // The first of them that is not before, or the last of them.
+            // Find the first match in this block, or else continue after the block's last record of
+            // the room.
             let found = of_room.by_ref().find(|record| record.time >= self.time);
             if let Some(found) = found {
                 return clamp(found.seq);

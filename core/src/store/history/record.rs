@@ -1,10 +1,11 @@
-//! A message as history keeps it.
+//! The stored form of a message.
 //!
-//! The one law: **what may be erased stands apart from what the chain needs.** `content` is salt and body, and the
-//! chain knows of it only `SHA-256(content)`: an erased record holds that digest in its place, so that the chain is
-//! still verified and nobody can guess what the body was (the salt is gone too).
+//! Invariant: erasable data is separate from what the hash chain needs. `content` is the salt and
+//! the body, and the chain covers only `SHA-256(content)`. An erased record holds that digest
+//! instead, so the chain still verifies, and without the salt the body cannot be guessed.
 //!
-//! To history `meta` and `content` are bytes; the chat state machine says what they are. Layout: `docs/formats.md`.
+//! History treats `meta` and `content` as opaque bytes; the chat state machine interprets them. The
+//! layout is in `docs/reference/grid-format.md`.
 
 use alloc::vec::Vec;
 
@@ -12,14 +13,14 @@ use super::Key;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 
-/// See the module.
+/// One message in history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     pub room: u32,
     pub seq: u64,
-    /// Unix nanoseconds; grows with `seq`.
+    /// Unix nanoseconds. Increases with `seq`.
     pub time: u64,
-    /// The message that this one answers; zero: none.
+    /// The sequence of the message that this one replies to, or zero.
     pub parent: u64,
     /// The room's chain value at this message.
     pub chain: Digest,
@@ -28,24 +29,24 @@ pub struct Record<'a> {
     pub content: &'a [u8],
 }
 
-/// What is left of a message.
+/// How much of a message remains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum State {
-    /// All of it.
+    /// The complete message.
     Whole = 0,
-    /// `content` is the digest of what it was.
+    /// `content` is the digest of the original content.
     Erased = 1,
-    /// Sequence, time and chain value: the anchor of the cut that retention made behind it.
+    /// Only sequence, time and chain value. This is the last message before retention's cut.
     Anchor = 2,
 }
 
 /// Bytes of a record without meta and content.
 pub const RECORD_HEAD: usize = 68;
-/// Most bytes of `meta`.
+/// Maximum size of `meta`, in bytes.
 pub const META_MAX: usize = u16::MAX as usize;
 
-/// Sequences are below this.
+/// The exclusive upper bound of sequences.
 pub const SEQ_MAX: u64 = u64::MAX / 2;
 
 impl<'a> Record<'a> {
@@ -60,15 +61,17 @@ impl<'a> Record<'a> {
         RECORD_HEAD + self.meta.len() + self.content.len()
     }
 
+    /// Appends the encoded record to `out`.
+    ///
     /// # Panics
-    /// When `meta` is longer than [`META_MAX`]: our own bug.
+    /// If `meta` is longer than [`META_MAX`].
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.head());
         out.extend_from_slice(self.meta);
         out.extend_from_slice(self.content);
     }
 
-    /// The same, over the first [`Self::size`] of these bytes.
+    /// Encodes the record into the first [`Self::size`] bytes of `bytes`.
     pub(super) fn encode_over(&self, bytes: &mut [u8]) {
         let (head, rest) = bytes.split_at_mut(RECORD_HEAD);
         let (meta, rest) = rest.split_at_mut(self.meta.len());
@@ -77,9 +80,9 @@ impl<'a> Record<'a> {
         rest[..self.content.len()].copy_from_slice(self.content);
     }
 
-    /// One piece: each that is appended by itself asks for room again.
+    /// The fixed-size header, built as one array to avoid a capacity check per field.
     fn head(&self) -> [u8; RECORD_HEAD] {
-        let meta = u16::try_from(self.meta.len()).expect("what the chat machine writes is short");
+        let meta = u16::try_from(self.meta.len()).expect("meta is at most META_MAX bytes");
         let content = u32::try_from(self.content.len()).expect("bodies are below 4 GiB");
         let mut head = [0; RECORD_HEAD];
         head[..4].copy_from_slice(&self.room.to_le_bytes());
@@ -93,10 +96,10 @@ impl<'a> Record<'a> {
         head
     }
 
-    /// Takes one record from the front.
+    /// Decodes the next record.
     #[inline]
     pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
-        // One look whether the head is there, not one for each field.
+        // One bounds check for the whole header, not one per field.
         let head: [u8; RECORD_HEAD] = fields.array()?;
         let mut head = Reader::new(&head);
         let (room, meta, state) = (head.u32()?, head.u16()?, head.u16()?);
@@ -115,7 +118,7 @@ impl<'a> Record<'a> {
         Ok(Self { room, seq, time, parent, chain, state, meta, content })
     }
 
-    /// The anchor that stays when retention cuts behind this message.
+    /// The anchor that remains when retention cuts just after this message.
     #[must_use]
     pub fn to_anchor(&self) -> Record<'static> {
         Record {
@@ -130,7 +133,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// What stays when its body is erased; `digest` is `SHA-256(content)`.
+    /// The record that remains after erasure. `digest` is `SHA-256(content)`.
     #[must_use]
     pub fn to_erased<'b>(&self, digest: &'b Digest) -> Record<'b>
     where

@@ -1,12 +1,13 @@
-//! What is left of a list whose beginning is used up, bit by bit.
+//! A vector whose front can be dropped in constant time.
 //!
-//! The one law: **forgetting the beginning moves nothing.** A merge forgets that of all its inputs in one turn, and their
-//! indexes are tens of megabytes. The memory comes back when the list goes.
+//! Invariant: dropping the front moves no elements. A compaction trims the indexes of all its
+//! inputs in one turn, and they can be tens of megabytes. The memory is freed when the vector is
+//! dropped.
 
 use alloc::vec::Vec;
 use core::ops::{Deref, DerefMut, Range};
 
-/// See the module. Unlike a `VecDeque` it is always one slice.
+/// The remaining elements of a vector. Unlike a `VecDeque`, they are always one slice.
 #[derive(Clone, Debug)]
 pub struct Rest<T> {
     all: Vec<T>,
@@ -18,12 +19,12 @@ impl<T> Rest<T> {
         self.all.push(item);
     }
 
-    /// Forgets the first `count`, of which there are as many.
+    /// Drops the first `count` elements. There must be at least that many.
     pub(super) fn forget(&mut self, count: usize) {
         self.forgotten += count;
     }
 
-    /// Puts others in the place of some.
+    /// Replaces the elements in the range `some` with `others`.
     pub(super) fn replace(&mut self, some: Range<usize>, others: impl IntoIterator<Item = T>) {
         self.all.splice(self.forgotten + some.start..self.forgotten + some.end, others);
     }
@@ -49,7 +50,7 @@ impl<T> DerefMut for Rest<T> {
     }
 }
 
-/// Who read a run from a checkpoint never knew what others have forgotten.
+/// Ignores dropped elements, which a run loaded from a checkpoint never had.
 impl<T: PartialEq> PartialEq for Rest<T> {
     fn eq(&self, other: &Self) -> bool {
         **self == **other

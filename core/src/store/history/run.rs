@@ -1,10 +1,11 @@
-//! A run: messages sorted by room and sequence, in blocks that are never written again, and an index over them.
+//! Sorted runs of the LSM tree: messages ordered by room and sequence in immutable blocks, with an
+//! index.
 //!
-//! The one law: **the index says exactly which block holds a message**: it knows the first key of each block, and of
-//! each room its first sequence in the run. So no block is read in vain.
+//! Invariant: the index identifies exactly which block holds a message, so no read is wasted. It
+//! has the first key of each block and each room's first sequence in the run.
 //!
-//! The index lies in blocks too, and in memory while the process runs: 72 bytes for each block of messages and 12 for
-//! each room of a run. Layouts: `docs/formats.md`, "Run".
+//! The index is stored in blocks and also kept in memory, where it takes 72 bytes per records block
+//! and 12 per room. Layouts are in `docs/reference/grid-format.md`.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -17,49 +18,49 @@ use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
 use crate::wire::codec::{Malformed, Reader};
 
-/// A block of messages.
+/// The index entry of one records block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub reference: BlockRef,
-    /// Its first message.
+    /// The key of the block's first message.
     pub first: Key,
-    /// That message's time.
+    /// That message's time, in Unix nanoseconds.
     pub time: u64,
     pub records: u32,
 }
 
-/// Bytes of an encoded [`Entry`] without the rooms that begin in it.
+/// Bytes of an encoded [`Entry`], without its list of rooms.
 pub const ENTRY: usize = BLOCK_REF + 4 + 8 + 8 + 4 + 4;
-/// Bytes of a room that begins in a block.
+/// Bytes per room that starts in a block.
 const START: usize = 4 + 8;
 
-/// A block of the index.
+/// A reference to an index block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexRef {
     pub reference: BlockRef,
-    /// Entries that it holds.
+    /// The number of entries in the block.
     pub entries: u32,
 }
 
-/// See the module.
+/// A sorted run, represented by its in-memory index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Run {
     pub entries: Rest<Entry>,
     pub index: Vec<IndexRef>,
-    /// Rooms of this run, ascending, and of each its first sequence here.
+    /// The run's rooms in ascending order. `firsts` has each room's first sequence.
     rooms: Rest<u32>,
     firsts: Rest<u64>,
     pub totals: Totals,
 }
 
-/// Sums over a run.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     pub records: u64,
     /// Bytes of the records.
     pub bytes: u64,
     pub last_time: u64,
-    /// Number of the checkpoint whose cuts and erasures were applied to all of it.
+    /// The number of the checkpoint whose cuts and erasures have been applied to the whole run.
     pub filtered: u64,
 }
 
@@ -70,7 +71,7 @@ impl Run {
         self.rooms.binary_search(&room).ok().map(|at| self.firsts[at])
     }
 
-    /// Its rooms, ascending, and of each its first sequence here.
+    /// The first key of each room in this run, in ascending order.
     pub(super) fn firsts(&self) -> impl Iterator<Item = Key> {
         self.rooms.iter().zip(self.firsts.iter()).map(|(room, seq)| Key { room: *room, seq: *seq })
     }
@@ -82,7 +83,7 @@ impl Run {
         self.entries.get(at.checked_sub(1)?)
     }
 
-    /// The blocks that hold what the run has between two keys, both included.
+    /// The entries of the blocks that may hold keys in `from..=to`.
     #[must_use]
     pub fn between(&self, from: Key, to: Key) -> &[Entry] {
         let start = self.entries.partition_point(|entry| entry.first <= from).saturating_sub(1);
@@ -90,8 +91,8 @@ impl Run {
         self.entries.get(start..end).unwrap_or(&[])
     }
 
-    /// Among the blocks that begin before `until`: the last that begins with a message of the room that is not after
-    /// `time`, but none before the one that holds `from`.
+    /// The last block that starts before `until` and no later than `time` in `from`'s room, but
+    /// never one before the block that holds `from`.
     pub(super) fn find_since(&self, from: Key, time: u64, until: Key) -> Option<&Entry> {
         let is_before = |entry: &Entry| {
             let sooner = entry.first.room < from.room || entry.first.room == from.room && entry.time <= time;
@@ -110,7 +111,7 @@ impl Run {
             + self.index.len() * size_of::<IndexRef>()
     }
 
-    /// Bytes that its index takes in blocks.
+    /// Encoded size of the index, in bytes.
     #[must_use]
     pub fn index_bytes(&self) -> usize {
         self.entries.len() * ENTRY + self.rooms.len() * START
@@ -122,8 +123,8 @@ impl Run {
         index.chain(self.entries.iter().map(|entry| &entry.reference))
     }
 
-    /// Forgets the blocks of the index (and their entries) that lie wholly before entry `consumed`, handing each to
-    /// `gone`; returns how many entries that were.
+    /// Drops the index blocks whose entries all precede entry `consumed`, passing each to `gone`.
+    /// Returns the number of entries dropped.
     pub(super) fn prune(&mut self, consumed: usize, mut gone: impl FnMut(&BlockRef)) -> usize {
         let mut entries = 0;
         let mut blocks = 0;
@@ -147,7 +148,8 @@ impl Run {
         entries
     }
 
-    /// A run whose beginning was consumed begins in the middle of a room: the index says where.
+    /// Records the first entry's key as the start of its room, since a partly consumed run may
+    /// start mid-room.
     fn begin_with_first_entry(&mut self) {
         let Some(Entry { first, .. }) = self.entries.first() else { return };
         if self.rooms.first() == Some(&first.room) {
@@ -158,7 +160,8 @@ impl Run {
         }
     }
 
-    /// Appends what a block of the index holds; the blocks before it were appended.
+    /// Loads an index block that has `entries` entries. Blocks must be loaded in order. Fails if
+    /// keys or rooms do not ascend.
     pub fn extend(&mut self, shape: &GridShape, body: &[u8], entries: u32) -> Result<(), Malformed> {
         let mut fields = Reader::new(body);
         for _ in 0..entries {
@@ -182,7 +185,7 @@ impl Run {
         fields.finish()
     }
 
-    /// Appends entries as they lie in a block of the index. The run's last one ends before `until`.
+    /// Appends entries in the format of an index block. The run's last entry ends before `until`.
     fn encode_entries(&self, entries: Range<usize>, until: Key, out: &mut Vec<u8>) {
         for at in entries {
             let entry = &self.entries[at];
@@ -200,14 +203,17 @@ impl Run {
         }
     }
 
-    /// The rooms that begin in a block.
+    /// The range of `rooms` that start in the block of entry `at`.
     fn starts_in(&self, at: usize, until: Key) -> Range<usize> {
         let end = self.entries.get(at + 1).map_or(until, |next| next.first);
         self.starts(self.entries[at].first)..self.starts(end)
     }
 
-    /// Writes a block of this run anew, as one block or two with the same messages, and the block of the index that
-    /// names it: four blocks at most. False: it is none of this run's. `size`: bytes of the records that were in it.
+    /// Replaces the records block `old` with `bodies`, one or two blocks with the same messages,
+    /// and rewrites the index block that references it. Creates at most four blocks.
+    ///
+    /// `size` is the size of the old block's records, in bytes. Returns false if `old` is not in
+    /// this run.
     pub fn replace(
         &mut self,
         old: &BlockRef,
@@ -260,13 +266,13 @@ impl Run {
         Ok(true)
     }
 
-    /// Rooms that begin before a key.
+    /// The number of rooms that start before `key`.
     fn starts(&self, key: Key) -> usize {
         let at = self.rooms.partition_point(|room| *room < key.room);
         at + usize::from(self.rooms.get(at) == Some(&key.room) && self.firsts[at] < key.seq)
     }
 
-    /// As the manifest keeps it. `open`: that the index is in blocks.
+    /// Encodes the run for the manifest. Its index must already be in blocks.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let Totals { records, bytes, last_time, filtered } = self.totals;
         for number in [records, bytes, last_time, filtered] {
@@ -279,7 +285,8 @@ impl Run {
         }
     }
 
-    /// A run whose entries are still to be [read](Self::extend) from the blocks of its index.
+    /// Decodes a run from the manifest. Its entries must then be [loaded](Self::extend) from its
+    /// index blocks.
     pub fn decode(fields: &mut Reader<'_>, shape: &GridShape) -> Result<Self, Malformed> {
         let (records, bytes) = (fields.u64()?, fields.u64()?);
         let (last_time, filtered) = (fields.u64()?, fields.u64()?);
@@ -295,34 +302,36 @@ impl Run {
     }
 }
 
-/// A run that grows: at once, or over many checkpoints as the output of a merge.
+/// A run under construction, either within one checkpoint or over many as the output of a
+/// compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Builder {
     pub run: Run,
-    /// The payload of the block under way: room for its header, then records. Empty before the first.
+    /// The open block: space for its header, then records. Empty until the first record.
     payload: Vec<u8>,
     first: Key,
     time: u64,
     records: u32,
     /// Room of the last record.
     room: Option<u32>,
-    /// Entries at the end that a full block of the index does not hold yet, and their bytes.
+    /// The number of trailing entries that are not yet in a full index block, and their encoded
+    /// size.
     open: usize,
     open_bytes: usize,
-    /// The last block of the index holds open entries, and will be replaced by one that holds more.
+    /// The last index block holds open entries, and will be replaced by one that holds more.
     written: bool,
-    /// It does not hold all of them.
+    /// Some open entries are in no index block yet.
     dirty: bool,
 }
 
 impl Builder {
-    /// A run whose entries are still to be read: [`Self::resume`] makes it grow on.
+    /// Wraps a run whose entries are not loaded yet. Call [`Self::resume`] before appending.
     #[must_use]
     pub fn unread(run: Run) -> Self {
         Self { run, ..Self::default() }
     }
 
-    /// Goes on with a run that was read from a checkpoint.
+    /// Continues building a run that was loaded from a checkpoint.
     #[must_use]
     pub fn resume(run: Run) -> Self {
         let open = run.index.last().map_or(0, |index| index.entries as usize);
@@ -333,19 +342,19 @@ impl Builder {
         Self { run, open, open_bytes: tail.len(), written, room, ..Self::default() }
     }
 
-    /// Whether a record goes into the block under way.
+    /// Whether a record fits in the open block.
     #[must_use]
     pub fn fits(&self, record: &Record<'_>, shape: &GridShape) -> bool {
         self.payload.len().max(BLOCK_HEADER) + record.size() <= shape.payload_max()
     }
 
-    /// Whether no block is under way.
+    /// Whether the open block is empty.
     #[must_use]
     pub fn is_at_boundary(&self) -> bool {
         self.records == 0
     }
 
-    /// Appends the next record, if it goes into the block under way.
+    /// Appends the next record to the open block. Returns false if it does not fit.
     #[must_use]
     pub fn append(&mut self, record: &Record<'_>, shape: &GridShape) -> bool {
         let fits = self.fits(record, shape);
@@ -355,7 +364,7 @@ impl Builder {
         fits
     }
 
-    /// The same of one that is there as it is encoded.
+    /// Like [`Self::append`], but copies the record's existing encoding.
     #[must_use]
     pub fn copy(&mut self, record: &Record<'_>, encoded: &[u8], shape: &GridShape) -> bool {
         debug_assert_eq!(record.size(), encoded.len());
@@ -367,7 +376,7 @@ impl Builder {
         fits
     }
 
-    /// Appends the next record, which [fits](Self::fits).
+    /// Appends the next record, which must [fit](Self::fits).
     pub fn push(&mut self, record: &Record<'_>) {
         self.count(record);
         record.encode(&mut self.payload);
@@ -390,7 +399,7 @@ impl Builder {
         totals.last_time = totals.last_time.max(record.time);
     }
 
-    /// Makes a block of what is under way, and one of the index when that is full: two blocks at most.
+    /// Queues the open block, and an index block if that is full: at most two blocks.
     pub fn close_block(&mut self, writer: &mut Writer) -> Result<(), GridFull> {
         if self.records == 0 {
             return Ok(());
@@ -411,7 +420,8 @@ impl Builder {
         Ok(())
     }
 
-    /// Makes what a checkpoint needs: the last block and the end of the index, three blocks at most.
+    /// Queues the open block and the end of the index, as a checkpoint requires: at most three
+    /// blocks.
     pub fn close(&mut self, writer: &mut Writer) -> Result<(), GridFull> {
         self.close_block(writer)?;
         self.write_index(writer)
@@ -435,7 +445,7 @@ impl Builder {
     }
 }
 
-/// Records of a block of messages, in order. Ends at the first that is none.
+/// An iterator over the records in a block body. It stops at the first malformed record.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     fields: Reader<'a>,
@@ -494,7 +504,8 @@ mod tests {
     }
 
     proptest! {
-        /// A run that grows over several checkpoints, each of which it is read back from, like one that is made at once.
+        /// A run built over several checkpoints, and reloaded from each, behaves like one built at
+        /// once.
         #[test]
         fn a_run_is_read_back_as_it_was_and_finds_every_message(
             sizes in prop::collection::vec((0u32..3, 0usize..1500, any::<bool>()), 1..80),
@@ -545,7 +556,7 @@ mod tests {
                 let first = keys.iter().find(|key| key.room == room).map(|key| key.seq);
                 prop_assert_eq!(run.first_of(room), first);
             }
-            // All that is referenced is the run's, and nothing of it was lost on the way.
+            // The run references exactly the allocated blocks, so none has leaked.
             let mut addresses: Vec<_> = run.references().map(|reference| reference.address).collect();
             addresses.sort_unstable();
             prop_assert!(writer.free.referenced().eq(addresses));

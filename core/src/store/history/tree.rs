@@ -1,12 +1,13 @@
-//! All runs of history, in levels, and the merges between them.
+//! The levels of the LSM tree, and the scheduling of compaction.
 //!
-//! The one law: **for each room, runs hold ranges of sequences that do not meet**: the run that holds a message is the
-//! one in which the room begins last before it.
+//! Invariant: for each room, runs hold disjoint ranges of sequences. A message is in the run where
+//! its room starts latest, at or before its sequence.
 //!
-//! Each interval's messages become a run of level 0. When a level has as many runs as the fan-out says, they become
-//! one of the next level. A merge goes on in the measure of what intervals bring, so it has ended before as much has come
-//! again as it merges. Where intervals are short, that may be never: so it is also due after so many of them that no level
-//! ever has more than [`BEHIND`] times the fan-out (`docs/storage.md`, "When merges end").
+//! Each interval's messages become a run in level 0. When a level has `fan_out` runs, they are
+//! merged into one run of the next level. A merge is paced by incoming data, so it ends by the time
+//! as much has arrived as it merges. With little incoming data that could take forever, so it also
+//! has a deadline in intervals, which keeps every level within [`BEHIND`] times the fan-out. See
+//! `docs/internals/storage/lsm.md`.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -19,36 +20,38 @@ use crate::store::grid::block::BlockRef;
 use crate::store::grid::writer::Writer;
 use crate::wire::codec::{Malformed, Reader};
 
-/// Most levels: with a fan-out of two and an interval a second, a hundred years.
+/// Maximum number of levels. With a fan-out of two and one interval per second, this lasts a
+/// hundred years.
 const LEVELS_MAX: usize = 32;
 
-/// When a merge ends there are at most so many times the intervals that it merged of which the runs are newer. Three is the
-/// least that leaves each merge as many intervals as it merges, with sweeps between them and whatever the fan-out.
+/// The bound on compaction backlog. When a merge ends, newer runs span at most this many times the
+/// intervals it merged. Three is the smallest value that gives each merge as many intervals as it
+/// merges, for any fan-out and with sweeps in between.
 pub const BEHIND: u64 = 3;
 
-/// A sweep begins when more than this part of all records is dead,
+/// A sweep starts when more than one in this many records is dead.
 const DEAD: u64 = 4;
-/// and when room is scarce.
+/// The same threshold when space is scarce.
 const DEAD_SCARCE: u64 = 64;
 
-/// See the module.
+/// The runs of history, by level, and their compaction jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tree {
     pub levels: Vec<Level>,
-    /// Records that retention cut off and that still lie in some run.
+    /// The number of records that retention has cut but that are still in a run.
     pub dead: u64,
-    /// Number of the checkpoint before whose work retention last cut something off.
+    /// The number of the last checkpoint whose interval had a retention cut.
     pub cut: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Level {
-    /// Oldest first. Those that a job consumes are not among them.
+    /// Oldest first, excluding the inputs of `job`.
     pub runs: Vec<Run>,
     pub job: Option<Job>,
 }
 
-/// A part of a room's history: in one run, from `first` on, before `until`.
+/// The part of a room's history in one run: from sequence `first` up to, but excluding, `until`.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment<'a> {
     pub run: &'a Run,
@@ -57,7 +60,7 @@ pub struct Segment<'a> {
 }
 
 impl Tree {
-    /// Runs, those that are consumed or grow included.
+    /// All runs, including the inputs and outputs of jobs.
     pub fn runs(&self) -> impl Iterator<Item = &Run> {
         self.levels.iter().flat_map(|level| {
             let job = level
@@ -68,17 +71,17 @@ impl Tree {
         })
     }
 
-    /// Runs that are being consumed, and how many of their blocks were.
+    /// The inputs of all jobs.
     pub fn inputs(&self) -> impl Iterator<Item = &Input> {
         self.levels.iter().filter_map(|level| level.job.as_ref()).flat_map(|job| &job.inputs)
     }
 
-    /// Messages on disk.
+    /// The number of records on disk. Those in partly consumed input blocks may count twice.
     #[must_use]
     pub fn records(&self) -> u64 {
         let of_level = |level: &Level| level.runs.iter().map(|run| run.totals.records).sum::<u64>();
         let whole: u64 = self.levels.iter().map(of_level).sum();
-        // A job's output has what its inputs gave away; what they keep is counted block by block.
+        // For a job, count its output and the unconsumed blocks of its inputs.
         let jobs = self.levels.iter().filter_map(|level| level.job.as_ref());
         let partial = |job: &Job| {
             let left = job.inputs.iter().flat_map(|input| &input.run.entries[input.consumed..]);
@@ -87,7 +90,7 @@ impl Tree {
         whole + jobs.map(partial).sum::<u64>()
     }
 
-    /// All blocks that a checkpoint of this tree names.
+    /// All blocks that a checkpoint of this tree references.
     pub fn references(&self) -> impl Iterator<Item = &BlockRef> {
         self.levels.iter().flat_map(|level| {
             let runs = level.runs.iter().flat_map(Run::references);
@@ -102,7 +105,7 @@ impl Tree {
         })
     }
 
-    /// The parts in which a room's history lies, in no particular order.
+    /// Calls `each` for every segment of a room's history, in no particular order.
     pub fn segments<'a>(&'a self, room: u32, mut each: impl FnMut(Segment<'a>)) {
         for level in &self.levels {
             for run in &level.runs {
@@ -116,13 +119,13 @@ impl Tree {
         }
     }
 
-    /// Of each room the first sequence that is on disk (`u64::MAX`: none is): what [`Self::segments`] says, of all rooms
-    /// at once. Runs are walked from end to end, which costs far less than looking each room up in each run.
+    /// Each room's first sequence on disk, or `u64::MAX` if it has none. Scanning each run once is
+    /// far cheaper than calling [`Self::segments`] for every room.
     #[must_use]
     pub fn oldest(&self, rooms: u32) -> Vec<u64> {
         let mut oldest = vec![u64::MAX; rooms as usize];
         let mut lower = |Key { room, seq }: Key| {
-            // A run may name rooms that there are not: its index came from a disk.
+            // The index came from disk, so it may name rooms that do not exist.
             if let Some(oldest) = oldest.get_mut(room as usize) {
                 *oldest = (*oldest).min(seq);
             }
@@ -132,7 +135,7 @@ impl Tree {
             let Some(Job { inputs, output, position, .. }) = &level.job else { continue };
             output.run.firsts().take_while(|first| first < position).for_each(&mut lower);
             for input in inputs {
-                // What a merge has handled counts in its output.
+                // Keys before the job's position count in its output.
                 let left = input.run.firsts().filter(|first| first.room >= position.room);
                 left.for_each(|first| lower(first.max(*position)));
             }
@@ -140,7 +143,7 @@ impl Tree {
         oldest
     }
 
-    /// The part in which this message lies, if it is on disk.
+    /// The segment that holds this message, if it is on disk.
     fn holder(&self, key: Key) -> Option<Segment<'_>> {
         let mut best: Option<Segment<'_>> = None;
         self.segments(key.room, |segment| {
@@ -151,15 +154,17 @@ impl Tree {
         best
     }
 
-    /// The block that holds this message if it is on disk, and the first sequence of the room that counts there: a block
-    /// that a merge has handled in part has older ones too, of which the copies in its output count.
+    /// The block that holds this message if it is on disk, and the room's first valid sequence
+    /// there. A partly consumed input block also holds earlier records, which the job's output
+    /// supersedes.
     #[must_use]
     pub fn find(&self, key: Key) -> Option<(&Entry, u64)> {
         let segment = self.holder(key)?;
         segment.run.find(key).map(|entry| (entry, segment.first))
     }
 
-    /// The blocks in which a room's messages from `low` to `high` lie, in their order, if they are on disk.
+    /// The blocks that hold the room's sequences `low..=high`, in order, as far as they are on
+    /// disk.
     #[must_use]
     pub fn holders(&self, room: u32, low: u64, high: u64) -> Vec<BlockRef> {
         let mut segments = Vec::new();
@@ -167,7 +172,7 @@ impl Tree {
         segments.sort_unstable_by_key(|segment| segment.first);
         let mut holders = Vec::new();
         for (at, segment) in segments.iter().enumerate() {
-            // A part ends where the next one begins.
+            // A segment ends where the next one starts.
             let end = segments.get(at + 1).map_or(high, |next| high.min(next.first.saturating_sub(1)));
             let start = low.max(segment.first);
             if start <= end {
@@ -178,8 +183,9 @@ impl Tree {
         holders
     }
 
-    /// The block in which the room's first message since `time` must be sought when those before `from` do not count:
-    /// in the oldest part that goes on until then, the last block that begins no later. What is not on disk is newer.
+    /// The block in which to look for the room's first message at or after `time`, ignoring keys
+    /// before `from`. It is the last block that starts no later than `time`, in the oldest segment
+    /// that reaches `time`. Messages that are not on disk are newer than all of these.
     #[must_use]
     pub fn find_since(&self, from: Key, time: u64) -> Option<&Entry> {
         let is_late = |segment: &Segment<'_>| segment.run.totals.last_time >= time;
@@ -194,11 +200,13 @@ impl Tree {
         run.find_since(Key { seq: from.seq.max(first), ..from }, time, until)
     }
 
-    /// Decides, before the work of checkpoint `number`, which jobs begin. Where room is scarce less has to be dead before it
-    /// is swept; so many blocks may be swept for one checkpoint. Returns the level of which the merge is to hurry, because it
-    /// gets rid of what is dead.
+    /// Starts the compaction jobs that are due before the work of checkpoint `number`.
+    ///
+    /// `is_scarce` lowers the threshold for a sweep, and `swept` is the number of blocks that one
+    /// checkpoint can sweep. Returns the level whose merge should run faster because it removes
+    /// dead records.
     pub fn plan(&mut self, number: u64, fan_out: usize, is_scarce: bool, swept: usize) -> Option<usize> {
-        // Intervals of which the runs are newer than the level at hand.
+        // The number of intervals covered by the levels below this one.
         let mut newer = 0_u64;
         for (at, level) in self.levels.iter_mut().enumerate() {
             let of_run = intervals_of_run(at, fan_out);
@@ -206,7 +214,8 @@ impl Tree {
                 let inputs = level.runs.drain(..fan_out).map(Input::whole).collect();
                 let merged = of_run.saturating_mul(fan_out as u64);
                 let behind = newer.saturating_add(of_run.saturating_mul(level.runs.len() as u64));
-                // Where room was scarce more may wait than there should: then a level gets shorter with each merge.
+                // After a shortage of space the backlog may exceed its bound. Each merge then
+                // shortens the level.
                 let least = merged - merged / 4;
                 let due =
                     number.saturating_add(merged.saturating_mul(BEHIND).saturating_sub(behind).max(least));
@@ -227,18 +236,20 @@ impl Tree {
         self.levels.iter().any(|level| level.job.as_ref().is_some_and(is_sweep))
     }
 
-    /// Whether a run is being swept, or will be.
+    /// Whether a sweep is running or due.
     #[must_use]
     pub fn is_swept(&self, is_scarce: bool) -> bool {
         self.sweeps() || self.is_worth_a_sweep(is_scarce)
     }
 
-    /// Begins to sweep the run that was filtered longest ago, unless one is being swept, or nothing was cut since. If that run is
-    /// being merged, this level's merge does it. (Found by `cargo xtask growth`: a merge of all that was old went on for 256
-    /// intervals, and runs that held nothing dead were swept meanwhile.)
+    /// Starts a sweep of the run that was filtered longest ago, unless a sweep is running or
+    /// nothing has been cut since. If that run is an input of a merge, returns its level instead,
+    /// so that the merge speeds up. Otherwise a long merge would hold all dead records while sweeps
+    /// rewrote runs that have none.
     ///
-    /// The runs behind it become one with it, as many as one checkpoint can sweep. (Found by it too: what sweeps had left, a
-    /// few messages each, was swept run by run, one for each interval, and what intervals brought meanwhile was not.)
+    /// The sweep includes the following runs, as many as one checkpoint can handle. Sweeping tiny
+    /// leftover runs at one per interval would not keep up with new data. `cargo xtask growth`
+    /// exercises both cases.
     fn plan_sweep(&mut self, number: u64, fan_out: usize, swept: usize) -> Option<usize> {
         if self.sweeps() {
             return None;
@@ -247,7 +258,7 @@ impl Tree {
         let runs = idle.flat_map(|(at, level)| {
             level.runs.iter().enumerate().map(move |(place, run)| (run.totals.filtered, at, place))
         });
-        // Of equally old ones the first found: the one with the oldest messages.
+        // On a tie this takes the first run, which has the oldest messages.
         let idle = runs.min_by_key(|(filtered, ..)| *filtered);
         let merged = self.levels.iter().enumerate().filter_map(|(at, level)| {
             let inputs = level.job.iter().flat_map(|job| &job.inputs).filter(|input| !input.is_used_up());
@@ -264,15 +275,15 @@ impl Tree {
             let end = place + swept_together(&level.runs[place..], (self.dead, self.cut), fan_out, swept);
             let inputs = level.runs.drain(place..end).map(Input::whole).collect();
             let purpose = Purpose::Sweep { place: place as u32 };
-            // The level merges nothing meanwhile.
+            // The level cannot merge during the sweep.
             let due = number.saturating_add(intervals_of_run(at, fan_out).saturating_mul(fan_out as u64 - 1));
             level.job = Some(Job::new(purpose, due, inputs, number));
         }
         None
     }
 
-    /// The work of a checkpoint is done: takes in the new run and the positions of the jobs, by level. What nobody
-    /// names any more is released.
+    /// Installs the results of checkpoint work: the new run and each level's job position. Releases
+    /// the index blocks that are no longer referenced.
     pub fn install(
         &mut self,
         run: Option<Run>,
@@ -287,7 +298,7 @@ impl Tree {
             job.position = position;
             job.prune(|reference| writer.release(reference));
             if position == Key::END {
-                let job = self.levels[at].job.take().expect("looked at");
+                let job = self.levels[at].job.take().expect("checked above");
                 debug_assert!(job.inputs.iter().all(|input| input.run.index.is_empty()), "all is consumed");
                 self.complete(at, job);
             }
@@ -315,7 +326,7 @@ impl Tree {
         &mut self.levels[at]
     }
 
-    /// As the manifest keeps it.
+    /// Encodes the tree for the manifest.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.dead.to_le_bytes());
         out.extend_from_slice(&self.cut.to_le_bytes());
@@ -330,7 +341,7 @@ impl Tree {
         }
     }
 
-    /// A tree whose runs are still to be read from their indexes, then [checked](Self::resume).
+    /// Decodes a tree from the manifest. Load the run indexes next, then call [`Self::resume`].
     pub fn decode(fields: &mut Reader<'_>, shape: &GridShape) -> Result<Self, Malformed> {
         let mut tree = Self { dead: fields.u64()?, cut: fields.u64()?, levels: Vec::new() };
         let levels = fields.u32()? as usize;
@@ -362,7 +373,7 @@ impl Tree {
         })
     }
 
-    /// After all indexes were read: checks what could not be checked before, and lets outputs grow on.
+    /// Validates the tree once all indexes are loaded, and prepares job outputs for appending.
     pub fn resume(&mut self) -> Result<(), Malformed> {
         if self.levels.iter().flat_map(|level| &level.runs).any(|run| run.entries.is_empty()) {
             return Err(Malformed);
@@ -382,9 +393,10 @@ impl Tree {
     }
 }
 
-/// How many of these runs are swept as one, the first of them at least: until they have as many records as are dead, which are the
-/// old ones as a rule. What was filtered since the last cut has nothing to lose, and of more than `most` blocks only the first
-/// would be done by the next checkpoint.
+/// The number of leading runs to sweep together, at least one. It takes runs until they have as
+/// many records as are dead, since dead records are usually the oldest. It stops at a run filtered
+/// since the last cut, which has nothing to drop, and at `most` blocks, which is all that one
+/// checkpoint can sweep.
 fn swept_together(runs: &[Run], (dead, cut): (u64, u64), fan_out: usize, most: usize) -> usize {
     let (mut records, mut blocks) = (0, 0);
     let is_swept = |run: &&Run| {
@@ -396,7 +408,7 @@ fn swept_together(runs: &[Run], (dead, cut): (u64, u64), fan_out: usize, most: u
     runs.iter().take(fan_out).take_while(is_swept).count().max(1)
 }
 
-/// Intervals that a run of this level was made of, or fewer, but for what sweeps made one.
+/// The maximum number of intervals in a run of this level, unless a sweep combined several runs.
 fn intervals_of_run(level: usize, fan_out: usize) -> u64 {
     (fan_out as u64).saturating_pow(level as u32)
 }
@@ -421,7 +433,8 @@ impl Job {
 
 fn segments_of_job<'a>(job: &'a Job, room: u32, each: &mut impl FnMut(Segment<'a>)) {
     let position = job.position;
-    // The output may have grown since the last checkpoint: what lies at the position or behind it does not count yet.
+    // The output may have grown since the last checkpoint. Keys at or after the position do not
+    // count yet.
     let output = &job.output.run;
     if let Some(first) = output.first_of(room).filter(|seq| Key { room, seq: *seq } < position) {
         each(Segment { run: output, first, until: position });
@@ -429,7 +442,8 @@ fn segments_of_job<'a>(job: &'a Job, room: u32, each: &mut impl FnMut(Segment<'a
     if room < position.room {
         return;
     }
-    // Of the inputs that begin before the position in this room only one holds it: the one that begins last.
+    // Among the inputs whose room starts at or before the position, only the one that starts last
+    // holds it.
     let at = if room == position.room { position.seq } else { 0 };
     let mut holds: Option<(u64, &Run)> = None;
     for run in job.inputs.iter().map(|input| &input.run) {

@@ -1,10 +1,10 @@
-//! Where the newest copy of each page lies.
+//! The page log, which tracks the block that holds the newest copy of each table page.
 //!
-//! The one law: **the newest copy counts, and blocks are in the order in which they were written.** So a checkpoint
-//! needs no table of pages: it lists its blocks in order, and each block says which pages it holds.
+//! Invariant: blocks are listed in the order they were written, and the newest copy of a page wins.
+//! A checkpoint therefore needs no page table: it lists its blocks, and each block lists its pages.
 //!
-//! When all blocks could hold more than twice as many pages as there are copies that count, and some more, the block
-//! with the fewest of these is emptied: they are written again with the pages that changed.
+//! When the blocks have space for more than twice the live pages, plus some slack, the block with
+//! the fewest live pages is emptied. Those pages are rewritten together with the dirty ones.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -15,22 +15,22 @@ use crate::store::grid::writer::Writer;
 use crate::store::grid::{GridFull, GridShape};
 use crate::wire::codec::{Malformed, Reader};
 
-/// The page was never written: it is as it was at format, all zeros.
+/// The block number of a page that was never written and is still all zeros.
 const NEVER: u64 = 0;
 
-/// See the module.
+/// The blocks that hold table pages, oldest first.
 #[derive(Debug)]
 pub struct PageLog {
-    /// Pages that a block holds.
+    /// Pages per block.
     capacity: usize,
-    /// In the order of their numbers, which count blocks since the process began.
+    /// Sorted by block number, a counter that is local to this process.
     blocks: Vec<PageBlock>,
     next_number: u64,
     /// Number of the block that holds a page's newest copy.
     home: Vec<u64>,
-    /// Pages with a copy in some block.
+    /// The number of pages that have a live copy in a block.
     copies: usize,
-    /// Pages to write for the checkpoint under way, and how many were.
+    /// The pages to write for the current checkpoint. `done` counts those already in blocks.
     list: Vec<u32>,
     done: usize,
 }
@@ -40,22 +40,25 @@ struct PageBlock {
     number: u64,
     reference: BlockRef,
     pages: Vec<u32>,
-    /// How many of these are the newest copies.
+    /// How many of `pages` are the newest copy.
     live: usize,
 }
 
-/// Blocks that may be less than half full, so that a small state is not written again and again.
+/// Extra blocks tolerated before emptying starts, so that a small state is not rewritten
+/// repeatedly.
 const SLACK: usize = 4;
 
 impl PageLog {
-    /// Pages that a block of this shape holds.
+    /// The number of pages that fit in a block of this shape.
     #[must_use]
     pub fn capacity(shape: &GridShape, page_bytes: usize) -> usize {
         (shape.body_max() - 4) / (page_bytes + 4)
     }
 
+    /// Creates an empty page log.
+    ///
     /// # Panics
-    /// When a block can't hold a page: shapes are checked where they come from.
+    /// If a page does not fit in a block. Callers validate shapes when they read them.
     #[must_use]
     pub fn new(shape: &GridShape, pages: &Pages) -> Self {
         let capacity = Self::capacity(shape, pages.page_bytes());
@@ -71,15 +74,15 @@ impl PageLog {
         }
     }
 
-    /// An interval ends: decides which pages are written for its checkpoint, and captures them.
+    /// Ends an interval: selects the pages to write for its checkpoint and captures them.
     pub fn freeze(&mut self, pages: &mut Pages) {
-        assert!(self.is_done(), "the checkpoint before is complete");
+        assert!(self.is_done(), "the previous checkpoint is complete");
         self.done = 0;
         pages.take_dirty(&mut self.list);
         for at in 0..self.list.len() {
             self.forget(self.list[at]);
         }
-        // What is written now fills blocks; see whether older ones must be emptied for it.
+        // The dirty pages add blocks, so older blocks may have to be emptied.
         while self.must_empty() {
             let live = self.blocks.iter().enumerate().filter(|(_, block)| block.live > 0);
             let Some((at, _)) = live.min_by_key(|(_, block)| block.live) else { break };
@@ -103,7 +106,7 @@ impl PageLog {
         blocks > 2 * copies.div_ceil(self.capacity) + SLACK
     }
 
-    /// The newest copy of this page does not count any more: it is written anew.
+    /// Marks the page's stored copy as dead, because a newer one replaces it.
     fn forget(&mut self, page: u32) {
         let number = core::mem::replace(&mut self.home[page as usize], NEVER);
         if number != NEVER {
@@ -113,19 +116,19 @@ impl PageLog {
         }
     }
 
-    /// Whether all pages of the checkpoint under way are in blocks.
+    /// Whether all pages of the current checkpoint are in blocks.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.done == self.list.len()
     }
 
-    /// Blocks that are still to be made.
+    /// The number of blocks still to create.
     #[must_use]
     pub fn left(&self) -> usize {
         (self.list.len() - self.done).div_ceil(self.capacity)
     }
 
-    /// Makes the next block.
+    /// Creates the next block. Fails if the grid is full.
     pub fn advance(&mut self, pages: &mut Pages, writer: &mut Writer) -> Result<(), GridFull> {
         let end = (self.done + self.capacity).min(self.list.len());
         let part = &self.list[self.done..end];
@@ -143,7 +146,7 @@ impl PageLog {
         Ok(())
     }
 
-    /// The checkpoint's work is done: blocks of which nothing counts are released.
+    /// Releases the blocks that have no live pages, at the end of checkpoint work.
     pub fn install(&mut self, writer: &mut Writer) {
         self.blocks.retain(|block| {
             if block.live == 0 {
@@ -158,18 +161,18 @@ impl PageLog {
         self.blocks.len()
     }
 
-    /// All blocks that a checkpoint names.
+    /// All page blocks, oldest first.
     pub fn references(&self) -> impl Iterator<Item = &BlockRef> {
         self.blocks.iter().map(|block| &block.reference)
     }
 
-    /// As the manifest keeps it.
+    /// Encodes the list of blocks for the manifest.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.blocks.len() as u32).to_le_bytes());
         self.blocks.iter().for_each(|block| block.reference.encode(out));
     }
 
-    /// The blocks that a manifest lists; each is then to be [loaded](Self::load), in this order.
+    /// Decodes the list of blocks in a manifest. [Load](Self::load) each of them in this order.
     pub fn decode(fields: &mut Reader<'_>, shape: &GridShape) -> Result<Vec<BlockRef>, Malformed> {
         let blocks = fields.u32()? as usize;
         if blocks > fields.rest().len() / BLOCK_REF {
@@ -178,7 +181,7 @@ impl PageLog {
         (0..blocks).map(|_| BlockRef::decode(fields, shape)).collect()
     }
 
-    /// Takes in a block of a checkpoint, and its pages.
+    /// Loads a page block of a checkpoint into `pages`.
     pub fn load(&mut self, reference: BlockRef, body: &[u8], pages: &mut Pages) -> Result<(), Malformed> {
         let mut fields = Reader::new(body);
         let count = fields.u32()? as usize;
@@ -196,7 +199,7 @@ impl PageLog {
         let number = self.next_number;
         self.next_number += 1;
         for page in &held {
-            // A page that stands in a block twice would be forgotten twice.
+            // A page listed twice in one block would be marked dead twice.
             if self.home[*page as usize] == number {
                 return Err(Malformed);
             }
@@ -247,7 +250,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever changes while a checkpoint is written: what is read back is what was there when it began.
+        /// Changes made while a checkpoint is written do not appear in it.
         #[test]
         fn a_checkpoint_has_the_pages_as_they_were_at_its_op(
             steps in prop::collection::vec((0usize..2, any::<u32>(), any::<u8>(), 0u8..12), 1..600),
@@ -281,7 +284,7 @@ mod tests {
                     let mut named: Vec<_> = log.references().map(|reference| reference.address).collect();
                     named.sort_unstable();
                     prop_assert!(writer.free.referenced().eq(named));
-                    // Twice what the pages need, and a little.
+                    // At most twice what the pages need, plus slack.
                     let copies = log.home.iter().filter(|home| **home != 0).count();
                     prop_assert!(log.blocks() <= 2 * copies.div_ceil(log.capacity) + SLACK + 1);
                 }

@@ -1,11 +1,12 @@
-//! The state that is kept in memory, as tables of slots in pages, and how what changed of it gets to the grid.
+//! The in-memory state: tables of fixed-size slots in pages, checkpointed incrementally.
 //!
-//! The one law: **a checkpoint writes the pages that changed since the one before, as they were at its op.** Nothing
-//! is copied when a checkpoint begins: a page that is still to be written is saved when it is about to change.
+//! Invariant: a checkpoint writes the pages that changed since the previous one, as they were at
+//! its op. This uses copy-on-write: a page is copied only if it changes while waiting to be
+//! written.
 //!
-//! Pages are small (about a sector), so that a change costs little; blocks are large, so a block holds several pages
-//! that changed together. A page's newest copy counts. Blocks of which little counts any more are emptied by writing
-//! that little again, so that all blocks together take at most about twice what the pages need ([`PageLog`]).
+//! Pages are small (about a sector), so a change is cheap. Blocks are large, so each holds several
+//! pages that changed together. Blocks with few live pages are emptied by rewriting those pages,
+//! which keeps the total within about twice the size of the pages ([`PageLog`]).
 
 pub mod log;
 
@@ -14,24 +15,24 @@ use alloc::vec::Vec;
 
 pub use self::log::PageLog;
 
-/// A table: so many slots of so many bytes. No slot crosses the border of a page.
+/// The dimensions of a table. No slot crosses a page boundary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableShape {
     pub slot_bytes: u32,
     pub slots: u32,
 }
 
-/// The page is to be written: it changed since the last checkpoint.
+/// The page has changed since the last freeze.
 const DIRTY: u8 = 1;
-/// The page is to be written for the checkpoint under way, and was not yet.
+/// The page belongs to the current checkpoint and has not been written yet.
 const CAPTURED: u8 = 2;
-/// The page was loaded or changed since it was made; all others are as they were at format, zeros.
+/// The page has been loaded or changed. All other pages are zero.
 const USED: u8 = 4;
 
 /// No saved copy.
 const NONE: u32 = u32::MAX;
 
-/// See the module.
+/// All tables, with dirty tracking and copy-on-write for checkpoints.
 #[derive(Debug)]
 pub struct Pages {
     page_bytes: usize,
@@ -39,13 +40,13 @@ pub struct Pages {
     /// All pages, one after the other.
     bytes: Vec<u8>,
     flags: Vec<u8>,
-    /// Pages that are dirty, in the order in which they became so.
+    /// Dirty pages, in the order they were first changed.
     dirty: Vec<u32>,
     /// Copies of captured pages that changed before they were written.
     saved: Vec<Vec<u8>>,
-    /// Which of these belongs to a page.
+    /// Each page's index in `saved`, or `NONE`.
     saved_at: Vec<u32>,
-    /// Copies that are not in use.
+    /// Unused indexes in `saved`.
     spare: Vec<u32>,
 }
 
@@ -57,10 +58,10 @@ struct Table {
 }
 
 impl Pages {
-    /// Tables full of zeros. `page_bytes` holds the largest slot.
+    /// Creates zero-filled tables.
     ///
     /// # Panics
-    /// When it does not: shapes are checked where they come from.
+    /// If a slot is larger than `page_bytes`. Callers validate shapes when they read them.
     #[must_use]
     pub fn new(page_bytes: usize, shapes: &[TableShape]) -> Self {
         let mut pages = 0;
@@ -103,7 +104,7 @@ impl Pages {
         self.page_bytes
     }
 
-    /// Copies that are kept of pages which changed before they were written. Never more than pages are captured.
+    /// The number of copy-on-write copies in use. It never exceeds the number of captured pages.
     #[must_use]
     pub fn saved(&self) -> usize {
         self.saved.len() - self.spare.len()
@@ -112,7 +113,7 @@ impl Pages {
     /// A slot's bytes.
     ///
     /// # Panics
-    /// When there is no such table or slot: our own bug.
+    /// If the table or slot does not exist.
     #[must_use]
     pub fn slot(&self, table: usize, slot: u32) -> &[u8] {
         let (page, at, len) = self.place(table, slot);
@@ -123,7 +124,7 @@ impl Pages {
     /// All bytes of a table whose slots are whole pages.
     ///
     /// # Panics
-    /// When there is no such table, or its slots leave gaps: our own bug.
+    /// If the table does not exist or its slots are not one page each.
     #[must_use]
     pub fn table(&self, table: usize) -> &[u8] {
         let Table { shape, first_page, .. } = self.tables[table];
@@ -131,10 +132,10 @@ impl Pages {
         &self.bytes[first_page as usize * self.page_bytes..][..shape.slots as usize * self.page_bytes]
     }
 
-    /// A slot's bytes, to be changed.
+    /// A slot's bytes, for writing. Marks its page dirty.
     ///
     /// # Panics
-    /// When there is no such table or slot: our own bug.
+    /// If the table or slot does not exist.
     pub fn slot_mut(&mut self, table: usize, slot: u32) -> &mut [u8] {
         let (page, at, len) = self.place(table, slot);
         self.touch(page);
@@ -142,7 +143,7 @@ impl Pages {
         &mut self.bytes[start..start + len]
     }
 
-    /// The slots that may hold anything, ascending: all others are zeros, and lie in pages that nobody has touched.
+    /// The slots that may be nonzero, in ascending order. All others are in untouched pages.
     pub fn used_slots(&self, table: usize) -> impl Iterator<Item = u32> {
         let Table { shape, first_page, slots_per_page } = self.tables[table];
         let pages = 0..shape.slots.div_ceil(slots_per_page);
@@ -157,7 +158,7 @@ impl Pages {
         (first_page + slot / slots_per_page, at as usize, shape.slot_bytes as usize)
     }
 
-    /// A page is about to change.
+    /// Marks a page dirty before a change, and copies it first if it is captured.
     fn touch(&mut self, page: u32) {
         let at = page as usize;
         if self.flags[at] & CAPTURED != 0 && self.saved_at[at] == NONE {
@@ -176,7 +177,7 @@ impl Pages {
         }
     }
 
-    /// An interval ends: the pages that changed in it, ascending. They count as unchanged from now on.
+    /// Replaces `out` with the dirty pages in ascending order, and marks them clean.
     pub(super) fn take_dirty(&mut self, out: &mut Vec<u32>) {
         out.clear();
         out.append(&mut self.dirty);
@@ -186,13 +187,13 @@ impl Pages {
         }
     }
 
-    /// From now on until it is [written](Self::write), what this page was now is kept.
+    /// Preserves the page's current contents until it is [written](Self::write).
     pub(super) fn capture(&mut self, page: u32) {
         debug_assert_eq!(self.flags[page as usize] & CAPTURED, 0, "a page is captured once");
         self.flags[page as usize] |= CAPTURED;
     }
 
-    /// Appends a captured page as it was then.
+    /// Appends the contents that a page had when it was captured.
     pub(super) fn write(&mut self, page: u32, out: &mut Vec<u8>) {
         let at = page as usize;
         assert!(self.flags[at] & CAPTURED != 0, "a page is written once for a checkpoint");
@@ -206,14 +207,14 @@ impl Pages {
         }
     }
 
-    /// A page as a checkpoint has it.
+    /// Loads a page from a checkpoint.
     pub(super) fn load(&mut self, page: u32, bytes: &[u8]) {
         self.flags[page as usize] |= USED;
         let at = page as usize * self.page_bytes;
         self.bytes[at..at + self.page_bytes].copy_from_slice(bytes);
     }
 
-    /// All pages: for comparisons.
+    /// The bytes of all pages, for comparing states.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
