@@ -18,7 +18,7 @@
 //! live process can answer a new question. Counters start at the wall-clock time, so frames
 //! recorded from an earlier process with the same incarnation fall outside the window.
 //!
-//! A receiver that has just started has no window yet: see `docs/internals/peer-links.md`.
+//! A receiver that has just started has no window yet: see `docs/internals/vsr/normal.md`.
 
 use alloc::collections::BTreeMap;
 
