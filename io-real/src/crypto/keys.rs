@@ -503,7 +503,10 @@ mod tests {
         let plain = Superblock { envelope: None, ..superblock };
         assert!(sealer(&plain, None).unwrap().is_none());
         let unneeded = sealer(&plain, Some(&master(1))).unwrap_err();
-        assert!(unneeded.contains("17006") && unneeded.contains("not encrypted: leave --key out"), "{unneeded}");
+        assert!(
+            unneeded.contains("17006") && unneeded.contains("not encrypted: leave --key out"),
+            "{unneeded}"
+        );
         let just_there = MasterKey { is_asked_for: false, ..master(1) };
         assert!(sealer(&plain, Some(&just_there)).unwrap().is_none());
     }
