@@ -1,9 +1,11 @@
-//! The error registry: every number that a client or an operator can meet.
+//! The error registry: every error number that a client or an operator can see.
 //!
-//! Append-only: a number, once released, keeps its meaning for ever. `docs/errors.md` is generated from here
-//! (`cargo xtask errors`). Ranges: 10xxx general, 11xxx limits, 12xxx cluster, 13xxx writes, 14xxx positions,
-//! 15xxx content, 16xxx operations, 17xxx data files
-//! and their keys, 18xxx configuration, 19xxx peer links, 40xxx for applications. Zero is success and never shown.
+//! Invariant: the registry is append-only, and a released number never changes its meaning.
+//!
+//! Ranges: 10xxx general, 11xxx limits, 12xxx cluster, 13xxx writes, 14xxx positions, 15xxx content,
+//! 16xxx operations, 17xxx data files and their keys, 18xxx configuration, 19xxx peer links, 40xxx reserved for
+//! applications. Zero means success and is never shown. `cargo xtask errors` generates
+//! `docs/reference/errors.md` from this file.
 
 use core::fmt;
 
@@ -14,15 +16,15 @@ pub struct Entry {
     pub name: &'static str,
     /// Whether the same call may succeed later without a change by the caller.
     pub temporary: bool,
-    /// What went wrong, in one sentence for people.
+    /// What went wrong, in one human-readable sentence.
     pub message: &'static str,
-    /// What the client does next.
+    /// What the client or operator should do next.
     pub action: &'static str,
 }
 
 macro_rules! registry {
     ($($variant:ident = $code:literal, $name:literal, $temporary:literal, $message:literal, $action:literal;)*) => {
-        /// An error of the registry. On the wire it is its number.
+        /// A registry error, encoded on the wire as its number.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(u32)]
         pub enum ErrorCode { $(#[doc = $message] $variant = $code,)* }
@@ -43,84 +45,84 @@ macro_rules! registry {
 }
 
 registry! {
-    Malformed = 10001, "malformed", false, "the frame is not a valid command", "fix the client; the connection lives";
+    Malformed = 10001, "malformed", false, "the frame is not a valid command", "fix the client; the connection stays open";
     UnknownMethod = 10002, "unknown_method", false, "the method does not exist", "fix the client or use a newer server";
     NotConnected = 10003, "not_connected", false, "the first command must be connect (or login)", "send connect first";
-    AlreadyConnected = 10004, "already_connected", false, "this connection has already connected", "go on without a second connect";
+    AlreadyConnected = 10004, "already_connected", false, "this connection has already connected", "continue without a second connect";
     Unauthenticated = 10005, "unauthenticated", false, "the token is not valid", "get a fresh token";
-    Forbidden = 10006, "forbidden", false, "the token or the role does not allow this", "ask for the right";
-    Unsupported = 10007, "unsupported", false, "the method exists but this release does not serve it", "use a newer server";
-    Internal = 10008, "internal", true, "the server met a fault of its own", "retry with the same key";
+    Forbidden = 10006, "forbidden", false, "the token or the role does not allow this", "ask for the required permission";
+    Unsupported = 10007, "unsupported", false, "the method exists but this release does not support it", "use a newer server";
+    Internal = 10008, "internal", true, "internal server error", "retry with the same key";
     FrameTooLarge = 11001, "frame_too_large", false, "the frame is larger than the announced limit", "send smaller frames";
     BodyTooLarge = 11002, "body_too_large", false, "the message body is larger than the announced limit", "send a smaller body";
-    TooManyInFlight = 11003, "too_many_in_flight", true, "this connection has as many commands in flight as it may", "wait for replies, then retry";
-    Overloaded = 11004, "overloaded", true, "the server has no room for more work now", "retry with the same key after a pause";
-    TooManySubscriptions = 11005, "too_many_subscriptions", false, "this connection has as many subscriptions as it may", "unsubscribe from a room first";
-    TooManyRooms = 11006, "too_many_rooms", false, "the shard hosts as many rooms as it may", "ask the operator";
-    TooManyConnections = 11007, "too_many_connections", true, "the edge serves as many connections as it may", "reconnect later or to another edge";
-    TooManyPresent = 11008, "too_many_present", true, "the shard tracks as many present users as it may", "go on without presence";
-    StorageFull = 11009, "storage_full", true, "the shard's storage has no room for more; reads go on", "retry with the same key after a pause, and tell the operator";
-    TooManyThreads = 11010, "too_many_threads", false, "the shard holds as many threads as it may", "say it without a parent, or ask the operator; if it was sent before, look in the history first";
-    TooManyErasures = 11011, "too_many_erasures", true, "as many erased messages as may be wait for a checkpoint", "retry with the same key after a pause";
-    TooManyPolicies = 11012, "too_many_policies", false, "the shard keeps defaults of retention for as many tenants as it may", "set another tenant's rules back to `default`, or give the rooms rules of their own";
+    TooManyInFlight = 11003, "too_many_in_flight", true, "this connection has too many commands in flight", "wait for replies, then retry";
+    Overloaded = 11004, "overloaded", true, "the server is overloaded", "retry with the same key after a pause";
+    TooManySubscriptions = 11005, "too_many_subscriptions", false, "this connection has reached its subscription limit", "unsubscribe from a room first";
+    TooManyRooms = 11006, "too_many_rooms", false, "the shard has reached its room limit", "ask the operator";
+    TooManyConnections = 11007, "too_many_connections", true, "the edge has reached its connection limit", "reconnect later or to another edge";
+    TooManyPresent = 11008, "too_many_present", true, "the shard has reached its limit of present users", "continue without presence";
+    StorageFull = 11009, "storage_full", true, "the shard's storage is full; reads still work", "retry with the same key after a pause, and notify the operator";
+    TooManyThreads = 11010, "too_many_threads", false, "the shard has reached its thread limit", "publish without a parent, or ask the operator; if this was a retry, check the history first";
+    TooManyErasures = 11011, "too_many_erasures", true, "too many erasures are waiting for a checkpoint", "retry with the same key after a pause";
+    TooManyPolicies = 11012, "too_many_policies", false, "the shard has reached its limit of tenants with retention defaults", "reset another tenant's rules to `default`, or set rules per room";
     NoLeader = 12001, "no_leader", true, "the shard has no reachable primary right now", "retry with the same key";
     OutcomeUnknown = 12002, "outcome_unknown", true, "the command may or may not have been committed", "retry with the same key";
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
-    GoingAway = 12004, "going_away", true, "the edge is about to stop", "reconnect elsewhere";
-    TooManyEdges = 12005, "too_many_edges", true, "the shard serves as many edges as it may, and this one is not among them", "connect to another edge; operators: stop an edge that is not needed";
+    GoingAway = 12004, "going_away", true, "the edge is shutting down", "reconnect to another edge";
+    TooManyEdges = 12005, "too_many_edges", true, "the shard has reached its edge limit and does not serve this edge", "connect to another edge; operators: stop an edge that is not needed";
     RoomUnknown = 13001, "room_unknown", false, "no room of that name exists", "open the room first";
-    KeyConflict = 13002, "key_conflict", false, "the key was used before with other content; seq names the first message", "use a fresh key for another message";
-    KeyTooOld = 13003, "key_too_old", false, "the key is older than those that the shard remembers", "look in the history first; if the message is not there, send it with a fresh key";
-    KeyFromFuture = 13004, "key_from_future", false, "the key's time is more than 60 s ahead of the cluster", "correct the client's clock by server_time; if the key was sent before, look in the history first";
-    ExpectationFailed = 13005, "expectation_failed", false, "expect_seq is not the room's head; seq names the head", "read on from your position, then decide again";
-    RoomNameInvalid = 13006, "room_name_invalid", false, "a room name is 1 to 128 of A-Z a-z 0-9 . _ : -", "choose another name";
-    UserNameInvalid = 13007, "user_name_invalid", false, "a user name is 1 to 64 printable characters without spaces", "choose another name";
-    NotErasable = 13008, "not_erasable", false, "this entry of the room is not a message", "look at its kind";
-    PositionGone = 14001, "position_gone", false, "retention removed this position; first says where history begins", "resubscribe from first";
-    EpochMismatch = 14002, "epoch_mismatch", false, "the room was created anew since this cursor was made", "drop the local copy and resubscribe";
+    KeyConflict = 13002, "key_conflict", false, "the idempotency key was already used with different content; seq is the original message", "use a new key for a new message";
+    KeyTooOld = 13003, "key_too_old", false, "the idempotency key is older than the shard's deduplication window", "check the history first; if the message is not there, send it with a new key";
+    KeyFromFuture = 13004, "key_from_future", false, "the idempotency key's timestamp is more than 60 s ahead of the cluster", "correct the client's clock using server_time; if the key was sent before, check the history first";
+    ExpectationFailed = 13005, "expectation_failed", false, "expect_seq is not the room's head; seq is the current head", "catch up from your position, then decide again";
+    RoomNameInvalid = 13006, "room_name_invalid", false, "a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -", "choose another name";
+    UserNameInvalid = 13007, "user_name_invalid", false, "a user name must be 1 to 64 printable characters without spaces", "choose another name";
+    NotErasable = 13008, "not_erasable", false, "this room entry is not a message", "check the entry's kind";
+    PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
+    EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";
     PositionAhead = 14003, "position_ahead", false, "the position is beyond the head of the room", "resubscribe from the head";
     NotSubscribed = 14004, "not_subscribed", false, "this connection is not subscribed to the room", "subscribe first";
     AlreadySubscribed = 14005, "already_subscribed", false, "this connection is already subscribed to the room", "unsubscribe first";
-    PositionConflict = 14006, "position_conflict", false, "more than one of from, before, around and times was given", "ask for one of them";
+    PositionConflict = 14006, "position_conflict", false, "more than one of from, before, around and a time range was given", "give only one of them";
     RangeEmpty = 14007, "range_empty", false, "since_time is not before until_time", "swap them or widen the range";
-    ClusterReplaced = 14008, "cluster_replaced", false, "this is another cluster than the one that the client's positions are of, restored from a backup perhaps", "drop what is kept of epoch, seq and op, and connect without cluster and floor";
-    KeyInvalid = 15001, "key_invalid", false, "a key is 32 hexadecimal digits, a UUIDv7 or a ULID layout", "make a proper key";
-    BodyMissing = 15002, "body_missing", false, "the command needs a body", "send one";
+    ClusterReplaced = 14008, "cluster_replaced", false, "the client's positions belong to a different cluster; this one may have been restored from a backup", "discard the stored epoch, seq and op, and connect without cluster and floor";
+    KeyInvalid = 15001, "key_invalid", false, "an idempotency key must be 32 hexadecimal digits in UUIDv7 or ULID layout", "generate a valid key";
+    BodyMissing = 15002, "body_missing", false, "the command needs a body", "add a body";
     ParentUnknown = 15003, "parent_unknown", false, "the parent message does not exist, or retention removed it", "check the thread's parent";
-    KindUnknown = 15004, "kind_unknown", false, "this release knows no message of that kind", "use a newer server";
-    ContentTypeInvalid = 15005, "content_type_invalid", false, "a content type is at most 64 bytes", "use a shorter one";
-    BodyUnfit = 15006, "body_unfit", false, "not everybody could read the body: it is nested deeper than 32, has half a surrogate pair, or a number beyond what a double holds (1.8e308)", "make it simpler, or send such a value as text";
+    KindUnknown = 15004, "kind_unknown", false, "this release does not support that message kind", "use a newer server";
+    ContentTypeInvalid = 15005, "content_type_invalid", false, "a content type must be at most 64 bytes", "use a shorter one";
+    BodyUnfit = 15006, "body_unfit", false, "the body is not portable JSON: it is nested deeper than 32 levels, has an unpaired surrogate, or has a number beyond the range of a double (1.8e308)", "simplify the body, or send such a value as a string";
     HostRefused = 16001, "host_refused", false, "the Host or Origin header names another site", "open the address that the server printed";
-    ConfigChanged = 16002, "config_changed", false, "the members are no longer those that this change is for", "look at the members, then decide again";
-    ChangeInFlight = 16003, "change_in_flight", true, "another change of members, or of who leads, is not finished", "retry when it is";
-    PrimaryNotSettled = 16004, "primary_not_settled", true, "the primary has not yet committed an entry of its own view and members", "retry after a pause";
-    ReplicaUnknown = 16005, "replica_unknown", false, "no such replica is a member, or it is not a voter", "look at the members";
-    ReplicaIdUsed = 16006, "replica_id_used", false, "this replica id was given away before, and ids are never reused", "format the new replica with a higher id";
-    ReplicaNotStandby = 16007, "replica_not_standby", false, "only a standby can be promoted", "look at the members";
-    NotCaughtUp = 16008, "not_caught_up", true, "the replica has not caught up with the log, or is not heard", "retry when it has";
-    NoHealthyQuorum = 16009, "no_healthy_quorum", true, "without the replica that leaves, too few voters follow the primary to go on", "bring another voter back first";
-    QuorumsUnsafe = 16010, "quorums_unsafe", false, "no quorums of the voters after this change intersect with those before", "change one voter at a time, and keep at least one";
+    ConfigChanged = 16002, "config_changed", false, "the membership has changed since this request was made", "check the members, then decide again";
+    ChangeInFlight = 16003, "change_in_flight", true, "another membership change or leader transfer is in progress", "retry when it has finished";
+    PrimaryNotSettled = 16004, "primary_not_settled", true, "the primary has not yet committed an entry in its current view and configuration", "retry after a pause";
+    ReplicaUnknown = 16005, "replica_unknown", false, "the replica is not a member, or is not a voter", "check the members";
+    ReplicaIdUsed = 16006, "replica_id_used", false, "this replica id was already used, and ids are never reused", "format the new replica with a higher id";
+    ReplicaNotStandby = 16007, "replica_not_standby", false, "only a standby can be promoted", "check the members";
+    NotCaughtUp = 16008, "not_caught_up", true, "the replica has not caught up with the log, or is unreachable", "retry when it has caught up";
+    NoHealthyQuorum = 16009, "no_healthy_quorum", true, "removing this replica would leave too few healthy voters for a quorum", "bring another voter back first";
+    QuorumsUnsafe = 16010, "quorums_unsafe", false, "the quorums after this change would not intersect the current ones", "change one voter at a time, and keep at least one";
     TooManyReplicas = 16011, "too_many_replicas", false, "a shard has at most 7 voters and 8 members", "remove one first";
-    ReleaseUnfit = 16012, "release_unfit", true, "the replica's binary does not run the release of the shard's log", "start it with a binary that does";
-    RetentionFixed = 16013, "retention_fixed", false, "the shard was formatted before retention could be changed: it keeps what `format` said", "move to a shard that was formatted by this release";
-    KeyMissing = 17001, "key_missing", false, "the master key is needed and was not given", "name its file with --key or TIGERCHAT_MASTER_KEY_FILE, or put it into TIGERCHAT_MASTER_KEY";
-    WrongKey = 17002, "wrong_key", false, "the master key is another than the one that this was sealed with", "give the key whose id is asked for; `tigerchat key id` tells the id of one";
-    ForeignKey = 17003, "foreign_key", false, "the key that is kept in the file was made for another file, or was altered", "put back the file's own superblock, or replace the replica";
-    KeyFileExposed = 17004, "key_file_exposed", false, "the key file may be read by others than its owner", "chmod 600 it, ask who has read it, and rotate the key";
-    KeyUnreadable = 17005, "key_unreadable", false, "the master key can't be read, or is none", "`tigerchat key make` makes one: 64 hexadecimal digits";
-    KeyUnneeded = 17006, "key_unneeded", false, "a key was given for what is not sealed", "leave --key out";
-    SectorsMoved = 17007, "sectors_moved", false, "whole sectors of the file lie where others belong", "look at the disk; start the replica: its peers repair it";
-    FormatUnfit = 17008, "format_unfit", false, "the file has a format version that this binary does not read", "use a binary of the release that is named";
-    SignerUnnamed = 17009, "signer_unnamed", false, "a backup is to be signed, or is, and nobody said by whom", "`backup --sign-key FILE`, `restore --signed-by PUBLIC-KEY`; or --unsigned, --unverified";
-    SignatureWrong = 17010, "signature_wrong", false, "the backup or export is not signed by whom it should be, or was changed after it was signed", "take another one; ask who has had this one";
-    FormattedAnew = 17011, "formatted_anew", false, "this data file was formatted anew under an id whose disk was relied on before: it lacks what that disk had acknowledged", "leave it stopped, and give the shard a new replica with a higher id (`format --standby`, `replace-replica`)";
-    FileCopied = 17012, "file_copied", false, "this data file is a copy: it lies elsewhere than its replica left it, and lacks what that replica may have acknowledged since", "start the replica's own file, or put another in its place (`replace-replica`); was the file moved after the replica had stopped for the last time, then say so (`tigerchat moved --help`)";
-    FileOlder = 17013, "file_older", false, "this data file is an older state of itself, as after a snapshot of its volume was put back: the other replicas heard more of this one than its file has", "leave it stopped, and put another replica in its place (`replace-replica`)";
-    SizesDiffer = 17014, "sizes_differ", false, "this data file was formatted with other sizes than those of another voter of its shard: it would execute the log otherwise", "compare `inspect` of both files, and format this replica anew with the sizes of the others";
-    BegunOtherwise = 17015, "begun_otherwise", false, "the data files of this new shard do not go together: another voter's has other quorums, or comes from another backup", "make them all anew: by `format` with the same --replicas and --replication-quorum, or by `restore` from one and the same backup";
-    LogLost = 17016, "log_lost", false, "an entry of the log is damaged that may have been acknowledged, and the shard has no other replica that could have it", "what is whole can be had: `inspect` says which entries are not, `export` and `backup --without-damaged` read the others; `restore` makes a replica of that";
-    CutShort = 17017, "cut_short", false, "the data file was cut short: it lacks some of its fixed part, which other replicas can't repair", "leave it stopped, and put another replica in its place (`replace-replica`); if the shard has no other replica, `restore` a backup";
-    StateDiffers = 17018, "state_differs", false, "the state of this replica is another one than that of most others after the same entries of the log: its memory, its processor or its program did something wrong", "leave it stopped, test the memory of its machine, and put another replica in its place (`replace-replica`)";
+    ReleaseUnfit = 16012, "release_unfit", true, "the replica's binary does not support the release that the shard runs", "start it with a binary that does";
+    RetentionFixed = 16013, "retention_fixed", false, "the shard's format predates changeable retention: it keeps the rules given to `format`", "move to a shard that was formatted by this release";
+    KeyMissing = 17001, "key_missing", false, "the master key is required and was not given", "name its file with --key or TIGERCHAT_MASTER_KEY_FILE, or set TIGERCHAT_MASTER_KEY";
+    WrongKey = 17002, "wrong_key", false, "the data was encrypted with a different master key", "give the key with the required id; `tigerchat key id` prints a key's id";
+    ForeignKey = 17003, "foreign_key", false, "the stored file key belongs to another file, or was altered", "restore the file's own superblock, or replace the replica";
+    KeyFileExposed = 17004, "key_file_exposed", false, "the key file is readable by users other than its owner", "chmod 600 it, find out who has read it, and rotate the key";
+    KeyUnreadable = 17005, "key_unreadable", false, "the master key cannot be read, or is malformed", "`tigerchat key make` generates one: 64 hexadecimal digits";
+    KeyUnneeded = 17006, "key_unneeded", false, "a master key was given for data that is not encrypted", "leave --key out";
+    SectorsMoved = 17007, "sectors_moved", false, "the file has intact sectors at the wrong offsets", "check the disk, then start the replica: its peers repair it";
+    FormatUnfit = 17008, "format_unfit", false, "this binary does not support the file's format version", "use a binary of the release that is named";
+    SignerUnnamed = 17009, "signer_unnamed", false, "no signing key was given for the backup, or no public key to verify it", "use `backup --sign-key FILE` or `restore --signed-by PUBLIC-KEY`; to opt out, --unsigned or --unverified";
+    SignatureWrong = 17010, "signature_wrong", false, "the backup or export was not signed by the expected key, or was changed after signing", "use another copy, and find out who had access to this one";
+    FormattedAnew = 17011, "formatted_anew", false, "this data file was reformatted under a replica id that was already in use: it lacks what the old disk acknowledged", "leave it stopped, and add a new replica with a higher id (`format --standby`, `replace-replica`)";
+    FileCopied = 17012, "file_copied", false, "this data file is a copy: it is not the file that the replica last used, and may lack writes acknowledged since", "start the original file, or replace the replica (`replace-replica`); if the file was moved after the replica last stopped, confirm the move (`tigerchat moved --help`)";
+    FileOlder = 17013, "file_older", false, "this data file was rolled back, for example to a volume snapshot: other replicas have seen a later state of this replica", "leave it stopped, and replace the replica (`replace-replica`)";
+    SizesDiffer = 17014, "sizes_differ", false, "this data file was formatted with different sizes than another voter of its shard, so it would execute the log differently", "compare `inspect` of both files, and reformat this replica with the sizes of the others";
+    BegunOtherwise = 17015, "begun_otherwise", false, "the data files of this new shard do not match: another voter has different quorums, or was restored from a different backup", "recreate them all: `format` with the same --replicas and --replication-quorum, or `restore` from the same backup";
+    LogLost = 17016, "log_lost", false, "a log entry that may have been acknowledged is damaged, and the shard has no other replica to repair it from", "salvage the intact data: `inspect` lists the damaged entries, `export` and `backup --without-damaged` read the rest, and `restore` turns that backup into a replica";
+    CutShort = 17017, "cut_short", false, "the data file is truncated: part of its fixed-size region is missing, which other replicas cannot repair", "leave it stopped, and replace the replica (`replace-replica`); if the shard has no other replica, `restore` a backup";
+    StateDiffers = 17018, "state_differs", false, "this replica's state has diverged from the majority: its memory, processor or software is faulty", "leave it stopped, test the machine's memory, and replace the replica (`replace-replica`)";
     ConfigUnreadable = 18001, "config_unreadable", false, "the configuration file cannot be read, or is not TOML", "correct the path or the line that is named; `tigerchat init` writes a configuration";
     ConfigKeyUnknown = 18002, "config_key_unknown", false, "the configuration has a setting that does not exist", "correct or remove it; docs/reference/configuration.md lists the settings";
     ConfigValueInvalid = 18003, "config_value_invalid", false, "a setting has a value of the wrong type or outside its range", "use a value in the range that is named";
