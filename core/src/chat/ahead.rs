@@ -1,10 +1,10 @@
-//! Looking ahead: what the next commands of an entry will ask memory for is asked for at once.
+//! Cache prefetching for the next commands of an entry.
 //!
-//! The one law: **nothing follows from it but time.** It changes and decides nothing; a wrong guess costs a moment.
+//! Invariant: prefetching affects only timing. It changes no state, and a wrong guess only wastes a load.
 //!
-//! Where rooms are many, what a publish touches is in no cache: the room, its rows, its place in the memtable, its key's
-//! place. A command that comes to one after the other waits for memory at each. What needs no answer of the other can be
-//! under way together, so each kind is [prefetched](crate::prefetch) for several commands in a row:
+//! With many rooms, nothing that a publish touches is in the CPU cache: the room's index cell, its rows, its
+//! memtable position and its key's index cell. Executing commands one by one stalls on each miss in turn.
+//! Independent loads can overlap, so each stage is [prefetched](crate::prefetch) for a group of commands:
 //!
 //! ```text
 //!  one by one     room ──▶ rows ──▶ places ──▶ room ──▶ rows ──▶ places ──▶ ...
@@ -15,11 +15,11 @@ use super::{Chat, tables};
 use crate::prefetch::prefetch;
 use crate::wire::chat::Command;
 
-/// Commands that are looked at together: about as many loads as a core has under way.
+/// Commands prefetched as one group: about as many loads as a CPU core can have in flight.
 pub(super) const AHEAD: usize = 16;
 
 impl Chat {
-    /// These commands are about to be executed.
+    /// Prefetches what these commands will touch when they are executed.
     pub(super) fn look_ahead(&self, commands: &[Option<Command<'_>>; AHEAD]) {
         let publishes = commands.each_ref().map(|command| {
             let Some(Command::Publish(publish)) = command else { return None };

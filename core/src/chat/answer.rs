@@ -1,7 +1,7 @@
-//! Reads: pages of history and who is present, from what this replica has applied.
+//! Read queries (history, presence, retention), answered from this replica's applied state.
 //!
-//! The one law: **a page has no gap, and what it leaves out it says**: `more` when something follows,
-//! `position_gone` with the first sequence that there is when retention removed what was asked for.
+//! Invariant: a page has no gaps and reports what it omits: `more` if messages follow it, and `position_gone`
+//! with the oldest retained sequence if retention removed the requested position.
 
 use alloc::vec::Vec;
 
@@ -19,20 +19,20 @@ use crate::wire::chat::{ANSWER_HEAD, AnswerHead, Query, RoomEvent};
 use crate::wire::codec::Malformed;
 use crate::wire::retention::RETAINED;
 
-/// Most blocks that one answer is made of: it ends early, with `more`, where the next one would be needed. They have
-/// to be in memory all at once.
+/// Maximum number of blocks read for one answer, because all of them must be in memory at once. An answer that
+/// needs another block ends early with `more`.
 pub(super) const BLOCKS_MAX: u32 = 24;
 
-/// An answer with a head and room for items behind it.
+/// An answer under construction: a head followed by items.
 pub(super) struct Page<'a> {
     pub(super) answer: &'a mut dyn PutAnswer,
-    /// Where the head stands in the answer.
+    /// Offset of the head in the answer.
     start: usize,
     pub(super) count: u32,
 }
 
 impl Page<'_> {
-    /// Puts an item, or says that it does not fit.
+    /// Appends an item. Returns false if it does not fit.
     fn put(&mut self, parts: [&[u8]; 2]) -> bool {
         let fits = self.answer.remaining() >= parts[0].len() + parts[1].len();
         if fits {
@@ -44,7 +44,7 @@ impl Page<'_> {
         fits
     }
 
-    /// Puts an event, or says that it does not fit.
+    /// Appends an event. Returns false if it does not fit.
     pub(super) fn put_event(&mut self, event: &RoomEvent<'_>) -> bool {
         let fits = self.answer.remaining() >= event.size();
         if fits {
@@ -55,21 +55,21 @@ impl Page<'_> {
         fits
     }
 
-    /// Fills in what the head could not know yet.
+    /// Writes the item count and the `more` flag into the head.
     fn finish(self, more: bool) {
         let end = self.start + ANSWER_HEAD;
         self.answer.patch(end - 5, &self.count.to_le_bytes());
         self.answer.patch(end - 1, &[u8::from(more)]);
     }
 
-    /// Of a thread, its first reply that is still there and its last.
+    /// Writes the numbers of a thread's oldest retained reply and its last reply into the head.
     pub(super) fn of_thread(&mut self, ends: [u64; 2]) {
         let at = self.start + ANSWER_HEAD - 5 - 16;
         self.answer.patch(at, &ends[0].to_le_bytes());
         self.answer.patch(at + 8, &ends[1].to_le_bytes());
     }
 
-    /// The same as [`Self::finish`], of a page that may go on at both ends.
+    /// Like [`Self::finish`], for a page that may continue in both directions.
     pub(super) fn finish_both(self, newer: bool, older: bool) {
         let end = self.start + ANSWER_HEAD;
         self.answer.patch(end - 5, &self.count.to_le_bytes());
@@ -77,13 +77,13 @@ impl Page<'_> {
     }
 }
 
-/// Blocks, but no more than so many.
+/// A block source with a budget of reads.
 struct Few<'a> {
     blocks: &'a mut dyn Blocks,
     left: u32,
-    /// Those that were named as needed, the one that is not here among them.
+    /// Blocks announced as needed so far, including the one that is missing.
     expected: u32,
-    /// Another one was asked for.
+    /// A block was requested after the budget ran out.
     are_spent: bool,
 }
 
@@ -168,7 +168,7 @@ fn history(
     })?;
     is_whole?;
     match ended {
-        // The first block has at least one message, so the page has too.
+        // The first block holds at least one message, so the page is not empty.
         Ended::Needs(_) if few.are_spent => {}
         Ended::Needs(reference) => return Err(Unanswered::Needs(reference)),
         Ended::Done => {}
@@ -177,7 +177,7 @@ fn history(
     Ok(())
 }
 
-/// Sorting takes memory for the time of the answer: reads are not on the way of a commit.
+/// Allocates in order to sort, which is acceptable because reads are not on the commit path.
 fn presence(chat: &Chat, id: RoomId, answer: &mut dyn PutAnswer) {
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return };
     let names = sorted(chat, id);
@@ -197,7 +197,7 @@ fn retention(chat: &Chat, tenant: TenantId, id: Option<RoomId>, answer: &mut dyn
     page.finish(false);
 }
 
-/// Users present in a room, in order of their names.
+/// The users present in a room, sorted by name.
 pub(super) fn sorted(chat: &Chat, id: RoomId) -> Vec<&str> {
     let mut names: Vec<_> = chat.presence.in_room(id).collect();
     names.sort_unstable();
@@ -210,7 +210,7 @@ fn refuse(chat: &Chat, error: ErrorCode, room: Option<RoomId>, answer: &mut dyn 
     }
 }
 
-/// Writes the head; `None` when the answer has no room even for that.
+/// Writes the head. Returns `None` if even the head does not fit.
 pub(super) fn begin<'a>(
     chat: &Chat,
     error: Option<ErrorCode>,

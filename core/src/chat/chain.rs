@@ -1,7 +1,7 @@
-//! The hash chain of a room's log, by the formula of `docs/formats.md`, "Chain".
+//! The hash chain over a room's messages. The formula is in `docs/reference/chat-format.md`.
 //!
-//! The one law: **a body enters the chain only through its salted digest**, so that a body can be erased and every
-//! chain value still be verified, and nobody can guess an erased body from what remains.
+//! Invariant: a body enters the chain only through its salted digest. The chain therefore still verifies after
+//! a body is erased, and the erased body cannot be guessed from what remains.
 
 use crate::sha256::Pieces;
 
@@ -10,15 +10,15 @@ use crate::wire::entry::Digest;
 
 const DOMAIN: &[u8; 20] = b"tigerchat.v1.message";
 
-/// The chain value of `message` behind a message whose chain value is `previous` (zero before the first).
-/// Whatever `message.chain` says is not looked at: comparing it with the result is how a history is verified.
+/// Computes the chain value of `message` from that of its predecessor (`previous`, zero for the first message).
+/// Ignores `message.chain`: compare it with the result to verify a history.
 #[must_use]
 pub fn next(previous: Digest, message: &MessageEvent<'_>) -> Digest {
     let body = message.erased.unwrap_or_else(|| salted(&message.salt, message.body));
     link(previous, message, &body)
 }
 
-/// `SHA-256(salt ‖ body)`: what the chain knows of a body.
+/// `SHA-256(salt ‖ body)`: the form in which a body enters the chain.
 pub(super) fn salted(salt: &[u8; 16], body: &[u8]) -> Digest {
     let mut pieces = Pieces::new();
     pieces.put(salt);
@@ -26,11 +26,11 @@ pub(super) fn salted(salt: &[u8; 16], body: &[u8]) -> Digest {
     Digest(pieces.finalize())
 }
 
-/// The chain value, when the body's salted digest is known already.
+/// Computes the chain value from the body's salted digest.
 pub(super) fn link(previous: Digest, message: &MessageEvent<'_>, body: &Digest) -> Digest {
     let mut pieces = Pieces::new();
     pieces.put(DOMAIN);
-    // One line for each: what has a length that the compiler knows is put there by itself.
+    // One call per field instead of a loop, so that fixed-size fields are copied with a constant length.
     let mut field = |field: &[u8]| {
         pieces.put(&u32::try_from(field.len()).expect("names are short").to_le_bytes());
         pieces.put(field);

@@ -1,8 +1,9 @@
-//! The state from what a checkpoint holds of it: the rows of the forest's tables.
+//! Restoration of the in-memory chat state from a checkpoint's table rows.
 //!
-//! The one law: **what cannot be a state is refused.** The rows come from a disk or a peer: every count is checked
-//! against the limits and every reference against what it refers to before anything relies on it. Nothing is written:
-//! what the next checkpoint writes must not follow from how often a replica was restarted.
+//! Invariant: rows that do not form a valid state are rejected. They come from a disk or a peer, so every count
+//! is checked against the limits, and every reference against its target, before use.
+//!
+//! Restoring writes no rows: the next checkpoint must not depend on how often a replica restarted.
 
 use super::Chat;
 use super::names::is_room_name;
@@ -13,7 +14,7 @@ use crate::store::sector::is_zero;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
-/// Fills a chat that is new but for its forest.
+/// Rebuilds the in-memory tables of an otherwise empty `Chat` from its forest.
 pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
     let counters = tables::counters(&chat.forest)?;
     chat.forest.hurry_until(counters.hurry);
@@ -29,10 +30,10 @@ pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
     require(claimed(chat)? <= chat.forest.alive_at_most())
 }
 
-/// Records that history has to hold by the rows of rooms and threads, which were checked one by one. No index says where a room
-/// ends, so a head that is too high shows in this sum alone.
+/// The number of history records that the room and thread rows imply. Each row has already been validated. No
+/// index records where a room ends, so only this sum reveals a head that is too high.
 fn claimed(chat: &Chat) -> Result<u64, Malformed> {
-    // With the anchor of the cut.
+    // Includes the anchor record at the cut.
     let up_to = |last: u64, room: u32| last + 2 - chat.forest.first(room).max(2);
     let rooms = (0..chat.rooms.len()).map(|id| up_to(tables::room(&chat.forest, id).head, id));
     let mut sum = rooms.fold(0, u64::saturating_add);
@@ -43,7 +44,8 @@ fn claimed(chat: &Chat) -> Result<u64, Malformed> {
     Ok(sum)
 }
 
-/// Rooms have no gap, and history has what they say it has: `oldest` says from where on.
+/// Checks that room ids are contiguous and that history holds each room's messages. `oldest` is the oldest
+/// stored sequence per room.
 fn restore_rooms(chat: &mut Chat, oldest: &[u64]) -> Result<(), Malformed> {
     for id in 0..chat.limits.rooms {
         let Some((room, name)) = tables::checked_room(&chat.forest, id)? else {
@@ -55,14 +57,14 @@ fn restore_rooms(chat: &mut Chat, oldest: &[u64]) -> Result<(), Malformed> {
         let first = chat.forest.first(id);
         require(room.head < SEQ_MAX && first <= room.head + 1)?;
         require(room.head > 0 || room.chain == Digest::ZERO)?;
-        // The anchor of the cut, or the first message.
+        // History must reach back to the anchor at the cut, or to the first message.
         require(room.head == 0 || oldest[id as usize] <= (first - 1).max(1))?;
         chat.rooms.add(room.tenant, name);
     }
     require(tables::is_blank_behind_names(&chat.forest, chat.rooms.len()))
 }
 
-/// Rules and marks; of rooms that there are.
+/// Restores retention rules and marks. Only existing rooms may have them.
 fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
     let Limits { tenants, marks, .. } = chat.limits;
     for id in 0..chat.rooms.len() {
@@ -74,14 +76,14 @@ fn restore_retention(chat: &mut Chat) -> Result<(), Malformed> {
     }
     for slot in 0..tenants {
         let Some((tenant, policy)) = tables::tenant(&chat.forest, slot)? else { continue };
-        // They have no gap.
+        // Tenant rows are contiguous.
         require(slot as usize == chat.retention.tenants.len())?;
         require(chat.retention.restore_tenant(tenant, policy))?;
     }
     Ok(())
 }
 
-/// Keys have no gap either: a slot is free until it is taken for the first time.
+/// Key rows are contiguous too: slots are filled in order and then reused, never freed.
 fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
     for slot in chat.forest.used_slots(tables::AUTHORS) {
         if let Some(author) = tables::author(&chat.forest, slot)? {
@@ -112,7 +114,7 @@ fn restore_presence(chat: &mut Chat) -> Result<(), Malformed> {
     require(chat.presence.is_restored())
 }
 
-/// A thread's lane has exactly the replies that its row speaks of.
+/// Checks that each thread's lane holds the replies that its row claims.
 fn restore_threads(chat: &mut Chat, oldest: &[u64]) -> Result<(), Malformed> {
     let limit = chat.limits.threads;
     for slot in 0..limit {

@@ -1,14 +1,17 @@
-//! Exactly once between a client and a room: what became of each key that was used.
+//! The deduplication table: the result of each idempotency key, for exactly-once publishing.
 //!
-//! The one law: **a key is remembered or refused, never forgotten and executed again** (H45). When room is needed,
-//! the oldest key leaves and the horizon moves up to it: the author's own when they hold their share of the table,
-//! else the shard's. Keys before a horizon are refused, unless they are still remembered.
+//! Invariant: a used key is either remembered or rejected, never forgotten and executed again (H45). To make
+//! space, the oldest key is evicted and a *horizon* advances past it: the author's horizon if the author has
+//! used up their share of the table, otherwise the shard's. Keys older than a horizon are rejected unless they
+//! are still in the table.
 //!
-//! "Oldest" is by the time inside the key, then by which was used first. Authors hold their keys in a list as long as none is
-//! older than the one before, which is the rule and costs nothing, and the others in a leftist heap; a binary heap
-//! of authors by their oldest key finds the oldest of all. Both heaps cost O(log n) in the worst case, whatever keys
-//! clients invent. Their shapes differ from replica to replica; what they yield does not. Keys, authors and the
-//! horizon are also rows of the forest, written as they change ([`super::tables`]); heaps and indexes are made anew.
+//! Keys are ordered by their embedded timestamp, then by first use. Each author has a list for keys that arrive
+//! in timestamp order (the common case, O(1)) and a leftist heap for the rest. A binary heap of authors,
+//! ordered by their oldest key, finds the oldest key overall. Both heaps are O(log n) in the worst case,
+//! whatever keys clients choose. Their shapes differ between replicas, but the eviction order does not.
+//!
+//! Keys, authors and the horizon are written through to the forest ([`super::tables`]). Heaps and indexes are
+//! rebuilt on restore.
 
 use alloc::vec::Vec;
 
@@ -27,12 +30,13 @@ use crate::types::TenantId;
 use crate::wire::chat::Key;
 use crate::wire::entry::Digest;
 
-/// A key and the first result that it had, as it lies in memory and in its row.
+/// A key and its first result. The layout is the same in memory and in the table row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct Used {
     pub(super) key: [u8; 16],
-    /// The first message's salt: a retry through another edge draws another one, and is compared under this.
+    /// The original message's salt. A retry through another edge has a different salt, so it is hashed with
+    /// this one for comparison.
     pub(super) salt: [u8; 16],
     /// Salted digest of everything that must be equal in a retry.
     pub(super) content: Digest,
@@ -51,7 +55,7 @@ pub(super) const USED: usize = 132;
 const _: () = assert!(size_of::<Used>() == USED);
 
 impl Used {
-    /// Whether its message was erased: what was kept of the content is gone.
+    /// Whether the message was erased, which clears its salt and content digest.
     pub(super) fn is_erased(&self) -> bool {
         self.content == Digest::ZERO
     }
@@ -60,27 +64,27 @@ impl Used {
         Key(self.key).unix_ms()
     }
 
-    /// When it was used, among all keys: the op, and its place there.
+    /// Position of the key's first use in the log: the op and the index within it.
     fn order(&self) -> (u64, u32) {
         (self.op.get(), self.index.get())
     }
 }
 
-/// Clocks that are kept right are not so far ahead, milliseconds.
+/// Maximum lead of an accurate client clock over the shard's, in milliseconds.
 const AHEAD: u64 = 2_000;
 
 /// No slot.
 const NONE: u32 = u32::MAX;
 
-/// A used key's place in its author's list (`left` is the next one) or leftist heap, with what decides it: whoever walks a heap of many keys pays for
-/// each line of memory that is touched.
+/// A key's node in its author's list (`left` is the next node) or leftist heap. It holds a copy of the
+/// timestamp so that a heap walk touches one cache line per node.
 #[derive(Clone, Copy)]
 struct Links {
-    /// The time inside the key, milliseconds.
+    /// The key's timestamp, in Unix milliseconds.
     unix_ms: u64,
     left: u32,
     right: u32,
-    /// Lengths of the right spines of both: so that who walks down one needs not look at the other.
+    /// Right-spine lengths of both children, cached so that descending into one does not load the other.
     left_rank: u8,
     right_rank: u8,
 }
@@ -90,7 +94,7 @@ impl Links {
         Self { unix_ms: used.unix_ms(), left: NONE, right: NONE, left_rank: 0, right_rank: 0 }
     }
 
-    /// Length of its own right spine.
+    /// Length of this node's right spine.
     fn rank(&self) -> u8 {
         self.right_rank + 1
     }
@@ -101,15 +105,15 @@ impl Links {
 struct Author {
     tenant: TenantId,
     name: UserName,
-    /// Keys of theirs before this time are refused, milliseconds.
+    /// This author's keys older than this are rejected. Unix milliseconds.
     horizon: u64,
     keys: u32,
-    /// Those that came in the order of their age: the oldest and the newest.
+    /// Oldest and newest entry of the list of keys that arrived in timestamp order.
     first: u32,
     last: u32,
-    /// Of the others the oldest.
+    /// Root (oldest key) of the heap of out-of-order keys.
     root: u32,
-    /// Place in the heap of authors.
+    /// Position in the heap of authors.
     place: u32,
 }
 
@@ -122,7 +126,7 @@ pub(super) struct Dedup {
     author_index: Index,
     /// A binary heap of authors by their oldest key.
     by_age: Vec<u32>,
-    /// Keys of anybody before this time are refused, milliseconds.
+    /// Keys of any author older than this are rejected. Unix milliseconds.
     horizon: u64,
     limit: u32,
     share: u32,
@@ -151,17 +155,18 @@ impl Dedup {
         self.used.len() as u32
     }
 
-    /// Keys of anybody before this time are refused, milliseconds.
+    /// Keys of any author older than this are rejected. Unix milliseconds.
     pub(super) fn horizon(&self) -> u64 {
         self.horizon
     }
 
-    /// Whether this author may use a key of that time that is not remembered; all in milliseconds.
+    /// Checks whether this author may use a new key with timestamp `made`. Times are Unix milliseconds.
     ///
-    /// Where the table is full, the key that leaves for it moves the horizon of all. As long as that one's time is yet to
-    /// come, whoever makes keys by a right clock would be refused, so this one has to wait. An author who has used up their
-    /// share moves their own horizon, by keys of their own clock; but not by keys that are [`AHEAD`]: a few who go on with these
-    /// would keep the table full of them, and all others waiting.
+    /// When the table is full, an eviction advances the shard's horizon. If the evicted key's timestamp is
+    /// still in the future, clients with accurate clocks would then be rejected, so the new key gets
+    /// `Overloaded` instead. An author who has used up their share advances only their own horizon and is
+    /// admitted, unless the key is more than [`AHEAD`] in the future: a few such authors could otherwise keep
+    /// the table full of future keys and block all others.
     pub(super) fn admit(&self, tenant: TenantId, name: &str, made: u64, now: u64) -> Result<(), ErrorCode> {
         let author = self.author(tenant, name);
         let own = author.map_or(0, |author| self.authors[author as usize].horizon);
@@ -175,27 +180,27 @@ impl Dedup {
         if must_wait { Err(ErrorCode::Overloaded) } else { Ok(()) }
     }
 
-    /// What became of this key of this author in this room.
+    /// The first result of this author's key in this room.
     pub(super) fn find(&self, room: RoomId, tenant: TenantId, name: &str, key: Key) -> Option<&Used> {
         let author = self.author(tenant, name)?;
         self.find_slot(room, author, key).map(|slot| &self.used[slot as usize])
     }
 
-    /// Where an author is looked for ([`super::ahead`]). Returns their hash.
+    /// Prefetches the author's index cell ([`super::ahead`]) and returns the author's hash.
     pub(super) fn prefetch_author(&self, tenant: TenantId, name: &str) -> u32 {
         let hash = self.author_hash(tenant, name.as_bytes());
         self.author_index.prefetch(hash);
         hash
     }
 
-    /// The author whom this hash most likely is of, and where a key of theirs is looked for.
+    /// Prefetches the author that most likely has this hash, and the index cell of their key.
     pub(super) fn prefetch_key(&self, room: RoomId, author_hash: u32, key: &Key) {
         let Some(author) = self.author_index.guess(author_hash) else { return };
         prefetch(&self.authors[author as usize]);
         self.index.prefetch(self.hash(room, author, &key.0));
     }
 
-    /// Where the key is in the index that leaves if this author goes on.
+    /// Prefetches the index cell of the key that this author's next publish would evict.
     fn prefetch_leaving(&self, author: u32) {
         let has_share = self.authors[author as usize].keys >= self.share;
         if has_share || self.len() == self.limit {
@@ -205,7 +210,7 @@ impl Dedup {
         }
     }
 
-    /// Remembers a key that is not in the table; older ones leave when there is no room.
+    /// Inserts a key that is not in the table, evicting the oldest one if necessary.
     pub(super) fn insert(&mut self, forest: &mut Forest, tenant: TenantId, name: &str, mut used: Used) {
         let author = self.author(tenant, name);
         let over_share = author.filter(|author| self.authors[*author as usize].keys >= self.share);
@@ -229,7 +234,7 @@ impl Dedup {
             self.links.push(Links::alone(&used));
             self.len() - 1
         };
-        // Looked up again: the author may just have been forgotten.
+        // Look the author up again: the eviction may have removed them.
         let author = self.author(tenant, name).unwrap_or_else(|| {
             let author = self.author_slots.take();
             let name = UserName::new(name).expect("the caller checked the name");
@@ -245,8 +250,9 @@ impl Dedup {
         self.prefetch_leaving(author);
     }
 
-    /// Its message was erased: salt and digest go, since together they say whether a guess of the content is right. Of one that
-    /// nobody could read any more there is no author: then all keys are looked at, for some milliseconds.
+    /// Clears the salt and digest of an erased message, because together they could confirm a guess of its
+    /// content. `name` is empty if the message was no longer readable; then all keys are scanned, which takes a
+    /// few milliseconds.
     pub(super) fn erase(
         &mut self,
         forest: &mut Forest,
@@ -268,17 +274,17 @@ impl Dedup {
         }
     }
 
-    /// Authors with their slots, in order of these.
+    /// All authors with their slots, in slot order.
     fn authors(&self) -> impl Iterator<Item = (u32, &Author)> {
         self.author_slots.iter().map(|slot| (slot, &self.authors[slot as usize]))
     }
 
-    /// From a checkpoint, before any author or key.
+    /// Restores the horizon from a checkpoint. Call before restoring authors and keys.
     pub(super) fn restore_horizon(&mut self, horizon: u64) {
         self.horizon = horizon;
     }
 
-    /// From a checkpoint, before their keys. False: there can be no such author.
+    /// Restores an author from a checkpoint, before their keys. Returns false if the row is invalid.
     pub(super) fn restore_author(&mut self, slot: u32, tenant: TenantId, name: &str, horizon: u64) -> bool {
         let Some(user) = UserName::new(name) else { return false };
         if self.author(tenant, name).is_some() || !self.author_slots.take_at(slot) {
@@ -288,7 +294,8 @@ impl Dedup {
         true
     }
 
-    /// From a checkpoint, in order of slots, and then [`Self::finish_restore`]. False: there can be no such key.
+    /// Restores a key from a checkpoint. Call in slot order, then call [`Self::finish_restore`]. Returns false
+    /// if the row is invalid.
     pub(super) fn restore_used(&mut self, used: Used) -> bool {
         let (room, author) = (used.room.get(), used.author.get());
         let possible = self.len() < self.limit
@@ -304,8 +311,8 @@ impl Dedup {
         possible
     }
 
-    /// Makes the lists, of all keys at once.
-    /// False: some author has no key, and would never leave.
+    /// Builds every author's list in one pass. Returns false if an author has no keys and so could never be
+    /// evicted.
     pub(super) fn finish_restore(&mut self) -> bool {
         let slots = (0..).zip(&self.used);
         let mut ages: Vec<(u32, u64, (u64, u32), u32)> =
@@ -353,7 +360,7 @@ impl Dedup {
         tables::put_author(forest, slot, tenant, horizon, name);
     }
 
-    /// Puts a key that is in its slot into the index and into its author's list, or heap if it is not the newest there.
+    /// Adds a stored key to the index and to its author's list, or to their heap if it is out of order.
     fn attach(&mut self, slot: u32) {
         let used = self.used[slot as usize];
         let author = used.author.get();
@@ -371,7 +378,7 @@ impl Dedup {
         self.enter_ages(author);
     }
 
-    /// Moves an author to their place among the others, also one who had none.
+    /// Inserts an author into the heap of authors, or updates their position.
     fn enter_ages(&mut self, author: u32) {
         if self.authors[author as usize].place == NONE {
             self.authors[author as usize].place = self.by_age.len() as u32;
@@ -402,8 +409,8 @@ impl Dedup {
         (slot, links.unix_ms)
     }
 
-    /// Removes an author without keys. What they may not use again, nobody may: their horizon is handed to the
-    /// shard, which as a rule is there already, because their newest key was the oldest of all.
+    /// Removes an author who has no keys. The shard's horizon advances to the author's, so that their old keys
+    /// stay rejected. It is usually there already, because their newest key was the oldest overall.
     fn forget(&mut self, author: u32) {
         let Author { tenant, name, horizon, .. } = self.authors[author as usize];
         self.author_index.remove(self.author_hash(tenant, name.as_bytes()), author);
@@ -411,14 +418,14 @@ impl Dedup {
         self.horizon = self.horizon.max(horizon);
     }
 
-    /// Whether the key in slot `a` leaves before the one in slot `b`.
+    /// Whether the key in slot `a` is evicted before the one in slot `b`.
     fn is_older(&self, a: u32, b: u32) -> bool {
         let times = [a, b].map(|slot| self.links[slot as usize].unix_ms);
         let order = |slot: u32| self.used[slot as usize].order();
         times[0] < times[1] || times[0] == times[1] && order(a) < order(b)
     }
 
-    /// Joins two leftist heaps: along their right spines, which are logarithmic. The root, and the length of its spine.
+    /// Merges two leftist heaps along their right spines, in O(log n). Returns the root and its spine length.
     fn merge(&mut self, a: u32, b: u32) -> (u32, u8) {
         if a == NONE || b == NONE {
             let root = a.min(b);
@@ -436,7 +443,7 @@ impl Dedup {
         (older, links.rank())
     }
 
-    /// Moves an author to their place in the heap of authors after their oldest key changed.
+    /// Sifts an author up or down the heap of authors after their oldest key changed.
     fn settle(&mut self, author: u32) {
         let mut at = self.authors[author as usize].place as usize;
         while at > 0 && self.is_older_author(author, self.by_age[(at - 1) / 2]) {
@@ -472,7 +479,7 @@ impl Dedup {
         self.authors[author as usize].place = at as u32;
     }
 
-    /// The oldest key of an author who has one.
+    /// The oldest key of an author who has at least one.
     fn oldest(&self, author: u32) -> u32 {
         let Author { first, root, .. } = self.authors[author as usize];
         if first == NONE || root != NONE && self.is_older(root, first) { root } else { first }
@@ -493,7 +500,7 @@ impl Dedup {
 
 #[cfg(test)]
 impl Dedup {
-    /// Writes all rows, for comparisons with those that were written one by one.
+    /// Rewrites all rows, so that tests can compare them with the incrementally written ones.
     pub(super) fn write_all(&self, forest: &mut Forest) {
         tables::put_horizon(forest, self.horizon);
         self.authors().for_each(|(slot, _)| self.write_author(forest, slot));
@@ -515,14 +522,13 @@ mod tests {
     fn used(unix_ms: u64, number: u64) -> Used {
         let mut random = [0; 10];
         random[..8].copy_from_slice(&number.to_le_bytes());
-        // No message has op 0: a row of zeroes is no row.
-        // Three of each op.
+        // No message has op 0, because an all-zero row is free. Three keys per op.
         let (op, index) = (U64::new(1 + number / 3), U32::new(number as u32 % 3));
         Used { key: Key::new(unix_ms, random).0, op, index, ..Used::new_zeroed() }
     }
 
     proptest! {
-        /// Full heaps of many authors against lists that are searched from end to end.
+        /// Compares the heaps, with a full table and many authors, against a linear-search model.
         #[test]
         fn the_oldest_key_leaves_first(draws in prop::collection::vec((0usize..144, 0u64..300), 1..900)) {
             let limits = Limits { keys: 128, ..Limits::tiny() };
@@ -556,7 +562,7 @@ mod tests {
             }
             let ranks = dedup.links.iter().map(Links::rank).max();
             prop_assert!(ranks < Some(6), "right spines are logarithmic");
-            // From a checkpoint the heaps have another shape, and the same keys leave.
+            // After a restore the heaps have a different shape but evict the same keys.
             let mut other = Dedup::new(&limits, 7);
             other.restore_horizon(dedup.horizon);
             for (slot, author) in dedup.authors() {

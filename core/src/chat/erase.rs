@@ -1,9 +1,10 @@
-//! Erasing: a message stays where it is in the order, and what it said is gone.
+//! Message erasure: the content is removed, and the message keeps its position in the room.
 //!
-//! The one law: **from this op on no reader is shown the content, and the chain is verified as before.** That something
-//! was erased, by whom and when, is an entry of the room of its own, with the next sequence: so whoever follows the room
-//! hears of it, however late, and nothing is overwritten in silence. When the bytes are gone from disks:
-//! `docs/storage.md`, "Erasure".
+//! Invariant: from the erasing op on, no reader sees the content, and the hash chain still verifies.
+//!
+//! Each erasure is itself appended to the room, with the next sequence, its author and its time. Every
+//! subscriber therefore learns of it, however late, and no message changes silently.
+//! `docs/internals/storage/erasure.md` explains when the bytes leave the disks.
 
 use alloc::vec::Vec;
 
@@ -17,10 +18,10 @@ use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Outcome, Publish};
 const BEGINS: &[u8] = b"{\"erased\":\"";
 const ENDS: &[u8] = b"\"}";
 const DIGITS: usize = 20;
-/// Bytes of the largest body of an erasure.
+/// Maximum size of an erasure entry's body, in bytes.
 pub(super) const BODY_MAX: usize = BEGINS.len() + DIGITS + ENDS.len();
 
-/// The body of an erasure: which message it took the content of.
+/// The body of an erasure entry, which names the erased message: `{"erased":"7"}`.
 struct Body {
     bytes: [u8; BODY_MAX],
     len: usize,
@@ -50,7 +51,7 @@ impl Body {
     }
 }
 
-/// The message that an erasure speaks of, by its body.
+/// Parses the sequence of the erased message from an erasure entry's body. Returns `None` for any other body.
 #[must_use]
 pub fn erased_seq(body: &[u8]) -> Option<u64> {
     let digits = body.strip_prefix(BEGINS)?.strip_suffix(ENDS)?;
@@ -80,8 +81,9 @@ impl Chat {
             return repeated(used, &entry, room.epoch, refused(ErrorCode::KeyConflict));
         }
         self.check_key(turn, &entry).map_err(refused)?;
-        // What retention removed is served to nobody, and lies in blocks until these are merged: its bytes go like those of any
-        // other. Who names no epoch did not read the message, and does not know whether it was its own.
+        // A message removed by retention is no longer served but stays in blocks until compaction, so it can
+        // still be erased. Epoch 0 means that the caller did not read the message and so has not checked its
+        // author.
         let first = self.first(id);
         if erase.seq == 0 || erase.seq < first && erase.epoch == 0 {
             return Err(Outcome { seq: first, ..refused(ErrorCode::PositionGone) });

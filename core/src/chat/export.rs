@@ -1,12 +1,13 @@
-//! A room's history as a text that people read and that verifies itself, away from any cluster: JSON lines, written and
-//! checked here without IO. Layout: `docs/formats.md`, "Export".
+//! The export format: a room's history as human-readable JSON lines that can be verified offline. This module
+//! writes and verifies it without IO. The layout is in `docs/reference/export-format.md`.
 //!
-//! The one law: **there is one way to write a room down, and a text is whole only if it is that one, byte for byte**:
-//! every line is written again from what was read in it and compared, each message must follow from the chain value of
-//! the one before, and the last line has the digest of everything before it. So no byte can change unseen.
+//! Invariant: the encoding is canonical, and only the canonical bytes verify. Each line is parsed, re-encoded
+//! and compared; each message must chain from the previous one; and the last line holds the digest of
+//! everything before it. No byte can change undetected.
 //!
-//! What this proves without a signature: that the messages belong together and to the chain value at the head.
-//! Whoever writes the whole text anew can make another one; the head's chain value, known from elsewhere, tells.
+//! Without a signature, this proves only that the messages are consistent with each other and with the head's
+//! chain value. An attacker can rewrite the entire export. To detect that, compare the head's chain value with
+//! one from a trusted source.
 
 use alloc::borrow::Cow;
 use alloc::format;
@@ -24,16 +25,16 @@ use crate::types::{ClusterId, ShardId, TenantId};
 use crate::wire::chat::{Key, MessageEvent, Thread};
 use crate::wire::entry::Digest;
 
-/// How every export begins: by this it is told from other files.
+/// The prefix that identifies a file as an export.
 pub const EXPORT_BEGINS: &[u8] = b"{\"tigerchat_export\":";
-/// Version of the layout.
+/// Format version.
 const VERSION: u32 = 1;
-/// How the last line begins.
+/// The prefix of the last line.
 const END_BEGINS: &[u8] = b"{\"count\":";
-/// In the last line: what comes after this is the digest of what comes before it.
+/// The field name in the last line after which comes the digest of all preceding bytes.
 const SEAL: &[u8] = b"\"sha256\":\"";
 
-/// Which part of which room's history this is.
+/// The export's header: the room and the range of its history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
     pub cluster: ClusterId,
@@ -41,21 +42,21 @@ pub struct Head {
     pub tenant: TenantId,
     pub room: String,
     pub epoch: u64,
-    /// Sequences of the first and the last message; `first` is one more than `head` when there is none.
+    /// Sequences of the first and the last message. `first` is `head + 1` if there are no messages.
     pub first: u64,
     pub head: u64,
     /// Chain value before the first message.
     pub anchor: Digest,
-    /// The op as of which this is the history.
+    /// The op at which the history was read.
     pub op: u64,
 }
 
-/// What is wrong with a text, and where.
+/// A verification error and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wrong {
-    /// From 1.
+    /// Line number, starting at 1.
     pub line: u64,
-    /// The field, or what else is looked at.
+    /// The field or other part that failed the check.
     pub what: &'static str,
     pub expected: String,
     pub found: String,
@@ -70,24 +71,24 @@ impl fmt::Display for Wrong {
 
 impl core::error::Error for Wrong {}
 
-/// A text that is whole.
+/// The summary of a valid export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     pub head: Head,
     pub count: u64,
-    /// Messages of which the content was erased.
+    /// Number of erased messages.
     pub erased: u64,
     /// Chain value at the head.
     pub chain: Digest,
-    /// So many of the last messages were not known to be committed where they were exported.
+    /// Number of trailing messages that the exporting replica did not know to be committed.
     pub unproven: u64,
-    /// When the message at the head was said, Unix nanoseconds; zero when there is none.
+    /// Timestamp of the last message in Unix nanoseconds, or zero if there is none.
     pub time: u64,
-    /// What the last line has of everything before it.
+    /// The digest in the last line, which covers all bytes before it.
     pub sha256: Digest,
 }
 
-/// A 64-bit number: a string in JSON.
+/// A 64-bit number, encoded as a JSON string.
 #[derive(Clone, Copy)]
 struct Big(u64);
 
@@ -183,14 +184,14 @@ struct MessageLine<'a> {
     parent: Big,
     #[serde(borrow)]
     content_type: Cow<'a, str>,
-    /// Of a whole message: this, and the body as text, or in hexadecimal if it is none.
+    /// Present unless the message was erased, together with `body` (UTF-8) or `body_hex` (other bytes).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     salt: Option<Hex<16>>,
     #[serde(borrow, default, skip_serializing_if = "Option::is_none")]
     body: Option<Cow<'a, str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     body_hex: Option<Bytes>,
-    /// Of an erased message in their place: `SHA-256(salt ‖ body)`.
+    /// Replaces the salt and body of an erased message: `SHA-256(salt ‖ body)`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content: Option<Hex<32>>,
     chain: Hex<32>,
@@ -206,7 +207,7 @@ struct EndLine {
     sha256: Hex<32>,
 }
 
-/// What a message's content is, as its line says.
+/// The content of a message line.
 enum Content<'a> {
     Whole([u8; 16], Cow<'a, [u8]>),
     Erased(Digest),
@@ -282,7 +283,7 @@ impl<'a> MessageLine<'a> {
     }
 }
 
-/// The chain of a room, followed from the anchor on.
+/// The state of chain verification, starting at the anchor.
 #[derive(Debug)]
 struct Links {
     head: Head,
@@ -290,23 +291,27 @@ struct Links {
     next: u64,
     chain: Digest,
     erased: u64,
-    /// Of the last message.
+    /// Timestamp of the last message.
     time: u64,
 }
 
 impl Links {
-    /// The line is that of the head.
+    /// Validates the header. Errors refer to line 1.
     fn new(head: Head) -> Result<Self, Wrong> {
         let wrong =
             |what, expected: &str, found: String| Wrong { line: 1, what, expected: expected.into(), found };
         if !is_room_name(&head.room) {
-            return Err(wrong("room", "1 to 128 of A-Z a-z 0-9 . _ : -", format!("{:?}", head.room)));
+            return Err(wrong(
+                "room",
+                "1 to 128 characters from A-Z a-z 0-9 . _ : -",
+                format!("{:?}", head.room),
+            ));
         }
         if head.head >= SEQ_MAX {
             return Err(wrong("head", "a number below 2^63 - 1", head.head.to_string()));
         }
         if head.first == 0 || head.first - 1 > head.head {
-            return Err(wrong("first", "1 to one more than head", head.first.to_string()));
+            return Err(wrong("first", "a number from 1 to head + 1", head.first.to_string()));
         }
         if head.first == 1 && head.anchor != Digest::ZERO {
             return Err(wrong("anchor", "zeros before message 1", head.anchor.to_string()));
@@ -318,7 +323,7 @@ impl Links {
         self.next - self.head.first
     }
 
-    /// The place of the next line, while there is a line for each message.
+    /// Number of the next line, given one header line and one line per message.
     fn line(&self) -> u64 {
         self.count() + 2
     }
@@ -331,7 +336,7 @@ impl Links {
         if self.next > self.head.head {
             return Err(self.wrong(
                 "seq",
-                format_args!("none behind the head {}", self.head.head),
+                format_args!("no message after the head {}", self.head.head),
                 message.seq,
             ));
         }
@@ -341,7 +346,7 @@ impl Links {
         let content = erased.unwrap_or_else(|| chain::salted(&message.salt, message.body));
         let chain = chain::link(self.chain, message, &content);
         if chain != message.chain {
-            let expected = format!("{chain}, which follows from the message and the one before");
+            let expected = format!("{chain} (computed from this message and the previous one)");
             return Err(self.wrong("chain", expected, message.chain));
         }
         (self.next, self.chain, self.time) = (self.next + 1, chain, message.time);
@@ -357,7 +362,7 @@ impl Links {
     }
 }
 
-/// Writes a room down. What it is shown must be a chain.
+/// Writes an export line by line, verifying the hash chain as it goes.
 #[derive(Debug)]
 pub struct Writer {
     links: Links,
@@ -365,7 +370,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// The writer, and the first line.
+    /// Returns the writer and the header line, or an error if `head` is inconsistent.
     pub fn begin(head: Head) -> Result<(Self, Vec<u8>), Wrong> {
         let mut hash = Sha256::new();
         let line = line_of(&HeadLine::of(&head));
@@ -373,7 +378,8 @@ impl Writer {
         Ok((Self { links: Links::new(head)?, hash }, line))
     }
 
-    /// The line of the next message; `erased` is the digest of the content of one that was erased.
+    /// Returns the next message's line. `erased` is the content digest of an erased message. Fails if the
+    /// message does not continue the sequence or the chain.
     pub fn message(&mut self, message: &MessageEvent<'_>, erased: Option<Digest>) -> Result<Vec<u8>, Wrong> {
         self.links.follow(message, erased)?;
         let line = line_of(&MessageLine::of(message, erased));
@@ -381,7 +387,8 @@ impl Writer {
         Ok(line)
     }
 
-    /// The last line, and what stands above it. `unproven`: so many of the last messages are not known to be committed.
+    /// Returns the last line and a summary. `unproven` is the number of trailing messages not known to be
+    /// committed. Fails if messages are missing.
     pub fn end(self, unproven: u64) -> Result<(Vec<u8>, Verified), Wrong> {
         self.links.must_be_through()?;
         let Self { links, hash } = self;
@@ -396,7 +403,7 @@ fn line_of(line: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// The only last line that fits what is above it, and the digest in it.
+/// Returns the canonical last line and the digest that it contains.
 fn end_line(links: &Links, unproven: u64, mut hash: Sha256) -> (Vec<u8>, Digest) {
     let mut end = EndLine {
         count: Big(links.count()),
@@ -419,23 +426,23 @@ fn verified(links: Links, unproven: u64, sha256: Digest) -> Verified {
     Verified { head, count, erased, chain, unproven, time, sha256 }
 }
 
-/// Checks a text, line by line.
+/// Verifies an export line by line.
 #[derive(Debug, Default)]
 pub struct Verifier {
     hash: Sha256,
     links: Option<Links>,
-    /// The last line was seen, with this number of unproven messages, and this digest.
+    /// The unproven count and the digest, once the last line has been verified.
     ended: Option<(u64, Digest)>,
 }
 
 impl Verifier {
-    /// The place of the next line.
+    /// Number of the next line, starting at 1.
     #[must_use]
     pub fn line_number(&self) -> u64 {
         self.links.as_ref().map_or(1, Links::line) + u64::from(self.ended.is_some())
     }
 
-    /// Checks the next line, its line break included. After an error nothing more can be said.
+    /// Verifies the next line, including its line break. Do not use the verifier after an error.
     pub fn line(&mut self, line: &[u8]) -> Result<(), Wrong> {
         if self.ended.is_some() {
             return Err(self.wrong("the end", "the end of the file", "another line"));
@@ -454,10 +461,9 @@ impl Verifier {
         Ok(())
     }
 
-    /// After the last line.
+    /// Completes verification. Fails if the last line has not been seen.
     pub fn finish(self) -> Result<Verified, Wrong> {
-        let cut =
-            self.wrong("the end", "more lines, the last of them with the digest", "the end of the file");
+        let cut = self.wrong("the end", "more lines, ending with the digest line", "the end of the file");
         match (self.links, self.ended) {
             (Some(links), Some((unproven, sha256))) => Ok(verified(links, unproven, sha256)),
             _ => Err(cut),
@@ -485,8 +491,7 @@ impl Verifier {
     fn message(&mut self, line: &[u8]) -> Result<(), Wrong> {
         let parsed: MessageLine<'_> = self.parse(line, "a message or the last line")?;
         let Some(content) = parsed.content() else {
-            let expected =
-                "salt and body (body_hex if it is no text), or the digest of both of an erased one";
+            let expected = "salt and body (body_hex if not UTF-8), or only content for an erased message";
             return Err(self.wrong("content", expected, "something else"));
         };
         let (salt, body, erased) = match content {
@@ -538,7 +543,7 @@ impl Verifier {
         }
         let (whole, sha256) = end_line(links, parsed.unproven.0, self.hash.clone());
         if parsed.sha256.0 != sha256.0 {
-            let expected = format!("{sha256}, which all before it has");
+            let expected = format!("{sha256} (the digest of all preceding bytes)");
             return Err(self.wrong("sha256", expected, Digest(parsed.sha256.0)));
         }
         self.must_be(line, &whole)?;
@@ -551,7 +556,7 @@ impl Verifier {
     }
 }
 
-/// Characters shown of a line that is written otherwise than it must be.
+/// Bytes quoted in the error for a line that is not canonical.
 const SHOWN: usize = 40;
 
 fn must_be(number: u64, line: &[u8], again: &[u8]) -> Result<(), Wrong> {
@@ -563,6 +568,6 @@ fn must_be(number: u64, line: &[u8], again: &[u8]) -> Result<(), Wrong> {
         let rest = &bytes[at..bytes.len().min(at + SHOWN)];
         format!("{:?}", String::from_utf8_lossy(rest).into_owned())
     };
-    let expected = format!("{} from column {} on", shown(again), at + 1);
+    let expected = format!("{} at column {}", shown(again), at + 1);
     Err(Wrong { line: number, what: "the line", expected, found: shown(line) })
 }

@@ -1,8 +1,8 @@
-//! Messages as history keeps them, and back. Layout: `docs/formats.md`, "Chat state".
+//! Conversion between messages and history records. The layout is in `docs/reference/chat-format.md`.
 //!
-//! The one law: **what comes back is what was said, or it is no message of ours.** Records come from a disk: what is
-//! in them is checked. Of a message whose content was erased everything else is there, with an empty body and a zero
-//! salt.
+//! Invariant: a record decodes to the message that was published, or is rejected as malformed. Records come
+//! from disk, so decoding validates them. An erased message decodes with an empty body, a zero salt and all
+//! other fields intact.
 
 use alloc::vec::Vec;
 
@@ -15,16 +15,16 @@ use crate::wire::chat::{CONTENT_TYPE_MAX, Key, MessageEvent, Thread, USER_NAME_M
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 
-/// Bytes of the largest meta: op, index, key, kind, author, content type, and of a reply its number.
+/// Maximum bytes of record metadata: op, index, key, kind, author, content type, and a reply's thread number.
 const META_MAX: usize = 8 + 4 + 16 + 1 + 1 + USER_NAME_MAX + 1 + CONTENT_TYPE_MAX + 8;
 const SALT: usize = 16;
 
-/// Bytes of the largest record with such a body.
+/// Maximum bytes of a record whose body has at most `body_max` bytes.
 pub(super) fn record_max(body_max: u32) -> u32 {
     ((RECORD_HEAD + META_MAX + SALT) as u32).saturating_add(body_max)
 }
 
-/// Where records are put together: memory that is taken once.
+/// Preallocated buffers for encoding records.
 pub(super) struct Scratch {
     meta: Vec<u8>,
     content: Vec<u8>,
@@ -38,7 +38,7 @@ impl Scratch {
         }
     }
 
-    /// A message as history keeps it.
+    /// Encodes a message as a history record.
     pub(super) fn record(&mut self, room: RoomId, message: &MessageEvent<'_>) -> Record<'_> {
         let Self { meta, content } = self;
         meta.clear();
@@ -69,12 +69,12 @@ impl Scratch {
     }
 }
 
-/// The message that a record holds.
+/// Decodes a history record into a message.
 pub(super) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<MessageEvent<'a>, Malformed> {
     let mut meta = Reader::new(record.meta);
     let (op, index, key, kind) = (meta.u64()?, meta.u32()?, Key(meta.array()?), meta.u8()?);
     let (author, content_type) = (meta.short_str()?, meta.short_str()?);
-    // Before there were threads a message could have a parent and no number.
+    // A record written before threads existed may have a parent but no thread number.
     let thread_seq = if record.parent == 0 || meta.is_empty() { 0 } else { meta.u64()? };
     meta.finish()?;
     let (salt, body, erased) = match record.state {

@@ -1,8 +1,8 @@
-//! From a key to its slot in a table, in memory that is taken once.
+//! A fixed-capacity hash index from keys to table slots, and a slot allocator.
 //!
-//! The one law: **an index never grows, never rehashes and is never iterated.** It holds half as many slots as it
-//! has cells, removal leaves no tombstone, and nothing that a client or a checkpoint sees follows from where an
-//! entry happens to lie. So replicas may hash with different seeds (H39).
+//! Invariant: an index never grows, never rehashes and is never iterated. Its load factor is at most one half,
+//! and removal leaves no tombstones. Nothing visible to clients or stored in a checkpoint depends on an entry's
+//! cell, so replicas may use different hash seeds (H39).
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -17,7 +17,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Room for `capacity` slots below `u32::MAX`.
+    /// An index for up to `capacity` slots, each below `u32::MAX`.
     pub(super) fn new(capacity: u32) -> Self {
         let cells = (capacity as usize * 2).next_power_of_two().max(8);
         Self { cells: vec![0; cells], mask: cells - 1 }
@@ -36,18 +36,18 @@ impl Index {
         None
     }
 
-    /// Where this hash is looked for, and the cell behind it, which says whether there are more.
+    /// Prefetches this hash's home cell and the next one, which shows whether probing continues.
     pub(super) fn prefetch(&self, hash: u32) {
         let home = hash as usize & self.mask;
         prefetch(&self.cells[home..=(home + 1).min(self.mask)]);
     }
 
-    /// The slot that this hash most likely is of.
+    /// The slot that most likely has this hash. Does not compare keys.
     pub(super) fn guess(&self, hash: u32) -> Option<u32> {
         self.find(hash, |_| true)
     }
 
-    /// The caller has made sure that the key is not there and that the capacity is not used up.
+    /// Adds a slot. The caller guarantees that the key is absent and the index is not full.
     pub(super) fn insert(&mut self, hash: u32, slot: u32) {
         let mut at = hash as usize & self.mask;
         while self.cells[at] != 0 {
@@ -56,15 +56,17 @@ impl Index {
         self.cells[at] = u64::from(hash) << 32 | u64::from(slot + 1);
     }
 
+    /// Removes a slot.
+    ///
     /// # Panics
-    /// When the slot is not there: our own bug.
+    /// If the slot is not in the index, which is a bug in the caller.
     pub(super) fn remove(&mut self, hash: u32, slot: u32) {
         let mut hole = hash as usize & self.mask;
         while split(self.cells[hole]) != (hash, slot) {
             assert!(self.cells[hole] != 0, "a slot is removed from the index that holds it");
             hole = (hole + 1) & self.mask;
         }
-        // Entries behind the hole move up unless that would put them before their home.
+        // Backward-shift deletion: move later entries into the hole, but never before their home cell.
         let mut at = (hole + 1) & self.mask;
         while self.cells[at] != 0 {
             let home = split(self.cells[at]).0 as usize & self.mask;
@@ -82,7 +84,7 @@ fn split(cell: u64) -> (u32, u32) {
     ((cell >> 32) as u32, (cell as u32).wrapping_sub(1))
 }
 
-/// A seeded hash for [`Index`]: fast, and of no meaning outside the process.
+/// A fast seeded hash for [`Index`]. Its values never leave the process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hash(u64);
 
@@ -100,7 +102,7 @@ impl Hash {
     pub(super) fn bytes(self, bytes: &[u8]) -> Self {
         let (words, rest) = bytes.as_chunks::<8>();
         let hash = words.iter().fold(self, |hash, word| hash.number(u64::from_le_bytes(*word)));
-        // Not by way of memory: a word that was written in pieces is slow to read.
+        // Assembled in a register: loading a word that was just stored bytewise stalls the CPU.
         let last = rest.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte));
         hash.number(last).number(bytes.len() as u64)
     }
@@ -115,8 +117,8 @@ fn fold(word: u64) -> u64 {
     wide as u64 ^ (wide >> 64) as u64
 }
 
-/// Which slots of a table are taken. A new entry always gets the lowest free slot, so that slots follow from the
-/// log alone and a checkpoint can speak of them.
+/// The occupied slots of a table. Allocation always takes the lowest free slot, so slot numbers depend only on
+/// the log and can be stored in checkpoints.
 pub(super) struct Slots {
     words: Vec<u64>,
     capacity: u32,
@@ -145,7 +147,7 @@ impl Slots {
     /// Takes the lowest free slot.
     ///
     /// # Panics
-    /// When none is free: our own bug.
+    /// If no slot is free, which is a bug in the caller.
     pub(super) fn take(&mut self) -> u32 {
         assert!(!self.is_full(), "a slot is taken from a table with room");
         while self.words[self.hint] == u64::MAX {
@@ -156,7 +158,7 @@ impl Slots {
         slot
     }
 
-    /// Takes this very slot; false when it is out of range or taken.
+    /// Takes the given slot. Returns false if it is out of range or occupied.
     pub(super) fn take_at(&mut self, slot: u32) -> bool {
         let free = slot < self.capacity && !self.is_taken(slot);
         if free {
@@ -199,7 +201,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Few hash values, so that every removal happens inside a cluster, also across the end of the cells.
+        /// Uses few hash values, so that every removal is inside a probe cluster, including one that wraps
+        /// around.
         #[test]
         fn an_index_finds_exactly_what_is_in_it(steps in prop::collection::vec((0u32..16, any::<bool>()), 1..200)) {
             let mut index = Index::new(16);

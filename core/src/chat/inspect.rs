@@ -1,4 +1,4 @@
-//! What operators, `inspect` and the simulator's final check may see of the state.
+//! Read-only views of the chat state, for operators, `inspect` and the simulator's final check.
 
 use alloc::vec::Vec;
 
@@ -12,7 +12,7 @@ use crate::wire::chat::MessageEvent;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
-/// A room as inspectors see it.
+/// A summary of one room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoomView<'a> {
     pub tenant: TenantId,
@@ -25,17 +25,18 @@ pub struct RoomView<'a> {
     pub chain: Digest,
 }
 
-/// How full the tables are.
+/// Occupancy of the shard's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     pub rooms: u32,
     pub keys: u32,
-    /// Keys of anybody before this Unix time in milliseconds are refused; zero until keys ran out.
+    /// Idempotency keys older than this Unix time in milliseconds are rejected. Zero until the key table first
+    /// overflows.
     pub key_horizon_ms: u64,
     pub present: u32,
     /// Threads that have replies.
     pub threads: u32,
-    /// Blocks of the grid in use, and how many there may ever be.
+    /// Grid blocks in use, and the maximum.
     pub blocks: u64,
     pub blocks_max: u64,
 }
@@ -54,7 +55,7 @@ impl Chat {
         }
     }
 
-    /// Whether messages of any room may go because time passes.
+    /// Whether any room has an age-based retention rule.
     #[must_use]
     pub fn ages(&self) -> bool {
         (0..self.rooms.len()).any(|id| self.policy(id).oldest_s().is_some())
@@ -70,8 +71,10 @@ impl Chat {
         self.rooms.find(&self.forest, tenant, name).map(|id| self.view(id))
     }
 
-    /// Shows `sink` the messages of a room that history holds, in ascending order. When a block is missing it was shown
-    /// those before, and is shown them again when this is asked again.
+    /// Passes a room's retained messages to `sink` in ascending order.
+    ///
+    /// Fails with [`Unanswered::Needs`] if a block is missing. `sink` has then seen the messages before that
+    /// block, and sees them again when the call is repeated.
     pub fn messages(
         &self,
         tenant: TenantId,
@@ -82,7 +85,8 @@ impl Chat {
         self.linked_messages(tenant, name, blocks, &mut |message, _| sink(message))
     }
 
-    /// The same, and of an erased message the digest of its content: what its chain value is verified by.
+    /// Like [`Self::messages`], and also passes an erased message's content digest, which is needed to verify
+    /// its chain value.
     pub fn linked_messages(
         &self,
         tenant: TenantId,
@@ -101,8 +105,8 @@ impl Chat {
         })
     }
 
-    /// The chain value at `first - 1` of a room: where a verification of its history begins. Zero when nothing was cut
-    /// off, or there is no such room.
+    /// The chain value at a room's `first - 1`, where verification of its history starts. Zero if retention has
+    /// removed nothing or the room does not exist.
     pub fn anchor(
         &self,
         tenant: TenantId,
@@ -121,7 +125,7 @@ impl Chat {
         Ok(chain)
     }
 
-    /// All records of a room from `first` to `last`.
+    /// Visits a room's records from `first` to `last`, inclusive.
     fn records(
         &self,
         id: RoomId,
@@ -146,7 +150,7 @@ impl Chat {
         Ok(())
     }
 
-    /// Users present in a room, in order of their names.
+    /// The users present in a room, sorted by name.
     #[must_use]
     pub fn present(&self, tenant: TenantId, name: &str) -> Vec<&str> {
         self.rooms.find(&self.forest, tenant, name).map_or_else(Vec::new, |id| answer::sorted(self, id))

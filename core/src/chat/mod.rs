@@ -1,11 +1,11 @@
-//! The chat state machine: rooms, messages, exactly once, presence. What a shard's log means.
+//! The chat state machine, which executes a shard's log: rooms, messages, deduplication and presence.
 //!
-//! The one law: **`apply` is total and its effects follow from the log alone.** No input can stop it (H49), an
-//! error leaves the state as it was (I24), and time is the op's timestamp plus the command's index. Once warm the
-//! machine takes no memory: every table has its size from [`Limits`].
+//! Invariant: `apply` is total, and its effects depend only on the log. No input can crash it (H49), a rejected
+//! command leaves the state unchanged (I24), and a command's time is the op's timestamp plus the command's
+//! index. After warm-up it does not allocate: [`Limits`] sizes every table.
 //!
-//! What is looked up all the time is in memory in a form of its own (`Rooms`, `Dedup`, `Presence`); all of it is
-//! also in the [`Forest`], row by row, and messages are there alone.
+//! Frequently used state has in-memory lookup structures (`Rooms`, `Dedup`, `Presence`) and is written through
+//! to rows of the [`Forest`]. Messages are stored only in the forest.
 
 mod ahead;
 mod answer;
@@ -57,7 +57,7 @@ pub use self::names::{is_room_name, is_user_name};
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use crate::shard::limits::{LIMITS, Limits};
 
-/// How far a key's time may be ahead of the op's.
+/// Maximum lead of an idempotency key's timestamp over the op's, in milliseconds.
 pub const KEY_AHEAD_MS: u64 = 60_000;
 
 const NEVER_FULL: &str = "a Vec is never full";
@@ -66,7 +66,7 @@ const NEVER_FULL: &str = "a Vec is never full";
 pub struct Chat {
     limits: Limits,
     seed: u64,
-    /// Of the last executed op.
+    /// The release of the last executed op.
     release: u32,
     rooms: Rooms,
     dedup: Dedup,
@@ -77,7 +77,7 @@ pub struct Chat {
     scratch: Scratch,
 }
 
-/// Where and by whom a command is executed.
+/// The context of one command: its log position, time and session.
 #[derive(Clone, Copy)]
 struct Turn {
     op: u64,
@@ -88,27 +88,28 @@ struct Turn {
 }
 
 impl Chat {
-    /// An empty shard.
+    /// Creates an empty shard.
     ///
     /// # Panics
-    /// When limits or [shape](shape_is_sane) are not sane: our own bug, since what a superblock says is checked.
+    /// If the limits or the [shape](shape_is_sane) are invalid. Callers validate values read from a superblock
+    /// first.
     #[must_use]
     pub fn new(limits: Limits, layout: &Layout) -> Self {
         Self::with_seed(limits, layout, 0)
     }
 
-    /// An empty shard whose tables hash with a seed. The seed changes nothing that anybody could see (H39); a
-    /// secret one keeps clients from inventing names that collide.
+    /// Creates an empty shard whose hash tables use `seed`. The seed has no observable effect (H39). A secret
+    /// seed prevents clients from crafting colliding names.
     ///
     /// # Panics
-    /// When limits or shape are not sane.
+    /// If the limits or the shape are invalid.
     #[must_use]
     pub fn with_seed(limits: Limits, layout: &Layout, seed: u64) -> Self {
         assert!(limits.is_sane(), "limits are checked where they come from: {limits:?}");
         Self::over(limits, seed, Forest::new(forest_shape(&limits, layout)))
     }
 
-    /// Empty tables over a forest.
+    /// Creates empty in-memory tables on top of `forest`.
     fn over(limits: Limits, seed: u64, forest: Forest) -> Self {
         Self {
             limits,
@@ -124,7 +125,7 @@ impl Chat {
         }
     }
 
-    /// Under which the last op was executed.
+    /// The release under which the last op was executed.
     #[must_use]
     pub fn release(&self) -> u32 {
         self.release
@@ -200,7 +201,7 @@ impl Chat {
     }
 }
 
-/// What became of a command: done, or refused without an effect.
+/// A command's outcome: `Ok` if executed, `Err` if rejected without effect.
 type Done = Result<Outcome, Outcome>;
 
 impl Turn {
@@ -249,7 +250,7 @@ impl Machine for Chat {
         feed: &mut Vec<u8>,
     ) -> u32 {
         if self.forest.is_full() {
-            // What is gone by its age makes room, though everything may be refused that is asked for (H35).
+            // Advance retention so that expired messages free space even if every command is rejected (H35).
             self.passed(at.time);
         }
         let mut reader = Reader::new(commands);
@@ -325,7 +326,7 @@ impl Machine for Chat {
 }
 
 impl Chat {
-    /// Sizes alone: names of the right size that are not valid are answered with their own errors.
+    /// Checks sizes only. An invalid name of legal size gets its own error when the command is executed.
     fn is_within_limits(&self, command: &Command<'_>) -> bool {
         let (Command::RoomOpen { room, user, .. }
         | Command::Publish(Publish { room, user, .. })

@@ -1,18 +1,19 @@
-//! Which names rooms and users may bear.
+//! Validation of room and user names.
 //!
-//! The one law: **validity is written out here and never asks a library's character tables**, which differ between
-//! releases of the compiler, while all replicas must agree for ever (H39).
+//! Invariant: the rules are spelled out here and use no library's Unicode tables. Those change between compiler
+//! releases, and all replicas must always agree (H39).
 
 use crate::wire::chat::{ROOM_NAME_MAX, USER_NAME_MAX};
 
-/// 1 to 128 of `A-Z a-z 0-9 . _ : -`.
+/// Whether `name` is 1 to 128 characters from `A-Z a-z 0-9 . _ : -`.
 #[must_use]
 pub fn is_room_name(name: &str) -> bool {
     let allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"._:-".contains(byte);
     (1..=ROOM_NAME_MAX).contains(&name.len()) && name.as_bytes().iter().all(allowed)
 }
 
-/// 1 to 64 bytes of UTF-8 without controls, spaces, and what is invisible or turns the direction of writing.
+/// Whether `name` is 1 to 64 bytes of UTF-8 without control, space, invisible or bidirectional-control
+/// characters.
 #[must_use]
 pub fn is_user_name(name: &str) -> bool {
     (1..=USER_NAME_MAX).contains(&name.len()) && name.chars().all(is_visible)
@@ -36,7 +37,7 @@ fn is_visible(char: char) -> bool {
     )
 }
 
-/// A user's name as tables keep it: in place, without a heap.
+/// A user name stored inline, without allocation.
 #[derive(Clone, Copy)]
 pub(super) struct UserName {
     len: u8,
@@ -44,7 +45,7 @@ pub(super) struct UserName {
 }
 
 impl UserName {
-    /// `None` for what is not a valid name.
+    /// Returns `None` if the name is invalid.
     pub(super) fn new(name: &str) -> Option<Self> {
         let mut bytes = [0; USER_NAME_MAX];
         is_user_name(name).then(|| bytes[..name.len()].copy_from_slice(name.as_bytes()))?;

@@ -1,18 +1,16 @@
-//! Pages that somebody asks for: of a room or of a thread, from any position or time, towards newer or older ones.
+//! Paged history queries: over a room or a thread, from any position or time, in either direction.
 //!
-//! The one law: **a page is one piece without a gap, and says whether there is more at either end.** It is made of at
-//! most [`BLOCKS_MAX`] blocks that are not in memory; where one more would be needed it ends early, and so it does where
-//! the answer has no room. One message it always has, if there is one.
+//! Invariant: a page is contiguous and reports whether more messages exist at each end. It reads at most
+//! [`BLOCKS_MAX`] blocks, and ends early if it needs another or the answer buffer is full. It always holds at
+//! least one message, if any matches.
 //!
-//! Blocks by what they are read for:
-//!
-//! | | blocks at most |
+//! | purpose | maximum blocks |
 //! |---|---|
-//! | where a time falls, once for each time that was given | 3 |
-//! | where a thread begins whose parent retention has removed | 4 |
-//! | entries of a thread's lane | one more than they fill, for each part of history that the page crosses; half of what is left |
-//! | messages of a room | the same |
-//! | messages of a thread | one for each |
+//! | finding a time, per time given | 3 |
+//! | finding the start of a thread whose parent retention removed | 4 |
+//! | a thread's lane entries | one more than they fill, per part of history crossed; half the remaining budget |
+//! | a room's messages | the same |
+//! | a thread's messages | one per message |
 
 use alloc::vec::Vec;
 
@@ -30,17 +28,17 @@ use crate::wire::chat::RoomEvent;
 use crate::wire::codec::Malformed;
 use crate::wire::page::{PageQuery, Span};
 
-/// Most replies that a page of a thread looks up.
+/// Maximum number of replies looked up for one page of a thread.
 const REPLIES_MAX: u32 = 256;
 
-/// Blocks, but no more than so many different ones.
+/// A block source with a budget of distinct blocks.
 struct Few<'a> {
     blocks: &'a mut dyn Blocks,
     seen: Vec<BlockRef>,
     most: usize,
-    /// Others that were named so far as needed later.
+    /// Unread blocks announced so far as needed later.
     expected: usize,
-    /// Another one was asked for.
+    /// A block was requested after the budget ran out.
     are_spent: bool,
 }
 
@@ -66,27 +64,26 @@ impl Blocks for Few<'_> {
     }
 }
 
-/// What is read: the messages of a room, or of them those that answer one, by numbers from `first` to `last`.
+/// The sequence being paged, numbered `first` to `last`: a room's messages or a thread's replies.
 struct Line {
     room: RoomId,
-    /// The lane, and the number there before the first reply.
+    /// The thread's lane, and the lane number just before its first reply.
     lane: Option<(u32, u64)>,
     is_thread: bool,
     first: u64,
     last: u64,
 }
 
-/// What of it a page is to have: so many from a place on, so many before it; the place is what lies between two messages,
-/// named by the second.
+/// The requested range: up to `newer` messages starting at `at`, and up to `older` messages before `at`.
 struct Wish {
     at: u64,
     newer: u32,
     older: u32,
-    /// Nothing from here on.
+    /// Exclusive upper bound.
     until: u64,
 }
 
-/// What a page got: messages from `low` to `high`; none if `high` is the one before.
+/// The range returned, `low` to `high` inclusive. Empty if `high` is `low - 1`.
 struct Got {
     low: u64,
     high: u64,
@@ -135,7 +132,7 @@ impl Line {
             return Ok(Err(ErrorCode::ParentUnknown));
         }
         let found = chat.threads.find(&chat.forest, id, parent);
-        // What retention has wholly removed may still have a row.
+        // A thread may still have a row after retention has removed all its replies.
         let Some((slot, row)) = found.filter(|(_, row)| row.last.get() >= first) else {
             let nothing = Self { room: id, lane: None, is_thread: true, first: 1, last: 0 };
             return Ok(if parent < first { Err(ErrorCode::PositionGone) } else { Ok(nothing) });
@@ -145,14 +142,14 @@ impl Line {
         let lane = Some((lane, base));
         let mut line = Self { room: id, lane, is_thread: true, first: begins, last: row.count.get() };
         if parent < first {
-            // Some of the replies are gone: the thread begins where the room does.
+            // Retention may have removed some replies: start at the time of the room's oldest message.
             let since = time_of(chat, id, first, few)?;
             line.first = line.seek(chat, since, few)?;
         }
         Ok(Ok(line))
     }
 
-    /// The first number that was said at `time` or later.
+    /// The number of the first message published at or after `time`.
     fn seek(&self, chat: &Chat, time: u64, few: &mut Few<'_>) -> Result<u64, Unanswered> {
         if self.is_thread && self.lane.is_none() {
             return Ok(self.first);
@@ -189,7 +186,7 @@ impl Line {
         Ok(Ok(Wish { at, newer, older, until: until.max(at) }))
     }
 
-    /// Puts the wished-for into the answer: newer ones upwards, then older ones downwards.
+    /// Writes the requested range to the answer: newer messages ascending, then older ones descending.
     fn take(
         &self,
         chat: &Chat,
@@ -198,14 +195,14 @@ impl Line {
         page: &mut Page<'_>,
     ) -> Result<Got, Unanswered> {
         let Wish { at, newer, older, until } = *wish;
-        // Where both are wanted, neither takes all that there is of blocks and bytes.
+        // If both directions are requested, reserve half of the blocks and bytes for the older messages.
         let kept = if newer > 0 && older > 0 { few.left() / 2 } else { 0 };
         let room = if kept > 0 { page.answer.remaining() / 2 } else { 0 };
         few.most -= kept;
         let up = self.go(chat, (at, Direction::Up), (newer, until), few, (page, room));
         few.most += kept;
         if let (Err(Unanswered::Needs(_)), false) = (&up, self.is_thread) {
-            // It goes the other way afterwards: that needs no messages to be known.
+            // Announce the blocks of the descending pass too: finding them needs no message contents.
             let (first, last) = (self.first, until - 1);
             let down = reader::Page::new(self.room, at - 1, Direction::Down, older, first, last);
             down.expect(&chat.forest.view(), few);
@@ -215,7 +212,7 @@ impl Line {
         Ok(Got { low: at - down, high: at + up - 1 })
     }
 
-    /// Puts up to `limit` messages from one on; how many it were.
+    /// Writes up to `limit` messages starting at `from`, and returns how many it wrote.
     fn go(
         &self,
         chat: &Chat,
@@ -236,7 +233,7 @@ impl Line {
             return Ok(count);
         }
         let (first, head) = (chat.first(self.room), tables::room(&chat.forest, self.room).head);
-        // Blocks are left for messages, in however many parts of history the lane lies.
+        // Reserve half of the budget for the messages, however many parts of history the lane spans.
         let kept = few.left().div_ceil(2);
         few.most -= kept;
         let replies = self.replies(chat, (from, direction), (limit, until), few);
@@ -250,7 +247,7 @@ impl Line {
             };
             let message = |seq| reader::Page::new(self.room, seq, Direction::Up, 1, first, head);
             if let Err(why) = self.read(chat, message(seq), few, &mut put) {
-                // Where the others lie is known too.
+                // Announce the blocks of the remaining replies too, whose positions are already known.
                 let view = chat.forest.view();
                 replies[nth + 1..].iter().for_each(|seq| message(*seq).expect(&view, few));
                 return Err(why);
@@ -263,7 +260,7 @@ impl Line {
         Ok(count)
     }
 
-    /// Sequences of the replies that a page of a thread is to have.
+    /// The room sequences of the replies on a page of a thread.
     fn replies(
         &self,
         chat: &Chat,
@@ -283,7 +280,7 @@ impl Line {
         Ok(seqs)
     }
 
-    /// Shows records to `sink` until it has enough, or blocks may not be read any more.
+    /// Passes records to `sink` until it returns false or the block budget runs out.
     fn read(
         &self,
         chat: &Chat,
@@ -313,7 +310,7 @@ impl Few<'_> {
     }
 }
 
-/// Puts a message into the answer if that leaves so much room for others, or it is the first.
+/// Appends a message if it is the page's first, or if at least `room` bytes remain free afterwards.
 fn put(chat: &Chat, record: &Record<'_>, page: &mut Page<'_>, room: usize) -> Result<bool, Malformed> {
     let mut event = message::event(&chat.forest, record)?;
     if let Some((_, thread)) = chat.threads.find(&chat.forest, record.room, record.seq) {
@@ -323,7 +320,7 @@ fn put(chat: &Chat, record: &Record<'_>, page: &mut Page<'_>, room: usize) -> Re
     Ok(leaves_room && page.put_event(&RoomEvent::Message(event)))
 }
 
-/// When a message was said.
+/// The timestamp of a message.
 fn time_of(chat: &Chat, room: RoomId, seq: u64, few: &mut Few<'_>) -> Result<u64, Unanswered> {
     let mut time = None;
     let mut page = reader::Page::new(room, seq, Direction::Up, 1, seq, seq);

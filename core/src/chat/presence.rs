@@ -1,9 +1,9 @@
-//! Who is present in which room, as the log decided it.
+//! Presence: which users are in which room, as decided by the log.
 //!
-//! The one law: **a user is present in a room as long as some session says so.** What subscribers hear is the first
-//! session's enter and the last session's leave, nothing between.
+//! Invariant: a user is present in a room while at least one edge session holds a *stay* for them. Subscribers
+//! see only the first session's enter and the last session's leave.
 //!
-//! People and stays are also rows of the forest, written as they change ([`super::tables`]).
+//! People and stays are written through to the forest ([`super::tables`]).
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -23,14 +23,14 @@ const NONE: u32 = u32::MAX;
 struct Person {
     room: RoomId,
     user: UserName,
-    /// Sessions that say so.
+    /// Number of sessions that hold a stay for this person.
     sessions: u32,
     /// Neighbours in the room's list, which is in no particular order.
     next: u32,
     previous: u32,
 }
 
-/// A session that says that a person is present.
+/// One session's claim that a person is present.
 #[derive(Clone, Copy)]
 struct Stay {
     /// Slot of the person.
@@ -38,12 +38,12 @@ struct Stay {
     session: u64,
 }
 
-/// What an enter or a leave did.
+/// The effect of an enter or a leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// The user became present, or no longer is.
+    /// The user became present or absent.
     User,
-    /// Another session says so too, or one of several says so no longer; or nothing changed at all.
+    /// The user's presence did not change, although a stay may have been added or removed.
     Nothing,
     /// The table is full.
     Refused,
@@ -100,7 +100,7 @@ impl Presence {
         stay.map_or(Change::Nothing, |stay| self.end(forest, stay))
     }
 
-    /// Ends all that a session says, in order of slots, telling of each user who thereby is gone.
+    /// Ends all stays of a session in slot order, and calls `gone` for each user who becomes absent.
     pub(super) fn close(
         &mut self,
         forest: &mut Forest,
@@ -125,7 +125,7 @@ impl Presence {
             .map(|person| person.user.as_str())
     }
 
-    /// People with their slots, in order of these.
+    /// All people with their slots, in slot order.
     fn people(&self) -> impl Iterator<Item = (u32, &Person)> {
         self.people_slots.iter().map(|slot| (slot, &self.people[slot as usize]))
     }
@@ -134,7 +134,8 @@ impl Presence {
         self.stay_slots.taken()
     }
 
-    /// From a checkpoint, before stays; the room exists. False: there can be no such person.
+    /// Restores a person from a checkpoint, before any stay. The room must exist. Returns false if the row is
+    /// invalid.
     pub(super) fn restore_person(&mut self, slot: u32, room: RoomId, user: &str) -> bool {
         let Some(name) = UserName::new(user) else { return false };
         if self.person(room, user).is_some() || !self.people_slots.take_at(slot) {
@@ -144,7 +145,7 @@ impl Presence {
         true
     }
 
-    /// From a checkpoint. False: there can be no such stay.
+    /// Restores a stay from a checkpoint. Returns false if the row is invalid.
     pub(super) fn restore_stay(&mut self, slot: u32, person: u32, session: u64) -> bool {
         let possible = self.people_slots.is_taken(person)
             && self.stay(person, session).is_none()
@@ -155,7 +156,7 @@ impl Presence {
         possible
     }
 
-    /// Whether every person that was restored is held by a session: one without would never leave.
+    /// Whether every restored person has a stay. A person without one would never leave.
     pub(super) fn is_restored(&self) -> bool {
         self.people().all(|(_, person)| person.sessions > 0)
     }
@@ -229,7 +230,7 @@ impl Presence {
 
 #[cfg(test)]
 impl Presence {
-    /// Writes all rows, for comparisons with those that were written one by one.
+    /// Rewrites all rows, so that tests can compare them with the incrementally written ones.
     pub(super) fn write_all(&self, forest: &mut Forest) {
         for (slot, person) in self.people() {
             tables::put_person(forest, slot, person.room, &person.user);

@@ -1,7 +1,8 @@
-//! Publishing: exactly once, at the next sequence, chained to the message before.
+//! Publishing: appends a message exactly once, at the room's next sequence, chained to its predecessor.
 //!
-//! The one law: **a key that is remembered yields its first result**, before its age, the parent or the expectation
-//! is looked at: a retry must not fail because the room went on, or because its message left history.
+//! Invariant: a remembered idempotency key returns its first result before the key's age, the parent or
+//! `expect_seq` is checked. A retry must not fail because the room has advanced or retention removed the
+//! message.
 
 use alloc::vec::Vec;
 
@@ -36,7 +37,7 @@ impl Chat {
         Ok(self.append(turn, publish, id, feed))
     }
 
-    /// Executes a publish about which there is no more doubt.
+    /// Appends a message that has passed all checks.
     pub(super) fn append(
         &mut self,
         turn: Turn,
@@ -92,7 +93,7 @@ impl Chat {
         Outcome { seq: message.seq, epoch: message.epoch, chain: message.chain, ..turn.outcome() }
     }
 
-    /// Whether a key that is not remembered may be used.
+    /// Checks whether a key that is not in the deduplication table may be used.
     pub(super) fn check_key(&self, turn: Turn, publish: &Publish<'_>) -> Result<(), ErrorCode> {
         let (now, made) = (turn.time / 1_000_000, publish.key.unix_ms());
         if made < now.saturating_sub(self.limits.key_horizon_ms) {
@@ -118,9 +119,10 @@ fn check_content(turn: Turn, publish: &Publish<'_>, limits: &Limits) -> Result<(
     Ok(())
 }
 
-/// The result of a key that was used before: the first one again, or a conflict that names it.
-/// The retry may carry another salt, having come through another edge, so it is hashed under the first one's.
-/// Of a message that was erased nothing is left to compare with: its key alone says that it is the same.
+/// The result for a key that was already used: the first result, or a conflict with the original sequence.
+///
+/// A retry through another edge may carry a different salt, so it is hashed with the original one. An erased
+/// message has no digest to compare, so a matching key is enough.
 pub(super) fn repeated(used: &Used, publish: &Publish<'_>, epoch: u64, conflict: Outcome) -> Done {
     let seq = used.seq.get();
     if !used.is_erased() && content(publish, &chain::salted(&used.salt, publish.body)) != used.content {
@@ -138,8 +140,8 @@ pub(super) fn repeated(used: &Used, publish: &Publish<'_>, epoch: u64, conflict:
     })
 }
 
-/// What must be equal for two publishes with one key to be the same; `body` is the salted digest.
-/// Not `expect_seq`: it says when to publish, not what.
+/// Digest of the fields that must match in a retry; `body` is the salted digest. `expect_seq` is excluded
+/// because it is a precondition, not content.
 fn content(publish: &Publish<'_>, body: &Digest) -> Digest {
     let mut pieces = Pieces::new();
     pieces.put(&body.0);

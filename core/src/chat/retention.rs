@@ -1,26 +1,27 @@
-//! Retention: which messages of a room are gone, by their number or their age.
+//! Retention: removal of a room's old messages, by count or by age.
 //!
-//! The one law: **where a room's history begins follows from the state and from nothing else**: neither from a replica's
-//! clock nor from blocks that it would have to read. And it never moves back, whatever rules are made later.
+//! Invariant: the start of a room's history depends only on the replicated state, never on a replica's clock or
+//! on blocks that it would have to read. It never moves back, even if the rules change.
 //!
-//! Ages are told by the *shard's clock*: the time of the last command that did something, in whole seconds. How old a
-//! message is, a room knows by its *marks*: times and sequences, so many for each room, in a row of the forest.
+//! Age is measured by the *shard clock*: the time, in whole seconds, of the last command that had an effect.
+//! Each room tracks message ages with a fixed number of *marks*, (time, sequence) pairs stored in a forest row.
 //!
 //! ```text
 //!  a room, newest mark first:   (until 90, from 7)   (until 60, from 5)   (until 30, from 1)
 //!  messages   1 2 3 4  | 5 6   | 7 8 9
-//!  said at    3 .. 29  | 31 55 | 72 .. 88          the messages from 5 on, before 7, were said before 60
+//!  said at    3 .. 29  | 31 55 | 72 .. 88          the messages from 5 on, before 7, were published before 60
 //! ```
 //!
-//! When `until` and the age that is allowed have passed, all that a mark speaks of is gone: never too early, and late by
-//! the width of a mark at most. The width is a part of the allowed age, so that so many marks are enough; of a room
-//! without such a rule it is the same part of the room's life. Where marks are short all the same (another age was
-//! allowed before), two neighbours become one.
+//! A mark's messages expire once `until` plus the maximum age has passed: never early, and late by at most the
+//! mark's width. The width is a fraction of the maximum age, chosen so that the marks suffice. A room without
+//! an age rule uses the same fraction of its lifetime. If the marks still run out (the rule was changed), two
+//! neighbors are merged.
 //!
-//! What is gone by this is not served from then on. The forest's cut follows: with the next message of the room, or when
-//! a hand comes by that looks at two rooms with each command. While the grid is full, time and the hand go on with each
-//! request, whatever becomes of it: all that it asks for may be refused until something is gone. Where nobody asks, they go
-//! on with the entries that the primary makes for that (`vsr/maintenance/reclaim.rs`). Design: `docs/storage.md`, "Retention".
+//! Expired messages stop being served at once. The forest's cut follows with the room's next message, or when
+//! the *hand*, a round-robin cursor that visits two rooms per command, reaches the room. While the grid is
+//! full, the clock and the hand advance on every request, because all commands may be rejected until space is
+//! freed. If there are no requests, the primary appends entries for that purpose
+//! (`vsr/maintenance/reclaim.rs`). See `docs/internals/storage/retention.md`.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -38,17 +39,17 @@ use crate::wire::chat::Outcome;
 use crate::wire::codec::Malformed;
 use crate::wire::retention::{Policy, Retain, Retained};
 
-/// Rooms that a command looks at.
+/// Rooms that the hand visits per command.
 const LOOKED_AT: u32 = 2;
-/// Marks that are not counted on when the width of a mark is chosen: the one that grows, and the one that ages.
+/// Marks excluded when computing a mark's width: the one being filled and the one expiring.
 const SPARE: u32 = 2;
 const SECOND: u64 = 1_000_000_000;
 
-/// The messages from one on, up to where the next newer mark begins, were said before a time.
+/// A time bound: the messages from `from` up to the next newer mark were published before `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct Mark {
-    /// Unix seconds; zero: there is no such mark.
+    /// Unix seconds. Zero means that the mark is unused.
     pub(super) until: U32,
     pub(super) from: U64,
 }
@@ -57,14 +58,14 @@ pub(super) struct Mark {
 pub(super) const MARK: usize = 12;
 const _: () = assert!(size_of::<Mark>() == MARK);
 
-/// See the module. What is kept of each room is a row of the forest alone.
+/// Shard-wide retention state. Per-room rules and marks are stored only in the forest.
 pub(super) struct Retention {
     shard: Policy,
-    /// Rules of tenants, ascending. Their rows are in the same order.
+    /// Tenant rules, sorted by tenant, in the same order as their rows.
     pub(super) tenants: Vec<(TenantId, Policy)>,
-    /// Rooms that have rules of their own.
+    /// Number of rooms that have their own rules.
     rooms: u32,
-    /// The shard's clock, and the room that is looked at next.
+    /// The shard clock in Unix seconds, and the room that the hand visits next.
     pub(super) clock: u32,
     pub(super) hand: u32,
     marks: u32,
@@ -76,7 +77,7 @@ impl Retention {
         Self { shard: limits.retention(), tenants, rooms: 0, clock: 0, hand: 0, marks: limits.marks }
     }
 
-    /// Whether anything may go otherwise than by what is said in its own room.
+    /// Whether messages may expire without a publish in their room, so that the clock and the hand must run.
     pub(super) fn wanders(&self) -> bool {
         self.marks > 0 && (self.shard.oldest_s().is_some() || self.rooms > 0 || !self.tenants.is_empty())
     }
@@ -86,19 +87,19 @@ impl Retention {
         at.map_or(Policy::default(), |at| self.tenants[at].1)
     }
 
-    /// Whether any rule removes anything, as far as is seen without looking at each room.
+    /// Whether any rule may remove messages. Conservative: it does not inspect individual rooms.
     fn is_any(&self) -> bool {
         self.shard.is_limited() || self.rooms > 0 || !self.tenants.is_empty()
     }
 
-    /// A tenant's rules from a checkpoint. False: there can be no such row.
+    /// Restores a tenant's rules from a checkpoint. Returns false if the row is invalid.
     pub(super) fn restore_tenant(&mut self, tenant: TenantId, policy: Policy) -> bool {
         let follows = self.tenants.last().is_none_or(|last| last.0 < tenant);
         self.tenants.push((tenant, policy));
         follows && !policy.is_empty()
     }
 
-    /// How many seconds a mark is to cover in which nothing ends before `age_s`, of a room that has lived so long.
+    /// A mark's width in seconds, from the maximum age or, without one, from the room's lifetime.
     fn width(&self, age_s: Option<u32>, life_s: u32) -> u32 {
         age_s.unwrap_or(life_s).div_ceil(self.marks - SPARE).max(1)
     }
@@ -109,12 +110,12 @@ fn seconds(time: u64) -> u32 {
 }
 
 impl Chat {
-    /// The first sequence of a room that is served. What lies before it is gone, or is about to be.
+    /// The oldest sequence of a room that is served. Earlier messages are removed or about to be.
     pub(super) fn first(&self, id: RoomId) -> u64 {
         self.first_at(id, self.retention.clock)
     }
 
-    /// Whether anything is to be cut off, once the shard's clock says this time.
+    /// Whether any room would have messages to cut once the shard clock reaches `time` (Unix nanoseconds).
     pub(super) fn is_more_gone(&self, time: u64) -> bool {
         let clock = self.retention.clock.max(seconds(time));
         let is_behind = |id: RoomId| self.forest.first(id) < self.first_at(id, clock);
@@ -132,7 +133,7 @@ impl Chat {
         cut.max(by_count).max(by_age)
     }
 
-    /// The first message that may be younger than this.
+    /// The first message that may be younger than `age_s`, or zero if no mark has expired.
     fn first_since(&self, id: RoomId, age_s: u32, end: u64, clock: u32) -> u64 {
         let now = u64::from(clock);
         let mut from = end;
@@ -154,13 +155,13 @@ impl Chat {
         if self.retention.marks == 0 { above } else { tables::policy(&self.forest, id).or(above) }
     }
 
-    /// What is gone of a room is cut off.
+    /// Advances the forest's cut past a room's expired messages.
     pub(super) fn cut_off(&mut self, id: RoomId) {
         let first = self.first(id);
         self.forest.cut(id, first);
     }
 
-    /// After a command that did something: the clock goes on, and so does the hand.
+    /// Advances the hand and the clock after a command that had an effect.
     pub(super) fn passed(&mut self, time: u64) {
         if !self.retention.wanders() {
             return;
@@ -174,7 +175,7 @@ impl Chat {
         tables::put_clock(&mut self.forest, self.retention.clock, self.retention.hand);
     }
 
-    /// Remembers when a message was said. What is gone of its room was [cut off](Self::cut_off) before.
+    /// Records a message's time in the room's marks. Call [`Self::cut_off`] first.
     pub(super) fn mark(&mut self, id: RoomId, seq: u64, time: u64) {
         if self.retention.marks == 0 {
             return;
@@ -205,7 +206,7 @@ impl Chat {
             return self.retain_tenant(turn, retain);
         }
         let id = self.find(turn, retain.tenant, retain.room)?;
-        // What was gone by the rules of before does not come back.
+        // Cut under the old rules first, so that expired messages do not reappear.
         self.cut_off(id);
         let before = tables::policy(&self.forest, id);
         let policy = retain.change(before);
@@ -217,7 +218,7 @@ impl Chat {
         Ok(Outcome { seq: room.head, epoch: room.epoch, chain: room.chain, ..turn.outcome() })
     }
 
-    /// Looks at every room of the tenant, twice: rare, and a few milliseconds where there are a hundred thousand.
+    /// Scans all rooms twice. This is rare, and takes a few milliseconds for 100,000 rooms.
     fn retain_tenant(&mut self, turn: Turn, retain: &Retain<'_>) -> Done {
         let before = self.retention.of_tenant(retain.tenant);
         let (policy, tenants) = (retain.change(before), self.retention.tenants.len());
@@ -233,7 +234,7 @@ impl Chat {
             Err(at) => tenants.insert(at, (retain.tenant, policy)),
         }
         tables::put_tenants(&mut self.forest, tenants, self.limits.tenants);
-        // At once: in a full shard nobody may do anything that would bring the hand by (H35).
+        // Cut now: on a full shard, no command may succeed that would advance the hand (H35).
         self.cut_off_tenant(retain.tenant);
         Ok(turn.outcome())
     }
@@ -246,7 +247,7 @@ impl Chat {
         }
     }
 
-    /// What an operator is shown, of a room or of a tenant.
+    /// The retention rules of a room or a tenant, as reported to operators.
     pub(super) fn retained(&self, tenant: TenantId, id: Option<RoomId>) -> Retained {
         let has_row = self.retention.marks > 0;
         let room = id.filter(|_| has_row).map_or(Policy::default(), |id| tables::policy(&self.forest, id));
@@ -257,7 +258,7 @@ impl Chat {
         Retained { late_s, ..retained }
     }
 
-    /// Rules and marks of a room, from a checkpoint.
+    /// Validates a room's rules and marks from a checkpoint.
     pub(super) fn restore_retention(&mut self, id: RoomId) -> Result<(), Malformed> {
         if self.retention.marks == 0 {
             return Ok(());
@@ -275,7 +276,7 @@ impl Chat {
         if descends && are_there && are_free { Ok(()) } else { Err(Malformed) }
     }
 
-    /// The rows of retention, as what is in memory says they are.
+    /// Rewrites the retention rows from the in-memory state, for comparison in tests.
     #[cfg(test)]
     pub(super) fn write_retention(&self, into: &mut crate::store::forest::Forest) {
         tables::put_clock(into, self.retention.clock, self.retention.hand);
@@ -292,8 +293,8 @@ impl Chat {
     }
 }
 
-/// Puts a mark in front. Where there is no room for it, those go that speak of nothing that is left; if there are none,
-/// one is joined with its neighbour: where what they cover together is shortest, of equal ones the oldest.
+/// Prepends a mark. If the array is full, drops the marks that cover no retained message. If there are none,
+/// merges the two neighbors with the shortest combined span, preferring the oldest on a tie.
 fn put_mark(marks: &mut [Mark], mark: Mark, first: u64) {
     let last = marks.len() - 1;
     if marks[last].until.get() > 0 {

@@ -1,8 +1,9 @@
-//! Rooms: which there are, by name.
+//! The index of rooms by tenant and name.
 //!
-//! The one law: **a room's sequence has no gaps**: it goes from 1 to `head`. What there is of a room is rows of the
-//! forest ([`super::tables`]) and nothing beside them: a shard has many rooms, and in most of them nobody speaks. What of
-//! its messages is still in history says the forest too.
+//! Invariant: a room's sequences run from 1 to `head` without gaps.
+//!
+//! A shard has many rooms and most are idle, so a room's state is kept only in forest rows ([`super::tables`]).
+//! The forest also tracks which of its messages are retained.
 
 use super::index::{Hash, Index};
 use super::tables;
@@ -10,10 +11,10 @@ use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::entry::Digest;
 
-/// A room's place in the order in which rooms were opened. Rooms are never removed.
+/// A room's number, in order of creation. Rooms are never removed.
 pub(super) type RoomId = u32;
 
-/// A room, but for its name.
+/// A room's state, without its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Room {
     pub(super) tenant: TenantId,
@@ -52,19 +53,20 @@ impl Rooms {
         })
     }
 
-    /// Where a room is looked for ([`super::ahead`]). Returns its hash.
+    /// Prefetches the room's index cell ([`super::ahead`]) and returns its hash.
     pub(super) fn prefetch(&self, tenant: TenantId, name: &str) -> u32 {
         let hash = self.hash(tenant, name.as_bytes());
         self.index.prefetch(hash);
         hash
     }
 
-    /// The room that this hash most likely is of.
+    /// The room that most likely has this hash.
     pub(super) fn guess(&self, hash: u32) -> Option<RoomId> {
         self.index.guess(hash)
     }
 
-    /// The next room, whose rows the caller writes or has read. Its name is valid and new, and there is room for it.
+    /// Indexes the next room. The caller writes or has read its rows, and guarantees that the name is valid and
+    /// new and that the table is not full.
     pub(super) fn add(&mut self, tenant: TenantId, name: &str) -> RoomId {
         let id = self.len;
         self.index.insert(self.hash(tenant, name.as_bytes()), id);

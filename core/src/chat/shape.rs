@@ -1,7 +1,7 @@
-//! The forest that a shard's state is kept in.
+//! The dimensions of the forest that stores a shard's state.
 //!
-//! The one law: **its shape follows from limits and layout**, which all replicas of a shard have in common, and from
-//! nothing else: what is written where follows from it (I34).
+//! Invariant: the shape depends only on the limits and the file layout, which all replicas of a shard share,
+//! because it determines what is written to which block (I34).
 
 use super::erase;
 use super::history;
@@ -10,27 +10,26 @@ use crate::shard::limits::Limits;
 use crate::store::forest::ForestShape;
 use crate::store::layout::Layout;
 
-/// Bytes of a page: about a sector.
+/// Bytes of a table page: about one sector.
 const PAGE_BYTES: usize = 4000;
-/// Blocks that may be on their way to the disk.
+/// Maximum number of block writes in flight.
 const UNDER_WAY: u32 = 16;
-/// This part of the erasures that may wait is done by one checkpoint, and so many at least.
+/// One checkpoint processes `1 / ERASING_SHARE` of the erasure limit, and at least `ERASED_LEAST` erasures.
 const ERASING_SHARE: u32 = 16;
 const ERASED_LEAST: u32 = 4;
-/// Bytes by which the records of a message may exceed the command that brought it: what the command says once and
-/// records say beside it, and the place in its thread.
+/// Maximum bytes by which a message's records exceed its command: the extra record fields and the thread entry.
 const RECORD_BEYOND: u64 = 136;
-/// Bytes of the shortest command that brings a message.
+/// Bytes of the smallest command that appends a message.
 const COMMAND_LEAST: u64 = 68;
-/// Bytes that a message is taken to have, when memory is set aside for places of messages.
+/// Typical record size in bytes, used to preallocate the memtable's record positions.
 const USUAL_RECORD: u64 = 256;
 
-/// The shape of the forest for such limits in such a data file.
+/// The forest shape for these limits and this data file layout.
 #[must_use]
 pub fn forest_shape(limits: &Limits, layout: &Layout) -> ForestShape {
     let grid = layout.grid();
     let (interval, entry) = (layout.interval_bytes(), layout.entry_max() as u64);
-    // The last entry of an interval may go beyond its bytes.
+    // The last entry of a checkpoint interval may exceed the interval's byte limit.
     let entries = interval + entry;
     let page_bytes = PAGE_BYTES.min(grid.body_max() / 2).max(tables::ROW_MAX);
     ForestShape {

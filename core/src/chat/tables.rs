@@ -1,8 +1,8 @@
-//! The tables of the state as they lie in the forest: which there are, and what a row of each looks like. Layout:
-//! `docs/formats.md`, "Chat state".
+//! The forest tables that hold the chat state, and their row encodings. The layout is in
+//! `docs/reference/chat-format.md`.
 //!
-//! The one law: **the forest holds the whole state at all times.** Whatever changes a row in memory writes it here in
-//! the same command, and a row that is free is all zeros. So a checkpoint is the forest's pages and nothing else.
+//! Invariant: the forest holds the complete state at all times. A command that changes a row in memory also
+//! writes it here, and a free row is all zeros. A checkpoint therefore needs only the forest's pages.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -31,29 +31,29 @@ pub(super) const KEYS: usize = 1;
 pub(super) const AUTHORS: usize = 2;
 pub(super) const PEOPLE: usize = 3;
 pub(super) const STAYS: usize = 4;
-/// One row: the release of the last executed op less [`FIRST_RELEASE`], the shard's key horizon, the last checkpoint
-/// whose wipe hurries, retention's clock, and the room that it looks at next. So an empty forest is the empty state.
+/// A single row: the release of the last executed op minus [`FIRST_RELEASE`], the shard's key horizon, the last
+/// checkpoint whose wipe is expedited, and retention's clock and hand. All zeros encodes the empty state.
 pub(super) const COUNTERS: usize = 5;
-/// One row more than there may be threads: the last one says which of them is looked at next.
+/// One row per thread slot, plus a last row that holds the next slot to sweep.
 pub(super) const THREADS: usize = 6;
-/// Of each room its rules of retention, and its marks.
+/// Retention rules and marks, one row per room.
 pub(super) const RETENTION: usize = 7;
-/// Tenants that have rules of retention, ascending.
+/// Tenants that have retention rules, in ascending order.
 pub(super) const TENANTS: usize = 8;
-/// The names of all rooms, one after the other: its rows are whole pages, so its bytes lie in one piece.
+/// All room names, concatenated. Each row is a full page, so the bytes are contiguous.
 pub(super) const NAMES: usize = 9;
 
 /// Tenant, epoch, head and chain of a room.
 const ROOM_HEAD: usize = 4 + 8 + 8 + 32;
-/// And where its name ends in the table of names: it begins where the one before ends.
+/// `ROOM_HEAD` plus the end offset of the room's name in `NAMES`. A name starts where the previous one ends.
 const ROOM: usize = ROOM_HEAD + 4;
-/// In shards whose limits have no table of names: the name itself.
+/// `ROOM_HEAD` plus the name itself, for shards whose limits have no name table.
 const ROOM_WITH_NAME: usize = ROOM_HEAD + 1 + ROOM_NAME_MAX;
 const AUTHOR: usize = 4 + 8 + 1 + USER_NAME_MAX;
 const PERSON: usize = 4 + 1 + USER_NAME_MAX;
 const STAY: usize = 4 + 8;
 const COUNTER: usize = 4 + 8 + 8 + 4 + 4;
-/// Before the marks.
+/// Bytes of a room's rules, which precede its marks.
 const RULES: usize = 4 + 4;
 const TENANT: usize = 4 + RULES;
 
@@ -67,7 +67,7 @@ const _: () = assert!(
         && ROW_MAX >= THREAD
 );
 
-/// The tables that such limits need, by their numbers, in pages of so many bytes.
+/// The table shapes for these limits and this page size, indexed by table number.
 pub(super) fn shapes(limits: &Limits, page_bytes: usize) -> Vec<TableShape> {
     let table = |slot_bytes: usize, slots| TableShape { slot_bytes: slot_bytes as u32, slots };
     let names = limits.rooms as usize * ROOM_NAME_MAX;
@@ -87,7 +87,7 @@ pub(super) fn shapes(limits: &Limits, page_bytes: usize) -> Vec<TableShape> {
     ]
 }
 
-/// A user who has keys.
+/// A user who has idempotency keys in the deduplication table.
 pub(super) struct AuthorRow<'a> {
     pub(super) tenant: TenantId,
     pub(super) horizon: u64,
@@ -100,7 +100,7 @@ pub(super) struct PersonRow<'a> {
     pub(super) name: &'a str,
 }
 
-/// Fills a row from the front.
+/// A cursor that writes a row front to back.
 struct Row<'a>(&'a mut [u8]);
 
 impl Row<'_> {
@@ -110,7 +110,7 @@ impl Row<'_> {
         self.0 = rest;
     }
 
-    /// A name, which is the last of a row: zeros behind it.
+    /// Writes a name as the row's last field and zeroes the rest.
     fn name(mut self, name: &[u8]) {
         self.put(&[u8::try_from(name.len()).expect("names are short")]);
         self.put(name);
@@ -122,7 +122,7 @@ fn row(forest: &mut Forest, table: usize, slot: u32) -> Row<'_> {
     Row(forest.slot_mut(table, slot))
 }
 
-/// Writes a room anew. Its row is its number; all rooms before it have theirs.
+/// Writes a new room to row `id`. All earlier rooms must have been written.
 pub(super) fn put_room(forest: &mut Forest, id: u32, room: &Room, name: &[u8]) {
     let begins = name_ends_before(forest, id);
     let mut row = row(forest, ROOMS, id);
@@ -144,14 +144,14 @@ pub(super) fn put_room(forest: &mut Forest, id: u32, room: &Room, name: &[u8]) {
     }
 }
 
-/// A message was said in it.
+/// Updates a room's head and chain value after a message is appended.
 pub(super) fn put_head(forest: &mut Forest, id: u32, head: u64, chain: &Digest) {
     let mut row = Row(&mut forest.slot_mut(ROOMS, id)[4 + 8..]);
     row.put(&head.to_le_bytes());
     row.put(&chain.0);
 }
 
-/// A room that there is.
+/// Reads an existing room.
 pub(super) fn room(forest: &Forest, id: u32) -> Room {
     let mut row = Reader::new(forest.slot(ROOMS, id));
     let mut read = || {
@@ -161,14 +161,14 @@ pub(super) fn room(forest: &Forest, id: u32) -> Room {
     read().expect("rows have the size of their table")
 }
 
-/// Where the names of the rooms before one end.
+/// The offset in `NAMES` where the names of the rooms before `id` end.
 fn name_ends_before(forest: &Forest, id: u32) -> usize {
     let Some(before) = id.checked_sub(1) else { return 0 };
     let end = forest.slot(ROOMS, before)[ROOM_HEAD..].first_chunk();
     end.map_or(0, |end| u32::from_le_bytes(*end) as usize)
 }
 
-/// A room's name. `None`: there can be no such row.
+/// A room's name, or `None` if the row is invalid.
 pub(super) fn room_name_bytes(forest: &Forest, id: u32) -> Option<&[u8]> {
     let (_, name) = forest.slot(ROOMS, id).split_at(ROOM_HEAD);
     match name.first_chunk() {
@@ -180,13 +180,13 @@ pub(super) fn room_name_bytes(forest: &Forest, id: u32) -> Option<&[u8]> {
     }
 }
 
-/// The name of a room that there is.
+/// The name of an existing room.
 pub(super) fn room_name(forest: &Forest, id: u32) -> &str {
     let name = room_name_bytes(forest, id).and_then(|name| core::str::from_utf8(name).ok());
     name.expect("names are checked where they come from")
 }
 
-/// Whether nothing lies where no name does, of so many rooms.
+/// Whether the name table is all zeros after the names of the first `rooms` rooms.
 pub(super) fn is_blank_behind_names(forest: &Forest, rooms: u32) -> bool {
     let end = name_ends_before(forest, rooms);
     let mut rest = forest.used_slots(NAMES).map(|slot| {
@@ -196,7 +196,8 @@ pub(super) fn is_blank_behind_names(forest: &Forest, rooms: u32) -> bool {
     rest.all(is_zero)
 }
 
-/// What a message needs of its room's rows ([`super::ahead`]): its own, where its name begins, its rules and its newest mark.
+/// Prefetches what a publish reads ([`super::ahead`]): the room's row, the start of its name, its rules and its
+/// newest mark.
 pub(super) fn prefetch_room(forest: &Forest, id: u32, limits: &Limits) {
     prefetch(forest.slot(ROOMS, id));
     prefetch(&forest.slot(ROOMS, id.saturating_sub(1))[ROOM_HEAD..ROOM]);
@@ -222,7 +223,7 @@ pub(super) fn put_person(forest: &mut Forest, slot: u32, room: u32, name: &UserN
     row.name(name.as_bytes());
 }
 
-/// The person's slot plus one, so that no stay is all zeros.
+/// Stores the person's slot plus one, so that no stay is all zeros.
 pub(super) fn put_stay(forest: &mut Forest, slot: u32, person: u32, session: u64) {
     let mut row = row(forest, STAYS, slot);
     row.put(&(person + 1).to_le_bytes());
@@ -237,12 +238,12 @@ pub(super) fn put_horizon(forest: &mut Forest, horizon: u64) {
     forest.slot_mut(COUNTERS, 0)[4..12].copy_from_slice(&horizon.to_le_bytes());
 }
 
-/// Up to which checkpoint wipes hurry.
+/// Writes the last checkpoint whose wipe is expedited.
 pub(super) fn put_hurry(forest: &mut Forest, until: u64) {
     forest.slot_mut(COUNTERS, 0)[12..20].copy_from_slice(&until.to_le_bytes());
 }
 
-/// Retention's clock, and the room that it looks at next.
+/// Writes retention's clock and hand.
 pub(super) fn put_clock(forest: &mut Forest, clock: u32, hand: u32) {
     let mut row = Row(&mut forest.slot_mut(COUNTERS, 0)[20..]);
     row.put(&clock.to_le_bytes());
@@ -272,7 +273,7 @@ pub(super) fn marks_mut(forest: &mut Forest, room: u32) -> &mut [Mark] {
     <[Mark]>::mut_from_bytes(row).expect("rows have the size of their table")
 }
 
-/// All tenants that have rules; the other rows are free.
+/// Writes the rules of all tenants and clears the remaining rows.
 pub(super) fn put_tenants(forest: &mut Forest, tenants: &[(TenantId, Policy)], limit: u32) {
     for slot in 0..limit {
         let mut row = [0; TENANT];
@@ -287,7 +288,7 @@ pub(super) fn put_tenants(forest: &mut Forest, tenants: &[(TenantId, Policy)], l
     }
 }
 
-/// A tenant's rules; `None`: the row is free.
+/// A tenant's rules, or `None` if the row is free.
 pub(super) fn tenant(forest: &Forest, slot: u32) -> Result<Option<(TenantId, Policy)>, Malformed> {
     let Some(mut row) = taken(forest, TENANTS, slot) else { return Ok(None) };
     let (tenant, messages, age_s) = (TenantId(row.u32()?), row.u32()?, row.u32()?);
@@ -298,23 +299,24 @@ pub(super) fn put_thread(forest: &mut Forest, slot: u32, thread: &ThreadRow) {
     row(forest, THREADS, slot).put(thread.as_bytes());
 }
 
-/// Which thread is looked at next.
+/// Writes the next thread slot to sweep.
 pub(super) fn put_hand(forest: &mut Forest, limit: u32, hand: u32) {
     row(forest, THREADS, limit).put(&hand.to_le_bytes());
 }
 
-/// The slot is free.
+/// Frees a slot.
 pub(super) fn clear(forest: &mut Forest, table: usize, slot: u32) {
     forest.slot_mut(table, slot).fill(0);
 }
 
-/// What a slot holds; `None`: it is free.
+/// A reader over a slot, or `None` if the slot is free.
 fn taken(forest: &Forest, table: usize, slot: u32) -> Option<Reader<'_>> {
     let bytes = forest.slot(table, slot);
     (!is_zero(bytes)).then(|| Reader::new(bytes))
 }
 
-/// A room and its name, from a checkpoint; `None`: the slot is free. All rooms before it were looked at.
+/// Validates and reads a room and its name from a checkpoint. Returns `None` if the slot is free. All earlier
+/// rooms must have been validated.
 pub(super) fn checked_room(forest: &Forest, id: u32) -> Result<Option<(Room, &str)>, Malformed> {
     let Some(row) = taken(forest, ROOMS, id) else { return Ok(None) };
     let name = room_name_bytes(forest, id).ok_or(Malformed)?;
@@ -360,13 +362,13 @@ pub(super) fn hand(forest: &Forest, limit: u32) -> Result<u32, Malformed> {
     Ok(hand)
 }
 
-/// The row of what there is one of.
+/// The decoded row of the `COUNTERS` table.
 pub(super) struct Counters {
-    /// Of the last executed op.
+    /// The release of the last executed op.
     pub(super) release: u32,
     /// The shard's key horizon.
     pub(super) horizon: u64,
-    /// Up to which checkpoint wipes hurry.
+    /// The last checkpoint whose wipe is expedited.
     pub(super) hurry: u64,
     pub(super) clock: u32,
     pub(super) hand: u32,
@@ -379,7 +381,7 @@ pub(super) fn counters(forest: &Forest) -> Result<Counters, Malformed> {
     Ok(Counters { release, horizon, hurry, clock: row.u32()?, hand: row.u32()? })
 }
 
-/// The name at the end of a row.
+/// Reads the name at the end of a row and checks the zero padding.
 fn name(mut row: Reader<'_>) -> Result<&str, Malformed> {
     let name = row.short_str()?;
     require(row.rest().iter().all(|byte| *byte == 0))?;

@@ -1,4 +1,4 @@
-//! The machine as a whole: scenarios of single promises, and hazards by their numbers.
+//! Tests of the whole state machine: one scenario per guarantee, and hazards by number.
 
 mod disk;
 mod erase;
@@ -19,16 +19,16 @@ use crate::store::history;
 use crate::store::history::reader::NoBlocks;
 use crate::wire::chat::{AnswerHead, KIND_MESSAGE, Key, MessageEvent, OUTCOME, Query, Thread};
 
-/// Blocks of a sector, levels of two runs: everything happens within a few hundred messages.
+/// One-sector blocks and two runs per level, so that a few hundred messages exercise every path.
 pub(super) const LAYOUT: Layout =
     Layout { wal_slots: 16, slot_sectors: 2, block_sectors: 1, blocks_max: 2000, grid_step: 16 };
 
 const TENANT: TenantId = TenantId(7);
 const SECOND: u64 = 1_000_000_000;
-/// The op at which tests begin is at this Unix time, milliseconds.
+/// Unix time of the tests' first op, in milliseconds.
 const NOW_MS: u64 = 1_800_000_000_000;
 
-/// A machine and a log that grows op by op, a second apart.
+/// A state machine and a log whose ops are one second apart.
 struct World {
     chat: Chat,
     disk: Disk,
@@ -79,7 +79,7 @@ impl World {
         bytes
     }
 
-    /// Goes on with another machine, from a checkpoint.
+    /// Replaces the machine with one restored from a checkpoint.
     fn restart(&mut self) {
         self.op += 1;
         let before = self.encoded();
@@ -138,7 +138,7 @@ fn commands_are_executed_up_to_one_that_can_not_be_read_and_no_more_than_a_reque
     };
     for before in 0..=2 * ahead::AHEAD {
         assert_eq!(executed(before, &[]), before + 1);
-        // Whatever of it the decoder has taken, the next command begins right behind one of these.
+        // However many of these bytes the decoder consumes, one length puts the next command right after them.
         (1..=8).for_each(|len| assert_eq!(executed(before, &vec![0xff; len]), before));
     }
     assert_eq!(executed(COMMANDS_MAX, &[]), COMMANDS_MAX);
@@ -351,7 +351,7 @@ fn full_tables_refuse_and_go_on() {
     assert_eq!(world.one(Command::Enter { tenant: TENANT, room: "s", user: "u2" }).error, None);
 }
 
-/// Written from `docs/formats.md` alone, byte by byte.
+/// An independent implementation, written only from `docs/reference/chat-format.md`.
 fn chain_by_hand(previous: [u8; 32], seen: &MessageEvent<'_>) -> [u8; 32] {
     fn field(bytes: &mut Vec<u8>, value: &[u8]) {
         bytes.extend((value.len() as u32).to_le_bytes());
@@ -390,7 +390,7 @@ fn every_message_chains_to_the_one_before_also_behind_a_cut() {
     let room = world.chat.room(TENANT, "r").unwrap();
     assert_eq!((room.first, room.head, room.chain.0), (5, 9, previous));
     let chain = room.chain;
-    // From memory, and from blocks, of whose records before the cut the anchor is left.
+    // First from memory, then from blocks, where only the anchor remains of the records before the cut.
     for _ in 0..2 {
         let mut previous = world.chat.anchor(TENANT, "r", &mut world.disk).unwrap();
         assert_ne!(previous, Digest::ZERO);
@@ -450,7 +450,7 @@ fn h45_who_floods_the_table_moves_their_own_horizon_alone() {
     assert_eq!(world.one(publish(bob(2))).error, None, "and bob may use keys from before the flood");
 }
 
-/// Eight users hold all keys that there may be, and date them almost a minute ahead.
+/// Eight users fill the key table with keys dated almost a minute ahead.
 #[test]
 fn h45_keys_from_the_future_make_nobody_elses_too_old() {
     let mut world = World::new(Limits { keys: 32, ..Limits::tiny() });
@@ -471,12 +471,12 @@ fn h45_keys_from_the_future_make_nobody_elses_too_old() {
     assert_eq!(say(&mut world, "bob", 100), Some(ErrorCode::Overloaded));
     assert_eq!(say(&mut world, "carol", 101), Some(ErrorCode::Overloaded));
     assert_eq!(world.chat.usage().key_horizon_ms, 0);
-    // They can't go on with such keys, though each has the whole of his share.
+    // They cannot continue with such keys, even though each holds a full share.
     for (number, user) in (200..).zip(&users) {
         let late = Publish { user, ..message(key(now(&world) + 59_000, number), b"late") };
         assert_eq!(world.one(publish(late)).error, Some(ErrorCode::Overloaded), "{user}");
     }
-    // The first of these keys is of the past now.
+    // The first of these keys is now in the past.
     world.op += 30;
     for number in 102..110 {
         assert_eq!(say(&mut world, "bob", number), None);
@@ -484,7 +484,7 @@ fn h45_keys_from_the_future_make_nobody_elses_too_old() {
     }
 }
 
-/// Everything as large as it may be, in every table: rows and records have room for it.
+/// Rows and records fit the largest legal value in every table.
 #[test]
 fn the_largest_state_has_room() {
     let limits = Limits { rooms: 3, keys: 16, present: 5, ..Limits::tiny() };
@@ -567,7 +567,8 @@ fn releases_and_horizons_are_part_of_the_state() {
     assert_eq!(empty.restore(Forest::new(other)), Err(Malformed));
 }
 
-/// Retention would cut there, and count as dead what never lived. (Found by the fuzzer: `chat_state/a-cut-beyond-all-history`.)
+/// Retention would cut there and count records as dead that never existed. Fuzzer regression:
+/// `chat_state/a-cut-beyond-all-history`.
 #[test]
 fn a_checkpoint_whose_room_goes_beyond_its_history_is_refused() {
     for room_messages in [0, 3] {
@@ -586,7 +587,7 @@ fn a_checkpoint_whose_room_goes_beyond_its_history_is_refused() {
     }
 }
 
-/// Blocks that are counted, the first so many of which are here.
+/// A block source that counts requests and serves only the first `here`.
 struct Counted<'a> {
     disk: &'a mut Disk,
     here: usize,
@@ -600,7 +601,7 @@ impl Blocks for Counted<'_> {
     }
 }
 
-/// A world with 200 messages in blocks, four to a block.
+/// A fixture with 200 messages in blocks, four per block.
 fn long_history() -> World {
     let mut world = World::new(Limits::tiny());
     world.open("r");

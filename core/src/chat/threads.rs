@@ -1,18 +1,20 @@
-//! Threads: the replies to a message, numbered for themselves beside the room's sequence.
+//! Threads: the replies to a message, which have their own numbering in addition to the room's sequence.
 //!
-//! The one law: **a thread's numbers have no gaps, and where its replies lie follows from the log.** What is looked up
-//! all the time (how many replies, which was the last) is a row of the forest. Which message the n-th reply is stands in
-//! a *lane*: a room of history that has no name and no messages, only one short record for each reply. So lanes lie in the
-//! runs of history, are merged, cut, transferred and read in pages like rooms, and are the same bytes on every replica.
+//! Invariant: a thread's numbers have no gaps, and the location of its replies depends only on the log.
+//!
+//! The reply count and the last reply are in a forest row. The mapping from reply number to room sequence is a
+//! *lane*: an unnamed pseudo-room in history with one short record per reply. Lanes are stored in the runs of
+//! the LSM tree, so they are compacted, cut, transferred and paged like rooms, and are byte-identical on all
+//! replicas.
 //!
 //! ```text
 //!  thread (room 3, parent 40): lane 7, base 5, count 3         its replies are 6, 7, 8 of the lane
 //!  lane 7:   1 2 3 4 5 | 6    7    8                           1 to 5 are an older thread's, which retention removed
-//!  room 3:               41   47   90                          what the records say
+//!  room 3:               41   47   90                          room sequences in the records
 //! ```
 //!
-//! A thread is gone when retention has removed the last of its replies. Each publish looks at two threads, in turn, so
-//! that lanes are soon free again.
+//! A thread is deleted once retention has removed its last reply. Each publish sweeps two thread slots, round
+//! robin, so that lanes are freed promptly.
 
 use alloc::vec::Vec;
 
@@ -30,22 +32,22 @@ use crate::wire::chat::MessageEvent;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
-/// Threads that a publish looks at.
+/// Thread slots swept per publish.
 const LOOKED_AT: u32 = 2;
 
-/// A thread that has replies, as its row has it.
+/// The row of a thread that has replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct ThreadRow {
     pub(super) room: U32,
     pub(super) parent: U64,
-    /// Where in its lane it begins: its n-th reply is number `base + n` there.
+    /// Offset in the lane: the n-th reply is record `base + n`.
     pub(super) base: U64,
-    /// Replies that it ever had.
+    /// Total number of replies, including those that retention removed.
     pub(super) count: U64,
-    /// Sequence of the last one.
+    /// Room sequence of the last reply.
     pub(super) last: U64,
-    /// A reply, and its sequence: once retention has removed it, the lane is cut behind it.
+    /// A reply's number and room sequence. Once retention removes that reply, the lane is cut just after it.
     pub(super) mark: U64,
     pub(super) mark_seq: U64,
 }
@@ -55,7 +57,7 @@ pub(super) const THREAD: usize = 52;
 const _: () = assert!(size_of::<ThreadRow>() == THREAD);
 
 impl ThreadRow {
-    /// Whether a room with such a head can have this thread.
+    /// Whether this row is valid for a room with this head.
     pub(super) fn is_possible(&self, head: u64) -> bool {
         let (parent, last, count) = (self.parent.get(), self.last.get(), self.count.get());
         let ends = self.base.get().checked_add(count).is_some_and(|end| end < u64::MAX / 2);
@@ -67,7 +69,7 @@ impl ThreadRow {
     }
 }
 
-/// See the module.
+/// The in-memory index of threads by room and parent.
 pub(super) struct Threads {
     slots: Slots,
     index: Index,
@@ -87,7 +89,7 @@ impl Threads {
         self.slots.taken()
     }
 
-    /// The room of history that has a thread's lane.
+    /// The history room id of the lane for this thread slot.
     pub(super) fn lane(&self, slot: u32) -> u32 {
         self.first_lane + slot
     }
@@ -101,7 +103,7 @@ impl Threads {
         Some((slot, row(forest, slot)?))
     }
 
-    /// From a checkpoint. False: there can be no such thread.
+    /// Restores a thread from a checkpoint. Returns false if the row is invalid.
     pub(super) fn restore(&mut self, slot: u32, room: RoomId, parent: u64, forest: &Forest) -> bool {
         if self.find(forest, room, parent).is_some() || !self.slots.take_at(slot) {
             return false;
@@ -110,7 +112,7 @@ impl Threads {
         true
     }
 
-    /// Numbers the next reply to a message. The caller has made sure that there is [room](Self::has_room) for it.
+    /// Numbers the next reply to a message. The caller has checked [`Self::has_room`].
     fn reply(
         &mut self,
         forest: &mut Forest,
@@ -121,7 +123,7 @@ impl Threads {
         let (slot, mut thread) = self.find(forest, room, parent).unwrap_or_else(|| {
             let slot = self.slots.take();
             self.index.insert(self.hash(room, parent), slot);
-            // What the lane had before is cut off.
+            // The records of the lane's previous thread have already been cut.
             let base = (forest.first(self.lane(slot)) - 1).into();
             let (room, parent, mark_seq) = (room.into(), parent.into(), seq.into());
             let (count, last, mark) = (0.into(), 0.into(), 1.into());
@@ -143,8 +145,7 @@ impl Threads {
         self.slots.taken() < self.limit || self.find(forest, room, parent).is_some()
     }
 
-    /// Looks at the next threads: what retention has removed of their replies goes from their lanes too, and a thread
-    /// that has none left is gone.
+    /// Sweeps the next thread slots: cuts expired replies from their lanes, and deletes threads with none left.
     fn tidy(&mut self, forest: &mut Forest) {
         if self.slots.taken() == 0 {
             return;
@@ -173,7 +174,7 @@ impl Threads {
         }
     }
 
-    /// The rows and cuts of all threads, and of none that is not found.
+    /// Rewrites all thread rows and lane cuts for comparison in tests, asserting that each thread is indexed.
     #[cfg(test)]
     pub(super) fn write_all(&self, forest: &Forest, into: &mut Forest) {
         for slot in 0..self.limit {
@@ -199,7 +200,7 @@ fn row(forest: &Forest, slot: u32) -> Option<ThreadRow> {
     tables::thread(forest, slot).expect("rows have the size of their table")
 }
 
-/// What a lane says of a reply.
+/// The lane record of a reply.
 fn entry(lane: u32, number: u64, time: u64, seq: &[u8]) -> Record<'_> {
     Record {
         room: lane,
@@ -213,14 +214,14 @@ fn entry(lane: u32, number: u64, time: u64, seq: &[u8]) -> Record<'_> {
     }
 }
 
-/// The sequence that a record of a lane speaks of.
+/// The room sequence that a lane record points to.
 pub(super) fn named(record: &Record<'_>) -> Result<u64, Malformed> {
     let seq = record.content.try_into().map(u64::from_le_bytes).map_err(|_| Malformed)?;
     if record.state == State::Whole && record.meta.is_empty() { Ok(seq) } else { Err(Malformed) }
 }
 
 impl Chat {
-    /// Whether a message may answer that one.
+    /// Checks whether a new message may reply to `parent`.
     pub(super) fn check_parent(&self, id: RoomId, head: u64, parent: u64) -> Result<(), ErrorCode> {
         if parent == 0 {
             return Ok(());
@@ -232,7 +233,7 @@ impl Chat {
         if has_room { Ok(()) } else { Err(ErrorCode::TooManyThreads) }
     }
 
-    /// The number of a message among the replies to its parent; zero: it answers nothing.
+    /// Adds a message to its parent's thread and returns its reply number, or zero if it has no parent.
     pub(super) fn reply(&mut self, turn: Turn, id: RoomId, message: &MessageEvent<'_>) -> u64 {
         if message.parent == 0 {
             return 0;
@@ -241,12 +242,12 @@ impl Chat {
         self.threads.reply(&mut self.forest, id, message.parent, place).count.get()
     }
 
-    /// After each publish.
+    /// Runs after each publish.
     pub(super) fn tidy_threads(&mut self) {
         self.threads.tidy(&mut self.forest);
     }
 
-    /// Threads that have replies, as the rows have them: room, parent, replies, the last of them.
+    /// All threads that have replies, as (room, parent, reply count, sequence of the last reply).
     #[must_use]
     pub fn threads(&self) -> Vec<(&str, u64, u64, u64)> {
         let rows = self.threads.slots.iter().filter_map(|slot| row(&self.forest, slot));

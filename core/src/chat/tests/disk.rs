@@ -1,4 +1,4 @@
-//! A disk in memory on which checkpoints of a machine are made, and from which another machine begins.
+//! An in-memory disk for writing a machine's checkpoints and restoring another machine from them.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -15,7 +15,7 @@ use crate::store::history::reader::Blocks;
 pub(super) struct Disk(BTreeMap<u64, (BlockRef, Vec<u8>)>);
 
 impl Disk {
-    /// Does up to so many steps of the checkpoint that is due or under way. Writes and reads end at once.
+    /// Runs up to `steps` steps of the due or running checkpoint. Reads and writes complete at once.
     pub(super) fn work(&mut self, forest: &mut Forest, steps: u32) {
         if forest.is_due() {
             forest.begin();
@@ -48,7 +48,7 @@ impl Disk {
         opening.done().expect("nothing is wanted any more")
     }
 
-    /// Makes a checkpoint of a machine at `op`, and its forest from that.
+    /// Checkpoints a machine at `op` and opens a forest from that checkpoint.
     pub(super) fn pass_through(&mut self, chat: &mut Chat, op: u64) -> Forest {
         self.complete(chat.forest_mut());
         chat.forest_mut().freeze(op, &[]);
@@ -57,7 +57,7 @@ impl Disk {
         self.open(chat.forest().shape().clone(), checkpoint)
     }
 
-    /// Another machine, which hashes with another seed, from a checkpoint of this one.
+    /// Restores a second machine, with a different hash seed, from a checkpoint of this one.
     pub(super) fn restarted(&mut self, chat: &mut Chat, op: u64, seed: u64) -> Chat {
         let forest = self.pass_through(chat, op);
         let mut other = Chat::with_seed(chat.limits(), &LAYOUT, seed);
@@ -72,7 +72,7 @@ impl Blocks for Disk {
     }
 }
 
-/// The forest's pages are what the tables in memory say, every row and every free slot.
+/// Asserts that the forest's pages match the in-memory tables in every row and free slot.
 pub(super) fn assert_written(chat: &Chat) {
     let mut fresh = Forest::new(chat.forest.shape().clone());
     tables::put_release(&mut fresh, chat.release);

@@ -1,4 +1,4 @@
-//! Erasing, as the machine executes it.
+//! Tests of erasure in the state machine.
 
 use super::*;
 use crate::wire::chat::{Erase, KIND_ERASURE};
@@ -35,7 +35,7 @@ fn contains(bytes: &[u8], what: &[u8]) -> bool {
     bytes.windows(what.len()).any(|window| window == what)
 }
 
-/// All of the room's history as it is served, and that its chain is whole.
+/// The room's history as served. Asserts that its chain verifies.
 fn served(world: &mut World) -> Vec<(u64, u8, Vec<u8>, bool)> {
     let (mut seen, mut chain) = (Vec::new(), Digest::ZERO);
     let mut sink = |message: MessageEvent<'_>| {
@@ -62,12 +62,12 @@ fn h48_what_is_erased_is_served_no_more_and_the_room_says_so() {
         (4, KIND_ERASURE, br#"{"erased":"2"}"#.to_vec(), false),
     ];
     assert_eq!(served(&mut world), expected);
-    // A page of history too, and it survives the wire.
+    // The encoded history page does not contain the secret either.
     let (mut query, mut answer) = (Vec::new(), Vec::new());
     Query::History { tenant: TENANT, room: "r", from: 1, limit: 9 }.encode(&mut query).unwrap();
     world.chat.query(&query, &mut world.disk, &mut answer).unwrap();
     assert!(!contains(&answer, SECRET));
-    // And the same after checkpoints, on a machine that begins with one.
+    // The same holds after restoring from checkpoints.
     for _ in 0..3 {
         world.restart();
         assert_eq!(served(&mut world), expected);
@@ -100,7 +100,7 @@ fn the_retry_of_a_publish_that_was_erased_is_answered_and_says_nothing_anew() {
     let retried = world.one(publish(message(key(0, 2), SECRET)));
     assert_eq!((retried.error, retried.duplicate, retried.seq), (None, true, 2));
     assert!(world.events().is_empty());
-    // Nothing is left by which a guess could be told from the truth.
+    // Nothing remains that could confirm a guess of the content.
     let rows = world.encoded();
     let content = chain::salted(&[3; 16], SECRET);
     assert!(!contains(&rows, &content.0));
@@ -110,8 +110,8 @@ fn the_retry_of_a_publish_that_was_erased_is_answered_and_says_nothing_anew() {
     assert_eq!(world.one(publish(message(key(0, 2), SECRET))).seq, 2);
 }
 
-/// Its bytes are on the disk until a merge comes by, and its key knows a digest: an operator, who can't read it any more, has
-/// them go all the same. Who did not read it and is none does not.
+/// The bytes stay on disk until compaction, and the key table holds a digest. An operator can erase them
+/// without being able to read the message; an ordinary user cannot.
 #[test]
 fn what_retention_removed_can_be_erased() {
     let mut world = World::new(Limits { room_messages: 2, ..Limits::tiny() });
@@ -159,7 +159,7 @@ fn no_more_erasures_wait_than_there_is_room_for() {
     let before = world.encoded();
     assert_eq!(error(world.one(Command::Erase(next))), ErrorCode::TooManyErasures);
     assert_eq!(world.encoded(), before);
-    // Checkpoints make room.
+    // Checkpoints free the erasure slots.
     world.restart();
     world.restart();
     assert_eq!(world.one(Command::Erase(next)).error, None);

@@ -1,4 +1,4 @@
-//! A room written down: whole as it is, and not whole with any byte or line of it changed.
+//! Tests of the export format: an unmodified export verifies, and a change to any byte or line is detected.
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
@@ -16,7 +16,7 @@ use crate::types::{ClusterId, ShardId};
 use crate::wire::chat::{MessageEvent, Publish, RoomEvent, Thread};
 use crate::wire::entry::Digest;
 
-/// Bodies of every kind: text, text that JSON has to write otherwise, JSON, none, and no text.
+/// Every kind of body: plain text, text that needs escapes, JSON, empty, and binary.
 const BODIES: [&[u8]; 7] = [
     b"hello",
     "\"quoted\\ \u{1}\n\t\u{7f}\u{85}\u{2028}\u{202e}".as_bytes(),
@@ -46,7 +46,7 @@ fn text_of(world: &mut World, unproven: u64) -> (Vec<u8>, Verified) {
     (text, written)
 }
 
-/// A room that was cut, of which a message was erased.
+/// A room with a retention cut and an erased message.
 fn world() -> World {
     let mut world = World::new(Limits { room_messages: 8, ..Limits::tiny() });
     world.open("r");
@@ -90,7 +90,7 @@ fn what_is_written_is_whole_from_memory_and_from_blocks() {
     assert_eq!(check(&text), Ok(written));
 }
 
-/// Written from `docs/formats.md` alone.
+/// The expected text is written only from `docs/reference/export-format.md`.
 #[test]
 fn the_layout_is_that_of_the_documents() {
     let mut world = World::new(Limits::tiny());
@@ -128,7 +128,7 @@ fn h28_no_byte_changes_unseen_and_the_line_is_named() {
             let mut changed = text.clone();
             changed[at] ^= mask;
             let wrong = check(&changed).expect_err("a byte was changed");
-            // What the head says is believed until something does not fit it.
+            // A changed header may be detected only at a later line that contradicts it.
             assert!(wrong.line == line || line == 1, "byte {at} ^ {mask} of line {line}: {wrong}");
             assert_ne!(wrong.expected, wrong.found);
         }
@@ -193,7 +193,7 @@ fn what_is_no_chain_is_not_written() {
     ] {
         assert!(begin(bad).is_err());
     }
-    // A message too few, and one that does not follow.
+    // A missing message, and one that does not chain.
     assert!(begin(|_| {}).unwrap().end(0).is_err());
     let mut writer = begin(|head| head.anchor.0[0] ^= 1).unwrap();
     let mut first = None;

@@ -1,7 +1,7 @@
-//! The machine against a model that is written to be obviously right: plain lists, searched from end to end.
+//! Model-based tests of the state machine, against a simple model that uses lists and linear search.
 //!
-//! A second machine hashes with another seed and begins anew with a checkpoint again and again: it must not be told
-//! apart from the first, in replies, feed, answers, bytes and the blocks of its own checkpoints.
+//! A twin machine uses a different hash seed and is repeatedly restored from checkpoints. Its replies, feed,
+//! answers, state bytes and checkpoint blocks must be identical to the first machine's.
 
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ use crate::wire::chat::{Command, Key, MessageEvent, OUTCOME, Outcome, Publish, R
 use crate::wire::codec::Reader;
 use crate::wire::entry::Digest;
 
-/// Small, so that every table runs over within a few dozen commands.
+/// Small enough that every table overflows within a few dozen commands.
 const LIMITS: Limits = Limits {
     rooms: 3,
     keys: 7,
@@ -130,7 +130,7 @@ struct Said {
     parent: u64,
 }
 
-/// A thread: where, under which message, its replies that ever were.
+/// A thread: its room, its parent and all replies that it ever had.
 #[derive(Clone, Debug, PartialEq)]
 struct ModelThread {
     room: RoomName,
@@ -140,15 +140,15 @@ struct ModelThread {
 
 #[derive(Debug, Default)]
 struct Model {
-    /// Epoch and everything that was ever said.
+    /// Each room's epoch and every message ever published.
     rooms: BTreeMap<RoomName, (u64, Vec<Said>)>,
-    /// Messages of a room that retention leaves; 0: all.
+    /// Messages that retention keeps per room. Zero keeps all.
     room_messages: usize,
     keys: Vec<ModelKey>,
     horizons: BTreeMap<(u32, String), u64>,
     horizon: u64,
     threads: [Option<ModelThread>; LIMITS.threads as usize],
-    /// The thread that is looked at next.
+    /// The next thread slot to sweep.
     hand: usize,
     present: BTreeSet<(RoomName, String, u64)>,
 }
@@ -168,7 +168,7 @@ impl ModelKey {
     }
 }
 
-/// An event, told by what matters.
+/// An event, reduced to the fields that are compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Told {
     Opened(RoomName),
@@ -270,7 +270,7 @@ impl Model {
         if made > now + 60_000 {
             return Err((KeyFromFuture, 0));
         }
-        // The key that leaves when there is no room.
+        // The key that is evicted if the table is full.
         if let Some(leaves) = self.leaving(&author).filter(|_| self.keys.len() == LIMITS.keys as usize) {
             let has_share = self.has_share(&author);
             if if has_share { made > now + 2_000 } else { self.keys[leaves].key.unix_ms() >= now } {
@@ -325,7 +325,7 @@ impl Model {
         outcome
     }
 
-    /// The first message that retention left.
+    /// The oldest retained message.
     fn first(&self, name: &RoomName) -> u64 {
         let said = self.rooms[name].1.len();
         let kept = if self.room_messages == 0 { said } else { said.min(self.room_messages) };
@@ -351,7 +351,7 @@ impl Model {
         replies.len() as u64
     }
 
-    /// Two threads are looked at: those of which nothing is left are gone.
+    /// Sweeps two thread slots and deletes threads without retained replies.
     fn tidy(&mut self) {
         if self.threads.iter().all(Option::is_none) {
             return;
@@ -392,19 +392,19 @@ impl Model {
         }
     }
 
-    /// A new key takes the place of the one that leaves for it.
+    /// Whether the author has used up their share of the key table.
     fn has_share(&self, author: &(u32, String)) -> bool {
         self.keys.iter().filter(|key| key.is_of(author)).count() >= SHARE
     }
 
-    /// The place of the key that goes for a new one of this author.
+    /// The slot of the key that a new key of this author would evict.
     fn leaving(&self, author: &(u32, String)) -> Option<usize> {
         let over_share = self.has_share(author);
         if !over_share && self.keys.len() < LIMITS.keys as usize {
             return None;
         }
         let leaving = self.keys.iter().enumerate().filter(|(_, key)| !over_share || key.is_of(author));
-        // Of one millisecond the one that was used first.
+        // Within one millisecond, the key that was used first.
         let age = |key: &ModelKey| (key.key.unix_ms(), key.outcome.op, key.outcome.index);
         leaving.min_by_key(|(_, key)| age(key)).map(|(at, _)| at)
     }
@@ -554,7 +554,7 @@ fn release_of(at: At) -> u32 {
     1 + (at.op / 50) as u32
 }
 
-/// What was executed: commands, or the end of a session.
+/// An executed op: commands, or the end of a session.
 struct Done {
     at: At,
     session: u64,
@@ -575,14 +575,14 @@ impl Done {
     }
 }
 
-/// A machine that never stops, whose checkpoints are made bit by bit while it goes on, and one that begins anew with
-/// each of them.
+/// A machine that runs continuously and checkpoints incrementally, and a twin that restarts from each
+/// checkpoint.
 struct Pair {
     chat: Chat,
     disk: Disk,
     twin: Chat,
     twin_disk: Disk,
-    /// The state as the last checkpoint has it, and what was executed since.
+    /// The state at the last checkpoint, and the ops executed since.
     frozen: Vec<u8>,
     log: Vec<Done>,
 }
@@ -607,7 +607,7 @@ impl Pair {
         chat
     }
 
-    /// The twin begins with the last checkpoint and catches up; then both make the next one.
+    /// The twin restores the last checkpoint and catches up; then both make the next one.
     fn restart(&mut self, op: u64, seed: u64) {
         self.disk.complete(self.chat.forest_mut());
         self.twin_disk.complete(self.twin.forest_mut());
@@ -734,7 +734,8 @@ proptest! {
         prop_assert_eq!(answered, Ok(()), "all there is is in memory");
     }
 
-    /// What a damaged checkpoint is taken for must be a state: its rows are those of the tables, and it can go on.
+    /// A damaged checkpoint that is accepted must be a valid state: its rows match the tables, and it can
+    /// execute ops.
     #[test]
     fn a_damaged_checkpoint_is_refused_or_is_a_state(
         steps in steps(60),
@@ -749,7 +750,7 @@ proptest! {
         for (table, at, place, byte) in noise {
             *place.get_mut(forest.slot_mut(table, slot(table, at))) = byte;
         }
-        // A row that is there twice, or is gone.
+        // Duplicate or drop a row.
         if let Some((table, from, to)) = row {
             let bytes = forest.slot(table, slot(table, from)).to_vec();
             forest.slot_mut(table, slot(table, to)).copy_from_slice(&bytes);

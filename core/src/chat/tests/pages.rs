@@ -1,4 +1,4 @@
-//! Pages against lists: whatever is asked for, in a history that lies in memory, in runs and in merges.
+//! Tests of paged queries against a list model, with history in the memtable, in runs and under compaction.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -10,7 +10,7 @@ use super::*;
 use crate::machine::Unanswered;
 use crate::wire::page::{PageQuery, Span};
 
-/// Blocks that are counted, each once.
+/// A block source that counts distinct blocks.
 struct Counted<'a> {
     disk: &'a mut Disk,
     seen: Vec<BlockRef>,
@@ -25,12 +25,12 @@ impl Blocks for Counted<'_> {
     }
 }
 
-/// Blocks of which some are here, and those that a reader names.
+/// A block source with a partial cache, which records the blocks that a reader announces.
 struct Fetched<'a> {
     disk: &'a mut Disk,
     here: BTreeSet<BlockRef>,
     named: Vec<BlockRef>,
-    /// Those of the ones here that were looked at.
+    /// The cached blocks that were actually read.
     used: BTreeSet<BlockRef>,
 }
 
@@ -46,8 +46,8 @@ impl Blocks for Fetched<'_> {
     }
 }
 
-/// Asks again and again, each time with what was named the last time: how often blocks were waited for, how many were
-/// fetched, and how many of these were needed.
+/// Repeats a query, each time fetching the blocks announced by the last attempt. Returns the number of waits,
+/// of blocks fetched and of blocks used.
 fn fetch_page(chat: &Chat, query: PageQuery<'_>, bytes: usize, disk: &mut Disk) -> (usize, usize, usize) {
     let mut encoded = Vec::new();
     Query::Page(query).encode(&mut encoded).unwrap();
@@ -69,12 +69,12 @@ fn fetch_page(chat: &Chat, query: PageQuery<'_>, bytes: usize, disk: &mut Disk) 
     unreachable!("an answer comes")
 }
 
-/// A page as it came.
+/// A decoded page.
 struct Asked {
     head: AnswerHead,
-    /// Number in the thread (zero: none) and sequence, ascending by the latter.
+    /// Thread number (zero if none) and room sequence, sorted by sequence.
     messages: Vec<(u64, u64)>,
-    /// Replies and the last of them, of those that have any.
+    /// Sequence, reply count and last reply of each message that has replies.
     replied: Vec<(u64, u64, u64)>,
     blocks: usize,
 }
@@ -104,7 +104,7 @@ fn ask_page(chat: &Chat, query: PageQuery<'_>, bytes: usize, disk: &mut Disk) ->
     Asked { head, messages, replied, blocks }
 }
 
-/// All of a thread that is left: numbers and sequences.
+/// All retained replies of a thread: numbers and sequences.
 pub(super) fn ask_thread(
     chat: &Chat,
     tenant: TenantId,
@@ -131,7 +131,7 @@ pub(super) fn ask_thread(
 /// Position, number in the thread, sequence, time.
 type Placed = (u64, u64, u64, u64);
 
-/// What was said: parent, number among its replies, time.
+/// The model of a room: each message's parent, reply number and time.
 #[derive(Debug, Default)]
 struct Told {
     said: Vec<(u64, u64, u64)>,
@@ -144,7 +144,7 @@ impl Told {
         if self.kept == 0 { 1 } else { head.saturating_sub(self.kept) + 1 }
     }
 
-    /// What a line holds: position, number, sequence, time.
+    /// The retained messages of the room or a thread: position, number, sequence, time.
     fn line(&self, thread: u64) -> Vec<Placed> {
         let all = (1..).zip(&self.said).filter(|(seq, _)| *seq >= self.first());
         let of = all.filter(|(_, (parent, ..))| thread == 0 || *parent == thread);
@@ -152,13 +152,13 @@ impl Told {
             .collect()
     }
 
-    /// Replies to a message and the last of them, those that are gone included.
+    /// A message's reply count and last reply, including replies that retention removed.
     fn replies(&self, parent: u64) -> (u64, u64) {
         let of = (1..).zip(&self.said).filter(|(_, (of, ..))| *of == parent);
         of.fold((0, 0), |(count, _), (seq, _)| (count + 1, seq))
     }
 
-    /// What a page must be: its messages if nothing bounds it but its limit, or an error.
+    /// The expected page if only `limit` bounds it, or the expected error.
     fn page(&self, thread: u64, span: Span, limit: usize) -> Result<Page, ErrorCode> {
         let (line, head) = (self.line(thread), self.said.len() as u64);
         if thread > head {
@@ -195,7 +195,7 @@ impl Told {
     }
 }
 
-/// A piece of a line: all of it, where it was asked for, and what of it was wished for.
+/// An expected page: all messages of the room or thread, the requested position and the requested range.
 struct Page {
     line: Vec<(u64, u64)>,
     at: usize,
@@ -205,7 +205,8 @@ struct Page {
 }
 
 impl Page {
-    /// Whether a page is a piece of the wished-for that holds its place, and says of both ends what is true.
+    /// Whether a page is a contiguous part of the expected range at the requested position, with correct end
+    /// flags.
     fn agrees(&self, asked: &Asked) -> bool {
         let got = &asked.messages;
         let low = match got.first() {
@@ -221,7 +222,7 @@ impl Page {
     }
 }
 
-/// Says messages in two rooms that share the blocks; each is `(parent, back, restart)`.
+/// Publishes to two rooms that share blocks. Each script entry is `(back, other, restart)`.
 fn told(kept: u64, script: &[(u64, bool, u8)]) -> (World, Told) {
     let mut world = World::new(Limits { room_messages: kept as u32, ..Limits::tiny() });
     world.open("r");
@@ -230,7 +231,7 @@ fn told(kept: u64, script: &[(u64, bool, u8)]) -> (World, Told) {
     for (number, (back, other, restart)) in script.iter().enumerate() {
         let head = told.said.len() as u64;
         let room = if *other { "other" } else { "r" };
-        // A parent that is there, one of few.
+        // Pick one of a few existing parents.
         let parent = if *back == 0 || head == 0 || *other {
             0
         } else {
@@ -287,7 +288,7 @@ proptest! {
                     Ok(page) => {
                         prop_assert_eq!(asked.head.error, None, "{:?}", query);
                         prop_assert!(page.agrees(&asked), "{:?}: {:?} {:?}", query, asked.head, asked.messages);
-                        // It is whole unless bytes or blocks ran out.
+                        // The page is complete unless bytes or blocks ran out.
                         let is_whole = asked.messages.len() == page.high - page.low;
                         prop_assert!(is_whole || bytes == small || asked.blocks >= 20, "{:?}", query);
                         for (seq, replies, last) in asked.replied {
@@ -296,8 +297,8 @@ proptest! {
                     }
                 }
                 prop_assert!(asked.blocks <= 24, "{} blocks for {:?}", asked.blocks, query);
-                // Blocks are waited for together: once for messages, and once for entries of a lane, each way; only
-                // where a time falls is found block by block.
+                // Blocks are fetched in batches: one wait for messages and one for lane entries, per direction.
+                // Only a time lookup proceeds block by block.
                 let (waits, fetched, used) = fetch_page(&world.chat, query, bytes, &mut world.disk);
                 let times = match span {
                     Span::Since { until: Some(_), .. } => 2,
@@ -336,7 +337,7 @@ fn a_page_of_a_room_takes_one_block_more_than_it_fills_for_each_part_and_three_f
         ] {
             let query = PageQuery { tenant: TENANT, room: "r", thread: 0, span, limit: 10 };
             let asked = ask_page(&world.chat, query, 1 << 20, &mut world.disk);
-            // A block of a sector has eight of these messages.
+            // A one-sector block holds eight of these messages.
             let fills = asked.messages.len().div_ceil(8);
             assert!(asked.blocks <= fills + parts.min(2) * 2 + seeks(span), "{} for {span:?}", asked.blocks);
             read += asked.blocks;
@@ -371,7 +372,7 @@ fn h48_replies_are_numbered_and_threads_that_are_gone_make_room() {
     assert_eq!(say(&mut world, 3), (Some(ErrorCode::TooManyThreads), 0));
     assert_eq!(say(&mut world, 4), (Some(ErrorCode::TooManyThreads), 0), "a reply may be answered too");
     assert_eq!(say(&mut world, 2), (None, 2));
-    // Retention has removed message 1 by now; what answered it is still there.
+    // Retention has removed message 1, but its replies remain.
     assert_eq!(say(&mut world, 1), (Some(ErrorCode::ParentUnknown), 0));
     let thread = |world: &mut World| ask_thread(&world.chat, TENANT, "r", 1, &mut world.disk);
     assert_eq!(thread(&mut world), Ok(vec![(1, 4), (2, 6)]));
@@ -385,7 +386,7 @@ fn h48_replies_are_numbered_and_threads_that_are_gone_make_room() {
     }
     assert_eq!(thread(&mut world), Err(ErrorCode::PositionGone));
     assert_eq!(world.chat.usage().threads, 0);
-    // The lane is used again, and nothing of what was in it shows.
+    // The lane is reused, and none of its old records is visible.
     let head = 14;
     assert_eq!(say(&mut world, head), (None, 1));
     world.restart();
@@ -399,7 +400,7 @@ fn h48_replies_are_numbered_and_threads_that_are_gone_make_room() {
     world.restart();
 }
 
-/// A reply in each interval: the entries of the thread alone lie in more blocks than a page may read.
+/// One reply per checkpoint interval, so the lane entries alone span more blocks than a page may read.
 #[test]
 fn a_page_of_a_thread_has_a_message_in_however_many_parts_its_replies_lie() {
     // As in production, sixteen runs are merged into one.

@@ -1,4 +1,4 @@
-//! What is gone by rules of retention: never too early, late within the stated bound, and never there again.
+//! Tests of retention: messages never expire early, are late by at most the stated bound, and never reappear.
 
 use proptest::prelude::*;
 
@@ -34,7 +34,7 @@ impl World {
         }
     }
 
-    /// So many seconds pass.
+    /// Advances time.
     fn wait(&mut self, seconds: u64) {
         self.op += seconds;
     }
@@ -42,14 +42,14 @@ impl World {
     fn say(&mut self, room: &str, number: u64) -> Outcome {
         let mut random = [0; 10];
         random[..8].copy_from_slice(&number.to_le_bytes());
-        // Later ones have later keys: none leaves for them that is still used.
+        // Key timestamps ascend, so that eviction never removes a key that is still in use.
         let key = Key::new(NOW_MS + number, random);
         let outcome = self.one(publish(Publish { room, ..message(key, b"hi") }));
         assert_eq!(outcome.error, None);
         outcome
     }
 
-    /// Somebody comes into another room and leaves: the clock goes on.
+    /// Advances the shard clock with commands in another room.
     fn tick(&mut self) {
         let (tenant, room, user) = (TENANT, ROOMS[2], "ann");
         self.open(room);
@@ -84,7 +84,7 @@ fn what_is_older_than_allowed_is_gone_and_a_silent_room_too() {
             world.say("r", number).chain
         })
         .collect();
-    // Said 10 s apart; marks are 10 s wide, so of each message it is known to the second when it was said.
+    // Messages are 10 s apart and marks are 10 s wide, so each message has its own mark.
     assert_eq!(world.first("r"), 6, "from 50 s on");
     assert_eq!(world.chat.anchor(TENANT, "r", &mut world.disk), Ok(chains[4]));
     assert_eq!(world.messages().len(), 5);
@@ -254,20 +254,22 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// When each message of a room was said, and the rules of the room.
+/// The model of a room: each message's time, and the room's rules.
 #[derive(Default)]
 struct ModelRoom {
     said: Vec<u64>,
     rules: Policy,
     first: u64,
-    /// The widest that a mark of it may be: of all that were allowed, and of its life where nothing was.
+    /// Upper bound on its marks' width: derived from every age rule so far, or from its lifetime while it had
+    /// none.
     widest: u64,
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// The shard's clock is the time of the last command that did something, so ages are those of that command.
+    /// The shard clock is the time of the last command that had an effect, so ages are measured at that
+    /// command.
     #[test]
     fn h48_nothing_is_gone_too_early_or_stays_too_long(
         steps in prop::collection::vec((0u64..30, step()), 1..200),
@@ -301,7 +303,7 @@ proptest! {
                 Step::Nothing => world.tick(),
                 Step::Restart => {
                     world.restart();
-                    // Nothing was done, so no time has passed.
+                    // The command had no effect, so the clock did not advance.
                     prop_assert!(rooms.iter().zip(ROOMS).all(|(room, name)| world.first(name) == room.first.max(1)));
                     continue;
                 }
@@ -325,7 +327,7 @@ proptest! {
                     prop_assert!(age.is_some_and(|age| time + u64::from(age) < clock + 1), "too early");
                 }
                 if let (Some(age), Some(time)) = (policy.oldest_s(), room.said.get(first as usize - 1)) {
-                    // Two marks that became one are as wide as both, and life is what neither is wider than.
+                    // A merged mark is as wide as both of its parts, but never wider than the room's lifetime.
                     let late = room.widest.max((clock - born).div_ceil(2)) + 1;
                     prop_assert!(clock - time <= u64::from(age) + late, "too late");
                 }
@@ -335,7 +337,7 @@ proptest! {
         }
     }
 
-    /// With one rule all the time the bound is the one that operators are told.
+    /// Under a constant rule, the bound is the one reported to operators.
     #[test]
     fn under_one_rule_a_message_is_late_by_a_part_of_its_age_at_most(
         pauses in prop::collection::vec(prop_oneof![4 => 0u64..5, 1 => 0u64..60], 1..300),
