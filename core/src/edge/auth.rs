@@ -1,4 +1,4 @@
-//! Who a token belongs to. Static tokens until rights come with signed ones.
+//! Client authentication with static tokens. Signed tokens and permissions are not implemented yet.
 
 use alloc::sync::Arc;
 
@@ -12,15 +12,15 @@ use super::EdgeConfig;
 const DEMO_TENANT: TenantId = TenantId(1);
 const DEMO: &[u8] = b"demo:";
 
-/// Who is connected.
+/// An authenticated user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct User {
     pub(super) tenant: TenantId,
-    /// Shared, so that naming the author of a message copies nothing.
+    /// Reference-counted, so that attributing a message does not copy the name.
     pub(super) name: Arc<str>,
 }
 
-/// Looks a token up. Every entry is compared, in a time that does not depend on where they differ.
+/// Looks up a token. Compares its digest with every entry in constant time.
 pub(super) fn authenticate(config: &EdgeConfig, token: &[u8]) -> Option<User> {
     if config.demo
         && let Some(name) = token.strip_prefix(DEMO)

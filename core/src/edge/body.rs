@@ -1,13 +1,14 @@
-//! Whether a client's JSON can be read by the others.
+//! The portability check for JSON message bodies.
 //!
-//! A body is passed on as it came, in the frames of everybody who is in the room. Who can't parse such a frame never gets beyond
-//! its message: it looks like one that is missing, is asked for again, and comes again. What a parser takes differs, so a body is
-//! refused that usual ones refuse: nested deeply, with half a character, or with a number beyond what a double holds.
+//! A body is forwarded verbatim in the frames of every subscriber. A client that cannot parse one frame is
+//! stuck: it sees a gap, requests the message again and fails again. Parsers differ, so the edge rejects what
+//! common ones reject: deep nesting, unpaired surrogates, and numbers beyond the range of a double.
 
-/// Objects and arrays within each other. The strictest of the usual defaults is 64, and frames add theirs.
+/// Maximum nesting of objects and arrays. The strictest common default is 64, and the frame adds its own
+/// levels.
 pub(super) const DEPTH_MAX: u32 = 32;
 
-/// Looks at what is known to be JSON.
+/// Whether common parsers accept `json`, which must already be valid JSON.
 pub(super) fn is_portable(json: &[u8]) -> bool {
     let (mut at, mut depth) = (0, 0);
     while let Some(byte) = json.get(at) {
@@ -36,7 +37,7 @@ pub(super) fn is_portable(json: &[u8]) -> bool {
     true
 }
 
-/// The length of a string and its last quote. None: it has half a character, as `\u` writes one that needs two.
+/// The length of a string, including its closing quote. `None` if a `\u` escape is an unpaired surrogate.
 fn string(json: &[u8]) -> Option<usize> {
     let (mut at, mut half) = (0, false);
     loop {
@@ -65,7 +66,7 @@ fn string(json: &[u8]) -> Option<usize> {
     }
 }
 
-/// Whether a double holds it: what rounds to infinity is null to some parsers and an error to others.
+/// Whether the number fits a double. Parsers treat an overflow to infinity as either null or an error.
 fn is_finite(number: &[u8]) -> bool {
     let number = core::str::from_utf8(number).ok().and_then(|text| text.parse::<f64>().ok());
     number.is_some_and(f64::is_finite)

@@ -1,4 +1,5 @@
-//! What a client asks: parsed from the bytes of one frame or line, borrowed, with nothing allocated.
+//! Parsing of client commands from a JSON frame or a text line. Commands borrow from the input, without
+//! allocation.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -13,7 +14,7 @@ use crate::types::ClusterId;
 use crate::wire::chat::Key;
 use crate::wire::page::Span;
 
-/// A command and the client's number for it (zero in the line protocol).
+/// A parsed command and its client-chosen id (zero in the line protocol).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Asked<'a> {
     pub(super) id: u32,
@@ -24,16 +25,16 @@ pub(super) struct Asked<'a> {
 pub(super) enum Method<'a> {
     Connect {
         token: Token<'a>,
-        /// The highest op whose effects the user has seen, on whatever connection: no read goes below.
+        /// The highest op whose effects the user has seen on any connection. No read returns older state.
         floor: u64,
-        /// The cluster that the client's floor and positions are of, if it says so.
+        /// The cluster that the client's floor and positions belong to, if given.
         cluster: Option<ClusterId>,
     },
     Ping,
     RoomOpen {
         room: &'a str,
     },
-    /// The line protocol's: opens the room and subscribes to it.
+    /// Line protocol only: opens the room and subscribes to it.
     Join {
         room: &'a str,
     },
@@ -52,7 +53,7 @@ pub(super) enum Method<'a> {
         body: &'a [u8],
         json: bool,
     },
-    /// Takes the content of a message away.
+    /// Erases a message's content.
     Erase {
         room: &'a str,
         key: Option<Key>,
@@ -60,7 +61,7 @@ pub(super) enum Method<'a> {
     },
     History {
         room: &'a str,
-        /// The parent; zero: the whole room.
+        /// The thread's parent, or zero for the whole room.
         thread: u64,
         span: Span,
         limit: u32,
@@ -70,7 +71,7 @@ pub(super) enum Method<'a> {
         room: &'a str,
         read: Reading,
     },
-    /// What a line client is to give with its next login.
+    /// Line protocol only: prints the floor to pass with the next login.
     Floor,
     Whoami,
     Status,
@@ -78,7 +79,7 @@ pub(super) enum Method<'a> {
     Exit,
 }
 
-/// As it came: a token may have signs that some write with escapes.
+/// A token as received. In JSON it may contain escapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token<'a> {
     Plain(&'a [u8]),
@@ -87,7 +88,7 @@ pub(super) enum Token<'a> {
 }
 
 impl<'a> Token<'a> {
-    /// None: it is no text.
+    /// The unescaped token, or `None` if it is not a valid JSON string.
     pub(super) fn bytes(self) -> Option<Cow<'a, [u8]>> {
         match self {
             Self::Plain(bytes) => Some(Cow::Borrowed(bytes)),
@@ -98,10 +99,10 @@ impl<'a> Token<'a> {
     }
 }
 
-/// How much a question must see.
+/// The consistency requirements of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reading {
-    /// As in `connect`, of those who ask without one.
+    /// Like the floor of `connect`, for clients that read without connecting first.
     pub(super) floor: u64,
     pub(super) linearizable: bool,
 }
@@ -118,11 +119,11 @@ impl Reading {
     }
 }
 
-/// Where a subscription begins.
+/// Where a subscription starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Since {
     Now,
-    /// The first sequence wanted is the one after this; the room must still be this incarnation.
+    /// Start after `seq`. If `epoch` is given, the room must still have that epoch.
     Position {
         epoch: Option<u64>,
         seq: u64,
@@ -130,14 +131,14 @@ pub(super) enum Since {
     Last(u32),
 }
 
-/// What could not be understood, and the command to answer.
+/// A parse error and the id of the command to answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
     pub(super) id: u32,
     pub(super) error: ErrorCode,
 }
 
-/// Longest page of history, and longest `last`.
+/// Maximum number of messages in a history page, and maximum `last`.
 pub(super) const PAGE_MAX: u32 = 200;
 
 #[derive(Deserialize)]
@@ -232,7 +233,7 @@ struct Presence<'a> {
     consistency: Option<&'a str>,
 }
 
-/// The `text` of a JSON body, for those who read lines.
+/// The `text` field of a JSON body, shown to line-protocol clients.
 #[derive(Deserialize)]
 pub(super) struct TextBody<'a> {
     #[serde(borrow)]
@@ -242,7 +243,7 @@ pub(super) struct TextBody<'a> {
 /// Parses a JSON envelope.
 pub(super) fn parse_json(bytes: &[u8]) -> Result<Asked<'_>, Refused> {
     let refuse = |id, error| Err(Refused { id, error });
-    // `{}` is a sign of life.
+    // `{}` is a heartbeat.
     let Ok(envelope) = serde_json::from_slice::<Envelope<'_>>(bytes) else {
         return refuse(0, ErrorCode::Malformed);
     };
@@ -307,7 +308,7 @@ pub(super) fn parse_json(bytes: &[u8]) -> Result<Asked<'_>, Refused> {
     if id == 0 { refuse(0, ErrorCode::Malformed) } else { Ok(Asked { id, method }) }
 }
 
-/// 32 hexadecimal digits; hyphens, as a UUID is written, are stepped over.
+/// Parses an idempotency key: 32 hexadecimal digits. Hyphens are ignored, so UUID notation works.
 fn parse_key(text: &str) -> Option<Key> {
     let mut key = [0; 16];
     let mut digits = 0;
@@ -320,7 +321,7 @@ fn parse_key(text: &str) -> Option<Key> {
     (digits == 32).then_some(Key(key))
 }
 
-/// Parses a line of the line protocol. `room` is the one that was joined last.
+/// Parses a line of the line protocol. `room` is the most recently joined room.
 pub(super) fn parse_line<'a>(line: &'a [u8], room: Option<&'a str>) -> Result<Asked<'a>, Refused> {
     let refuse = |error| Err(Refused { id: 0, error });
     let Ok(line) = core::str::from_utf8(line) else { return refuse(ErrorCode::Malformed) };

@@ -1,7 +1,7 @@
-//! A client's connection: who it is, what it has asked for, what waits for its socket.
+//! A client connection: its user, its subscriptions and its output buffering.
 //!
-//! The one law: **what is said to a client is said in order and never dropped**; what would not fit the budget is
-//! not said yet (its rooms fall back to reading from history, H55).
+//! Invariant: output to a client is ordered and never dropped. Messages that would exceed the send budget are
+//! deferred: the subscription falls back to reading from history (H55).
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -14,10 +14,10 @@ use crate::io::{EdgeEffect, EdgeEffects, Transport};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::types::{ConnectionId, Instant};
 
-/// Bytes of the buffers in which long private replies are gathered; a short one takes a small buffer.
+/// Size in bytes of the buffers that collect long replies to one client. A short reply takes a smaller buffer.
 pub(super) const GATHER: usize = 4096;
-/// Buffers handed to a socket that has not taken all of them, before the next ones have to be full: who does not read
-/// keeps few buffers for many short replies.
+/// Number of buffers queued on an undrained socket after which only full buffers are queued. This stops a
+/// client that does not read from holding one buffer per short reply.
 const HANDED: u32 = 8;
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Connection {
     /// Commands whose outcome is not known yet.
     pub(super) in_flight: u32,
     pub(super) subscriptions: Vec<Subscription>,
-    /// The highest op whose effects this client has seen: no read goes below (I15).
+    /// The highest op whose effects this client has seen. No read returns older state (I15).
     pub(super) floor: u64,
     pub(super) opened: Instant,
     pub(super) heard: Instant,
@@ -36,51 +36,53 @@ pub(super) struct Connection {
     pub(super) ping: Duration,
     /// The backlog above which the connection is closed. A reload never lowers it.
     pub(super) unread_max: usize,
-    /// Bytes handed to the socket that it has not taken yet.
+    /// Bytes queued for the socket and not yet written.
     pub(super) queued: usize,
-    /// Buffers that were handed to it since it had last taken everything.
+    /// Buffers queued since the socket was last fully drained.
     handed: u32,
-    /// When the socket last took something, while it has something to take.
+    /// When the socket last accepted bytes. Meaningful while bytes are queued.
     pub(super) drained: Instant,
-    /// The line protocol's room.
+    /// The current room of the line protocol.
     pub(super) room: Option<String>,
-    /// Rooms that it joins, in order, until they are open.
+    /// Rooms with a pending `join`, in order, until they are open.
     pub(super) joining: VecDeque<String>,
-    /// It has something in `gathering`, or a subscription to look after.
+    /// The connection needs attention at the end of the turn: it has buffered output or a subscription to
+    /// advance.
     pub(super) touched: bool,
     gathering: Option<Draft>,
-    /// It begins in the middle of what is one thing to the client: the rest must not wait, or something else gets in between.
+    /// `gathering` starts in the middle of a frame. It must be flushed this turn, or other bytes could be
+    /// interleaved.
     is_cut: bool,
-    /// The pool had no room for what had to be said.
+    /// Output was lost because the pool had no buffer.
     pub(super) broken: bool,
-    /// The subscription that is looked at first when the next page is asked for: each has its turn.
+    /// The subscription to consider first for the next page, for round-robin fairness.
     pub(super) reads_next: usize,
-    /// It is among those whose next page found no room at the shard.
+    /// The connection is queued for a free read slot.
     pub(super) waits: bool,
 }
 
-/// A client's place in a room.
+/// A client's cursor in a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subscription {
     /// Index of the room.
     pub(super) room: usize,
-    /// The sequence that comes next.
+    /// The next sequence to deliver.
     pub(super) next: u64,
     pub(super) state: SubscriptionState,
-    /// Its next page is under way.
+    /// A read of its next page is in flight.
     pub(super) asked: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubscriptionState {
-    /// The first page is to come, of at most `limit` messages; `id` is the command to answer.
-    /// `epoch` is the room's incarnation that the client expects; zero: any.
+    /// Waiting for the first page, of at most `limit` messages. `id` is the command to answer. `epoch` is the
+    /// room epoch that the client expects, or zero for any.
     Opening {
         id: u32,
         epoch: u64,
         limit: u32,
     },
-    /// Reading from history until it meets the live stream.
+    /// Reading from history until the cursor reaches the live stream.
     CatchingUp,
     Live,
 }
@@ -112,7 +114,7 @@ impl Connection {
         }
     }
 
-    /// Says something to this client alone. Gathered until the turn ends or something shared must follow it.
+    /// Buffers output for this client alone, until the turn ends or a shared buffer must follow it.
     pub(super) fn say(&mut self, me: ConnectionId, mut bytes: &[u8], pool: &Pool, effects: &mut EdgeEffects) {
         let all = bytes.len();
         while !bytes.is_empty() && !self.broken {
@@ -135,7 +137,8 @@ impl Connection {
         }
     }
 
-    /// The first buffers of a client are there for it as long as there are any; more only while there are plenty.
+    /// Takes a buffer. A client with little queued may take any free buffer; others only while the pool has
+    /// plenty.
     fn draft(&self, size: usize, pool: &Pool) -> Option<Draft> {
         let plenty = pool.draft_of_plenty(size);
         if plenty.is_some() || self.queued >= GATHER {
@@ -144,7 +147,7 @@ impl Connection {
         pool.draft(size).or_else(|| pool.draft(GATHER)).or_else(|| pool.draft(1))
     }
 
-    /// Says something that others are told too.
+    /// Queues a buffer that is shared with other clients.
     pub(super) fn share(&mut self, me: ConnectionId, message: &SharedBuffer, effects: &mut EdgeEffects) {
         self.hand_over(me, effects);
         self.queued += message.len();
@@ -152,13 +155,14 @@ impl Connection {
         effects.push(EdgeEffect::Client { to: me, bytes: message.clone() });
     }
 
-    /// Whether small news are better copied than shared: a client that does not read would keep a buffer for each.
+    /// Whether small pushes should be copied rather than shared: a client that does not read would pin a buffer
+    /// for each.
     pub(super) fn is_behind(&self) -> bool {
         self.handed >= HANDED
     }
 
-    /// The turn ends: hands over what was gathered, unless that has to wait until the buffer is full or the socket has taken
-    /// all there was.
+    /// Queues the buffered output at the end of a turn. For a client that is behind, it waits until the buffer
+    /// is full or the socket has drained.
     pub(super) fn flush(&mut self, me: ConnectionId, effects: &mut EdgeEffects) {
         let is_full = self.gathering.as_ref().is_some_and(|draft| draft.remaining() == 0);
         if is_full || self.is_cut || !self.is_behind() {
@@ -166,7 +170,7 @@ impl Connection {
         }
     }
 
-    /// Hands over what was gathered.
+    /// Queues the buffered output unconditionally.
     pub(super) fn hand_over(&mut self, me: ConnectionId, effects: &mut EdgeEffects) {
         self.is_cut = false;
         if let Some(draft) = self.gathering.take() {
@@ -176,7 +180,7 @@ impl Connection {
         }
     }
 
-    /// The socket took so much.
+    /// Records that the socket accepted `bytes` bytes.
     pub(super) fn drained(&mut self, bytes: usize, now: Instant) {
         self.queued = self.queued.saturating_sub(bytes);
         self.drained = now;
@@ -185,7 +189,7 @@ impl Connection {
         }
     }
 
-    /// The subscription whose next page is to be asked for.
+    /// The subscription whose next page should be requested.
     pub(super) fn next_to_read(&self) -> Option<usize> {
         let wants = |one: &Subscription| !one.asked && one.state != SubscriptionState::Live;
         let later = self.subscriptions.iter().skip(self.reads_next).position(wants);
@@ -203,7 +207,7 @@ mod tests {
     use super::*;
     use crate::pool::Class;
 
-    /// The socket's side puts pongs between what it was handed in one turn and in the next.
+    /// The IO layer may insert WebSocket pongs between the output of two turns, so no frame may span turns.
     #[test]
     fn what_has_begun_to_leave_leaves_as_a_whole_however_much_waits() {
         let pool = Pool::new(&[Class { size: GATHER, count: 100 }]);

@@ -1,8 +1,8 @@
-//! A client erases a message of its own.
+//! Erasure of a message by its author.
 //!
-//! The one law: **who wrote a message is looked up before its erasure enters the log.** The shard's machine reads no
-//! disk while it executes, so it can't know; and it need not, because the author of a message never changes: what any
-//! replica has read of it holds for ever.
+//! Invariant: the message's author is checked before the erasure enters the log. The state machine cannot check
+//! it, because it reads no disk during execution. The earlier check is sufficient because a message's author
+//! never changes.
 
 use rand_chacha::rand_core::Rng as _;
 
@@ -20,7 +20,7 @@ use crate::wire::chat::{
 use crate::wire::codec::Reader;
 
 impl Edge {
-    /// Asks for the message; what follows comes with the answer.
+    /// Reads the message to be erased. The erasure continues when the answer arrives.
     pub(super) fn erase(
         &mut self,
         connection: ConnectionId,
@@ -34,12 +34,12 @@ impl Edge {
         }
         let key = key.unwrap_or_else(|| self.mint());
         let query = Query::History { tenant: user.tenant, room, from: seq, limit: 1 };
-        // Over HTTP each command has a connection of its own, which does not know what the others were told.
+        // Read linearizably: each HTTP command has its own connection, which does not know the client's floor.
         let newest = Reading { linearizable: true, ..Reading::default() };
         self.read(connection, Purpose::Erase { id, seq, key }, &query, newest, effects)
     }
 
-    /// The message that is to be erased was read, or is not to be had.
+    /// Continues an erasure with the result of reading the message.
     pub(super) fn erase_what_was_read(
         &mut self,
         connection: ConnectionId,
@@ -75,7 +75,8 @@ impl Edge {
         let client = self.connections.get(&connection).ok_or(ErrorCode::NotConnected)?;
         let user = client.user.clone().ok_or(ErrorCode::NotConnected)?;
         let (epoch, author, of) = match (head.error, message) {
-            // The shard knows whether this is the retry of one that was answered before retention came by.
+            // Submit it anyway: the shard knows whether this retries an erasure that committed before retention
+            // removed the message.
             (Some(ErrorCode::PositionGone), _) => (0, &*user.name, key),
             (Some(error), _) => return Err(error),
             (None, None) => return Err(ErrorCode::PositionAhead),

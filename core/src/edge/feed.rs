@@ -1,18 +1,18 @@
-//! The edge's cursor over the committed stream of its shard.
+//! The feed: the edge's cursor over its shard's stream of committed ops.
 //!
-//! The one law: **the cursor moves by one op at a time, or a gap is known** (H51): a frame that does not continue
-//! where the last one ended is not used, and the edge follows anew from what it lacks.
+//! Invariant: the cursor advances without skipping an op, or the gap is detected (H51). A frame that does not
+//! continue from the cursor is discarded, and the edge sends a new follow request for the first missing op.
 //!
-//! A shard of which nobody asks anything is silent, and so is a replica that hangs. What tells them apart are the pongs that
-//! all replicas send at each renewal: each says what it has executed, and that has left for its followers before the pong.
+//! An idle shard and a hung replica are both silent. The pongs that all replicas send at each renewal
+//! distinguish them: a pong reports the replica's last executed op, and is sent after that op's feed frames.
 
 use super::EdgeTimeouts;
 use crate::types::{Instant, ReplicaId};
 use crate::wire::frame::Frame;
 
-/// Followings between two renewals, of which the last begins with what comes next. Each other one brings all that is missing
-/// again, up to 48 frames; where they overtake each other only the first few of them are of use, and so on for each of them.
-/// (Found by the simulator: seed 31001310.)
+/// Maximum follow requests per renewal interval before the edge skips to the present and reads the gap from
+/// history. Each request resends everything missing, up to 48 frames. On a link that reorders frames only the
+/// first few are usable, so the requests would otherwise multiply. See `core/tests/edge/reordering.rs`.
 const FOLLOWINGS: u32 = 8;
 
 const RESET: u16 = 1;
@@ -23,26 +23,26 @@ pub(super) struct Feed {
     timeouts: EdgeTimeouts,
     pub(super) replica: ReplicaId,
     pub(super) nonce: u128,
-    /// The last op of which all was seen; zero before the first frame.
+    /// The last op received completely. Zero before the first frame.
     pub(super) cursor: u64,
-    /// The cursor as it last jumped: what lies below was not all seen here.
+    /// The cursor after its last jump. The edge may have missed ops up to this one.
     pub(super) jumped_to: u64,
-    /// Parts of the next op that were seen.
+    /// Number of parts received of the next op.
     parts: u64,
-    /// When the replica that is followed last said anything.
+    /// When the followed replica last sent anything.
     heard: Instant,
-    /// Since when it owes us the beginning of a following; none once that has begun.
+    /// When the oldest unanswered follow request was sent. `None` once the stream has started.
     owed: Option<Instant>,
-    /// When the cursor last moved, or a following was asked for.
+    /// When the cursor last moved or a follow request was made.
     moved: Instant,
     ahead: Option<Ahead>,
-    /// Those since the last renewal.
+    /// Follow requests since the last renewal.
     followings: u32,
-    /// A gap was met and another following asked for; frames of the old one do not count.
+    /// A new follow request is needed, for example after a gap. Frames of the old one will be ignored.
     pub(super) follow_due: bool,
 }
 
-/// Another replica had executed more than was seen here, when it was asked where it stands.
+/// Evidence that another replica had executed ops beyond the cursor when it was pinged.
 #[derive(Clone, Copy, Debug)]
 struct Ahead {
     replica: ReplicaId,
@@ -50,16 +50,16 @@ struct Ahead {
     asked: Instant,
 }
 
-/// What a frame of the feed is good for.
+/// The classification of a feed frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Its events come next.
+    /// The frame continues the stream: deliver its events.
     Take,
-    /// The feed begins anew after the cursor: what lies between is to be read from history.
+    /// The cursor jumped ahead. The skipped ops must be read from history.
     Reset,
-    /// Seen before, or of an old following.
+    /// A duplicate, or a frame of an earlier follow request.
     Old,
-    /// Something is missing before it.
+    /// An earlier frame is missing.
     Gap,
 }
 
@@ -82,7 +82,7 @@ impl Feed {
         }
     }
 
-    /// What to ask a follow from: zero means from now, and what was missed is read from history.
+    /// The op at which a follow request starts. Zero means now; missed messages are then read from history.
     pub(super) fn wanted(&self) -> u64 {
         if self.cursor == 0 || self.followings >= FOLLOWINGS { 0 } else { self.cursor + 1 }
     }
@@ -97,7 +97,8 @@ impl Feed {
         let flags = header.flags.get();
         if flags & RESET != 0 {
             if last <= self.cursor {
-                // There is nothing new. If that replica is behind what we saw, it will catch up, or we look for another one.
+                // Nothing new. If the replica is behind the cursor, it catches up or the edge switches to
+                // another.
                 return Step::Old;
             }
             (self.cursor, self.jumped_to, self.parts, self.moved) = (last, last, 0, now);
@@ -121,7 +122,7 @@ impl Feed {
         Step::Take
     }
 
-    /// A replica says up to which op it has executed the log, and told its followers.
+    /// Handles a pong: replica `from` has executed the log up to `executed` and sent it to its followers.
     pub(super) fn on_pong(&mut self, from: ReplicaId, executed: u64, asked: Instant, now: Instant) {
         if from != self.replica {
             if executed > self.cursor && self.ahead.is_none_or(|ahead| ahead.op <= self.cursor) {
@@ -133,18 +134,18 @@ impl Feed {
         if let Some(ahead) = self.ahead.filter(|ahead| asked > ahead.asked) {
             self.ahead = None;
             if executed < ahead.op {
-                // It lags by more than lies between two questions.
+                // The followed replica lags by more than one ping interval.
                 return self.move_on(ahead.replica, now);
             }
         }
-        // What it told had left before it was asked, and nothing came since: that got lost.
+        // The replica sent these frames before it answered the ping, and they have not arrived: they were lost.
         self.follow_due |= match self.owed {
             Some(_) => asked.since(self.moved) >= self.timeouts.follow_start,
             None => asked > self.moved && executed > self.cursor,
         };
     }
 
-    /// With each renewal: whether the replica that is followed is left for `next`, or for one that has more.
+    /// At each renewal, leaves an unresponsive replica for one that is known to be ahead, or else for `next`.
     pub(super) fn look_around(&mut self, next: ReplicaId, now: Instant) {
         self.followings = 0;
         let ahead = self.ahead.filter(|ahead| ahead.op > self.cursor);
@@ -156,13 +157,13 @@ impl Feed {
         }
     }
 
-    /// Leaves for another replica.
+    /// Switches to another replica.
     pub(super) fn move_on(&mut self, replica: ReplicaId, now: Instant) {
         self.replica = replica;
         (self.heard, self.owed, self.ahead, self.follow_due) = (now, None, None, true);
     }
 
-    /// A following begins: only its frames count from now on, and a part of an op begins anew.
+    /// Starts a new follow request. Only frames with this nonce count from now on, and a partial op restarts.
     pub(super) fn followed(&mut self, nonce: u128, now: Instant) {
         (self.nonce, self.follow_due, self.parts, self.moved) = (nonce, false, 0, now);
         self.owed.get_or_insert(now);
@@ -174,7 +175,7 @@ impl Feed {
 mod tests {
     use super::*;
 
-    /// Where frames overtake each other each following ends with a gap after a few of them.
+    /// On a link that reorders frames, every follow request hits a gap after a few frames.
     #[test]
     fn h51_who_meets_gap_after_gap_goes_on_from_now() {
         let mut feed = Feed::new(EdgeTimeouts::default(), Instant(0));

@@ -1,27 +1,27 @@
-//! How full the queues and tables of an edge are (I21).
+//! Occupancy of an edge's queues and tables (I21).
 
 use super::Edge;
 use super::reads::READS_MAX;
 use crate::vsr::diagnostics::load::Load;
 
-/// How many there are.
+/// Number of entries that [`Edge::loads`] returns.
 pub const LOADS: usize = 8;
 
 impl Edge {
-    /// Whether the shard was told all that it is to know.
+    /// Whether the edge has no unsent or unanswered requests for the shard.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.session.holds() == (0, 0)
     }
 
-    /// Questions to the shard that were not answered yet.
+    /// Number of unanswered reads.
     #[must_use]
     pub fn questions(&self) -> usize {
         self.reads.holds()
     }
 
-    /// All queues and tables that grow with what comes in, always in the same order. Of what each connection has, the
-    /// fullest counts.
+    /// The occupancy and limit of every queue and table that grows with input, in a fixed order. Per-connection
+    /// entries report the fullest connection.
     #[must_use]
     pub fn loads(&self) -> [Load; LOADS] {
         let limits = &self.config.limits;

@@ -1,12 +1,17 @@
-//! The edge gateway: clients on one side, the shard on the other, nothing but soft state between.
+//! The edge: a gateway between clients and the shard that holds only soft state.
 //!
-//! The one law: **a client hears of what is committed and of nothing else, each message of a room once and in
-//! order** (H51 to H55). A subscription is a cursor: a live event is delivered when it is the next one, and
-//! otherwise the cursor reads on from history until it meets the live stream.
+//! Invariant: a client receives only committed messages, each once and in room order (H51 to H55). A
+//! subscription is a cursor. A live event is delivered if it is the cursor's next one; otherwise the cursor
+//! reads from history until it reaches the live stream.
 //!
-//! Rooms of this house: `session` (requests to the shard), `feed` (the committed stream), `reads` (questions to the
-//! shard), `rooms` (subscriptions, fan-out, presence), `serve` (what clients ask), `command` (their bytes),
-//! `text` (ours), `connection`, `auth`, `timeouts`.
+//! | modules | job |
+//! |---|---|
+//! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
+//! | `rooms` | subscriptions, fan-out, presence |
+//! | `serve`, `page`, `erase` | handling of client commands |
+//! | `command`, `body`, `text` | parsing of commands, encoding of replies |
+//! | `connection`, `auth` | per-client state and buffering, tokens |
+//! | `timeouts`, `loads` | timeout settings, queue occupancy |
 
 mod auth;
 mod body;
@@ -47,26 +52,27 @@ use crate::vsr::edges::relay::PASSED_ON;
 use crate::wire::codec::Reader;
 use crate::wire::frame::{Command, Frame};
 
-/// Content type of a body that came as JSON.
+/// Content type of a body published as JSON.
 pub(crate) use crate::wire::chat::JSON;
-/// Content type of a body that came as a line.
+/// Content type of a body published through the line protocol.
 const PLAIN: &str = "text/plain";
 
-/// Everything an edge is told at its start.
+/// An edge's startup configuration.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
     pub cluster: ClusterId,
-    /// Fresh for each process start.
+    /// Must be new for each process start.
     pub edge: EdgeId,
     pub shard: ShardId,
-    /// How many replicas the shard has: `Address::Replica { shard, replica: 0.. }`.
+    /// The shard's replicas at startup.
     pub replicas: Vec<ReplicaId>,
-    /// Who may come in: static tokens, compared in constant time.
+    /// The static tokens that clients may authenticate with. Compared in constant time.
     pub tokens: Vec<TokenEntry>,
-    /// `dev`: a token `demo:NAME` is let in as NAME, and a line client without a login as a guest.
+    /// Demo mode (`dev`): the token `demo:NAME` authenticates as NAME, and a line client without a login is a
+    /// guest.
     pub demo: bool,
     pub limits: EdgeLimits,
-    /// What a replica says again means nothing: `StartOptions::hears_once` of replicas.
+    /// Ignore replayed frames from replicas, as `StartOptions::hears_once` does for a replica.
     pub hears_once: bool,
 }
 
@@ -75,7 +81,7 @@ pub struct EdgeConfig {
 pub struct TokenEntry {
     pub tenant: TenantId,
     pub user: String,
-    /// SHA-256 of the token: the token itself is never kept.
+    /// SHA-256 of the token. The token itself is never stored.
     pub digest: [u8; 32],
 }
 
@@ -85,37 +91,37 @@ impl core::fmt::Debug for TokenEntry {
     }
 }
 
-/// What one edge holds at most.
+/// An edge's resource limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EdgeLimits {
     pub connections: u32,
-    /// Bytes of one client frame or line.
+    /// Maximum bytes of one client frame or line.
     pub frame: u32,
     pub body: u32,
-    /// Commands in flight of one connection.
+    /// Maximum commands in flight per connection.
     pub inflight: u32,
-    /// Questions to the shard (history, presence, what is to be erased) of one connection at a time.
+    /// Maximum concurrent reads (history, presence, erasure lookups) per connection.
     pub questions: u32,
-    /// Subscriptions of one connection.
+    /// Maximum subscriptions per connection.
     pub subscriptions: u32,
-    /// Bytes that wait for one connection's socket before its rooms fall back to lagging.
+    /// Bytes queued for one connection above which its subscriptions fall back to reading from history.
     pub send_queue: u32,
-    /// Bytes of one request to the shard (the shard's entry size less headers).
+    /// Maximum bytes of one request to the shard: the shard's entry size minus headers.
     pub request: u32,
-    /// Requests in flight to the shard: the session's window.
+    /// Maximum requests in flight to the shard: the session's window.
     pub window: u8,
     pub ping: Duration,
 }
 
 impl EdgeLimits {
-    /// Bytes that may wait for one connection's socket before it is closed: pages that were asked for before its queue
-    /// was full have room, a client that asks and never reads has not.
+    /// Bytes queued for one connection above which it is closed. This leaves space for pages requested before
+    /// the send queue filled up, but not for a client that keeps requesting and never reads.
     #[must_use]
     pub fn unread(&self) -> usize {
         16 * self.send_queue as usize
     }
 
-    /// For a shard whose largest entry has `entry_max` bytes and whose sessions have that window.
+    /// Default limits for a shard with entries of at most `entry_max` bytes and this session window.
     #[must_use]
     pub fn for_shard(entry_max: usize, window: u8) -> Self {
         let request = u32::try_from(entry_max - crate::wire::entry::ENTRY_HEADER).unwrap_or(u32::MAX);
@@ -133,10 +139,11 @@ impl EdgeLimits {
         }
     }
 
-    /// The pool that an edge with these limits needs. `frames` buffers of each class are for frames from the shard and
-    /// to it that the network holds. Short replies take the smallest, of which each client can have one; pages are gathered
-    /// in those of
-    /// 4 KiB. The sizes lie close together, so that what a client does not read keeps little more memory than it has bytes.
+    /// The buffer pool classes that an edge with these limits needs.
+    ///
+    /// Each class has `frames` extra buffers for shard frames that the network holds. Short replies use the
+    /// smallest class, which has enough for one per client; pages use 4 KiB buffers. The sizes are closely
+    /// spaced so that unread output pins little more memory than its length.
     #[must_use]
     pub fn pool_classes(&self, frames: usize) -> Vec<Class> {
         let requests = 4 * usize::from(self.window) + 8;
@@ -156,36 +163,36 @@ impl EdgeLimits {
     }
 }
 
-/// Why an edge wants to be woken.
+/// The reason for an edge's next deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EdgeTimer {
-    /// Requests, registrations and reads that were not answered.
+    /// Resend unanswered requests, registrations and reads.
     Resend,
-    /// The following, and with it the session's lease.
+    /// Renew the feed subscription and the session's lease.
     Follow,
-    /// Clients that have been silent.
+    /// Ping silent clients and close those that timed out.
     Ping,
 }
 
-/// What an edge has done, for metrics and benchmarks.
+/// An edge's gauges and counters, for metrics and benchmarks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EdgeStats {
     pub connections: u64,
     pub subscriptions: u64,
     pub requests_in_flight: u64,
-    /// Commands answered, and the nanoseconds from their arrival to their reply, summed over requests.
+    /// Commands answered. `request_nanos` sums, over all `requests`, the nanoseconds from arrival to reply.
     pub commands: u64,
     pub requests: u64,
     pub request_nanos: u64,
-    /// Messages handed to subscribers.
+    /// Messages delivered to subscribers.
     pub deliveries: u64,
-    /// Frames of replicas or clients that were dropped without effect.
+    /// Frames from replicas or clients that were dropped without effect.
     pub ignored: u64,
     /// Subscriptions that fell back to reading from history.
     pub lagged: u64,
 }
 
-/// See the module.
+/// The edge state machine. See the [module documentation](self).
 #[derive(Debug)]
 pub struct Edge {
     config: EdgeConfig,
@@ -202,17 +209,17 @@ pub struct Edge {
     windows: Windows,
     follow_at: Instant,
     ping_at: Instant,
-    /// Connections to look after when the turn ends.
+    /// Connections that need attention at the end of the turn.
     touched: Vec<ConnectionId>,
-    /// Buffers that are reused.
+    /// Reusable encoding buffers.
     scratch: Vec<u8>,
     shared: Vec<u8>,
     guests: u64,
-    /// Something waits for buffers that others keep.
+    /// Something could not get a buffer during this turn.
     is_short: bool,
-    /// Who came or went, unknown to the shard: reports that found no room.
+    /// Presence changes that could not be queued for the shard yet.
     unreported: BTreeSet<(TenantId, String, String)>,
-    /// Since when somebody who is here is not shown, because the shard tracks as many as it may.
+    /// When the shard first rejected a presence report because its table was full.
     unseen_since: Option<Instant>,
     stats: EdgeStats,
 }
@@ -283,7 +290,7 @@ impl Edge {
         }
     }
 
-    /// One event. Effects are appended.
+    /// Handles one event and appends its effects.
     pub fn on_event(&mut self, now: Now, event: EdgeEvent<'_>, effects: &mut EdgeEffects) {
         self.now = now;
         match event {
@@ -306,7 +313,8 @@ impl Edge {
         }
     }
 
-    /// All events of a turn were seen: requests and replies that waited for company leave now.
+    /// Ends a turn: sends the requests and replies that were batched during it. Call after the turn's last
+    /// event.
     pub fn turn_ended(&mut self, now: Now, effects: &mut EdgeEffects) {
         self.now = now;
         if self.feed.follow_due {
@@ -324,7 +332,7 @@ impl Edge {
                 self.close(connection, CloseCode::SLOW_CONSUMER, effects);
             }
         }
-        // Keeps its capacity for the next turn, and what was touched while it was worked through.
+        // Keep the allocation for the next turn, and any connections touched during the loop.
         touched.append(&mut self.touched);
         self.touched = touched;
         if core::mem::take(&mut self.is_short) {
@@ -332,7 +340,7 @@ impl Edge {
         }
     }
 
-    /// Of those who have read nothing for a while, the one that keeps most is let go, so that others are served.
+    /// Frees buffers by closing the stalled client that has the most bytes queued.
     fn make_room(&mut self, effects: &mut EdgeEffects) {
         let now = self.now.mono;
         let stuck = self.connections.iter().filter(|(_, client)| {
@@ -374,31 +382,32 @@ impl Edge {
         }
     }
 
-    /// Whether the session is registered, its primary is heard and the feed runs: what a readiness probe asks.
+    /// Readiness: the session is registered, the primary is reachable and has a quorum, and the feed has
+    /// started.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.session.hears_primary(self.now.mono) && self.feed.cursor > 0
     }
 
-    /// Whether the shard serves as many edges as it may, without this one.
+    /// Whether the shard refused this edge because it has reached its edge limit.
     #[must_use]
     pub fn is_refused(&self) -> bool {
         self.session.is_refused()
     }
 
-    /// The op that registered its session; zero while it has none.
+    /// The op that registered the edge's session, or zero if it has none.
     #[must_use]
     pub fn session(&self) -> u64 {
         self.session.session
     }
 
-    /// The view and the primary as last heard.
+    /// The last known view and primary.
     #[must_use]
     pub fn leader(&self) -> (u64, ReplicaId) {
         (self.session.view, self.session.primary)
     }
 
-    /// The edge is about to stop: every client is told, and let go.
+    /// Notifies every client that the edge is shutting down, and closes its connection.
     pub fn shutdown(&mut self, now: Now, effects: &mut EdgeEffects) {
         self.now = now;
         let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
@@ -460,7 +469,8 @@ impl Edge {
         }
     }
 
-    /// A replica says how far it is. What the primary says through a backup is not for that one.
+    /// Passes a replica's own commit position to the feed. A pong relayed from the primary does not describe
+    /// its sender.
     fn on_position(&mut self, from: Address, pong: &Frame) {
         let header = &pong.header;
         let is_its_own = header.flags.get() & (PASSED_ON | 1) == 1;
@@ -472,7 +482,7 @@ impl Edge {
         }
     }
 
-    /// Whether a frame is said for the first time, by the process of its sender that is there.
+    /// The replay filter: whether a frame is new and comes from the sender's current incarnation.
     fn counts(&mut self, from: Address, frame: &Frame) -> bool {
         let (header, now, session) = (&frame.header, self.now.mono, &self.session);
         let keeps = |other| session.replicas.iter().any(|replica| session.address(*replica) == other);
@@ -481,14 +491,14 @@ impl Edge {
             || (header.command() == Command::PongClient && self.windows.answers(from, header, asked(), now))
     }
 
-    /// The shard has no room for this edge: its clients are served by others.
+    /// Disconnects all clients so that they use other edges: the shard has no session for this one.
     fn send_all_away(&mut self, effects: &mut EdgeEffects) {
         let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
         for connection in connections {
             self.say_error(connection, 0, ErrorCode::TooManyEdges, 0, effects);
             self.close(connection, CloseCode::GOING_AWAY, effects);
         }
-        // Nobody is here, and nobody waits for what was not answered: it is asked for again elsewhere, with the same keys.
+        // No clients remain. They retry their unanswered commands elsewhere, with the same keys.
         self.unreported.clear();
         self.session.forget_requests();
     }
@@ -504,7 +514,7 @@ impl Edge {
         }
     }
 
-    /// The shard's members, once there are others than it was started with.
+    /// The shard's membership, once it has changed from the one that the edge started with.
     #[must_use]
     pub fn members(&self) -> Option<&Members> {
         self.members.as_ref()
@@ -534,7 +544,7 @@ impl Edge {
         }
     }
 
-    /// Begins another following.
+    /// Sends a new follow request with a fresh nonce.
     fn follow(&mut self, effects: &mut EdgeEffects) {
         let nonce = u128::from(self.random.next_u64()) + 1;
         self.feed.followed(nonce, self.now.mono);
@@ -572,7 +582,8 @@ impl Edge {
         client.say(connection, bytes, &self.pool, effects);
     }
 
-    /// Says to one client what many are told: encoded once for each encoding, and copied only for who does not read.
+    /// Sends one client a frame that goes to many. It is encoded once per encoding, and copied only for a
+    /// client that is behind.
     fn frame_for_many(
         &mut self,
         connection: ConnectionId,
@@ -603,11 +614,11 @@ impl Edge {
         self.frame_for(to, |out, transport| text::error(out, transport, id, error, seq), effects);
     }
 
-    /// Lets a client go; everything said to it goes out first.
+    /// Closes a connection after queueing its buffered output.
     fn close(&mut self, connection: ConnectionId, why: CloseCode, effects: &mut EdgeEffects) {
         if let Some(client) = self.connections.get_mut(&connection) {
             client.hand_over(connection, effects);
-            // Of what was to be said something is missing.
+            // A broken connection has lost some of its output.
             let why = if client.broken { CloseCode::SLOW_CONSUMER } else { why };
             effects.push(EdgeEffect::Close { to: connection, why });
             self.closed(connection);
@@ -615,10 +626,10 @@ impl Edge {
     }
 }
 
-/// What many are told: as JSON in a WebSocket frame, and as a line.
+/// A shared frame in both encodings: JSON in a WebSocket frame, and a text line.
 type Encoded = [Option<SharedBuffer>; 2];
 
-/// Encodes what many are told; none while buffers are short.
+/// Encodes a frame for sharing. Returns `None` while buffers are scarce.
 fn encode(
     scratch: &mut Vec<u8>,
     transport: Transport,

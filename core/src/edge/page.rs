@@ -1,7 +1,7 @@
-//! Pages of history as clients ask for them and read them.
+//! Parsing of history requests, and encoding of history pages for clients.
 //!
-//! The one law: **what a client is shown of a page ascends and says whether there is more at either end**, however the
-//! page was asked for and whatever the order in which a replica put it together.
+//! Invariant: a page is sent in ascending order and reports whether more messages exist at each end, regardless
+//! of how it was requested and of the order in which the replica assembled it.
 
 use alloc::vec::Vec;
 
@@ -16,12 +16,12 @@ use crate::wire::chat::{AnswerHead, MessageEvent, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::page::Span;
 
-/// Messages of a page unless said otherwise.
+/// Default page size, in messages.
 const PAGE: u32 = 50;
-/// The same of those who type.
+/// Default page size in the line protocol.
 const LINES: u32 = 20;
 
-/// `history` as it stands in an envelope.
+/// The `history` member of a JSON envelope.
 #[derive(Deserialize)]
 pub(super) struct AskedPage<'a> {
     room: &'a str,
@@ -49,7 +49,7 @@ fn number(text: &str) -> Result<u64, ErrorCode> {
     text.parse().map_err(|_| ErrorCode::Malformed)
 }
 
-/// The parent of a thread: a message, so not zero.
+/// Parses a thread's parent, which is a message sequence and so cannot be zero.
 fn parent(text: &str) -> Result<u64, ErrorCode> {
     number(text).and_then(|seq| if seq > 0 { Ok(seq) } else { Err(ErrorCode::ParentUnknown) })
 }
@@ -64,7 +64,7 @@ impl<'a> AskedPage<'a> {
             return Err(ErrorCode::PositionConflict);
         }
         let span = match (from, before, around, since, until) {
-            // As it always was: from 0 is the newest.
+            // For compatibility, `from` 0 means the newest page.
             (Some(0), ..) => Span::Newest,
             (Some(at), ..) => Span::From(at),
             (_, Some(at), ..) => Span::Before(at),
@@ -88,7 +88,7 @@ impl<'a> AskedPage<'a> {
     }
 }
 
-/// `[N]`, or `from|before|around SEQ [N]`, or `since|until TIME [N]`: what follows `history` on a line.
+/// Parses the arguments of `history`: `[N]`, `from|before|around SEQ [N]` or `since|until TIME [N]`.
 pub(super) fn line<'a>(room: &'a str, thread: u64, rest: &str) -> Result<Method<'a>, ErrorCode> {
     let mut words = rest.split_ascii_whitespace();
     let first = words.next();
@@ -110,14 +110,14 @@ pub(super) fn line<'a>(room: &'a str, thread: u64, rest: &str) -> Result<Method<
     Ok(Method::History { room, thread, span, limit: limit.min(PAGE_MAX), read: Reading::default() })
 }
 
-/// The same of a thread, which comes first.
+/// Parses the arguments of `thread`: the parent, followed by those of `history`.
 pub(super) fn thread_line<'a>(room: &'a str, rest: &str) -> Result<Method<'a>, ErrorCode> {
     let (thread, rest) = rest.split_once(' ').unwrap_or((rest, ""));
     line(room, parent(thread)?, rest)
 }
 
 impl Edge {
-    /// A page came: shows it.
+    /// Sends a page that the shard returned to the client.
     pub(super) fn history_page(
         &mut self,
         connection: ConnectionId,
@@ -152,7 +152,7 @@ impl Edge {
     }
 }
 
-/// How to read on, for those who type: `* older: history before 12`.
+/// Writes the line protocol's paging hint: `* older: history before 12`.
 fn write_more(out: &mut Vec<u8>, thread: u64, head: &AnswerHead, messages: &[MessageEvent<'_>]) {
     let place = |message: &MessageEvent<'_>| if thread > 0 { message.thread.seq } else { message.seq };
     let mut sign = "* ";
@@ -168,7 +168,7 @@ fn write_more(out: &mut Vec<u8>, thread: u64, head: &AnswerHead, messages: &[Mes
         text::text(out, way);
         text::number(out, at);
     };
-    // An empty page lies at one of the ends.
+    // An empty page is at one end of the history.
     let [first, last] = if thread > 0 { head.thread } else { [head.first, head.head] };
     if head.older {
         say("older: ", " before ", messages.first().map_or(last + 1, place));

@@ -1,6 +1,7 @@
-//! Questions to the shard: pages of history and who is present, asked of any replica, never below the floor.
+//! Read queries to the shard: history pages and presence. Any replica may answer, but never from state older
+//! than the client's floor.
 //!
-//! The one law: **a question is asked until it is answered or given up with an error**; an answer counts once.
+//! Invariant: a read is retried until it is answered or fails with an error, and only one answer is used.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -19,11 +20,12 @@ use crate::wire::chat::{AnswerHead, Key, Query};
 use crate::wire::codec::Reader;
 use crate::wire::frame::{Command, Frame};
 
-/// Bytes of the longest question.
+/// Maximum bytes of an encoded query.
 const QUERY: usize = 256;
-/// Questions under way.
+/// Maximum reads in flight.
 pub(super) const READS_MAX: usize = 1024;
-/// So many of them are for subscriptions alone: whoever asks for pages takes none from those who wait for what is new.
+/// Read slots reserved for subscriptions, so that history requests cannot starve subscribers that are catching
+/// up.
 const FOR_SUBSCRIPTIONS: usize = 256;
 
 /// What an answer is for.
@@ -35,13 +37,13 @@ pub(super) enum Purpose {
     },
     History {
         id: u32,
-        /// The parent, of a page of a thread.
+        /// The thread's parent, or zero for the whole room.
         thread: u64,
     },
     Presence {
         id: u32,
     },
-    /// Who wrote the message that is to be erased.
+    /// Looks up the author of a message to be erased.
     Erase {
         id: u32,
         seq: u64,
@@ -55,14 +57,14 @@ struct Read {
     connection: ConnectionId,
     purpose: Purpose,
     floor: u64,
-    /// Not just from what a replica has, but from what is committed anywhere as it is asked.
+    /// The answer must include everything committed when the read started, not only the replica's local state.
     linearizable: bool,
     query: SharedBuffer,
     replica: ReplicaId,
     asked: Instant,
-    /// When to ask again.
+    /// When to retry.
     again: Instant,
-    /// How long a replica that is behind is given to catch up, the next time.
+    /// The next backoff if the replica turns out to be behind.
     patience: Duration,
     since: Instant,
 }
@@ -70,9 +72,9 @@ struct Read {
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     list: Vec<Read>,
-    /// Nothing has to be asked again before.
+    /// No read needs a retry before this time.
     due: Instant,
-    /// Who has subscriptions whose next page found no room; served in this order as questions end.
+    /// Connections whose subscriptions are waiting for a read slot, served in FIFO order.
     waiting: VecDeque<ConnectionId>,
 }
 
@@ -90,7 +92,7 @@ impl Reads {
         self.list.len()
     }
 
-    /// Whether a client may ask one more question, beside its subscriptions.
+    /// Checks whether a client may start another read. Its subscriptions' reads do not count against `limit`.
     pub(super) fn admit(&self, connection: ConnectionId, limit: u32) -> Result<(), ErrorCode> {
         let is_its_own = |read: &&Read| {
             read.connection == connection && !matches!(read.purpose, Purpose::Subscription { .. })
@@ -113,7 +115,7 @@ impl Reads {
 }
 
 impl Edge {
-    /// Asks, if there is room for another question.
+    /// Starts a read. Fails with `Overloaded` if there is no free slot or buffer.
     pub(super) fn ask(
         &mut self,
         connection: ConnectionId,
@@ -126,7 +128,7 @@ impl Edge {
             return Err(ErrorCode::Overloaded);
         }
         let mut draft = self.pool.draft(QUERY).ok_or(ErrorCode::Overloaded)?;
-        // Nothing but a name can be too long.
+        // Only the room name can make a query too long.
         query.encode(&mut draft).map_err(|_| ErrorCode::RoomNameInvalid)?;
         let now = self.now.mono;
         let read = Read {
@@ -147,7 +149,7 @@ impl Edge {
         Ok(())
     }
 
-    /// Questions have ended: those who found no room for theirs ask now.
+    /// Gives free read slots to the connections that are waiting for one.
     pub(super) fn read_on_those_who_wait(&mut self, effects: &mut EdgeEffects) {
         while self.reads.list.len() < READS_MAX
             && let Some(connection) = self.reads.waiting.pop_front()
@@ -160,7 +162,7 @@ impl Edge {
         }
     }
 
-    /// A subscription's next page found no room.
+    /// Queues a connection whose subscription could not get a read slot.
     pub(super) fn wait_to_read(&mut self, connection: ConnectionId) {
         if let Some(client) = self.connections.get_mut(&connection)
             && !core::mem::replace(&mut client.waits, true)
@@ -181,7 +183,7 @@ impl Edge {
         EdgeEffect::Send { to: self.session.address(read.replica), frame }
     }
 
-    /// Asks another replica what was not answered, and gives up what has waited for too long.
+    /// Retries unanswered reads, at another replica where possible, and fails those that have timed out.
     pub(super) fn ask_again(&mut self, effects: &mut EdgeEffects) {
         let now = self.now.mono;
         let mut at = 0;
@@ -220,21 +222,21 @@ impl Edge {
         }
     }
 
-    /// Whether there are too few buffers for what clients read of a page: up to four times as many bytes as it has.
+    /// Whether the pool is too low to encode a page for a client, which takes up to four times the page's size.
     fn is_short_for(&mut self, page: usize) -> bool {
         let is_short = !self.pool.has_plenty(GATHER, 4 * page / GATHER + 1);
         self.is_short |= is_short;
         is_short
     }
 
-    /// Whether a client keeps buffers, or has another question under way.
+    /// Whether a client already holds buffers or has another read in flight.
     fn has_its_part(&self, connection: ConnectionId) -> bool {
         let questions = self.reads.list.iter().filter(|read| read.connection == connection).count();
         questions > 1 || self.connections.get(&connection).is_some_and(|client| client.queued > 0)
     }
 
-    /// Buffers are short, and whoever asked has its part: others come first. Its subscriptions go on when it has read what
-    /// it was told, or its other question ends.
+    /// Drops an answer because buffers are scarce and this client already has its share. Its subscriptions
+    /// resume when it drains its output or its other read completes.
     fn not_read(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
         match purpose {
             Purpose::History { id, .. } | Purpose::Presence { id } | Purpose::Erase { id, .. } => {

@@ -1,7 +1,8 @@
-//! Rooms that clients of this edge are in: subscriptions, fan-out, presence.
+//! The rooms that this edge's clients subscribe to: subscriptions, fan-out and presence.
 //!
-//! The one law: **a cursor moves by the one event that comes next**: from the live stream when it is there, else from
-//! history. Whatever is missed, doubled or overtaken on the way to the edge, the cursor decides (H52, H53).
+//! Invariant: a cursor advances only by its next event, taken from the live stream if possible and otherwise
+//! from history. Events that are lost, duplicated or reordered on the way to the edge cannot affect what a
+//! client receives (H52, H53).
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -19,22 +20,22 @@ use crate::types::{ConnectionId, TenantId};
 use crate::wire::chat::{AnswerHead, Command as ChatCommand, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
 
-/// Messages of one page while catching up.
+/// Messages per page while catching up.
 const CATCH_UP: u32 = 100;
-/// Pages of its rooms that a client is read at a time: who comes back to two hundred rooms gets them one after the other,
-/// as it takes them.
+/// Maximum catch-up reads in flight per client. A client that resubscribes to 200 rooms receives them a few at
+/// a time, as fast as it reads.
 const PAGES: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Room {
     pub(super) tenant: TenantId,
     pub(super) name: String,
-    /// Zero until a page or an event said so.
+    /// Zero until learned from a page or an event.
     epoch: u64,
-    /// The highest sequence that the feed has shown.
+    /// The highest sequence seen on the feed.
     seen: u64,
     subscribers: Vec<ConnectionId>,
-    /// Users of this edge and how many of their connections are here.
+    /// This edge's users in the room, each with their number of subscribed connections.
     users: BTreeMap<String, u32>,
 }
 
@@ -74,7 +75,7 @@ impl Rooms {
         at
     }
 
-    /// Takes a subscriber out; the room goes with its last one. A room that goes reports nobody.
+    /// Removes a subscriber, and the room with its last one. Does not report presence.
     fn leave(&mut self, at: usize, connection: ConnectionId) {
         let Some(room) = self.get_mut(at) else { return };
         room.subscribers.retain(|one| *one != connection);
@@ -88,7 +89,7 @@ impl Rooms {
     }
 }
 
-/// Presence is for the shard to know; nobody waits for its outcome.
+/// The waiter for presence commands, whose outcome no client awaits.
 const NOBODY: Waiter = Waiter { connection: ConnectionId(0), id: 0, what: Waiting::Nobody };
 
 fn presence_of<'a>(tenant: TenantId, room: &'a str, user: &'a str, enters: bool) -> ChatCommand<'a> {
@@ -96,7 +97,8 @@ fn presence_of<'a>(tenant: TenantId, room: &'a str, user: &'a str, enters: bool)
 }
 
 impl Edge {
-    /// Adds a subscription. Its first page is asked for when the turn ends; the answer to the command comes with it.
+    /// Adds a subscription. Its first page is requested at the end of the turn, and the command is answered
+    /// when that page arrives.
     pub(super) fn subscribe(
         &mut self,
         connection: ConnectionId,
@@ -142,7 +144,7 @@ impl Edge {
         self.rooms.leave(room, connection);
     }
 
-    /// Ends a subscription; presence ends with the user's last one.
+    /// Ends a subscription. The user's presence ends with their last one.
     pub(super) fn unsubscribe(&mut self, connection: ConnectionId, room: usize) {
         let Some(client) = self.connections.get(&connection) else { return };
         let opened = client
@@ -155,7 +157,7 @@ impl Edge {
         self.drop_subscription(connection, room);
     }
 
-    /// Counts a user in or out of a room; the shard hears of the first and the last.
+    /// Counts a user's connection into or out of a room. Only the first and the last are reported to the shard.
     fn count_user(&mut self, at: usize, name: &str, enters: bool) {
         let Some(room) = self.rooms.get_mut(at) else { return };
         let before = room.users.get(name).copied().unwrap_or(0);
@@ -172,7 +174,7 @@ impl Edge {
         }
     }
 
-    /// Tells the shard that a user came or went; what finds no room now is looked at again a little later.
+    /// Reports to the shard that a user entered or left. A report that cannot be queued is retried later.
     fn report(&mut self, at: usize, name: &str, enters: bool) {
         let Some(room) = self.rooms.get(at) else { return };
         let command = presence_of(room.tenant, &room.name, name, enters);
@@ -181,7 +183,7 @@ impl Edge {
         }
     }
 
-    /// Reports everybody who is here: to a new session.
+    /// Reports all present users, for example to a new session.
     pub(super) fn report_presence(&mut self) {
         for room in self.rooms.list.iter().flatten() {
             let names = room.users.keys();
@@ -190,7 +192,7 @@ impl Edge {
         self.report_rest();
     }
 
-    /// Reports what found no room before, as it is by now: a user who left must not stay as a ghost.
+    /// Retries deferred reports using the current state, so that a user who has left does not stay present.
     pub(super) fn report_rest(&mut self) {
         while let Some((tenant, name, user)) = self.unreported.pop_first() {
             let room = self.rooms.find(tenant, &name).and_then(|at| self.rooms.get(at));
@@ -203,7 +205,7 @@ impl Edge {
         }
     }
 
-    /// Events of an op, in order.
+    /// Delivers the events of an op, in order.
     pub(super) fn on_events(&mut self, events: &[u8], op: u64, effects: &mut EdgeEffects) {
         let mut reader = Reader::new(events);
         while !reader.is_empty() {
@@ -221,7 +223,7 @@ impl Edge {
         }
     }
 
-    /// Hands a live message to everyone for whom it is the next one. Encoded once for each encoding.
+    /// Delivers a live message to every subscriber whose cursor is at it. It is encoded once per encoding.
     fn deliver(&mut self, message: &MessageEvent<'_>, op: u64, effects: &mut EdgeEffects) {
         let Some(at) = self.rooms.find(message.tenant, message.room) else { return };
         let room = self.rooms.get_mut(at).expect("found");
@@ -245,7 +247,7 @@ impl Edge {
             let (Some(bytes), true, true) =
                 (slot.as_ref(), message.seq == subscription.next, queued < budget)
             else {
-                // Not the next one, or no room: this client reads on from history.
+                // A gap, a full send queue or no buffer: this client catches up from history.
                 subscription.state = SubscriptionState::CatchingUp;
                 self.stats.lagged += 1;
                 if !client.touched {
@@ -277,7 +279,7 @@ impl Edge {
             let Some(client) = self.connections.get_mut(&connection) else { continue };
             let subscription = client.subscription(at);
             if subscription.is_some_and(|one| !matches!(one.state, SubscriptionState::Opening { .. })) {
-                // Who asks next who is there is not answered from before.
+                // Raise the floor, so that a later presence read includes this change.
                 client.floor = client.floor.max(op);
                 let write =
                     |out: &mut Vec<u8>, transport| write_presence(out, transport, name, user, present);
@@ -286,7 +288,7 @@ impl Edge {
         }
     }
 
-    /// The feed jumped: nobody is live until history says what lay between.
+    /// After a feed jump, makes every live subscription catch up from history.
     pub(super) fn feed_was_reset(&mut self) {
         for (connection, client) in &mut self.connections {
             for subscription in &mut client.subscriptions {
@@ -301,15 +303,16 @@ impl Edge {
         }
     }
 
-    /// Asks for the next pages of a client's rooms, as far as its socket has room. False: the shard is asked enough already.
+    /// Requests the next pages of a client's subscriptions, if its send queue has space. Returns false if no
+    /// read could be started.
     pub(super) fn read_on(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) -> bool {
         let budget = self.config.limits.send_queue as usize / 2;
         let Some(client) = self.connections.get(&connection).filter(|client| client.queued < budget) else {
             return true;
         };
         let under_way = client.subscriptions.iter().filter(|one| one.asked).count();
-        // What the feed has brought before a room was looked at, its page must hold: whoever answers may be behind the
-        // replica that we follow, or have begun anew after a crash.
+        // The page must include everything that the feed has already delivered. The answering replica may be
+        // behind the followed one, or may have restarted.
         let floor = client.floor.max(self.feed.cursor);
         for _ in under_way..PAGES {
             let Some(client) = self.connections.get_mut(&connection) else { return true };
@@ -347,7 +350,8 @@ impl Edge {
         self.touch(connection);
     }
 
-    /// A page for a subscription: its first answers the command; each moves the cursor; the last makes it live.
+    /// Handles a subscription's page. The first page answers the command, each page advances the cursor, and
+    /// the last one makes the subscription live.
     pub(super) fn subscription_page(
         &mut self,
         connection: ConnectionId,
@@ -380,7 +384,8 @@ impl Edge {
             };
             self.opened_subscription(connection, at, id, next, head, effects);
         } else if let Some(error) = head.error {
-            // Retention overtook this subscriber, or the room was made anew: it is told, never skipped in silence.
+            // Retention overtook this subscriber, or the room was recreated. Notify the client; never skip
+            // silently.
             return self.lost_subscription(connection, at, error, head, effects);
         }
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
@@ -397,10 +402,9 @@ impl Edge {
             return;
         };
         subscription.next = next;
-        // A page from before the feed's last jump says nothing of what the jump passed over:
-        //
-        //   asked at op 150 | feed jumps from 160 to 191 | page of op 155 ends at message 84, the last one then
-        //   live from here on would miss 85 to 100, which lie between
+        // A page older than the feed's last jump does not cover the skipped ops. Example: a page is requested
+        // at op 150, the feed jumps from 160 to 191, and the page arrives as of op 155 with head 84. Going live
+        // now would miss messages 85 to 100, which were in the skipped ops.
         if next > seen && commit >= self.feed.jumped_to {
             subscription.state = SubscriptionState::Live;
             let name = self.rooms.get(at).map_or(String::new(), |room| room.name.clone());

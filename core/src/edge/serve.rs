@@ -1,7 +1,7 @@
-//! What clients ask, and what they are answered.
+//! Handling of client commands and their replies.
 //!
-//! The one law: **every command is answered once, by its result or by a numbered error, and a refused one has left
-//! no trace**. Nothing that one client sends harms another.
+//! Invariant: every command is answered exactly once, with its result or a numbered error, and a rejected
+//! command has no effect. No input from one client can harm another.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -92,7 +92,7 @@ impl Edge {
         }
     }
 
-    /// A client sent more than was read. A line can be stepped over, a frame can't.
+    /// Handles input that exceeded the size limit. An oversized line can be skipped; a WebSocket frame cannot.
     pub(super) fn overrun(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) {
         self.heard(connection);
         self.say_error(connection, 0, ErrorCode::FrameTooLarge, 0, effects);
@@ -102,14 +102,14 @@ impl Edge {
         }
     }
 
-    /// One whole frame or line of a client.
+    /// Handles one complete frame or line from a client.
     pub(super) fn on_bytes(&mut self, connection: ConnectionId, bytes: &[u8], effects: &mut EdgeEffects) {
         self.heard(connection);
         let Some(client) = self.connections.get_mut(&connection) else { return };
         let transport = client.transport;
         let room = client.room.take();
         let asked = if bytes.len() > self.config.limits.frame as usize {
-            // Whoever sent it is to know which command will never be done.
+            // Recover the id, so that the client learns which command failed.
             let id = command::parse_json(bytes).map_or_else(|refused| refused.id, |asked| asked.id);
             Err(Refused { id, error: ErrorCode::FrameTooLarge })
         } else if transport == Transport::Line {
@@ -149,8 +149,8 @@ impl Edge {
                 self.frame_for(connection, |out, _| text::text(out, "* bye"), effects);
                 self.close(connection, CloseCode::DONE, effects);
             }
-            // After a restore rooms go on from an earlier head, with the epochs that they had: what the client saw of them
-            // would pass over messages, and its floor would keep it waiting (H53).
+            // After a restore, rooms continue from an earlier head with the same epochs. The client's cursors
+            // would skip messages, and its floor would block its reads (H53).
             Method::Connect { cluster: Some(cluster), .. } if cluster != self.config.cluster => {
                 return Err(ErrorCode::ClusterReplaced);
             }
@@ -174,7 +174,7 @@ impl Edge {
         Ok(())
     }
 
-    /// Methods for which one must have said who one is.
+    /// Handles the methods that require authentication.
     fn serve_user(
         &mut self,
         connection: ConnectionId,
@@ -230,20 +230,20 @@ impl Edge {
         }
     }
 
-    /// The line protocol's: opens the room; the subscription follows when it is open.
+    /// The line protocol's `join`: opens the room, and subscribes once it is open.
     fn join(&mut self, connection: ConnectionId, id: u32, user: &User, room: &str) -> Result<(), ErrorCode> {
         let at = self.rooms.find(user.tenant, room);
         let client = self.connections.get_mut(&connection).ok_or(ErrorCode::NotConnected)?;
         if at.is_some_and(|at| client.subscriptions.iter().any(|one| one.room == at)) {
-            // Joined before: `send` goes here from now on.
+            // Already joined: make it the target of `send`.
             client.room = Some(String::from(room));
             return Ok(());
         }
         let command = ChatCommand::RoomOpen { tenant: user.tenant, room, user: &user.name };
         self.submit(connection, id, Waiting::Join, &command)?;
-        // Only now: a refused one has no outcome that would take the name out again.
+        // Only after a successful submit: a rejected one has no outcome that would remove the name again.
         self.joining(connection, room);
-        // What the user says next goes there: it follows the opening on the way to the shard.
+        // The next `send` may already use the room, because it is ordered after the open.
         if let Some(client) = self.connections.get_mut(&connection) {
             client.room = Some(String::from(room));
         }
@@ -294,7 +294,7 @@ impl Edge {
         let subscription =
             client.subscriptions.iter().find(|one| one.room == at).ok_or(ErrorCode::NotSubscribed)?;
         if let SubscriptionState::Opening { id, .. } = subscription.state {
-            // That command is answered too: nothing comes of it.
+            // The pending subscribe needs an answer too.
             self.say_error(connection, id, ErrorCode::NotSubscribed, 0, effects);
         }
         self.unsubscribe(connection, at);
@@ -313,10 +313,10 @@ impl Edge {
     ) -> Result<(), ErrorCode> {
         let client = self.connections.get(&connection).ok_or(ErrorCode::NotConnected)?;
         if client.queued >= self.config.limits.send_queue as usize {
-            // It asks for more than it reads.
+            // The client requests faster than it reads.
             return Err(ErrorCode::Overloaded);
         }
-        // The floor of a question is for that question: one that nobody can answer yet holds up no other.
+        // A per-read floor applies only to that read, so an unreachable floor does not block later reads.
         let sees = (client.floor.max(read.floor), read.linearizable);
         self.reads.admit(connection, self.config.limits.questions)?;
         self.ask(connection, purpose, query, sees, effects)
@@ -330,7 +330,7 @@ impl Edge {
         self.close_if_http(connection, effects);
     }
 
-    /// Puts a command on its way to the shard.
+    /// Queues a command for the shard.
     pub(super) fn submit(
         &mut self,
         connection: ConnectionId,
@@ -365,14 +365,15 @@ impl Edge {
         Ok(())
     }
 
-    /// A key for a user who has none: of a line client, whose retry is their own.
+    /// Generates an idempotency key for a line client that gave none. Such a command is not safe for the client
+    /// to retry.
     pub(super) fn mint(&mut self) -> Key {
         let mut random = [0; 10];
         self.random.fill_bytes(&mut random);
         Key::new(self.now.wall.0 / 1_000_000, random)
     }
 
-    /// Remembers which room a `join` is for until it is open.
+    /// Records the room of a pending `join`.
     fn joining(&mut self, connection: ConnectionId, room: &str) {
         if let Some(client) = self.connections.get_mut(&connection) {
             client.joining.push_back(String::from(room));
@@ -434,7 +435,7 @@ impl Edge {
         Ok(())
     }
 
-    /// A sign of life needs no answer, but an HTTP request does.
+    /// Answers a ping that has an id or came over HTTP. A bare heartbeat needs no reply.
     fn pong(&mut self, connection: ConnectionId, transport: Transport, id: u32, effects: &mut EdgeEffects) {
         if id > 0 || transport == Transport::Http {
             self.frame_for(
@@ -452,28 +453,28 @@ impl Edge {
 
     fn help(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) {
         const LINES: [&str; 15] = [
-            "login TOKEN [FLOOR] say who you are; FLOOR: what you have seen elsewhere, as `floor` told it",
-            "floor               what you have seen: give it with the next login, and nothing older is shown",
-            "join ROOM           come into a room, opening it if need be",
-            "send TEXT           say something in the room you joined last",
-            "send-key KEY TEXT   the same with your own key (32 hexadecimal digits), safe to repeat",
-            "reply SEQ TEXT      answer message SEQ: what answers it is its thread",
-            "erase N             take away what you said in message N",
-            "users               who is here",
-            "history [N]         the last N messages",
-            "history from SEQ [N]     N messages from there on; also before SEQ, around SEQ,",
-            "history since TIME [N]   and by Unix time in nanoseconds; also until TIME",
-            "thread SEQ [N]      the last N answers to message SEQ",
-            "thread SEQ from N   answers from the N-th on; also before, around, since, until",
+            "login TOKEN [FLOOR] log in; FLOOR is the number that `floor` printed on another connection",
+            "floor               print your read floor; pass it to the next login to never see older state",
+            "join ROOM           join a room, creating it if necessary",
+            "send TEXT           send a message to the room you joined last",
+            "send-key KEY TEXT   send with an idempotency key (32 hexadecimal digits); safe to retry",
+            "reply SEQ TEXT      reply to message SEQ, in its thread",
+            "erase N             erase the content of your message N",
+            "users               list the users in the room",
+            "history [N]         show the last N messages",
+            "history from SEQ [N]     show N messages starting at SEQ; also before SEQ, around SEQ",
+            "history since TIME [N]   the same by Unix time in nanoseconds; also until TIME",
+            "thread SEQ [N]      show the last N replies to message SEQ",
+            "thread SEQ from N   show replies starting at the N-th; also before, around, since, until",
             "leave [ROOM]        leave a room",
-            "exit                leave altogether",
+            "exit                close the connection",
         ];
         for line in LINES {
             self.frame_for(connection, |out, _| text::text(out, line), effects);
         }
     }
 
-    /// The shard answered a request: each of its waiters hears its outcome.
+    /// Handles the shard's reply to a request: sends each waiter its outcome.
     pub(super) fn answered(
         &mut self,
         frame: &Frame,
@@ -495,7 +496,7 @@ impl Edge {
         self.session.recycle(waiters);
     }
 
-    /// There will be no outcome to tell.
+    /// Answers a waiter with an error, because no outcome will be delivered.
     pub(super) fn give_up(&mut self, waiter: Waiter, error: ErrorCode, effects: &mut EdgeEffects) {
         let Waiter { connection, id, what } = waiter;
         let Some(client) = self.connections.get_mut(&connection).filter(|_| what != Waiting::Nobody) else {
@@ -582,7 +583,7 @@ impl Edge {
         self.close_if_http(connection, effects);
     }
 
-    /// Pings clients that were silent, and lets go those that are gone. Returns the shortest ping interval in use.
+    /// Pings silent clients and closes those that timed out. Returns the shortest ping interval in use.
     pub(super) fn look_after_clients(&mut self, effects: &mut EdgeEffects) -> Duration {
         let (now, mut shortest_ping) = (self.now.mono, self.config.limits.ping);
         if self.unseen_since.take_if(|since| now.since(*since) >= self.timeouts.presence_retry).is_some() {
@@ -594,7 +595,7 @@ impl Edge {
         }
         let mut after = ConnectionId(0);
         let mut sign = [None, None];
-        // Step by step, because looking after one may end it.
+        // Look up each connection afresh, because handling one may remove it.
         while let Some((connection, client)) = self.connections.range_mut((Excluded(after), Unbounded)).next()
         {
             let connection = *connection;

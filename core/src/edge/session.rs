@@ -1,8 +1,8 @@
-//! The edge as a client of its shard: one replication session, requests in order, each sent until it is answered.
+//! The edge's client session with its shard: ordered requests, each resent until it is answered.
 //!
-//! The one law: **an acknowledgement follows from a reply, never from a send** (H43, H47). What was sent and not
-//! answered is sent again unchanged, to whichever replica leads; after an eviction it is sent in a new session, in
-//! the same order: the keys in it make that safe (H45).
+//! Invariant: a command is acknowledged only after the shard's reply, never because it was sent (H43, H47).
+//! Unanswered requests are resent unchanged to the current primary. After an eviction they are resent in the
+//! same order in a new session, which their idempotency keys make safe (H45).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -23,16 +23,16 @@ use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
-/// Unanswered for so many times as long as answers usually take, a request is taken for lost.
+/// A request counts as lost after this multiple of the average reply time.
 const LATE: u32 = 4;
-/// Requests that wait for the window, in windows.
+/// Maximum requests queued behind the window, as a multiple of the window.
 const WAITING_WINDOWS: usize = 2;
 
-/// Who waits for the outcome of a command.
+/// The recipient of a command's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) connection: ConnectionId,
-    /// The client's command id; zero where the client has none.
+    /// The client's command id, or zero if it has none.
     pub(super) id: u32,
     pub(super) what: Waiting,
 }
@@ -42,27 +42,27 @@ pub(super) enum Waiting {
     Publish,
     Erase,
     RoomOpen,
-    /// The line protocol's `join`: subscribe once the room is there.
+    /// The line protocol's `join`: subscribe once the room is open.
     Join,
-    /// Presence: nobody is told.
+    /// No client is notified, as for presence commands.
     Nobody,
 }
 
-/// Commands on their way: filling, waiting for the window, or sent.
+/// A batch of commands that is waiting for the window or has been sent.
 #[derive(Debug)]
 struct Request {
     number: u64,
     digest: u128,
-    /// Request header and commands. While it is being filled, a draft.
+    /// The request header followed by the commands.
     payload: SharedBuffer,
     waiters: Vec<Waiter>,
     sent: Instant,
-    /// Sent more than once: its answer tells nothing of how long answers take.
+    /// Sent more than once, so its reply is not a valid round-trip sample.
     again: bool,
     since: Instant,
 }
 
-/// Asking who leads.
+/// A search for the current primary.
 #[derive(Debug)]
 struct Search {
     since: Instant,
@@ -77,44 +77,44 @@ struct Filling {
     since: Instant,
 }
 
-/// See the module.
+/// The state of the session. See the [module documentation](self).
 #[derive(Debug)]
 pub(super) struct Session {
     cluster: ClusterId,
     shard: ShardId,
     edge: EdgeId,
     timeouts: EdgeTimeouts,
-    /// The shard's replicas, as of this config number.
+    /// The shard's replicas, as of config number `members`.
     pub(super) replicas: Vec<ReplicaId>,
     members: u32,
     window: usize,
-    /// Requests that are held at most, wherever they are: those that were sent wait again after an eviction.
+    /// Maximum requests held in any state. Sent requests return to the queue after an eviction.
     held_max: usize,
     request_max: usize,
-    /// Commands of one request: its outcomes must fit a reply.
+    /// Maximum commands per request, so that their outcomes fit in one reply.
     commands_max: usize,
-    /// Whom we take for the primary, and since which view.
+    /// The presumed primary, and the latest known view.
     pub(super) primary: ReplicaId,
     pub(super) view: u64,
-    /// The backup that passes on what is for the primary; none while there is a way to it.
+    /// The backup that forwards frames to the primary. `None` while the primary is directly reachable.
     relay: Option<ReplicaId>,
-    /// When the primary last answered a question, itself or through a backup, and whether it then had a quorum.
+    /// When the primary last answered a ping, directly or through a backup, and whether it had a quorum then.
     heard: Instant,
     has_quorum: bool,
-    /// The op of the registration; zero while there is none.
+    /// The op that registered the session, or zero if there is none.
     pub(super) session: u64,
-    /// The session before, which the shard said is gone.
+    /// The previous session, which the shard evicted.
     lost: u64,
     registered_at: Option<Instant>,
-    /// When it was last said that the shard serves as many edges as it may, without us.
+    /// When the shard last refused to register this edge because it has reached its edge limit.
     refused: Option<Instant>,
-    /// The primary is gone or owes an answer, or another one was heard of, and it has not said since that it leads.
+    /// Set when the primary disconnects, is late or changes, until a primary confirms that it leads.
     search: Option<Search>,
-    /// When the primary last said that no quorum has room on its disks, if it said nothing else since.
+    /// When the primary last reported that no quorum has disk space. Cleared by a pong without that flag.
     full: Option<Instant>,
-    /// How long answers usually take.
+    /// Moving average of the reply time.
     answered_in: Duration,
-    /// How often in a row something was sent again and nothing was answered.
+    /// Consecutive resends without a reply.
     in_vain: u32,
     next_number: u64,
     filling: Option<Filling>,
@@ -123,16 +123,17 @@ pub(super) struct Session {
     spare: Vec<Vec<Waiter>>,
 }
 
-/// What a frame of the shard meant for the edge.
+/// The result of handling a reply frame.
 #[derive(Debug)]
 pub(super) enum Answered {
     Nothing,
-    /// The oldest request was answered: its waiters, in the order of the outcomes.
+    /// The oldest request was answered. Its waiters are in the order of the outcomes.
     Reply {
         waiters: Vec<Waiter>,
         since: Instant,
     },
-    /// There is a new session: presence must be reported again. These wait for what is larger than the shard takes.
+    /// A new session was registered, so presence must be reported again. `refused` holds the waiters of
+    /// requests that exceed the shard's limits.
     Registered {
         refused: Vec<Waiter>,
     },
@@ -141,7 +142,7 @@ pub(super) enum Answered {
 impl Session {
     pub(super) fn new(config: &super::EdgeConfig, timeouts: EdgeTimeouts) -> Self {
         let window = usize::from(config.limits.window.max(1));
-        // Those in flight, those that wait, and one that is being filled.
+        // In flight, queued, and the one being filled.
         let held_max = (1 + WAITING_WINDOWS) * window + 1;
         Self {
             cluster: config.cluster,
@@ -186,7 +187,7 @@ impl Session {
         Frame { header, payload: None }
     }
 
-    /// When something must be asked again if nothing comes.
+    /// When to resend or ping if no reply arrives.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let search = self.search.as_ref().map(|search| search.at);
         if self.session == 0 {
@@ -196,7 +197,7 @@ impl Session {
         search.or_else(|| Some(self.sent.front()?.sent.after(self.patience())))
     }
 
-    /// How long to wait for an answer: longer each time that none came, so that a shard in trouble is not drowned.
+    /// The reply timeout. It backs off exponentially, so that a struggling shard is not flooded.
     fn patience(&self) -> Duration {
         if self.is_refused() {
             return self.timeouts.register_retry;
@@ -209,27 +210,27 @@ impl Session {
         self.refused.is_some()
     }
 
-    /// Whether the shard waits for room on its disks: what is new is refused, what was sent stays under way.
+    /// Whether the shard's disks are full. New commands are then rejected; sent requests stay in flight.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         self.full.is_some_and(|at| now.since(at) < self.timeouts.disk_full_lifetime)
     }
 
-    /// Requests that were sent and not answered.
+    /// Number of requests that were sent and not answered.
     pub(super) fn in_flight(&self) -> usize {
         self.sent.len()
     }
 
-    /// Requests that are not answered, and of these those in flight.
+    /// Number of unanswered requests, and how many of them are in flight.
     pub(super) fn holds(&self) -> (usize, usize) {
         (usize::from(self.filling.is_some()) + self.waiting.len() + self.sent.len(), self.sent.len())
     }
 
-    /// The most of both.
+    /// The limits of the two numbers that [`Self::holds`] returns.
     pub(super) fn limits(&self) -> (usize, usize) {
         (self.held_max, self.window)
     }
 
-    /// Appends a command to the request that is being filled; false when there is no room for it anywhere.
+    /// Appends a command to the request being filled. Returns false if the queue or the pool is full.
     pub(super) fn push(
         &mut self,
         command: &ChatCommand<'_>,
@@ -248,7 +249,7 @@ impl Session {
             self.close_filling(None);
         }
         if self.filling.is_none() {
-            // Each registration closes the one that is being filled, however many wait.
+            // Each registration closes the request being filled, so the queue may already be over its limit.
             if self.waiting.len() > WAITING_WINDOWS * self.window {
                 return false;
             }
@@ -265,7 +266,7 @@ impl Session {
         true
     }
 
-    /// Ends filling; with a number if the request leaves right now, so that its bytes are written once.
+    /// Closes the request being filled. Pass its number if it is sent at once, which avoids a later copy.
     fn close_filling(&mut self, number: Option<u64>) {
         let Some(Filling { mut draft, waiters, since }) = self.filling.take() else { return };
         let digest = RequestHeader::digest_of(&draft.bytes()[REQUEST_HEADER..]);
@@ -297,7 +298,7 @@ impl Session {
         }
     }
 
-    /// Sends what the window has room for.
+    /// Sends as many requests as the window allows.
     pub(super) fn turn_ended(&mut self, now: Instant, pool: &Pool, effects: &mut EdgeEffects) {
         if self.session == 0 {
             return;
@@ -317,7 +318,7 @@ impl Session {
         }
     }
 
-    /// Gives a request its number in this session: its header is written anew, its commands stay.
+    /// Numbers a request in this session by copying its commands behind a new header.
     fn renumber(&mut self, request: &mut Request, pool: &Pool) -> bool {
         let Some(mut draft) = pool.draft(request.payload.len()) else { return false };
         let commands = &request.payload[REQUEST_HEADER..];
@@ -336,7 +337,7 @@ impl Session {
         self.to_primary(frame)
     }
 
-    /// Sends what only the primary can answer: to itself, or to the backup that passes it on.
+    /// Addresses a frame to the primary, directly or through the relaying backup.
     pub(super) fn to_primary(&self, mut frame: Frame) -> EdgeEffect {
         if self.relay.is_some() {
             frame.header.flags |= PASSED_ON;
@@ -344,14 +345,14 @@ impl Session {
         EdgeEffect::Send { to: self.address(self.relay.unwrap_or(self.primary)), frame }
     }
 
-    /// Lets go of what was not sent in a session.
+    /// Drops all queued requests. There must be no session.
     pub(super) fn forget_requests(&mut self) {
         assert_eq!((self.session, self.sent.len()), (0, 0), "what is sent belongs to a session");
         self.filling = None;
         self.waiting.clear();
     }
 
-    /// Gives the waiters of an answered request back, so that the next one does not allocate.
+    /// Keeps an answered request's waiter list for reuse, to avoid allocation.
     pub(super) fn recycle(&mut self, mut waiters: Vec<Waiter>) {
         waiters.clear();
         self.spare.push(waiters);
@@ -373,7 +374,7 @@ impl Session {
         let other = self.primary != primary;
         (self.view, self.primary) = (view, primary);
         if other {
-            // Perhaps there is a way to this one, and it has not owed an answer for long.
+            // The new primary may be directly reachable: drop the relay and restart the search.
             (self.relay, self.search, self.full) = (None, None, None);
             self.begin_search(now);
         }
@@ -391,13 +392,14 @@ impl Session {
         }
     }
 
-    /// Who brings an answer of the primary: itself, or a backup that passed our question on.
+    /// The replica through which this pong proves a route to the primary: the primary itself or a relaying
+    /// backup.
     fn answered_by(&self, pong: &Frame, now: Instant) -> Option<ReplicaId> {
         let Some(Address::Replica { replica, .. }) = pong.header.from() else { return None };
         let asked = pong.header.ping_time();
         let is_new = asked.is_some_and(|asked| now.since(asked) < self.timeouts.answer_lifetime);
         let counts = if replica == self.primary {
-            // Who begins to lead says so unasked. That it is heard does not mean that it hears us.
+            // A new primary sends an unsolicited pong, which does not prove that it can receive from this edge.
             is_new || self.relay.is_none()
         } else {
             is_new && pong.header.flags.get() & PASSED_ON != 0
@@ -405,7 +407,7 @@ impl Session {
         counts.then_some(replica)
     }
 
-    /// The primary owes an answer: it is asked whether it leads, and others with it, until it is known who does.
+    /// Starts pinging all replicas until a primary confirms that it leads.
     pub(super) fn begin_search(&mut self, now: Instant) {
         if self.search.is_none() {
             let wait = self.timeouts.search_min;
@@ -413,7 +415,7 @@ impl Session {
         }
     }
 
-    /// The members changed: whom to ask, and whom to follow.
+    /// Adopts a newer membership.
     pub(super) fn on_members(&mut self, members: &Members, now: Instant) {
         if members.number > self.members && !members.is_unknown() {
             self.members = members.number;
@@ -426,24 +428,24 @@ impl Session {
         }
     }
 
-    /// The replica to turn to after another one.
+    /// The next replica in round-robin order.
     pub(super) fn next_replica(&self, after: ReplicaId) -> ReplicaId {
         let at = self.replicas.iter().position(|replica| *replica == after).map_or(0, |at| at + 1);
         self.replicas[at % self.replicas.len()]
     }
 
-    /// A reply counts when it answers the oldest request of this session, by number and by digest (H46).
+    /// Accepts a reply only if it matches this session's oldest request by number and by digest (H46).
     pub(super) fn on_reply(&mut self, frame: &Frame, now: Instant) -> Answered {
         let header = &frame.header;
         let (number, session) = (header.request_number(), header.session());
         if number == 0 {
-            // What was numbered in the session before must not meet what is numbered anew.
+            // Never adopt an old session again: its request numbers would collide with the restarted numbering.
             if self.session != 0 || self.registered_at.is_none() || session <= self.lost {
                 return Answered::Nothing;
             }
             (self.session, self.registered_at, self.next_number) = (session, None, 1);
             (self.search, self.in_vain, self.refused, self.heard) = (None, 0, None, now);
-            // Numbers of the session are of this view: who led before it may not know them.
+            // Adopt the view of the registration: an earlier primary may not know this session.
             self.view = self.view.max(header.view.get());
             return Answered::Registered { refused: self.learn_sizes(frame.body()) };
         }
@@ -462,7 +464,8 @@ impl Session {
         Answered::Reply { waiters, since }
     }
 
-    /// The shard says what its requests may be: it may have been formatted with other sizes than we were started for.
+    /// Adopts the shard's request limits, which may be lower than the edge was started with. Returns the
+    /// waiters of queued requests that no longer fit.
     fn learn_sizes(&mut self, said: &[u8]) -> Vec<Waiter> {
         let mut said = Reader::new(said);
         if let (Ok(request), Ok(window @ 1..)) = (said.u32(), said.u32()) {
@@ -484,34 +487,35 @@ impl Session {
         refused
     }
 
-    /// Whether the shard ever takes a request with this command.
+    /// Whether this command fits in a request at all.
     pub(super) fn can_hold(&self, command: &ChatCommand<'_>) -> bool {
         REQUEST_HEADER + command.size() <= self.request_max
     }
 
-    /// Who has waited for so long hears that nobody knows what becomes of it. The requests go on.
+    /// Returns the waiters that have timed out, to be told that the outcome is unknown. Their requests
+    /// continue.
     pub(super) fn overdue(&mut self, now: Instant) -> Vec<Waiter> {
         let is_late = |since: Instant| now.since(since) >= self.timeouts.request;
         let requests = self.sent.iter_mut().chain(&mut self.waiting);
         let late = requests.filter(|one| is_late(one.since)).map(|one| &mut one.waiters);
         let filling = self.filling.iter_mut().filter(|one| is_late(one.since)).map(|one| &mut one.waiters);
         let late = late.chain(filling).flatten().filter(|waiter| waiter.what != Waiting::Nobody);
-        // Its place stays: outcomes come in the order of commands.
+        // Keep a placeholder, because outcomes arrive in command order.
         late.map(|waiter| core::mem::replace(waiter, Waiter { what: Waiting::Nobody, ..*waiter })).collect()
     }
 
-    /// Whether who leads has said anything of late, and can write.
+    /// Whether the primary has answered recently and has a quorum.
     pub(super) fn hears_primary(&self, now: Instant) -> bool {
         self.session != 0 && self.has_quorum && now.since(self.heard) < self.timeouts.not_ready
     }
 
-    /// The shard no longer knows the session: everything unanswered waits for a new one, in the same order.
+    /// Handles an eviction: all unanswered requests wait for a new session, in the same order.
     ///
-    /// A deposed primary that never executed the registration does not know the session either: what it says of an
-    /// older view than we have heard of is not listened to. (Found by the simulator: the session lived, its numbers
-    /// began anew, and nobody answered.)
+    /// Evictions from an older view are ignored. A deposed primary that never executed the registration does
+    /// not know the session, although it is alive. Obeying it would restart the numbering in a live session,
+    /// and the shard would answer nothing.
     ///
-    /// True: there is no room for a new one, which is asked for again later.
+    /// Returns true if the shard refused a registration because it has no free session. The edge retries later.
     pub(super) fn on_eviction(&mut self, frame: &Frame, now: Instant) -> bool {
         let session = frame.header.session();
         if session != self.session || frame.header.view.get() < self.view {
@@ -533,12 +537,12 @@ impl Session {
         false
     }
 
-    /// Registers, or asks who leads because an answer is late.
+    /// Registers, or searches for the primary because a reply is late.
     pub(super) fn on_deadline(&mut self, now: Instant, pool: &Pool, effects: &mut EdgeEffects) {
         let patience = self.patience();
         let late = |at: Instant| now.since(at) >= patience;
         if self.session == 0 && self.registered_at.is_none_or(late) {
-            // A refusal is an answer too.
+            // A refusal counts as a reply.
             let is_owed = |at| self.refused.is_none_or(|told| told < at);
             if self.registered_at.is_some_and(is_owed) {
                 self.in_vain += 1;
@@ -577,7 +581,7 @@ impl Session {
         effects.push(self.to_primary(frame));
     }
 
-    /// Renews the lease. A primary that has not answered for long is looked for, also while it owes nothing else.
+    /// Renews the lease. Searches for a primary that has long been silent, even if no request is pending.
     pub(super) fn renew(&mut self, now: Instant, effects: &mut EdgeEffects) {
         if self.session != 0 && now.since(self.heard) >= self.timeouts.primary_silent {
             self.begin_search(now);
@@ -585,7 +589,7 @@ impl Session {
         self.ping(now, effects);
     }
 
-    /// Asks every replica where it stands, and the primary through all others too, if there may be no other way to it.
+    /// Pings every replica. If the primary may be unreachable, also asks the backups to forward the ping.
     fn ping(&self, now: Instant, effects: &mut EdgeEffects) {
         let is_late = |search: &Search| now.since(search.since) >= self.timeouts.cut_off;
         let is_cut_off = self.relay.is_some() || self.search.as_ref().is_some_and(is_late);
@@ -598,7 +602,8 @@ impl Session {
         }
     }
 
-    /// A replica's process is gone. If it led, somebody else soon will: ask until it is known who.
+    /// Handles a lost connection to a replica. If it was the primary or the relay, starts a search for the
+    /// primary.
     pub(super) fn on_peer_reset(&mut self, address: Address, now: Instant, effects: &mut EdgeEffects) {
         if [Some(self.primary), self.relay]
             .into_iter()
@@ -619,7 +624,7 @@ mod tests {
     use super::*;
     use crate::types::TenantId;
 
-    /// More edges than sessions, and a shard in trouble: each takes the other's place before anything is answered.
+    /// With more edges than sessions and a slow shard, edges evict each other before any request is answered.
     #[test]
     fn who_is_evicted_again_and_again_holds_no_more_requests_for_it() {
         let limits = EdgeLimits::for_shard(4096, 2);

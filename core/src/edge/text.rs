@@ -1,7 +1,7 @@
-//! Writing of what clients read: JSON inside WebSocket frames or HTTP bodies, and plain lines.
+//! Encoding of output to clients: JSON in WebSocket frames or HTTP bodies, and plain lines.
 //!
-//! Everything is written by hand into a buffer that is reused: an event is encoded once per encoding and shared,
-//! and a warm edge does not allocate. 64-bit numbers are strings, digests and keys hexadecimal.
+//! The encoders write directly into a reusable buffer. An event is encoded once per encoding and shared, so a
+//! warm edge does not allocate. 64-bit numbers are JSON strings; digests and keys are hexadecimal.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ use crate::errors::ErrorCode;
 use crate::io::Transport;
 use crate::wire::chat::{KIND_ERASURE, MessageEvent, Outcome};
 
-/// Room for the longest header of a WebSocket frame, before what it wraps.
+/// Bytes reserved before the payload for the longest WebSocket frame header.
 const WS_HEADER_MAX: usize = 10;
 
 pub(super) fn text(out: &mut Vec<u8>, text: &str) {
@@ -32,7 +32,7 @@ pub(super) fn number(out: &mut Vec<u8>, mut value: u64) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// A 64-bit number as JSON has it: a string.
+/// Writes a 64-bit number as a JSON string.
 pub(super) fn big(out: &mut Vec<u8>, value: u64) {
     out.push(b'"');
     number(out, value);
@@ -65,13 +65,13 @@ pub(super) fn string(out: &mut Vec<u8>, value: &str) {
     out.push(b'"');
 }
 
-/// Begins a frame: room for a WebSocket header, filled in by [`end`].
+/// Starts a frame by reserving space for a WebSocket header, which [`end`] fills in.
 pub(super) fn begin(out: &mut Vec<u8>) {
     out.clear();
     out.extend_from_slice(&[0; WS_HEADER_MAX]);
 }
 
-/// Ends a frame that [`begin`] began and says what of the buffer goes to the socket.
+/// Finishes a frame started by [`begin`] and returns the bytes to send.
 pub(super) fn end(out: &mut Vec<u8>, transport: Transport) -> &[u8] {
     match transport {
         Transport::WebSocket => {
@@ -86,7 +86,7 @@ pub(super) fn end(out: &mut Vec<u8>, transport: Transport) -> &[u8] {
             &out[WS_HEADER_MAX..]
         }
         Transport::Line => {
-            // One event, one line, whatever a message's text holds.
+            // Replace control characters, so that an event is always exactly one line.
             for byte in &mut out[WS_HEADER_MAX..] {
                 if *byte < 0x20 && *byte != b'\t' {
                     *byte = b' ';
@@ -98,7 +98,7 @@ pub(super) fn end(out: &mut Vec<u8>, transport: Transport) -> &[u8] {
     }
 }
 
-/// An unmasked text frame, whole in one.
+/// The header of an unmasked, unfragmented text frame, and its length.
 fn ws_header(len: usize) -> ([u8; WS_HEADER_MAX], usize) {
     let mut header = [0; WS_HEADER_MAX];
     header[0] = 0x81;
@@ -128,7 +128,8 @@ pub(super) fn id(out: &mut Vec<u8>, id: u32) {
     }
 }
 
-/// `{"id":1,"error":{...}}`, or `! 13001 room_unknown: ...` on a line. `seq` is what the error names, if anything.
+/// Writes `{"id":1,"error":{...}}`, or `! 13001 room_unknown: ...` as a line. `seq` is the sequence that the
+/// error refers to, or zero.
 pub(super) fn error(out: &mut Vec<u8>, transport: Transport, command: u32, error: ErrorCode, seq: u64) {
     let entry = error.entry();
     if transport == Transport::Line {
@@ -183,7 +184,7 @@ pub(super) fn published(out: &mut Vec<u8>, command: u32, method: &str, outcome: 
     text(out, if outcome.duplicate { "\",\"duplicate\":true}}" } else { "\",\"duplicate\":false}}" });
 }
 
-/// A message as an object.
+/// Writes a message as a JSON object.
 pub(super) fn event(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
     text(out, "{\"seq\":");
     big(out, message.seq);
@@ -233,7 +234,7 @@ pub(super) fn event(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
     out.push(b'}');
 }
 
-/// JSON as it came, text as a string, anything else in hexadecimal.
+/// Writes a JSON body verbatim, other text as a string, and binary data in hexadecimal.
 fn body(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
     match core::str::from_utf8(message.body) {
         Ok(json) if message.content_type == super::JSON => text(out, json),
