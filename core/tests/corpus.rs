@@ -1,4 +1,4 @@
-//! Replays the corpora of the fuzz targets: what a fuzzer once found stays found.
+//! Regression tests that replay the corpora of the fuzz targets.
 
 #[expect(unreachable_pub, reason = "the crate of the fuzz targets exports these functions")]
 #[path = "../../fuzz/src/clients.rs"]
@@ -36,7 +36,7 @@ fn every_input_of_every_corpus_keeps_the_promise_of_its_target() {
     }
 }
 
-/// The corpora are where a fuzzer begins: each holds something that is accepted.
+/// The corpora seed the fuzzers, so each holds valid input to mutate.
 #[test]
 fn truncated_and_flipped_inputs_keep_it_too() {
     for (name, target) in targets() {
@@ -51,7 +51,7 @@ fn truncated_and_flipped_inputs_keep_it_too() {
     }
 }
 
-/// Some of a client's corpus with bytes changed, removed and put in, or nothing but bytes.
+/// A client corpus entry with bytes changed, removed and inserted, or random bytes.
 fn said() -> impl Strategy<Value = Vec<u8>> {
     let corpora: Vec<Vec<u8>> = CLIENT_TARGETS.iter().flat_map(|(name, _)| inputs(name)).collect();
     let edits = prop::collection::vec((any::<prop::sample::Index>(), 0..4_u8, any::<u8>()), 0..12);
@@ -70,7 +70,7 @@ fn said() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![3 => edited, 1 => prop::collection::vec(any::<u8>(), 0..600)]
 }
 
-/// The same cases at every run: what a test says must not depend on the day. Fuzzers look for new ones.
+/// A fixed seed, so that every run tests the same cases. Finding new ones is the fuzzers' job.
 fn bounded() -> ProptestConfig {
     let rng_seed = RngSeed::Fixed(1);
     ProptestConfig { cases: 128, failure_persistence: None, rng_seed, ..ProptestConfig::default() }
@@ -79,7 +79,7 @@ fn bounded() -> ProptestConfig {
 proptest! {
     #![proptest_config(bounded())]
 
-    /// Each target holds a second client, who must not notice.
+    /// Each target has a second client, which must be unaffected.
     #[test]
     fn whatever_a_client_says_over_whatever_transport_the_others_are_served(bytes in said()) {
         for (_, target) in CLIENT_TARGETS {

@@ -1,5 +1,5 @@
-//! All tests of core from outside that may share a process, as one program: each program that has a replica in it compiles
-//! the replica anew. Apart are those that count allocations of their whole process, and the corpora of the fuzzers.
+//! The integration tests of core, built as one binary because each binary compiles the generic replica again.
+//! The allocation tests, which need their own allocator, and the fuzz corpus replay are separate.
 
 mod edge;
 mod explore;

@@ -1,4 +1,4 @@
-//! A warm chat state machine allocates nothing, also when its tables are full and everything old leaves.
+//! Checks that a warm chat state machine does not allocate, even when its tables are full and evicting.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -20,11 +20,11 @@ thread_local! {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the allocator's contract.
         unsafe { System.alloc(layout) }
     }
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the allocator's contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -35,7 +35,7 @@ static ALLOCATOR: Counting = Counting;
 const NOW_MS: u64 = 1_800_000_000_000;
 const BODY: [u8; 200] = [7; 200];
 
-/// A batch as an edge would send it: publishes of several users, one opening, one coming and going.
+/// A batch as an edge would send it: publishes by several users, a room open, an enter and a leave.
 fn batch(op: u64, commands: &mut Vec<u8>) {
     commands.clear();
     let tenant = TenantId(1);
@@ -64,7 +64,7 @@ fn batch(op: u64, commands: &mut Vec<u8>) {
 #[test]
 fn a_warm_machine_allocates_nothing() {
     let limits = Limits { room_messages: 200, keys: 1000, ..Limits::tiny() };
-    // One interval brings all of it.
+    // The whole test fits in one checkpoint interval.
     let layout = layout::Layout {
         wal_slots: 10_000,
         slot_sectors: 16,

@@ -1,5 +1,5 @@
-//! After warm-up, commits through `Node::turn` allocate nothing: decode, batch, log, flush, acknowledge, execute,
-//! reply, feed. Whatever the world around does (this harness, sockets, disks) is not counted.
+//! Checks that, after warm-up, commits through `Node::turn` do not allocate: decode, batch, log, flush,
+//! acknowledge, execute, reply, feed. Allocations of the harness, its sockets and its disks are not counted.
 
 #[allow(dead_code, reason = "other test programs use the rest")]
 #[path = "../support/mod.rs"]
@@ -25,11 +25,11 @@ unsafe impl GlobalAlloc for Counting {
         if IN_TURN.get() {
             ALLOCATIONS.set(ALLOCATIONS.get() + 1);
         }
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the allocator's contract.
         unsafe { System.alloc(layout) }
     }
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the allocator's contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -39,7 +39,7 @@ static ALLOCATOR: Counting = Counting;
 
 #[test]
 fn ten_thousand_commits_of_three_replicas_allocate_nothing() {
-    // The log is long enough that no checkpoint falls into the measured part: making one is not the steady state.
+    // The log is long enough that no checkpoint, which may allocate, falls in the measured part.
     let mut cluster = Cluster::with_slots(3, 65_536).hearing_once();
     cluster.pass(std::time::Duration::from_millis(50));
     cluster.register();
@@ -64,8 +64,8 @@ fn ten_thousand_commits_of_three_replicas_allocate_nothing() {
     assert_eq!(ALLOCATIONS.get(), 0);
 }
 
-/// The whole way: a JSON frame into the edge, a request to the primary, entries, flushes, execution on three
-/// replicas, the reply, the feed, and the acknowledgement and the event out to the client as encoded frames.
+/// The full path: a JSON frame into the edge, the request, replication and execution on three replicas, the
+/// reply and the feed, and the encoded acknowledgement and event out to the client.
 #[test]
 fn ten_thousand_publishes_through_edge_and_replicas_allocate_nothing() {
     let mut world = World::with_slots(65_536);

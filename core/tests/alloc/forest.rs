@@ -1,5 +1,5 @@
-//! What an op does to a warm forest allocates nothing: messages, slots, cuts, erasures, also while a checkpoint of the
-//! interval before is written and pages have to be saved from it.
+//! Checks that ops on a warm forest (messages, slots, cuts, erasures) do not allocate, even while the previous
+//! interval's checkpoint is being written and pages must be copied on write.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -21,11 +21,11 @@ thread_local! {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the allocator's contract.
         unsafe { System.alloc(layout) }
     }
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the allocator's contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 }
@@ -83,7 +83,7 @@ fn what_an_op_does_to_a_warm_forest_allocates_nothing() {
     assert_eq!(allocations, 0);
 }
 
-/// A step of the work. Merges find their blocks nowhere but here.
+/// Runs one step of checkpoint work. Compaction reads its blocks from the map here.
 fn work(forest: &mut Forest) {
     thread_local! {
         static BLOCKS: std::cell::RefCell<std::collections::BTreeMap<u64, Vec<u8>>> =

@@ -1,4 +1,4 @@
-//! Many clients of one edge: what one of them does, or does not do, takes no service from the others.
+//! Tests of fairness between the clients of one edge: no client's behavior degrades service for the others.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tigerchat_core::edge::EdgeLimits;
 use tigerchat_core::io::*;
 use tigerchat_core::types::ConnectionId;
 
-/// An edge as it is in production, for entries as small as the tests' shards have them. Clients are at the third edge.
+/// Index of the clients' edge, which has production limits apart from the test shard's small entries.
 const EDGE: usize = 2;
 
 fn world() -> World {
@@ -42,7 +42,7 @@ fn crowd(world: &mut World, count: u64) -> Vec<ConnectionId> {
     crowd
 }
 
-/// Time passes for the edges in steps of a quarter of a second.
+/// Advances time for the edges in steps of 250 ms.
 fn wait(world: &mut World, quarters: u32) {
     for _ in 0..quarters {
         world.cluster.pass(Duration::from_millis(250));
@@ -64,7 +64,7 @@ fn a_big_room_hears_who_comes_and_of_life_and_nobody_is_let_go() {
     for connection in &crowd {
         assert_eq!(told(&world.frames(*connection), r#""presence":{"user":"bob","present":true}"#), 1);
     }
-    // All have been silent for as long, and are asked for a sign of life at once.
+    // All clients have been silent equally long, so all are pinged at once.
     wait(&mut world, 108);
     assert_eq!(world.edges[EDGE].2.closed, [], "nobody said anything");
     for connection in &crowd {
@@ -72,8 +72,8 @@ fn a_big_room_hears_who_comes_and_of_life_and_nobody_is_let_go() {
     }
 }
 
-/// A few that ask for as much as they may, and many that ask for little: the buffers for pages are theirs, until those who
-/// read nothing are let go.
+/// A few clients with many requests each, or many with few, hold the page buffers until the edge closes those
+/// that do not read.
 #[test]
 fn h55_clients_that_do_not_read_take_no_service_from_others() {
     for (greedy, pages) in [(2, 340), (60, 32)] {
@@ -96,7 +96,7 @@ fn h55_clients_that_do_not_read_take_no_service_from_others() {
             }
             world.settle();
         }
-        // What nobody answered at first is asked again.
+        // Unanswered reads are retried.
         world.pass(600);
         for round in 0..3 {
             let key = world.key(100 + round);
@@ -118,7 +118,7 @@ fn h55_clients_that_do_not_read_take_no_service_from_others() {
     }
 }
 
-/// All pages are there to be read at once, and it takes none: what it is read beforehand is little.
+/// Every room has a page to catch up on and the client reads nothing: the edge reads ahead only a little.
 #[test]
 fn h55_who_comes_back_to_many_rooms_is_read_them_one_after_the_other() {
     let mut world = world();
@@ -148,7 +148,7 @@ fn h55_who_comes_back_to_many_rooms_is_read_them_one_after_the_other() {
     let unread = world.read[&back].len();
     let most = EdgeLimits::for_shard(2 * 4032, 4).send_queue as usize / 2 + 4 * 16 * 1024;
     assert!((most / 4..most).contains(&unread), "{unread} bytes");
-    // It reads now.
+    // The client starts reading.
     world.stuck.clear();
     world.edges[EDGE].2.unread.clear();
     world.turn(EDGE, Some(EdgeEvent::Drained { connection: back, bytes: unread }));
@@ -166,7 +166,7 @@ fn h55_who_comes_back_to_many_rooms_is_read_them_one_after_the_other() {
     assert_eq!(frames.iter().filter(|frame| frame.contains(r#""live""#)).count(), 30);
 }
 
-/// What is to be sent has not left when the edge looks after its clients in the same turn.
+/// Output queued in the same turn as the client check has had no chance to drain.
 #[test]
 fn who_was_told_nothing_for_long_is_not_taken_for_one_who_does_not_read() {
     let mut world = world();
@@ -174,7 +174,7 @@ fn who_was_told_nothing_for_long_is_not_taken_for_one_who_does_not_read() {
     let line = world.open(EDGE, 2, Transport::Line);
     world.say(EDGE, line, "join general");
     wait(&mut world, 130);
-    // The edge is to look after its clients, and the message comes in the same turn.
+    // The client check is due, and the message arrives in the same turn.
     world.cluster.pass(Duration::from_millis(1_100));
     let key = world.key(1);
     world.publish(0, bob, 9, &key, "at last");
@@ -182,8 +182,8 @@ fn who_was_told_nothing_for_long_is_not_taken_for_one_who_does_not_read() {
     assert_eq!(world.edges[EDGE].2.closed, []);
 }
 
-/// Its replica dies under load, and the next one remembers less than was missed: everybody's cursor reads on from history,
-/// and there are more of them than questions that an edge may have under way.
+/// The followed replica crashes under load, and the next one cannot replay all missed ops. Every cursor catches
+/// up from history, and there are more cursors than read slots.
 #[test]
 fn h51_more_subscribers_than_questions_catch_up_without_a_word() {
     let mut world = world();
@@ -208,7 +208,7 @@ fn h51_more_subscribers_than_questions_catch_up_without_a_word() {
     }
 }
 
-/// Nobody can answer them, so each is under way for as long as questions are.
+/// No replica can answer these reads, so each occupies a slot until it times out.
 #[test]
 fn questions_of_one_client_take_no_answer_from_another() {
     let mut world = world();
@@ -229,8 +229,8 @@ fn questions_of_one_client_take_no_answer_from_another() {
     }
 }
 
-/// As many sessions as a shard may have are in use, and another edge comes. It used to take the place of one that was in
-/// use, which took the next one's, without end.
+/// All of the shard's sessions are in use when another edge arrives. It must not evict an active session, which
+/// would start an endless chain of evictions.
 #[test]
 fn an_edge_for_which_there_is_no_session_waits_until_another_one_goes() {
     let mut world = World::new();
@@ -246,7 +246,7 @@ fn an_edge_for_which_there_is_no_session_waits_until_another_one_goes() {
         world.edges.iter().map(|(_, node, _)| node.edge().unwrap().is_ready()).collect()
     };
     let all_but_the_last = |count: usize| (0..=count).map(|at| at < count).collect::<Vec<_>>();
-    // A session that the cluster's own tests have falls silent.
+    // The harness's own session expires.
     world.pass(6_000);
     assert_eq!(ready(&world), all_but_the_last(sessions));
     let before = world.cluster.view(0).commit;
@@ -254,13 +254,13 @@ fn an_edge_for_which_there_is_no_session_waits_until_another_one_goes() {
     assert_eq!(world.cluster.view(0).commit, before, "nobody registers or leaves, so nothing is committed");
     assert_eq!(ready(&world), all_but_the_last(sessions));
 
-    // Whoever comes to it is sent to others, and told why.
+    // The refused edge turns clients away with an error.
     let connection = world.open(sessions, 7, Transport::WebSocket);
     let frames = world.frames(connection);
     assert!(frames[0].contains(r#""error":{"code":12005,"name":"too_many_edges""#), "{frames:?}");
     assert_eq!(world.edges[sessions].2.closed, [(connection, CloseCode::GOING_AWAY)]);
 
-    // One goes, and the others see its connections end.
+    // One edge exits, and the replicas see its connections close.
     let (gone, _, _) = world.edges.remove(0);
     for replica in 0..3 {
         world.cluster.turn(replica, Some(Event::PeerReset(gone)));

@@ -1,5 +1,5 @@
-//! Edges follow a replica: what it executes reaches them at once, and who hangs or lags is left. Clients go on where they were,
-//! if that is still a place.
+//! Tests of the feed: executed ops reach edges at once, edges leave a hung or lagging replica, and clients
+//! resume from their position if it is still valid.
 
 use crate::support::cluster::replica;
 use crate::support::gateway::{World, seqs};
@@ -7,7 +7,7 @@ use tigerchat_core::io::{EdgeEvent, Transport};
 use tigerchat_core::types::ConnectionId;
 use tigerchat_core::wire::frame::Command;
 
-/// The second word of a replica comes long after the first one: that is no silence.
+/// A long idle period between two feed frames must not count as a failure of the replica.
 #[test]
 fn h51_a_message_comes_at_once_however_long_nothing_was_said() {
     let mut world = World::new();
@@ -22,7 +22,7 @@ fn h51_a_message_comes_at_once_however_long_nothing_was_said() {
     }
 }
 
-/// Edges follow replica 0 first. It hangs, or hears nothing of the others any more: they say that there is more.
+/// Edges follow replica 0 first. It hangs or is partitioned, and the other replicas report newer ops.
 #[test]
 fn h51_a_replica_that_lags_or_hangs_is_left_within_a_second() {
     for (hangs, phase) in (0..12).map(|nth| (nth % 2 == 0, nth * 130)) {
@@ -34,7 +34,7 @@ fn h51_a_replica_that_lags_or_hangs_is_left_within_a_second() {
             let key = world.key(number);
             world.publish(0, ada, 10 + number, &key, "x");
         }
-        // A backup hears with the next heartbeat what is committed.
+        // A backup learns of the commit with the next heartbeat.
         world.pass(phase + 40);
         assert_eq!(seqs(&world.frames(bob)), [1, 2, 3, 4, 5, 6]);
         if hangs {
@@ -67,7 +67,7 @@ fn h53_a_cursor_of_another_epoch_or_beyond_the_head_is_refused_by_number() {
     let _ = ada;
 }
 
-/// Rooms of a restored cluster go on from an earlier head, with the epochs that they had.
+/// The rooms of a restored cluster continue from an earlier head with the same epochs.
 #[test]
 fn h53_positions_of_another_cluster_are_refused_when_the_client_connects() {
     let mut world = World::new();
@@ -90,7 +90,7 @@ fn h53_positions_of_another_cluster_are_refused_when_the_client_connects() {
     assert!(wrong[0].starts_with(r#"{"id":1,"error":{"code":10"#), "{wrong:?}");
 }
 
-/// The first page of a room comes late; another one was joined meanwhile.
+/// A room's first page arrives late, after the client has joined another room.
 #[test]
 fn what_is_said_by_lines_goes_to_the_room_that_was_joined_last() {
     let mut world = World::new();
@@ -110,7 +110,8 @@ fn what_is_said_by_lines_goes_to_the_room_that_was_joined_last() {
     assert_eq!(seqs(&world.frames(bob)), [1]);
 }
 
-/// Each command over HTTP has a connection of its own, and backups of a quiet shard learn of an op only with the next heartbeat.
+/// Each HTTP command has its own connection, and the backups of an idle shard learn of a commit only with the
+/// next heartbeat.
 #[test]
 fn what_was_just_said_over_http_can_be_erased() {
     let mut world = World::new();
@@ -140,7 +141,7 @@ fn what_was_just_said_over_http_can_be_erased() {
     }
 }
 
-/// Some write every sign that is not ASCII, and some others, with escapes.
+/// Some JSON encoders escape every non-ASCII character, and some ASCII ones.
 #[test]
 fn a_token_may_be_written_with_escapes() {
     let mut world = World::new();

@@ -1,4 +1,4 @@
-//! The edge, one behaviour at a time: real bytes of clients, a real shard behind.
+//! Tests of the client protocol, one behavior each, with real client bytes and a real shard.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ fn h52_history_and_live_stream_join_without_gap_or_duplicate_wherever_a_subscrip
         let late = world.open(1, id, Transport::WebSocket);
         world.say(1, late, r#"{"id":1,"connect":{"token":"demo:late"}}"#);
         world.say(1, late, &format!(r#"{{"id":2,"subscribe":{{"room":"general"{since}}}}}"#));
-        // Published while the first pages are on their way.
+        // Published while the first pages are in flight.
         let key = world.key(1000 + id as u32);
         world.publish(0, ada, 999, &key, "x");
         world.pass(50);
@@ -140,7 +140,7 @@ fn h48_who_asks_over_http_or_by_lines_reads_no_less_than_it_has_seen() {
     let key = world.key(1);
     world.publish(0, ada, 9, &key, "x");
     let mut id = 10;
-    // What an edge answers over HTTP to a question with this floor.
+    // The edge's HTTP response to a read with this floor.
     let mut http = |world: &mut World, what: &str, floor: u64| {
         id += 1;
         let (connection, token) = (ConnectionId(id), Some(&b"demo:bob"[..]));
@@ -212,7 +212,7 @@ fn h55_a_client_that_reads_nothing_loses_nothing_and_holds_nobody_up() {
     assert_eq!(got, (1..=300).collect::<Vec<_>>());
 }
 
-/// It asks for pages as fast as it can and reads none of them: refused at first, closed if it does not stop.
+/// The client requests pages as fast as it can and reads none. It is refused first, and closed if it continues.
 #[test]
 fn h55_a_client_that_asks_and_never_reads_is_refused_and_then_closed() {
     let mut world = World::new();
@@ -377,7 +377,7 @@ fn h60_presence_follows_connections_and_an_edge_that_dies_leaves_no_ghosts() {
 fn who_leaves_while_the_edge_has_no_room_for_the_report_is_no_ghost_afterwards() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(0, 2, "bob"));
-    // Nothing is answered while ada fills all that may wait; at the end with commands as small as a report.
+    // Nothing is answered while ada fills the queue, finally with commands as small as a presence report.
     let body = "x".repeat(900);
     for publishes in [true, false] {
         let refused = (10..1_000).any(|id| {
@@ -401,7 +401,8 @@ fn who_leaves_while_the_edge_has_no_room_for_the_report_is_no_ghost_afterwards()
     assert!(frames.iter().any(|frame| frame.contains(r#""users":["ada"]"#)), "{frames:?}");
 }
 
-/// The shard tracks two. Who came third is shown a minute after somebody has left, without doing anything.
+/// The shard tracks two users. A third appears within a minute of someone leaving, without any action of
+/// theirs.
 #[test]
 fn who_found_no_room_among_those_present_is_shown_once_there_is_some() {
     let mut world = World::on(Cluster::with_present(2));
@@ -430,7 +431,7 @@ fn who_found_no_room_among_those_present_is_shown_once_there_is_some() {
 fn h60_an_evicted_session_is_replaced_and_nothing_is_lost_or_doubled() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
-    // The edge falls silent for longer than its lease, with publishes on their way.
+    // The edge is silent for longer than its lease, with publishes in flight.
     let key = world.key(1);
     let text = format!(r#"{{"id":9,"publish":{{"room":"general","key":"{key}","body":1}}}}"#);
     world.turn(0, Some(EdgeEvent::Frame { connection: ada, bytes: text.as_bytes() }));
@@ -538,7 +539,8 @@ fn h57_clients_miss_nothing_while_every_replica_is_replaced_by_another() {
     assert_eq!(seen, (1..=60).collect::<Vec<u64>>());
 }
 
-/// The feed has brought messages before anybody of this edge looked at their room; whoever answers is behind it.
+/// The feed delivered messages before this edge subscribed to their room, and the answering replica is behind
+/// it.
 #[test]
 fn h52_a_subscription_does_not_begin_behind_what_the_feed_has_brought() {
     for behind in [1, 2] {
@@ -586,7 +588,7 @@ fn an_author_erases_what_they_said_and_everybody_hears_of_it() {
     let erase = |id: u32, seq: u64| {
         format!(r#"{{"id":{id},"erase":{{"room":"general","key":"{key}","seq":"{seq}"}}}}"#)
     };
-    // Nobody erases what another one said, nor what is not there.
+    // A user cannot erase another user's message, or one that does not exist.
     world.say(1, bob, &erase(20, 2));
     world.pass(20);
     assert!(world.frames(bob).iter().any(|frame| frame.starts_with(r#"{"id":20,"error":{"code":10006"#)));
@@ -600,18 +602,18 @@ fn an_author_erases_what_they_said_and_everybody_hears_of_it() {
     let told = world.frames(bob);
     assert!(told.iter().any(|frame| frame.contains(r#""kind":2"#) && frame.contains(r#"{"erased":"2"}"#)));
     assert!(world.lines(line).contains(&"[general #4] ada erased #2".to_string()));
-    // A retry is answered as the first one was.
+    // A retry gets the original result.
     world.say(0, ada, &erase(22, 2));
     world.pass(20);
     let said = world.frames(ada);
     let again = said.iter().find(|frame| frame.starts_with(r#"{"id":22,"erase":{"seq":"4""#));
     assert!(again.is_some_and(|frame| frame.contains(r#""duplicate":true"#)), "{said:?}");
-    // An erasure is not erased.
+    // An erasure entry cannot be erased.
     let next = world.key(51);
     world.say(0, ada, &format!(r#"{{"id":23,"erase":{{"room":"general","key":"{next}","seq":"4"}}}}"#));
     world.pass(20);
     assert!(world.frames(ada).iter().any(|frame| frame.starts_with(r#"{"id":23,"error":{"code":13008"#)));
-    // History, catching up, lines: whoever asks from now on.
+    // No later reader sees the content: not in history, catch-up or the line protocol.
     let late = world.open(1, 9, Transport::WebSocket);
     world.say(1, late, r#"{"id":1,"connect":{"token":"demo:late"}}"#);
     world.say(1, late, r#"{"id":2,"subscribe":{"room":"general","since":{"seq":"0"}}}"#);
@@ -636,11 +638,11 @@ fn an_author_erases_what_they_said_and_everybody_hears_of_it() {
     assert!(lines.iter().all(|line| !line.contains("secret")));
 }
 
-/// The disks of a quorum have no room: who publishes is told so by number, reads go on, and with room service is back. What
-/// was under way is answered then; what was refused was never said.
+/// A quorum's disks are full: publishes get a numbered error, and reads continue. Once space is free, requests
+/// in flight are answered. Rejected ones have had no effect.
 #[test]
 fn h35_where_no_quorum_has_room_what_is_new_is_refused_by_number_until_there_is() {
-    // Who is away has no room to give.
+    // A replica that is down contributes no space.
     for (full, away) in [(vec![2], None), (vec![1, 2], None), (vec![0, 1, 2], None), (vec![2], Some(1))] {
         let mut world = World::new();
         let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
@@ -662,7 +664,7 @@ fn h35_where_no_quorum_has_room_what_is_new_is_refused_by_number_until_there_is(
         }
         assert!(refusals >= 50, "{full:?}: {refusals} refused, {before} acknowledged");
         world.say(1, bob, r#"{"id":9,"history":{"room":"general"}}"#);
-        // Who asks somebody that is away asks another one.
+        // A read sent to a replica that is down is retried at another.
         world.pass(if away.is_some() { 500 } else { 50 });
         assert_eq!(of(&world.frames(bob), r#"{"id":9,"history""#), 1, "reads go on");
 
@@ -670,7 +672,7 @@ fn h35_where_no_quorum_has_room_what_is_new_is_refused_by_number_until_there_is(
         world.pass(1_500);
         let under_way = of(&world.frames(ada), acknowledged);
         assert_eq!(before + under_way + refusals, 150, "each is answered once");
-        // All of them once more: what was refused is said now, and nothing twice.
+        // Retry all of them: the rejected ones are now published, and none twice.
         for (id, key) in (1_000..).zip(&keys) {
             world.publish(0, ada, id, key, "x");
         }
@@ -681,7 +683,7 @@ fn h35_where_no_quorum_has_room_what_is_new_is_refused_by_number_until_there_is(
     }
 }
 
-/// Places are for those who say who they are.
+/// Connection slots are for clients that authenticate.
 #[test]
 fn who_never_says_who_it_is_is_let_go() {
     let mut world = World::new();

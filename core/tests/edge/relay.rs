@@ -1,4 +1,4 @@
-//! Edges that the primary alone can't reach, or that can't reach it: backups pass on what is for it (H18).
+//! Tests of relaying: when the link between an edge and the primary is cut, backups forward its frames (H18).
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use tigerchat_core::types::{Address, ConnectionId, EdgeId, ReplicaId};
 use tigerchat_core::vsr::diagnostics::marks::Mark;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
-/// The first edge of a world.
+/// The harness's first edge.
 const EDGE: Address = Address::Edge(EdgeId(501));
-/// Within what time an edge has found another way, in milliseconds.
+/// Time within which an edge must find another route, in milliseconds.
 const FOUND: u64 = 600;
 
-/// What may be cut between an edge and a replica: what the edge says, what it hears, both.
+/// The directions in which a link can be cut: (from the edge, to the edge).
 const DIRECTIONS: [(bool, bool); 3] = [(true, true), (true, false), (false, true)];
 
 fn cut(world: &mut World, at: usize, (said, heard): (bool, bool)) {
@@ -27,7 +27,7 @@ fn is_acknowledged(frames: &[String], id: u32) -> bool {
     frames.iter().filter(|frame| frame.starts_with(&ack)).count() == 1
 }
 
-/// Says something, and expects its acknowledgement within so many milliseconds.
+/// Publishes a message and expects its acknowledgement within `millis`.
 fn acknowledged_within(world: &mut World, user: ConnectionId, id: u32, millis: u64) {
     acknowledged_by(world, 0, user, id, millis);
 }
@@ -52,12 +52,12 @@ fn h18_an_edge_that_the_primary_alone_does_not_reach_is_served_through_a_backup(
         let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
         cut(&mut world, 0, directions);
         acknowledged_within(&mut world, ada, 10, FOUND);
-        // From now on it knows the way: nothing is late any more.
+        // The edge now knows the route, so no further request is late.
         (11..40).for_each(|id| acknowledged_within(&mut world, ada, id, 25));
         assert_eq!(seqs(&world.frames(bob)), (1..=30).collect::<Vec<_>>());
         assert_eq!((world.cluster.primary(), world.cluster.view(0).view), (Some(0), 0), "nobody took over");
 
-        // The link is back, and those to the backups are not needed any more.
+        // The direct link is back, and the links to the backups are no longer needed.
         world.cluster.cut.clear();
         world.pass(FOUND);
         cut(&mut world, 1, (true, true));
@@ -100,14 +100,14 @@ fn h18_an_edge_that_never_reached_the_primary_is_let_in_through_a_backup_or_told
         world.cluster.cut.push((Address::Edge(EdgeId(id)), replica(0)));
         world.cluster.cut.push((replica(0), Address::Edge(EdgeId(id))));
         world.add_edge(id);
-        // It follows the one that it does not reach for so long.
+        // It takes this long for the edge to stop following the unreachable replica.
         world.pass(2_500);
         let edge = world.edges.last().and_then(|(_, node, _)| node.edge()).expect("just added");
         assert_eq!((edge.is_ready(), edge.is_refused()), (has_room, !has_room), "edge {id}");
     }
 }
 
-/// (Seed 217: who was refused waited for the primary's next word, also when there was no way left for it to come.)
+/// Regression: a refused edge waited for the primary's next frame even when no route was left for it.
 #[test]
 fn h18_an_edge_that_was_refused_and_then_cut_off_is_let_in_when_there_is_room() {
     let mut world = World::new();
@@ -147,7 +147,7 @@ fn h18_an_edge_finds_the_next_primary_through_the_only_one_that_it_reaches() {
     world.cluster.crash(0);
     acknowledged_within(&mut world, ada, 11, 1_200);
     assert_eq!(world.cluster.primary(), Some(1));
-    // And then it is the one that it reaches who leads.
+    // Then the replica that the edge can reach becomes primary.
     world.cluster.start(0);
     world.pass(500);
     world.cluster.crash(1);
@@ -161,7 +161,7 @@ fn h43_what_is_said_by_both_ways_and_again_has_one_effect() {
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     let (mut acknowledged, mut seen) = (Vec::new(), Vec::new());
     for id in 10..210 {
-        // The link comes and goes, in another direction each time; now and then all replies are lost.
+        // The link flaps, in a different direction each time, and sometimes all replies are lost.
         match id % 40 {
             0 => cut(&mut world, 0, DIRECTIONS[id as usize / 40 % 3]),
             10 => world.cluster.lost = vec![Command::Reply],
@@ -218,7 +218,7 @@ fn h35_that_no_quorum_has_room_is_told_through_a_backup_too() {
     acknowledged_within(&mut world, ada, 200, 25);
 }
 
-/// Two backups that took each other for the primary would send a request to and fro for ever.
+/// Two backups that each take the other for the primary would otherwise forward a request forever.
 #[test]
 fn h18_what_was_passed_on_is_never_passed_on_again() {
     const ASKED: u16 = 4;
@@ -241,8 +241,8 @@ fn h18_what_was_passed_on_is_never_passed_on_again() {
     assert_eq!(world.edges[0].1.edge().map(|edge| edge.leader().1), Some(ReplicaId(0)));
 }
 
-/// A primary that is behind says that it does not know a session, and the word comes late. What the edge numbers anew must
-/// not meet what it numbered before: it would never be answered again.
+/// A lagging primary sends an eviction for a session that it does not know yet, and the frame arrives late. The
+/// edge's new request numbers must not collide with its old ones, or it would never be answered again.
 #[test]
 fn h45_an_edge_that_is_told_by_mistake_that_its_session_is_gone_is_served_on() {
     let mut world = World::new();
@@ -260,12 +260,12 @@ fn h45_an_edge_that_is_told_by_mistake_that_its_session_is_gone_is_served_on() {
     assert!(session(&world, 503) > before, "it has another one");
 }
 
-/// Whoever passes requests on learns what comes of them by executing them.
+/// A relaying backup learns the outcome of a request by executing it.
 #[test]
 fn h18_a_backup_that_executes_nothing_does_not_offer_its_help() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
-    // Its checkpoint is never done, so that the one after it can't begin.
+    // Its checkpoint never completes, so the next one cannot start.
     world.cluster.blocks_held = vec![1];
     for id in 10.. {
         acknowledged_by(&mut world, 1, bob, id, 25);

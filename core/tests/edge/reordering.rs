@@ -1,14 +1,14 @@
-//! Requests of one edge are under way, and later ones are ahead of the first: on the way there, or on the way back.
+//! Tests of an edge whose later requests, or their replies, overtake the first one.
 
 use crate::support::gateway::World;
 use tigerchat_core::io::EdgeEvent;
 use tigerchat_core::types::ConnectionId;
 use tigerchat_core::wire::frame::Command;
 
-/// More than a request holds.
+/// More publishes than fit in one request.
 const PUBLISHES: u32 = 80;
 
-/// Requests of one client that the edge has sent and nobody has heard yet.
+/// A client's requests that the edge has sent and no replica has received yet.
 fn under_way() -> (World, ConnectionId) {
     let mut world = World::new();
     let (ada, body) = (world.client(0, 1, "ada"), "x".repeat(100));

@@ -8,7 +8,7 @@ use tigerchat_core::io::EdgeEvent;
 use tigerchat_core::types::ConnectionId;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
-/// When, in milliseconds from now on, the edge sends such a frame to some replica while nobody hears it.
+/// The times, in milliseconds from now, at which the edge sends `command` while all its frames are lost.
 fn unheard(world: &mut World, edge: usize, command: Command, millis: u64) -> Vec<u64> {
     let mut times = Vec::new();
     for at in 1..=millis {
@@ -22,7 +22,7 @@ fn unheard(world: &mut World, edge: usize, command: Command, millis: u64) -> Vec
     times
 }
 
-/// That replica says that it leads this view, in a frame that is newer than all that it said before.
+/// A pong in which `leader` claims to be the primary of `view`, newer than all its earlier frames.
 fn leads(world: &World, leader: u16, view: u64) -> Frame {
     let mut header = FrameHeader::new(Command::PongClient, CLUSTER, SHARD);
     (header.view, header.a, header.flags) = (view.into(), u64::from(leader).into(), 1.into());
@@ -60,7 +60,7 @@ fn a_silent_shard_is_asked_who_leads_and_sent_what_is_unanswered_once_somebody_s
     assert!(unheard(&mut world, 0, Command::PingClient, 70).contains(&60), "no longer than at first");
 }
 
-/// The primary is there and answers nothing but pings: what it owes it is sent later and later.
+/// The primary answers only pings, so the edge resends with increasing backoff.
 #[test]
 fn a_primary_that_does_not_answer_is_sent_again_later_and_later() {
     let mut world = World::new();

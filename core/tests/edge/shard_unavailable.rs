@@ -1,11 +1,11 @@
-//! What clients are told when the shard does not answer, or takes less than their edge was started for.
+//! Tests of the errors that clients get when the shard does not answer, or has lower limits than their edge.
 
 use std::time::Duration;
 
 use crate::support::gateway::{World, limits};
 use tigerchat_core::edge::EdgeLimits;
 
-/// Nobody waits in silence: what becomes of a command that has no quorum is not known, and with its key it may be asked again.
+/// A client never waits indefinitely: without a quorum it gets `outcome_unknown`, and may retry with its key.
 #[test]
 fn h47_where_there_is_no_quorum_clients_hear_that_the_outcome_is_unknown() {
     let mut world = World::new();
@@ -34,7 +34,7 @@ fn h47_where_there_is_no_quorum_clients_hear_that_the_outcome_is_unknown() {
     assert!(world.edges[0].1.edge().unwrap().is_ready());
 }
 
-/// An edge that was started for larger entries than the shard has: its requests would never be let in.
+/// An edge configured for larger entries than the shard's would send requests that are never accepted.
 #[test]
 fn h49_an_edge_keeps_to_the_sizes_of_the_shard_whatever_it_was_started_for() {
     let mut world = World::new();

@@ -1,7 +1,6 @@
-//! Replicas under arbitrary schedules: frames lost, doubled and overtaken, disk operations completed in any order,
-//! crashes that leave any subset of the sectors that were not flushed; and in every other one buffers run short, here and
-//! there, for a while. Small on purpose: it runs at every
-//! `cargo test`, the worlds of `io-sim` go further.
+//! Randomized tests of replicas: frames are lost, duplicated and reordered, disk operations complete in any
+//! order, and crashes keep any subset of unflushed sectors. Every second run also has temporary buffer
+//! shortages. The runs are small enough for every `cargo test`; `io-sim` goes further.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,17 +22,17 @@ const SECTOR: usize = 4096;
 struct Chaos {
     cluster: Cluster,
     random: ChaCha8Rng,
-    /// What some replica executed at each op.
+    /// The digest that the first replica executed at each op.
     log: BTreeMap<u64, Digest>,
     executed: Vec<u64>,
-    /// Bodies that were acknowledged, with their place.
+    /// The outcomes of acknowledged messages.
     acknowledged: BTreeMap<u64, Outcome>,
     asked: u64,
     commands: Vec<u8>,
     crashes: u32,
     views: u64,
     loss: u64,
-    /// Buffers that a replica does without, if they ever run short.
+    /// Buffers withheld from each replica, in runs with buffer shortages.
     taken: Option<Vec<Vec<Draft>>>,
 }
 
@@ -68,7 +67,7 @@ impl Chaos {
         usize::try_from(self.random.next_u64() % bound.max(1) as u64).unwrap()
     }
 
-    /// A replica is left with a few buffers of those that sectors fit, or has all of them again.
+    /// Takes all but a few sector-sized buffers from a replica, or gives them back.
     fn buffers(&mut self) {
         let Some(mut taken) = self.taken.take() else { return };
         if self.chance(2) {
@@ -150,7 +149,7 @@ impl Chaos {
             || self.cluster.outside[usize::from(replica.0)].pool.free(frame.body().len()) > 0
     }
 
-    /// A process ends; of what it had not flushed any subset of sectors is on the disk.
+    /// Crashes a process, keeping a random subset of its unflushed sectors.
     fn crash(&mut self, at: usize) {
         if self.cluster.nodes[at].is_none() {
             return;

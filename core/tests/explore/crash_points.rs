@@ -1,22 +1,23 @@
-//! Every point at which a process can end, or its power go, in the midst of a view change, a checkpoint and a state
-//! transfer: enumerated, not drawn. A point lies after each frame that is delivered and each disk operation that completes.
+//! Exhaustive enumeration of the points at which a process can crash or lose power during a view change, a
+//! checkpoint or a state transfer. There is a point after each delivered frame and each completed disk
+//! operation.
 //!
-//! At each point all is tried that a disk may have of the writes that no flush has covered, and of those on their way:
+//! At each point, these outcomes are tried for the unflushed and in-flight writes:
 //!
-//! | it has | tried where |
+//! | the disk keeps | tried when |
 //! |---|---|
-//! | nothing | everywhere |
-//! | everything | there is something |
-//! | what was written, and nothing of what was on its way: the process ended, the power stayed | there is both, at odd points |
-//! | the first one alone | there are two, at even points |
-//! | the last one alone | there are two, at odd points |
-//! | all up to one of which half of the sectors are new and half are old | one has two sectors, at even points |
+//! | nothing | always |
+//! | everything | there is a write |
+//! | completed writes but no in-flight ones (a process crash) | there are both, at odd points |
+//! | only the first write | there are two, at even points |
+//! | only the last write | there are two, at odd points |
+//! | all up to a torn write, of which half the sectors are new | a write has two sectors, at even points |
 //!
-//! A replica that is not in the midst of a state transfer has its state after each of them, whether or not others could
-//! help it.
+//! After each of them, a replica that is not in a state transfer must still have its state, whether or not
+//! peers could repair it.
 //!
-//! Who fell comes back at once, or later: when the others have gone on without it, beyond another checkpoint. What costs most
-//! is tried at every third or seventh point, evenly spread, so that odd and even ones meet it.
+//! A crashed replica restarts at once, or after the others have passed another checkpoint without it. The most
+//! expensive cases run at every third or seventh point, so that they cover both odd and even points.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::frame::Command;
 
-/// What a disk has of writes that are not durable as its process ends.
+/// Which non-durable writes a disk keeps in a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Left {
     Nothing,
@@ -36,11 +37,11 @@ enum Left {
     Written,
     First,
     Last,
-    /// The first half of the sectors of one is new, or the second.
+    /// A torn write: only the first or only the second half of its sectors is new.
     Torn(bool),
 }
 
-/// Ends processes after so many steps.
+/// A crash of `victims` after a number of steps.
 #[derive(Clone, Copy, Debug)]
 struct Crash<'a> {
     after: usize,
@@ -49,22 +50,22 @@ struct Crash<'a> {
     back: Back,
 }
 
-/// When those who fell come back.
+/// When the crashed replicas restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Back {
     AtOnce,
-    /// When the others have gone on without them. Who was away before comes back in their place.
+    /// After the others have continued without them. A replica that was down before restarts in their place.
     Later,
 }
 
 /// Ops from one checkpoint to the next.
 const INTERVAL: u64 = 8;
 
-/// What was at stake at each replica after each step.
+/// The non-durable writes of each replica after each step.
 type Steps = Vec<Vec<AtStake>>;
 
 impl Left {
-    /// All that is to be tried after so many steps.
+    /// All outcomes to try after this many steps.
     fn all(at_stake: &AtStake, after: usize) -> Vec<Self> {
         let AtStake { written, on_their_way } = at_stake;
         let writes = written.len() + on_their_way.len();
@@ -99,7 +100,8 @@ impl Left {
     }
 }
 
-/// One step: the next frame, or else the next disk operation of the first node that has one. False when all is still.
+/// Delivers the next frame, or else completes the next disk operation of the first node that has one. Returns
+/// false if the cluster is idle.
 pub(crate) fn step(cluster: &mut Cluster) -> bool {
     for at in 0..cluster.nodes.len() {
         let sent: Vec<_> = cluster.outside[at].sent.drain(..).collect();
@@ -116,7 +118,7 @@ fn up(cluster: &Cluster) -> impl Iterator<Item = usize> {
     (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].is_some())
 }
 
-/// Whoever has no state is in the midst of a transfer, or a crash has cost it what was durable.
+/// A replica without state must be in a state transfer; otherwise a crash has lost durable data.
 fn must_have_states(cluster: &Cluster, context: &str) {
     for at in up(cluster) {
         let view = cluster.view(at);
@@ -124,7 +126,7 @@ fn must_have_states(cluster: &Cluster, context: &str) {
     }
 }
 
-/// Lets time pass step by step until `done`, and ends processes on the way. Returns the steps there were before.
+/// Steps the cluster until `done`, injecting `crash` on the way. Returns the steps before it.
 fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Cluster) -> bool) -> Steps {
     let context = format!("{crash:?}");
     let (mut steps, is_orderly) = (Steps::new(), crash.is_none());
@@ -153,7 +155,7 @@ fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Clu
     steps
 }
 
-/// Whoever ends while a shard is born comes back to it, and nobody is taken for somebody else.
+/// A replica that crashes during bootstrap rejoins, and no disk is mistaken for another.
 #[test]
 fn h23_every_point_of_a_birth() {
     let is_born = |cluster: &Cluster| {
@@ -164,7 +166,7 @@ fn h23_every_point_of_a_birth() {
         (0..3).for_each(|at| cluster.format(at));
         (0..3).for_each(|at| cluster.start(at));
         let steps = until(&mut cluster, crash, is_born);
-        // Who led when it fell gives the lead to another.
+        // If the crashed replica was the primary, another takes over.
         cluster.pass(Duration::from_millis(400));
         assert!((0..3).all(|at| cluster.outside[at].stopped.is_none()), "{crash:?}");
         assert_eq!(cluster.statuses(), [Status::Normal; 3], "{crash:?}");
@@ -177,7 +179,7 @@ fn h23_every_point_of_a_birth() {
     assert!(points > 100, "{points}");
 }
 
-/// All come back, what was acknowledged is there, and service goes on.
+/// Restarts all replicas, and asserts that acknowledged messages survive and service continues.
 pub(crate) fn must_be_whole(cluster: &mut Cluster, acknowledged: u64, context: &str) {
     for at in 0..cluster.nodes.len() {
         if cluster.nodes[at].is_none() {
@@ -187,7 +189,7 @@ pub(crate) fn must_be_whole(cluster: &mut Cluster, acknowledged: u64, context: &
     must_serve(cluster, acknowledged, context);
 }
 
-/// Who is up serves, with what was acknowledged, and ends in one state.
+/// Asserts that the running replicas serve, hold the acknowledged messages and converge.
 fn must_serve(cluster: &mut Cluster, acknowledged: u64, context: &str) {
     let up: Vec<usize> = up(cluster).collect();
     cluster.settle();
@@ -195,7 +197,7 @@ fn must_serve(cluster: &mut Cluster, acknowledged: u64, context: &str) {
     let waits = |cluster: &Cluster| up.iter().map(|at| cluster.replica(*at).waits_for()).collect::<Vec<_>>();
     assert!(cluster.primary().is_some(), "{context}: nobody leads: {:#?}", waits(cluster));
     cluster.register();
-    // Requests that died with their primary are forgotten; the client goes on after the last that was executed.
+    // Requests lost with their primary are forgotten; the client continues after the last executed one.
     if let Some(primary) = cluster.primary() {
         let sessions = cluster.replica(primary).sessions();
         cluster.number = sessions.iter().map(|session| session.number).max().unwrap_or(0);
@@ -209,13 +211,14 @@ fn must_serve(cluster: &mut Cluster, acknowledged: u64, context: &str) {
     assert!(up.iter().all(|at| cluster.state(*at) == cluster.state(up[0])), "{context}");
 }
 
-/// Those who fell are away: the others serve without them, until there is a newer checkpoint. All of it is acknowledged.
+/// Asserts that the others serve without the crashed replicas, acknowledging everything up to a newer
+/// checkpoint.
 fn must_go_on(cluster: &mut Cluster, acknowledged: u64, context: &str) -> u64 {
     must_serve(cluster, acknowledged, context);
     (1..=INTERVAL).map(|number| cluster.publish(number).expect(context).seq).max().unwrap_or(acknowledged)
 }
 
-/// What has to hold after a story, however it was told.
+/// The checks that must hold after any run of a scenario.
 fn must_end_well(cluster: &mut Cluster, crash: Option<Crash<'_>>, mut acknowledged: u64) {
     let context = format!("{crash:?}");
     if crash.is_some_and(|crash| crash.back == Later) {
@@ -224,11 +227,10 @@ fn must_end_well(cluster: &mut Cluster, crash: Option<Crash<'_>>, mut acknowledg
     must_be_whole(cluster, acknowledged, &context);
 }
 
-/// Who falls, when they come back, and at every how many-th point that is tried.
+/// The replicas that crash, when they restart, and the stride between the points tried.
 type Group = (&'static [usize], Back, usize);
 
-/// Runs a story with a crash after its steps, of each of these groups, with all that the disks may have then. Says how many that
-/// were.
+/// Runs a scenario for each crash point, group and disk outcome. Returns the number of runs.
 fn enumerate(story: impl Fn(Option<Crash<'_>>) -> Steps, groups: &[Group]) -> usize {
     let steps = story(None);
     assert!(steps.len() > 10, "a story with something in it: {}", steps.len());
@@ -266,8 +268,8 @@ pub(crate) fn post(cluster: &mut Cluster, number: u64) {
     cluster.post_request(RequestKind::Commands, &bytes);
 }
 
-/// Three messages were acknowledged. The old primary has sent two prepares more and is gone; its backups have them, one of them
-/// not flushed.
+/// Three messages are acknowledged. The old primary sent two more prepares and crashed. Its backups have them,
+/// one without having flushed.
 pub(crate) fn without_its_primary() -> Cluster {
     let mut cluster = ready(3);
     post(&mut cluster, 4);
@@ -289,7 +291,7 @@ fn h37_every_point_of_a_view_change() {
         must_end_well(&mut cluster, crash, 3);
         steps
     };
-    // 0 is away from the beginning. It comes back where all three lose their power, and where another one is away.
+    // 0 is down from the start. It restarts when all three lose power, or when another replica stays down.
     let points = enumerate(
         story,
         &[
@@ -336,7 +338,7 @@ fn h37_every_point_of_a_state_transfer() {
     let story = |crash: Option<Crash<'_>>| {
         let mut cluster = ready(2);
         cluster.crash(2);
-        // Whoever is silent for so long is not waited for.
+        // The primary stops waiting for a replica that is silent this long.
         cluster.pass(Duration::from_millis(100));
         for number in 3..=40 {
             cluster.publish(number).expect("two are a quorum");
@@ -365,8 +367,9 @@ fn h37_every_point_of_a_state_transfer() {
     assert!(points > 100, "{points}");
 }
 
-/// 0 prepared two entries that nobody else has, and the others went on without it. Then it is to lead, with their log, and its
-/// power goes as it writes an entry of that over its own. Only one of the others is left: it must not wait for 0 for ever.
+/// 0 prepared two entries that no other replica has, and the others continued without it. It then becomes
+/// primary with their log, and loses power while overwriting one of its own entries. Only one other replica is
+/// left, and it must not wait for 0 forever.
 #[test]
 fn h32_an_entry_of_the_chosen_log_that_a_power_cut_tore_leaves_nothing_uncertain() {
     for half in [0, 1] {
@@ -384,14 +387,14 @@ fn h32_an_entry_of_the_chosen_log_that_a_power_cut_tore_leaves_nothing_uncertain
         let bodies = [6, 7, 8, 9, 10, 11, 12, 13].map(|number| (cluster.key(number), "x".repeat(600)));
         let long: Vec<_> = bodies.iter().map(|(key, body)| say(*key, body)).collect();
         cluster.request(&long).expect("two are a quorum");
-        // The next view is that of 2, and the one after that of 0.
+        // 2 is the primary of the next view, and 0 of the one after.
         cluster.crash(1);
         cluster.start(1);
         cluster.pass(Duration::from_millis(800));
         assert_eq!((cluster.primary(), cluster.view(1).status), (Some(2), Status::Normal));
         cluster.crash(2);
         cluster.cut.clear();
-        // Nobody tells it how the view of 2 began.
+        // 0 never receives the start_view of 2's view.
         cluster.lost = vec![Command::StartView];
         let writes_it = |op: &DiskOp| matches!(op, DiskOp::Write { offset, .. } if *offset == slot);
         while !cluster.outside[0].submitted.iter().any(writes_it) {

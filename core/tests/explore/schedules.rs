@@ -1,11 +1,14 @@
-//! Short stories in every order that differs from the orderly one in one place or in two: enumerated, not drawn.
+//! Exhaustive enumeration of the schedules of short scenarios that deviate from the default in one or two
+//! places.
 //!
-//! In the orderly run the oldest frame comes next; when none is left a disk ends its oldest operation; when all is still time
-//! passes. A [`Deviation`] lets one thing go otherwise before a step. Mistakes of such protocols seldom need more than two of
-//! them (delay-bounded scheduling: Emmi, Qadeer, Rakamarić, POPL 2011), and chance finds two that must fit together late.
+//! The default schedule delivers the oldest frame; if there is none, it completes a disk's oldest operation; if
+//! the cluster is idle, it advances time. A [`Deviation`] changes one thing before a step. Bugs in such
+//! protocols rarely need more than two deviations (delay-bounded scheduling: Emmi, Qadeer, Rakamarić, POPL
+//! 2011), and random search is slow to find two that must coincide.
 //!
-//! After each step all replicas agree on what is committed; in the end nothing is lost of what was acknowledged, and service
-//! goes on. Each `cargo test` tries some of all these orders, evenly spread; `SCHEDULES=all`, as the night has it, tries all.
+//! After each step, all replicas must agree on what is committed. At the end, no acknowledged message may be
+//! lost and service must continue. `cargo test` runs an evenly spaced sample; the nightly run sets
+//! `SCHEDULES=all`.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -18,25 +21,25 @@ use tigerchat_core::shard::membership::Change;
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::entry::Digest;
 
-/// So many orders of a story are tried, unless all are asked for.
+/// Schedules tried per scenario, unless all are requested.
 const ORDERS: usize = 250;
 
-/// Two deviations have to do with each other when they are no more steps apart.
+/// Two deviations are paired only if they are at most this many steps apart.
 const NEAR: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
 enum Deviation {
     /// The next frame is lost.
     Lost,
-    /// It comes twice.
+    /// It is delivered twice.
     Twice,
-    /// All that are on their way overtake it.
+    /// All frames in flight overtake it.
     Late,
-    /// The disks are done with everything before it comes.
+    /// All disk operations complete before it arrives.
     DisksFirst,
-    /// Everything stands still for so long that a silent primary is given up.
+    /// Everything stalls for longer than the primary timeout.
     Silence,
-    /// The power of a replica goes, and comes back.
+    /// A replica loses power and restarts.
     PowerCut(usize),
 }
 
@@ -67,10 +70,10 @@ impl Deviation {
     }
 }
 
-/// Before which step what goes otherwise.
+/// The deviations, each with the step before which it occurs.
 type Schedule = [(usize, Deviation)];
 
-/// Plays until `done`, or for a while. Returns how many steps there were.
+/// Runs until `done` or a time limit. Returns the number of steps.
 fn play(cluster: &mut Cluster, schedule: &Schedule, done: impl Fn(&Cluster) -> bool) -> usize {
     let (mut steps, mut to_come) = (0, schedule);
     let mut committed = BTreeMap::new();
@@ -103,7 +106,7 @@ fn play(cluster: &mut Cluster, schedule: &Schedule, done: impl Fn(&Cluster) -> b
     steps
 }
 
-/// What one has executed all execute, in the same place (I02).
+/// Asserts that all replicas execute the same entry at each op (I02).
 fn must_agree(cluster: &Cluster, committed: &mut BTreeMap<u64, Digest>, schedule: &Schedule) {
     for at in (0..cluster.nodes.len()).filter(|at| cluster.nodes[*at].is_some()) {
         let op = cluster.view(at).commit;
@@ -114,7 +117,7 @@ fn must_agree(cluster: &Cluster, committed: &mut BTreeMap<u64, Digest>, schedule
     }
 }
 
-/// Plays a story in all its orders. Says how many that were.
+/// Runs a scenario under its schedules. Returns how many there were.
 fn enumerate(story: impl Fn(&Schedule) -> usize + Sync) -> usize {
     let steps = story(&[]);
     assert!(steps > 10, "a story with something in it: {steps}");
@@ -134,7 +137,7 @@ fn enumerate(story: impl Fn(&Schedule) -> usize + Sync) -> usize {
     if !all {
         return try_some(0, orders.len() / ORDERS);
     }
-    // One story takes longer than the others together.
+    // Run in parallel, because one scenario takes longer than all others together.
     let cores = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         let shares: Vec<_> = (0..cores).map(|core| scope.spawn(move || try_some(core, cores))).collect();
@@ -175,7 +178,7 @@ fn h58_a_hand_over_in_every_order() {
     assert!(orders >= ORDERS, "{orders}");
 }
 
-/// A standby becomes a voter, while two requests are on their way: three voters are four.
+/// A standby is promoted while two requests are in flight, so three voters become four.
 #[test]
 fn h57_a_promotion_in_every_order() {
     let orders = enumerate(|schedule| {
@@ -183,7 +186,7 @@ fn h57_a_promotion_in_every_order() {
         let id = cluster.join();
         assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
         cluster.pass(Duration::from_millis(100));
-        // First an entry of these members has to be committed.
+        // An entry of the current configuration must be committed first.
         assert_eq!(cluster.change_once(&Change::Promote { id }), Some(ErrorCode::PrimaryNotSettled));
         cluster.post_change(&Change::Promote { id });
         post(&mut cluster, 4);

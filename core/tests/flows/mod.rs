@@ -1,7 +1,8 @@
-//! What replicas really say and write: a text for each flow that `docs/protocol.md` draws, beside this file.
+//! Traces of the frames and disk operations of each protocol flow in `docs/internals/vsr/`, compared with the
+//! text files in this folder.
 //!
-//! Whoever changes what goes over the wire or to a disk changes a text, and sees there what became of it; so does whoever
-//! reads the change. `TIGERCHAT_FLOWS=write cargo test -p tigerchat-core --test core flows` writes them anew.
+//! Any change to wire or disk traffic changes a trace, so the author and the reviewer see its effect.
+//! `TIGERCHAT_FLOWS=write cargo test -p tigerchat-core --test core flows` regenerates the files.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -17,10 +18,10 @@ use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
-/// A number above this is drawn, a digest or a time: it gets a name, the same wherever it is said again.
+/// A number above this is a random value, a digest or a time. The trace replaces it with a stable name.
 const NAMED: u128 = 1 << 40;
 
-/// A flow as it is told.
+/// A flow being recorded.
 struct Flow {
     cluster: Cluster,
     began: Instant,
@@ -28,16 +29,17 @@ struct Flow {
     /// Numbers that have a name.
     names: Vec<u128>,
     last: Option<Line>,
-    /// What is left out, where it goes on all the time and has nothing to do with the story.
+    /// Periodic commands that are irrelevant to the flow and are omitted.
     untold: &'static [Command],
 }
 
-/// What goes to several, or is done in several places one after the other, is one line.
+/// One trace line. A frame sent to several receivers, or a disk operation repeated in several places, is one
+/// line.
 struct Line {
     who: String,
-    /// Of a frame what it says; of a disk what is done, and how.
+    /// A frame's contents, or a disk operation and its mode.
     what: (String, String),
-    /// To whom a frame goes, or where the disk does that.
+    /// The frame's receivers, or the operation's locations.
     places: Vec<u64>,
     is_frame: bool,
 }
@@ -52,7 +54,7 @@ fn place_of(address: &Address) -> u64 {
     }
 }
 
-/// Places in their order, those that follow one another as `first-last`.
+/// Formats places in order, with consecutive ones as `first-last`.
 fn listed(places: &[u64]) -> String {
     let name = |place: u64| if place == TO_EDGE { "edge".to_owned() } else { place.to_string() };
     let runs = places.chunk_by(|one, next| one.wrapping_add(1) == *next && *next != TO_EDGE);
@@ -63,7 +65,7 @@ fn listed(places: &[u64]) -> String {
     told.collect::<Vec<_>>().join(" ")
 }
 
-/// What a disk does, where, and how.
+/// A disk operation's kind, location and mode.
 fn told_of(layout: &Layout, op: &DiskOp) -> (String, u64, String) {
     let slot = u64::from(layout.slot_sectors) * SECTOR as u64;
     let place = |offset: u64| match offset {
@@ -161,7 +163,7 @@ impl Flow {
         self.add(listed(&[place_of(from)]), (what, String::new()), place_of(to), true);
     }
 
-    /// All that follows at this moment.
+    /// Records everything that happens without advancing time.
     fn settle(&mut self) {
         loop {
             let frames = self.cluster.collect();
@@ -211,7 +213,7 @@ impl Flow {
         self.settle();
     }
 
-    /// The text is what it was, and each replica is where it says.
+    /// Asserts that the trace, including each replica's final state, matches its file.
     fn must_be(mut self, name: &str) {
         let running: Vec<usize> =
             (0..self.cluster.nodes.len()).filter(|at| self.cluster.nodes[*at].is_some()).collect();
@@ -256,7 +258,7 @@ fn a_birth_is_as_it_is_drawn() {
     flow.must_be("birth");
 }
 
-/// And a request that is made again, as its reply got lost.
+/// Includes a request that is resent because its reply was lost.
 #[test]
 fn the_normal_case_is_as_it_is_drawn() {
     let mut flow = Flow::of(ready(32));
@@ -284,7 +286,7 @@ fn a_hand_over_is_as_it_is_drawn() {
     flow.must_be("hand-over");
 }
 
-/// A backup comes back, is told what was heard of it, and gets what it missed.
+/// A backup restarts, passes the rollback check and repairs the entries that it missed.
 #[test]
 fn recall_and_repair_are_as_they_are_drawn() {
     let mut cluster = ready(32);
@@ -311,7 +313,7 @@ fn a_checkpoint_is_made_and_compared_as_it_is_drawn() {
     flow.must_be("checkpoint");
 }
 
-/// All of the shard at once: what the log has above the checkpoint is read and executed again.
+/// The whole shard restarts, and replays the log above the checkpoint.
 #[test]
 fn a_start_is_as_it_is_drawn() {
     let mut cluster = ready(16);
@@ -325,7 +327,7 @@ fn a_start_is_as_it_is_drawn() {
     flow.must_be("start");
 }
 
-/// What rots in the log and in a block is found and had from the others.
+/// Corruption in the log and in a block is detected and repaired from peers.
 #[test]
 fn scrubbing_is_as_it_is_drawn() {
     let mut cluster = ready(16);
@@ -364,7 +366,7 @@ fn a_change_of_members_is_as_it_is_drawn() {
     let mut flow = Flow::of(cluster);
     flow.cluster.post_change(&Change::Standby { id, address: Vec::new() });
     flow.pass(MS * 30);
-    // First an entry of these members has to be committed.
+    // An entry of the current configuration must be committed first.
     for _ in 0..2 {
         flow.cluster.post_change(&Change::Promote { id });
         flow.pass(MS * 5);
@@ -372,7 +374,7 @@ fn a_change_of_members_is_as_it_is_drawn() {
     flow.must_be("members");
 }
 
-/// Who leads, a read that the others confirm, and what follows the log.
+/// A ping for the primary, a linearizable read and a feed subscription.
 #[test]
 fn what_edges_ask_is_answered_as_it_is_drawn() {
     let mut flow = Flow::of(ready(32));

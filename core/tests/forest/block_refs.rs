@@ -1,4 +1,5 @@
-//! What a forest says of its blocks to those who fetch, scrub and restore them, and of which sizes there can be one.
+//! Tests of the block references that a forest reports for fetching, scrubbing and restore, and of its valid
+//! sizes.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +45,7 @@ fn a_forest_has_sizes_within_their_borders_and_no_others() {
     assert_eq!([3, 4].map(|blocks| is(&|shape| shape.under_way = blocks)), [false, true]);
 }
 
-/// A world in the midst of merges.
+/// A forest with compactions in progress.
 pub(super) fn merging() -> World {
     let mut world = World::new(shape(), 3, 0, false);
     for _ in 0..37 {
@@ -55,7 +56,7 @@ pub(super) fn merging() -> World {
     world
 }
 
-/// No block is here but those that were named; says which of them were used.
+/// A block source that has only the announced blocks, and records which were used.
 struct Named<'a> {
     disk: &'a Disk,
     here: BTreeSet<BlockRef>,
@@ -79,7 +80,7 @@ impl Blocks for Named<'_> {
     }
 }
 
-/// Whoever fetches what a page names waits once, and for nothing that the page does without.
+/// A reader that fetches the blocks announced by a page waits once, and fetches nothing unnecessary.
 #[test]
 fn a_page_names_the_blocks_that_it_needs_and_no_others_the_first_of_them_first() {
     let (world, mut dice, mut waited) = (merging(), Dice(5), 0);
@@ -121,7 +122,7 @@ fn a_page_names_the_blocks_that_it_needs_and_no_others_the_first_of_them_first()
     assert!(waited > 400, "{waited} pages were not in memory");
 }
 
-/// A scrubber walks by address, some blocks at a time, and comes by each once.
+/// A scrubber lists blocks by address in batches, and visits each once.
 #[test]
 fn h30_blocks_are_listed_by_address_from_anywhere_and_none_is_left_out() {
     let world = merging();
@@ -137,7 +138,7 @@ fn h30_blocks_are_listed_by_address_from_anywhere_and_none_is_left_out() {
     }
 }
 
-/// What `restore` does to a checkpoint: the tail says something else, and all else is as it was, where it was.
+/// What `restore` does to a checkpoint: the tail changes, and everything else keeps its content and address.
 #[test]
 fn a_checkpoint_with_another_tail_is_the_same_but_for_that() {
     let mut world = merging();
@@ -184,7 +185,7 @@ fn a_checkpoint_with_another_tail_is_the_same_but_for_that() {
     assert_eq!(with_tail(&shape, checkpoint, &mut get, &mut { refuse }), Err(Malformed));
 }
 
-/// So many erasures may wait to be seen to, those of this interval among them; one that waits already is no other.
+/// The limit on pending erasures includes those of this interval. Repeating a pending one does not count again.
 #[test]
 fn as_many_erasures_wait_as_there_may_be() {
     let grid = GridShape { blocks_max: 400, ..shape().grid };
@@ -200,8 +201,8 @@ fn as_many_erasures_wait_as_there_may_be() {
     assert_eq!(world.forest.view().erased[0].iter().map(|key| key.seq).collect::<Vec<_>>(), [1, 2, 3]);
 }
 
-/// A checkpoint is paced by the work that is expected of it: were that far less than what comes, the log would be full
-/// before it is made; were it far more, commits would wait for it. Merges, tables and wipes count.
+/// Checkpoints are paced by their estimated work, including compactions, tables and wipes. An underestimate
+/// would fill the log first, and an overestimate would delay commits.
 #[test]
 fn the_work_that_is_expected_is_about_what_comes() {
     let mut world = World::new(shape(), 3, 0, false);
@@ -211,7 +212,7 @@ fn the_work_that_is_expected_is_about_what_comes() {
         (0..round % 7 * 12).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 500 }).unwrap());
         (0..round % 5 * 40).for_each(|slot| world.step(Do::Set { slot, value: round as u8 }).unwrap());
         if round == 50 {
-            // From here on much of the grid is free, which is what a wipe goes over.
+            // From here on much of the grid is free, and a wipe covers the free blocks.
             (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 9 }).unwrap());
         }
         if round > 70 && round % 10 == 6 {
@@ -224,12 +225,12 @@ fn the_work_that_is_expected_is_about_what_comes() {
         world.finish().unwrap();
         let (made, read) = (world.forest.writer().made(), world.given.len() as u64);
         assert!(read <= reads + read / 8 + 2, "round {round}: {read} blocks read, and {reads} were expected");
-        // Merges go by the blocks that the interval brought, which are not all full.
+        // The compaction estimate uses the interval's block count, and not all of those blocks are full.
         assert!(
             made <= expected + made / 8 + 2,
             "round {round}: {made} blocks, and {expected} were expected"
         );
-        // What a merge will drop nobody knows before.
+        // How much a compaction drops is not known in advance.
         assert!(round >= 50 || expected <= made + 8, "round {round}: {made} blocks of {expected}");
         assert!(round >= 50 || reads <= read + 8, "round {round}: {read} blocks read of {reads}");
         wipes += u32::from(is_wiping);
@@ -237,7 +238,7 @@ fn the_work_that_is_expected_is_about_what_comes() {
     assert!(wipes > 10, "{wipes} works wiped");
 }
 
-/// Makes the checkpoint that is due, or says why there is none.
+/// Makes the checkpoint that is due, or returns its error.
 fn make(forest: &mut Forest) -> Result<Checkpoint, WorkError> {
     forest.begin();
     while forest.advance(100)? != Standing::Complete {
@@ -248,13 +249,13 @@ fn make(forest: &mut Forest) -> Result<Checkpoint, WorkError> {
     Ok(forest.newest().expect("it is complete"))
 }
 
-/// A root is one block, and names those of manifest and free set: 98 of them, if it has 4,000 bytes. A manifest that takes
-/// more is refused as a full grid is, and not cut off.
+/// The root is one block, and a 4,000-byte root references at most 98 manifest and free-set blocks. A larger
+/// manifest fails like a full grid and is not truncated.
 #[test]
 fn h35_a_manifest_that_no_root_can_name_is_no_checkpoint() {
     for (blocks, is_one) in [(1, true), (96, true), (97, true), (98, false), (120, false)] {
         let mut forest = Forest::new(shape());
-        // What the manifest of an empty forest has beside the tail is less than a block.
+        // An empty forest's manifest is less than one block, plus the tail.
         forest.freeze(1, &vec![3; (blocks - 1) * shape().grid.body_max()]);
         let made = make(&mut forest);
         assert_eq!(made.is_ok(), is_one, "{blocks} blocks: {made:?}");

@@ -1,4 +1,4 @@
-//! What no story of a small grid comes to by itself: set up by hand.
+//! Hand-built tests of forest states that random runs on a small grid do not reach.
 
 use tigerchat_core::store::forest::{Forest, ForestShape, Standing, WorkError};
 use tigerchat_core::store::grid::GridShape;
@@ -10,7 +10,8 @@ use tigerchat_core::store::pages::PageLog;
 
 use super::model::{Do, ROOMS, World, shape};
 
-/// A file of standard sizes may have one from 32 GiB on, if its free blocks are scattered. Here blocks are held back, so that few lie as far apart.
+/// With standard sizes this can happen from 32 GiB, if the free blocks are scattered. The test withholds blocks
+/// to scatter a few as widely.
 #[test]
 fn h38_a_free_set_of_several_blocks_is_written_and_opened_whole() {
     let grid = GridShape { blocks_max: 40_000, ..shape().grid };
@@ -30,8 +31,8 @@ fn h38_a_free_set_of_several_blocks_is_written_and_opened_whole() {
     world.check_reads(5);
 }
 
-/// Room was scarce, and more runs wait than there should: a merge gets three quarters of the intervals that it merges, so the
-/// level gets shorter. Otherwise it gets what leaves three times as many newer ones.
+/// If space was scarce and too many runs are waiting, a compaction gets three quarters of the intervals that it
+/// merges, so the level shrinks. Otherwise its deadline allows three times as many newer runs.
 #[test]
 fn a_merge_is_due_the_sooner_the_more_runs_wait() {
     for (runs, due) in
@@ -44,7 +45,7 @@ fn a_merge_is_due_the_sooner_the_more_runs_wait() {
     }
 }
 
-/// A world of which two runs are about to be merged.
+/// A forest with two runs that are about to be compacted.
 fn two_runs() -> World {
     let mut world = World::new(shape(), 1, 8, false);
     for _ in 0..2 {
@@ -66,12 +67,12 @@ fn a_sweep_takes_the_runs_that_are_older_than_the_last_cut_until_they_hold_all_t
     };
     assert_eq!([1, 2, 3].map(|cut| swept(records + 1, cut)), [0, 1, 2]);
     assert_eq!([records / 2, records / 2 + 1, records].map(|dead| swept(dead, 3)), [0, 1, 1]);
-    // Where they are being merged, that merge does it.
+    // If they are being compacted, that compaction does the sweep.
     let hurried = |cut| Tree { dead: records, cut, ..tree.clone() }.plan(3, 2, false, 100);
     assert_eq!([1, 2].map(hurried), [None, Some(0)]);
 }
 
-/// Two runs that are to become one for checkpoint 3 and those that follow.
+/// The compaction of two runs that starts with checkpoint 3.
 fn merge_of(world: &World) -> Job {
     let mut tree = world.forest.tree().clone();
     tree.plan(3, 2, false, 1);
@@ -84,7 +85,7 @@ fn h60_a_sweep_of_an_earlier_build_that_was_due_at_once_is_not_done_at_once() {
     assert_eq!((job.quota(4), Job { due: 4, ..job.clone() }.quota(4)), (1, job.remaining()));
 }
 
-/// A bug of some replica, which its peers take over with its blocks.
+/// A bug in one replica could spread to its peers through transferred blocks.
 #[test]
 fn h38_a_merge_of_runs_that_have_the_same_message_ends_with_an_error() {
     let mut world = two_runs();
@@ -98,7 +99,7 @@ fn h38_a_merge_of_runs_that_have_the_same_message_ends_with_an_error() {
     assert_eq!(advanced, Err(WorkError::Malformed));
 }
 
-/// Who asks for it meanwhile would find on the disk what lay there before.
+/// A disk read in the meantime would return the address's old contents.
 #[test]
 fn h40_a_block_is_to_be_had_of_the_forest_until_it_is_written() {
     let mut forest = Forest::new(shape());
@@ -112,7 +113,7 @@ fn h40_a_block_is_to_be_had_of_the_forest_until_it_is_written() {
     assert_eq!(forest.under_way(&reference), None);
 }
 
-/// As `docs/storage.md` has it.
+/// The figures in the storage docs (`docs/internals/storage/`).
 #[test]
 fn an_index_takes_72_bytes_of_memory_for_a_block_and_12_for_a_room() {
     let world = two_runs();
@@ -126,7 +127,7 @@ fn an_index_takes_72_bytes_of_memory_for_a_block_and_12_for_a_room() {
     assert_eq!(world.forest.index_memory(), world.forest.tree().runs().map(Run::memory).sum::<usize>());
 }
 
-/// A block of pages has their count, and of each its number and its bytes.
+/// A block of pages holds a count, then each page's number and bytes.
 #[test]
 fn a_block_holds_as_many_pages_as_fit_and_no_more() {
     let grid = shape().grid;
@@ -136,7 +137,7 @@ fn a_block_holds_as_many_pages_as_fit_and_no_more() {
     }
 }
 
-/// A work that makes nothing else leaves the very first block to its wipe.
+/// A checkpoint that writes nothing else must wipe even the first block.
 #[test]
 fn h48_a_wipe_leaves_out_no_free_block() {
     for quiet in 0..4 {
@@ -153,7 +154,8 @@ fn h48_a_wipe_leaves_out_no_free_block() {
     }
 }
 
-/// A digest is longer than a short content: a full block becomes two, and the full block of the index that names them too.
+/// A digest is longer than a short content, so erasure splits a full block, and then the full index block above
+/// it.
 #[test]
 fn h48_an_erasure_may_make_two_of_a_block_of_the_index() {
     let mut world = World::new(shape(), 1, 8, false);

@@ -1,4 +1,5 @@
-//! A disk for one grid, in memory: writes lie about until a flush, and a power cut keeps any of their sectors.
+//! An in-memory disk for one grid. Writes are volatile until a flush, and a power loss keeps any subset of
+//! their sectors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use tigerchat_core::types::{ClusterId, ShardId};
 pub(crate) const PLACE: Place<'_> =
     Place { cluster: ClusterId(7), shard: ShardId(1), zone: Zone::Grid, sealing: None };
 
-/// A sequence of numbers that looks random.
+/// A pseudo-random number generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Dice(pub u64);
 
@@ -29,7 +30,7 @@ pub(crate) struct Disk {
     sectors: BTreeMap<u64, Vec<u8>>,
     /// Images that were written and not flushed, in order.
     unflushed: Vec<(u64, Vec<u8>)>,
-    /// Blocks of the checkpoint that the superblock names: nobody may write there.
+    /// Blocks of the checkpoint that the superblock names, which must not be overwritten.
     pub(crate) protected: BTreeSet<u64>,
     pub(crate) writes: usize,
     pub(crate) bytes: u64,
@@ -60,7 +61,7 @@ impl Disk {
         }
     }
 
-    /// Power is cut: of what was not flushed any sectors remain.
+    /// Simulates a power loss, which keeps a random subset of the unflushed sectors.
     pub(crate) fn cut_power(&mut self, dice: &mut Dice) {
         for (offset, image) in std::mem::take(&mut self.unflushed) {
             self.put(offset, &image, |_| dice.roll(2) == 0);
@@ -75,7 +76,7 @@ impl Disk {
         }
     }
 
-    /// What lies in a block's place, the newest writes included.
+    /// Reads a block, including unflushed writes.
     pub(crate) fn read(&self, reference: &BlockRef) -> Result<Vec<u8>, Fault> {
         let offset = self.shape.offset_of(reference.address);
         let mut image = vec![0; self.shape.block_bytes()];
@@ -101,7 +102,7 @@ impl Disk {
         self.sectors.get_mut(&sector).expect("it was written")[at as usize % SECTOR] ^= 1 << (bit % 8);
     }
 
-    /// Whether these bytes lie anywhere on the disk.
+    /// Whether these bytes occur anywhere on the disk.
     pub(crate) fn contains(&self, bytes: &[u8]) -> bool {
         let holds = |sector: &[u8]| sector.windows(bytes.len()).any(|window| window == bytes);
         self.sectors.values().any(|sector| holds(sector))

@@ -1,4 +1,4 @@
-//! Grids that are filled as far as the forest allows, again and again.
+//! Tests that repeatedly fill a grid as far as the forest allows.
 
 use proptest::prelude::*;
 use tigerchat_core::store::forest::{Admits, ForestShape};
@@ -8,19 +8,19 @@ use tigerchat_core::store::history::Key;
 use super::disk::Dice;
 use super::model::{Do, ROOMS, World, shape};
 
-/// Bytes of a record beside its content.
+/// Bytes of a record apart from its content.
 const HEAD: usize = 68 + 4;
 
-/// Bytes of records that an interval can bring, and of a quiet one.
+/// Record bytes of the largest possible interval, and of a quiet one.
 const MOST: u64 = 27_000;
 const FEW: u64 = 3_000;
 
-/// Who fills a grid, and with what.
+/// The parameters of one fill test.
 #[derive(Clone, Copy, Debug)]
 struct Filling {
     fan_out: u32,
     blocks: u64,
-    /// Bytes of the largest record that there may be.
+    /// Maximum record size in bytes.
     record_max: u32,
     /// Bytes of the messages of each room.
     sizes: [usize; ROOMS as usize],
@@ -38,7 +38,7 @@ fn filling() -> impl Strategy<Value = Filling> {
 }
 
 impl Filling {
-    /// An interval that brings so much at most, in an order in which each room says something now and then.
+    /// Appends up to `most` bytes in one interval, interleaving all rooms.
     fn bring(&self, world: &mut World, dice: &mut Dice, most: u64) {
         let mut left = most;
         loop {
@@ -61,7 +61,7 @@ impl Filling {
         World::new(shape, 3, 8, false)
     }
 
-    /// Makes a checkpoint. The next one will find room too, whatever may be brought until then.
+    /// Makes a checkpoint and asserts that the next one will fit, whatever is appended until then.
     fn checkpoint(world: &mut World) {
         world.checkpoint().unwrap();
         let shape = world.forest.shape();
@@ -73,7 +73,7 @@ impl Filling {
         assert!(world.forest.has_room(most));
     }
 
-    /// Erases as many messages as the grid admits, some of them again, each with an entry. Says how many.
+    /// Erases as many messages as the grid admits, some twice, each with an erasure entry. Returns the count.
     fn erase(world: &mut World, dice: &mut Dice) -> usize {
         let size = world.forest.shape().erasure_bytes as usize - HEAD;
         let mut erased = 0;
@@ -91,7 +91,7 @@ impl Filling {
         erased
     }
 
-    /// Brings as much as there can be, now and then, until it is refused. Says how many blocks are in use then.
+    /// Appends intervals, some of maximum size, until the grid is full. Returns the number of blocks in use.
     fn fill(&self, world: &mut World, dice: &mut Dice) -> u64 {
         let mut most = MOST;
         while !world.forest.is_full() {
@@ -99,7 +99,8 @@ impl Filling {
             Self::checkpoint(world);
             most = if dice.roll(9) == 0 { MOST + FEW - most } else { most };
         }
-        // Also those that the last work has freed: what is dead counts as it is decided, and much of it may go at once.
+        // Includes blocks that the last checkpoint freed: dead data counts as of the decision, and much may go
+        // at once.
         world.forest.free_set().used()
     }
 
@@ -108,10 +109,10 @@ impl Filling {
         let body = shape().grid.body_max() as u64;
         for round in 0..2 {
             let used = self.fill(&mut world, &mut dice);
-            // What blocks hold at least, of all but those that a work may take, and erasures.
+            // The minimum fill of all blocks except those reserved for checkpoint work and erasures.
             let least = (self.blocks - 480) * (body - u64::from(self.record_max)) / body;
             assert!(used >= least, "round {round}: refused with {used} of {} blocks in use", self.blocks);
-            // Some of it finds room again when merges are done, and none of that is too much either.
+            // Finishing compactions admit some more, which must not overflow the grid either.
             let (mut erased, mut full) = (0, 0);
             for _ in 0..60 {
                 full += usize::from(world.forest.is_full());
@@ -142,10 +143,10 @@ impl Filling {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 8, ..ProptestConfig::default() })]
 
-    /// Whoever brings all that an interval can bring, as long as `is_full` allows it, fills most of the grid before he is
-    /// refused, and the work of no checkpoint ever finds no free block (`World` unwraps each step): with records that fill
-    /// blocks well in the order in which they are said and badly in that in which they are merged, while others are erased, and
-    /// however long nothing more is said. Whoever cuts rooms off finds room again.
+    /// A writer that fills every interval while `is_full` allows uses most of the grid, and no checkpoint ever
+    /// runs out of blocks (`World` unwraps each step). This holds for records that pack well in append order
+    /// and badly in compaction order, with concurrent erasures, and over any idle period. Cutting rooms frees
+    /// space again.
     #[test]
     fn h35_most_of_a_grid_is_used_and_there_is_always_room_for_another_checkpoint(filling in filling()) {
         filling.check();
@@ -161,8 +162,8 @@ fn h35_nothing_is_refused_before_seven_tenths_of_a_grid_are_in_use() {
     assert!(used * 10 >= filling.blocks * 7, "{used} blocks");
 }
 
-/// A quiet shard gets level after level of history. What is set aside for them was so from the beginning, or a full grid would
-/// never have room again, whatever is cut off.
+/// A quiet shard keeps gaining LSM levels. Their space is reserved from the start, or a full grid could never
+/// recover, whatever is cut.
 #[test]
 fn h35_levels_that_come_use_up_no_room() {
     let mut world = World::new(ForestShape { fan_out: 2, ..shape() }, 1, 8, false);

@@ -1,12 +1,14 @@
-//! Checkpoints are the same bytes whichever build makes them (I12): replicas of one release run binaries of many builds, and
-//! whoever is upgraded goes on among others who are not.
+//! Golden digests of checkpoints, which must be byte-identical across builds (I12): replicas of one release run
+//! different builds, and an upgraded replica works alongside older ones.
 //!
-//! The one law: **a digest here changes only with the rules of a release**, on purpose: what it covers is the format of all
-//! blocks, the order in which they are made, the schedule of merges, sweeps and wipes, and when the grid counts as full,
-//! because the state machine refuses by that. A build that differs in any of it would part from its peers.
+//! Invariant: a checkpoint digest here changes only deliberately, with the rules of a release. It covers the
+//! format and order of all blocks, the schedule of compactions, sweeps and wipes, and when the grid counts as
+//! full, which decides what the state machine rejects. A build that differs in any of these would diverge from
+//! its peers.
 //!
-//! Beside it stands a digest of what the forest tells its replica: the work and the reads to expect, what it waits for, how far
-//! erasing has come. That binds no other build. But nothing goes wrong at once when it is wrong, so it changes on purpose too.
+//! A second digest covers what the forest reports to its replica: expected work and reads, what it waits for,
+//! and erasure progress. Other builds need not match it, but errors there have no immediate symptom, so it too
+//! changes only deliberately.
 
 use std::ops::Range;
 
@@ -18,7 +20,7 @@ use super::disk::Dice;
 use super::model::{Do, ROOMS, World, shape};
 use super::story;
 
-/// All checkpoints of a story, and after each how much room the next one takes.
+/// Records all checkpoints of a scenario, and after each the space that the next one needs.
 struct Pin {
     world: World,
     said: Vec<u8>,
@@ -60,7 +62,7 @@ impl Pin {
         }
     }
 
-    /// Another forest, whose story follows that of this one.
+    /// Continues the recording with a new forest.
     fn then(self, shape: ForestShape) -> Self {
         Self { world: Self::new(shape).world, ..self }
     }
@@ -96,8 +98,8 @@ fn h39_checkpoints_are_those_of_other_builds() {
     }
 }
 
-/// Merges of merges whose indexes take several blocks, erasures in them, then retention, which sweeps what no merge comes
-/// by.
+/// Multi-level compactions with multi-block indexes, erasures in them, and then retention, which sweeps what no
+/// compaction reaches.
 #[test]
 fn h39_merges_and_sweeps_are_those_of_other_builds() {
     let mut pin = Pin::new(shape());
@@ -108,7 +110,7 @@ fn h39_merges_and_sweeps_are_those_of_other_builds() {
             (0..ROOMS).for_each(|room| pin.world.step(Do::Cut { room, left: 200 }).unwrap());
         }
         if round % 4 == 3 {
-            // In runs of any age, whose indexes are written anew in their midst.
+            // In runs of every age, so that their indexes are rewritten in the middle.
             (1..4).for_each(|far| pin.world.step(Do::Erase { room: round % ROOMS, back: far * 65 }).unwrap());
         }
         pin.checkpoint();
@@ -116,7 +118,7 @@ fn h39_merges_and_sweeps_are_those_of_other_builds() {
     pin.is(["59e1bc34fec61f67", "a8455990040253a0"]);
 }
 
-/// A grid that fills up, and has room again when retention has cut off.
+/// A grid that fills up and recovers after a retention cut.
 #[test]
 fn h35_when_a_grid_is_full_is_the_same_in_all_builds() {
     let grid = GridShape { blocks_max: 430, ..shape().grid };
@@ -132,7 +134,7 @@ fn h35_when_a_grid_is_full_is_the_same_in_all_builds() {
     pin.is(["1b1360eb1753169e", "0de6758971ba4f73"]);
 }
 
-/// An interval of a grid that is filled, erased in while it is full, and then cut off: a little at first.
+/// One interval of a grid that is filled, has erasures while full, and is then cut, slightly at first.
 fn crowd(world: &mut World, dice: &mut Dice, round: u32) {
     for say in 0..if world.forest.is_full() { 0 } else { 30 } {
         world.step(Do::Say { room: say % ROOMS, size: 650 + dice.roll(170) }).unwrap();
@@ -145,7 +147,7 @@ fn crowd(world: &mut World, dice: &mut Dice, round: u32) {
         }
     }
     if (19..35).contains(&round) {
-        // In the place of the thousands of erasures whose entries would use up what is left for them.
+        // Stands in for the thousands of erasure entries that would use up their reserve.
         (0..5).for_each(|_| _ = world.forest.writer().free.take().unwrap());
     }
     if round > 30 && round.is_multiple_of(2) {
@@ -155,7 +157,7 @@ fn crowd(world: &mut World, dice: &mut Dice, round: u32) {
     }
 }
 
-/// Grids of one size after the other, so that each count of free blocks that decides something is met exactly in some.
+/// Grids of consecutive sizes, so that every free-block threshold is hit exactly in some of them.
 fn borders(fan_out: u32, sizes: Range<u64>) -> Pin {
     let (mut pin, mut admitted) = (Pin::new(shape()), Vec::new());
     for blocks_max in sizes {
@@ -185,7 +187,7 @@ fn h35_at_the_borders_of_room_all_builds_decide_alike_with_wider_levels() {
     borders(4, 390..414).is(["dfc4c26d47ec3a9a", "5b816be2db7b8178"]);
 }
 
-/// A grid of which a wipe takes its share and not its least, with tables that are written again and again.
+/// A grid large enough that a wipe takes its share rather than its minimum, with repeatedly rewritten tables.
 #[test]
 fn h39_wipes_and_tables_of_a_large_grid_are_those_of_other_builds() {
     let mut pin = Pin::new(ForestShape { fan_out: 5, ..shape() });

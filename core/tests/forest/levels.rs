@@ -1,4 +1,4 @@
-//! Levels of history stay small, whatever intervals bring.
+//! Tests that the LSM tree's levels stay small under any load.
 
 use proptest::prelude::*;
 use tigerchat_core::store::forest::ForestShape;
@@ -8,7 +8,7 @@ use tigerchat_core::store::history::tree::BEHIND;
 
 use super::model::{Do, ROOMS, World, shape};
 
-/// Most runs of a level, those aside that a merge consumes.
+/// The highest number of runs in a level, excluding those that a compaction is consuming.
 fn longest(world: &World) -> usize {
     world.forest.tree().levels.iter().map(|level| level.runs.len()).max().unwrap_or(0)
 }
@@ -20,7 +20,7 @@ fn pass(world: &mut World, intervals: usize) {
     }
 }
 
-/// A file whose levels were made by a program that merged fewer runs into one goes on with this one.
+/// A file written with a smaller fan-out continues to work with a larger one.
 #[test]
 fn levels_of_another_fan_out_are_gone_on_with() {
     for (before, after) in [(2, 4), (3, 6)] {
@@ -40,7 +40,8 @@ fn levels_of_another_fan_out_are_gone_on_with() {
     }
 }
 
-/// So many intervals in a row that bring so many messages each, and how many of each room retention leaves then.
+/// A load phase: the number of intervals, messages per interval, and messages that retention then keeps per
+/// room.
 type Spell = (usize, usize, Option<u64>);
 
 fn spells() -> impl Strategy<Value = Vec<Spell>> {
@@ -48,7 +49,7 @@ fn spells() -> impl Strategy<Value = Vec<Spell>> {
     prop::collection::vec((1usize..50, messages, prop::option::weighted(0.2, 0u64..100)), 1..8)
 }
 
-/// What must be true of each level after each checkpoint, `docs/storage.md`, "When merges end".
+/// Checks the invariants of each level after a checkpoint (`docs/internals/storage/lsm.md`).
 fn check_levels(world: &World, fan_out: u64) {
     let number = world.forest.number();
     for (at, level) in world.forest.tree().levels.iter().enumerate() {
@@ -67,8 +68,8 @@ fn check_levels(world: &World, fan_out: u64) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// However many messages intervals bring, and whatever retention has swept in between, each merge has as many intervals as
-    /// it merges, and ends in time; so levels stay small.
+    /// Under any load and retention, each compaction gets as many intervals as it merges and ends in time, so
+    /// levels stay small.
     #[test]
     fn merges_end_in_time_whatever_intervals_bring(spells in spells(), fan_out in 2u32..6) {
         let grid = GridShape { blocks_max: 20_000, ..shape().grid };

@@ -1,4 +1,4 @@
-//! Where times fall, what is erased at the borders of an index, and what a manifest may say: all cases, one by one.
+//! Exhaustive tests of time lookups, of erasures at index boundaries, and of manifest validation.
 
 use tigerchat_core::store::forest::{Admits, Checkpoint, Forest, ForestShape, Opening};
 use tigerchat_core::store::grid::block::BlockRef;
@@ -10,7 +10,7 @@ use super::disk::Disk;
 use super::make_fit;
 use super::model::{Do, ROOMS, World, open, shape};
 
-/// All blocks are here.
+/// A block source that has all blocks.
 struct Whole<'a>(&'a Disk, Vec<u8>);
 
 impl Blocks for Whole<'_> {
@@ -20,7 +20,7 @@ impl Blocks for Whole<'_> {
     }
 }
 
-/// In the midst of merges: the first message that is not before a time, just before, at and just after that of each message.
+/// During compactions, seeks to just before, at and just after the time of each message.
 #[test]
 fn a_time_is_found_wherever_it_falls() {
     let world = merging();
@@ -38,7 +38,7 @@ fn a_time_is_found_wherever_it_falls() {
                     Ok(Sought::Seq(expected.max(first))),
                     "room {room} since {time} from {first}"
                 );
-                // Who has seen less of the room is told of no more.
+                // A seek never returns a sequence beyond its upper bound.
                 let found = Seek::new(room, time, first, first).look(&world.forest.view(), &mut blocks);
                 assert_eq!(found, Ok(Sought::Seq(expected.clamp(first, first + 1))));
             }
@@ -46,7 +46,7 @@ fn a_time_is_found_wherever_it_falls() {
     }
 }
 
-/// The first and the last block of each part of an index, written anew without a message.
+/// Erases a message in the first and the last block of each index part.
 #[test]
 fn what_is_erased_at_the_border_of_an_index_is_gone_and_nothing_else() {
     let mut world = World::new(shape(), 3, 8, false);
@@ -67,7 +67,7 @@ fn what_is_erased_at_the_border_of_an_index_is_gone_and_nothing_else() {
         }
     }
     assert!(borders.len() >= 10, "{borders:?}");
-    // Each by itself: the next one would have the same part written anew, and mend what this one left wrong.
+    // One at a time: the next erasure would rewrite the same part and hide a mistake of this one.
     for Key { room, seq } in borders {
         world.step(Do::Erase { room, back: world.model.head(room) - seq }).unwrap();
         let checkpoint = world.checkpoint().unwrap();
@@ -79,7 +79,7 @@ fn what_is_erased_at_the_border_of_an_index_is_gone_and_nothing_else() {
     }
 }
 
-/// Opens a checkpoint of which the manifest has other bytes at some place, under digests that fit.
+/// Opens a checkpoint whose manifest has other bytes at `at`, with matching digests.
 fn open_changed(world: &World, checkpoint: Checkpoint, at: usize, bytes: &[u8]) -> Option<Forest> {
     let (shape, mut payloads) = (world.forest.shape(), Vec::new());
     let mut opening = Opening::new(shape.clone(), checkpoint);
@@ -97,15 +97,15 @@ fn open_changed(world: &World, checkpoint: Checkpoint, at: usize, bytes: &[u8]) 
     opening.done()
 }
 
-/// Erasures that wait, a wipe that is to follow, a grid that is full: a restart knows of all. What can't be is refused.
+/// Pending erasures, a pending wipe and a full grid all survive a restart. Impossible values are rejected.
 #[test]
 fn h38_a_manifest_says_what_can_be_and_is_believed_nothing_else() {
     let shape = ForestShape { erasures_per_work: 0, ..shape() };
     let mut world = World::new(shape.clone(), 3, 8, false);
     (0..5).for_each(|_| world.step(Do::Say { room: ROOMS - 1, size: 100 }).unwrap());
     let empty = world.checkpoint().unwrap();
-    // Behind a version and two empty lists lie: where a wipe is u64, whether another follows, what the next interval may
-    // bring, and the highest block that was ever in use u64.
+    // After a version and two empty lists come: the wipe position (u64), whether another wipe follows, what the
+    // next interval may append, and the highest block ever used (u64).
     let changed = |at, value: u64, bytes| open_changed(&world, empty, at, &value.to_le_bytes()[..bytes]);
     assert!(changed(0, 1, 4).is_some() && changed(0, 2, 4).is_none(), "of another version");
     let [no, yes, neither] = [0, 1, 2].map(|flag| changed(20, flag, 1).map(|forest| forest.is_wiping()));

@@ -1,4 +1,5 @@
-//! The forest (`core/src/store/forest`) on a disk in memory, against a model: reads, crashes, determinism, space.
+//! Model-based tests of the forest (`core/src/store/forest`) on an in-memory disk: reads, crashes, determinism,
+//! space.
 
 mod block_refs;
 mod corner_cases;
@@ -19,7 +20,7 @@ use tigerchat_core::store::history::run::Records;
 
 use self::model::{Do, ROOMS, World, open, shape, steps};
 
-/// What two forests that did the same must agree on: every block, and all that is in memory.
+/// Asserts that two forests with the same input agree on every block and on all in-memory state.
 fn assert_alike(one: &World, other: &World) {
     assert_eq!(one.forest.tree(), other.forest.tree());
     assert!(one.forest.pages().bytes() == other.forest.pages().bytes(), "equal tables");
@@ -43,8 +44,8 @@ proptest! {
         world.check_reads(20);
     }
 
-    /// One that does all work at once from a large cache, one that does it bit by bit with reads and writes that end in
-    /// any order, and one that is restarted after every checkpoint.
+    /// Three forests: one works all at once from a large cache, one incrementally with reordered reads and
+    /// writes, and one restarts after every checkpoint.
     #[test]
     fn h39_a_checkpoint_follows_from_the_log_alone(steps in steps(400), seed: u64) {
         let shape = ForestShape { fan_out: 2 + (seed % 4) as u32, ..shape() };
@@ -66,7 +67,7 @@ proptest! {
         again.check_reads(20);
     }
 
-    /// With work that overlaps with ops, as it does in service.
+    /// Checkpoint work overlaps with ops, as in production.
     #[test]
     fn h39_checkpoints_that_are_written_while_ops_go_on_are_the_same(steps in steps(400), seed: u64) {
         let mut worlds = [World::new(shape(), seed, 0, true), World::new(shape(), seed ^ 9, 30, true)];
@@ -79,7 +80,7 @@ proptest! {
     }
 }
 
-/// A list of steps that is the same each time and has everything in it.
+/// A deterministic list of steps that includes every kind.
 fn story(seed: u64, count: usize) -> Vec<Do> {
     let mut dice = disk::Dice(seed);
     let step = |_| match dice.roll(20) {
@@ -92,8 +93,8 @@ fn story(seed: u64, count: usize) -> Vec<Do> {
     (0..count).map(step).collect()
 }
 
-/// While the superblock takes its time: the disk asserts at every write that the block is none of the checkpoint that
-/// is named, and a power cut shows that this one is whole.
+/// While the superblock write is delayed, the disk asserts that no write touches the durable checkpoint, and a
+/// power loss shows that it is intact.
 #[test]
 fn h36_nothing_of_the_durable_checkpoint_is_overwritten_before_the_next_is_durable() {
     for seed in 0..20 {
@@ -110,7 +111,7 @@ fn h36_nothing_of_the_durable_checkpoint_is_overwritten_before_the_next_is_durab
     }
 }
 
-/// Metadata that lies: any byte of it changed, and all digests made to fit. It is refused or it opens; nothing panics.
+/// Changes any metadata byte and fixes all digests. The checkpoint is rejected or opens, and nothing panics.
 #[test]
 fn h38_metadata_that_lies_under_the_right_digests_ends_nobody() {
     let mut world = World::new(shape(), 3, 8, true);
@@ -148,7 +149,7 @@ fn h38_metadata_that_lies_under_the_right_digests_ends_nobody() {
     assert!((1..3000).contains(&opened), "{opened} opened: changed pages do, changed names do not");
 }
 
-/// Gives the changed block its digest, and puts that into whichever block names it, up to the root, which is the first.
+/// Recomputes a changed block's digest and propagates it up to the root, which is the first block.
 fn make_fit(blocks: &mut [(BlockRef, Vec<u8>)], which: usize) -> BlockRef {
     let old = blocks[which].0.digest.0;
     blocks[which].0 = block::finish(&shape().grid, &mut blocks[which].1);
@@ -163,7 +164,7 @@ fn make_fit(blocks: &mut [(BlockRef, Vec<u8>)], which: usize) -> BlockRef {
     blocks[0].0
 }
 
-/// Cuts the power before each write there is, in turn, and goes on from what the superblock names.
+/// Cuts the power before each write in turn, and continues from the superblock's checkpoint.
 #[test]
 fn h37_a_crash_at_any_write_of_a_checkpoint_loses_nothing_that_was_durable() {
     let steps = story(5, 330);
@@ -205,7 +206,8 @@ fn a_checkpoint_can_be_opened_as_often_as_one_likes() {
     assert_eq!(forest.tree(), world.forest.tree());
 }
 
-/// Every block that opening reads, damaged: it is refused, nothing is taken for empty, and what is whole still opens.
+/// Damages each block that opening reads. It is rejected, never treated as empty, and the intact copy still
+/// opens.
 #[test]
 fn h38_damaged_metadata_is_refused_and_costs_nothing_but_itself() {
     let mut world = World::new(shape(), 3, 8, true);
@@ -255,28 +257,28 @@ fn a_file_does_not_grow_without_bound_under_steady_retention() {
     world.check_reads(50);
 }
 
-/// Where many runs are merged into one, what sweeps leave of each interval lies beside what the next ones bring: it must not
-/// take their turn.
+/// With a high fan-out, the remains of sweeps share a level with newer runs, and must not starve those of
+/// sweeps.
 #[test]
 fn what_sweeps_leave_keeps_nobody_from_being_swept() {
     let mut world = World::new(ForestShape { fan_out: 24, ..shape() }, 3, 8, false);
     for round in 0..150 {
         for say in 0..60 {
-            // The last room says little: something of each interval is left for long.
+            // The last room gets few messages, so part of each interval is retained for long.
             let room = if say == 0 { ROOMS - 1 } else { say % (ROOMS - 1) };
             world.step(Do::Say { room, size: 300 }).unwrap();
         }
         (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 36 }).unwrap());
         world.checkpoint().unwrap();
         let (dead, records) = (world.forest.tree().dead, world.forest.tree().records());
-        // All that was said in two intervals may have gone since the last sweep.
+        // Two intervals' worth of messages may have expired since the last sweep.
         assert!(dead <= records / 4 + 120, "round {round}: {dead} of {records} are dead");
     }
     world.check_blocks();
     world.check_reads(50);
 }
 
-/// Levels never clean their oldest runs: sweeps do.
+/// Compaction never reaches a level's oldest runs, so sweeps clean them.
 #[test]
 fn what_retention_cut_off_leaves_the_disk_though_nothing_is_merged() {
     let mut world = World::new(shape(), 3, 8, false);
@@ -284,7 +286,7 @@ fn what_retention_cut_off_leaves_the_disk_though_nothing_is_merged() {
         (0..24).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 300 }).unwrap());
         world.checkpoint().unwrap();
     }
-    // Every level has one run or none now, and none of them will ever meet another.
+    // Every level now has at most one run, and none will ever be compacted with another.
     for _ in 0..400 {
         world.checkpoint().unwrap();
     }
@@ -299,7 +301,7 @@ fn what_retention_cut_off_leaves_the_disk_though_nothing_is_merged() {
     world.check_reads(20);
 }
 
-/// What is old may be in the midst of a merge for as many intervals as it was made of: then nothing else gets rid of it.
+/// Old data may be in a compaction for as many intervals as it spans, and nothing else removes it meanwhile.
 #[test]
 fn what_retention_cut_off_leaves_the_disk_soon_though_it_is_being_merged() {
     let mut world = World::new(ForestShape { fan_out: 6, ..shape() }, 3, 8, false);
@@ -322,7 +324,7 @@ fn what_retention_cut_off_leaves_the_disk_soon_though_it_is_being_merged() {
     world.check_reads(20);
 }
 
-/// Replicas that restart in the midst of a hurry make the same checkpoints as those that do not.
+/// Replicas that restart during expedited work make the same checkpoints as those that do not.
 #[test]
 fn h39_a_hurry_goes_on_after_a_restart() {
     let made = |restarts: bool| {
@@ -343,7 +345,7 @@ fn h39_a_hurry_goes_on_after_a_restart() {
     assert_eq!(made(false), made(true));
 }
 
-/// A grid that is nearly full says so before it is; reads go on, and what frees space makes room again.
+/// A nearly full grid reports that in advance. Reads continue, and cuts free space again.
 #[test]
 fn h35_a_full_grid_is_seen_coming_and_freeing_makes_room() {
     let full = ForestShape { grid: GridShape { blocks_max: 260, ..shape().grid }, ..shape() };
@@ -369,7 +371,7 @@ fn h35_a_full_grid_is_seen_coming_and_freeing_makes_room() {
     }
 }
 
-/// Who acts by `is_full` alone never meets a grid without room, and knows the same after a restart.
+/// A caller that obeys `is_full` never runs out of blocks, and gets the same answer after a restart.
 #[test]
 fn h35_whether_the_grid_is_full_follows_from_the_log_and_is_known_in_time() {
     let full = ForestShape { grid: GridShape { blocks_max: 430, ..shape().grid }, ..shape() };
@@ -392,7 +394,7 @@ fn h35_whether_the_grid_is_full_follows_from_the_log_and_is_known_in_time() {
     world.check_blocks();
 }
 
-/// A merge that is given blocks before it needs them waits for the first ones of its inputs and for no other.
+/// With read-ahead, a compaction waits only for the first blocks of its inputs.
 #[test]
 fn a_merge_does_not_wait_for_blocks_that_were_read_ahead() {
     let mut worlds = [false, true].map(|ahead| {
@@ -414,7 +416,7 @@ fn a_merge_does_not_wait_for_blocks_that_were_read_ahead() {
     ahead.check_blocks();
 }
 
-/// Without retention: what is on disk is not much more than what was said, also in the midst of merges.
+/// Without retention, disk use stays close to the bytes appended, even during compactions.
 #[test]
 fn merges_take_hardly_any_space_of_their_own() {
     let mut world = World::new(shape(), 3, 8, false);
@@ -429,7 +431,7 @@ fn merges_take_hardly_any_space_of_their_own() {
             world.check_reads(2);
         }
         if round % 7 == 0 {
-            // Also of a merge whose inputs lost the beginnings of their indexes.
+            // Also for a compaction whose inputs have lost the start of their indexes.
             let checkpoint = world.forest.newest().unwrap();
             assert!(open(&world.disk, shape(), checkpoint).tree() == world.forest.tree(), "round {round}");
         }
@@ -441,15 +443,15 @@ fn merges_take_hardly_any_space_of_their_own() {
     let levels = &world.forest.tree().levels;
     assert!(levels.len() >= 5, "merges of merges took place");
     assert!(levels.iter().all(|level| level.runs.len() <= 4), "no level has more than twice the fan-out");
-    // Of blocks that merges have handled in part the tree counts all records.
+    // The tree counts all records of blocks that a compaction has partly consumed.
     let records: u64 = (0..ROOMS).map(|room| world.model.head(room)).sum();
     let jobs = levels.iter().filter(|level| level.job.is_some()).count() as u64;
     assert!((records..=records + jobs * 2 * 13).contains(&world.forest.tree().records()), "none is lost");
     world.check_reads(100);
 }
 
-/// What is erased is hidden at once, in no block of the next checkpoint, and nowhere on the disk soon after that:
-/// in old copies, in blocks of a merge, in short and in long messages, also when the process ends in between.
+/// An erased message is hidden at once, absent from the next checkpoint, and soon gone from the whole disk: old
+/// copies, compaction blocks, short and long messages, and across crashes.
 #[test]
 fn what_is_erased_is_gone_from_the_disk_within_a_bound() {
     let mut copies = 0;
@@ -460,7 +462,7 @@ fn what_is_erased_is_gone_from_the_disk_within_a_bound() {
         world.play(&steps).unwrap();
         let mut dice = disk::Dice(seed);
         if seed % 2 == 1 {
-            // The file shrinks inside, and old copies stay beyond what is in use.
+            // The data shrinks, leaving old copies beyond the blocks in use.
             (0..ROOMS).for_each(|room| world.step(Do::Cut { room, left: 25 }).unwrap());
             for _ in 0..60 {
                 world.checkpoint().unwrap();
@@ -488,7 +490,7 @@ fn what_is_erased_is_gone_from_the_disk_within_a_bound() {
         if seed % 3 == 0 {
             world = world.restart();
         }
-        // Messages that nobody erased, earlier or now, to see that the search finds what is there.
+        // Search for messages that were never erased, to prove that the search works.
         let kept = |room: u32, seq: u64| {
             seq >= world.model.first(room) && !world.model.rooms[&room][seq as usize - 1].is_erased
         };
@@ -516,7 +518,7 @@ fn what_is_erased_is_gone_from_the_disk_within_a_bound() {
     assert!(copies >= 6, "some of them lay in two places");
 }
 
-/// Messages whose copies lie in the output of a merge, and in a block of an input that it has handled in part.
+/// Messages that are both in a compaction's output and in a partly consumed input block.
 fn in_two_places(world: &World) -> Vec<(u32, u64)> {
     let mut found = Vec::new();
     for job in world.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
@@ -529,7 +531,7 @@ fn in_two_places(world: &World) -> Vec<(u32, u64)> {
     found
 }
 
-/// A file that shrank inside: old copies lie beyond what is in use.
+/// After the data shrinks, old copies lie beyond the blocks in use.
 #[test]
 fn a_wipe_goes_beyond_what_is_in_use() {
     let mut world = World::new(shape(), 3, 8, false);
@@ -558,7 +560,7 @@ fn a_wipe_goes_beyond_what_is_in_use() {
     world.check_reads(5);
 }
 
-/// A merge has handled a part of a block: what is erased there lies in its output too, or will.
+/// A message erased in a partly consumed input block is, or will be, in the compaction's output too.
 #[test]
 fn a_message_that_lies_in_two_places_is_erased_in_both_and_shown_from_neither() {
     for erasures_per_work in [0, 16] {
@@ -571,7 +573,7 @@ fn a_message_that_lies_in_two_places_is_erased_in_both_and_shown_from_neither() 
                 for input in &job.inputs {
                     let Some(entry) = input.run.entries.get(input.consumed) else { continue };
                     let (key, at) = (entry.first, job.position);
-                    // Before the position, or what the next step will handle.
+                    // Before the compaction's position, or in its next step.
                     keys.extend((key < at && erasures_per_work > 0).then_some((key.room, key.seq)));
                     let next =
                         (at.seq..at.seq.saturating_add(40)).filter(|seq| *seq < world.model.head(at.room));
@@ -584,7 +586,8 @@ fn a_message_that_lies_in_two_places_is_erased_in_both_and_shown_from_neither() 
             }
             erased += keys.len();
             world.step(Do::End).unwrap();
-            // What the merges of the checkpoint before did away with nobody hides any more; its old copy is still there.
+            // What the previous checkpoint's compactions dropped is no longer hidden explicitly, but its old
+            // copy remains.
             for room in 0..3 {
                 world.check_page(room, u64::MAX, Direction::Down, u32::MAX);
             }
@@ -600,13 +603,14 @@ fn a_message_that_lies_in_two_places_is_erased_in_both_and_shown_from_neither() 
     }
 }
 
-/// An erased message keeps the digest of its content, which is longer than a short content: a full block becomes two. When
-/// a merge had handled it in part, the first of them may be used up as soon as it is read, and that may be all that a small
-/// step has to do. It ends where it began then, whichever blocks were read by that time: a merge never goes back.
+/// An erased message keeps its content digest, which is longer than a short content, so a full block may split.
+/// If a compaction had partly consumed it, the first half may be exhausted as soon as it is read, and a small
+/// step may do nothing else. The position must then stay, whichever blocks were read: a compaction never moves
+/// backward.
 #[test]
 fn h39_a_merge_does_not_go_back_where_an_erasure_made_two_blocks_of_one() {
     let mut stood = 0;
-    // So many erasures at a time want room.
+    // This many concurrent erasures need space.
     let grid = GridShape { blocks_max: 9000, ..shape().grid };
     for seed in 0..6 {
         let shape = ForestShape { fan_out: 4, erasures_max: 5000, erasures_per_work: 500, grid, ..shape() };
@@ -636,13 +640,13 @@ fn h39_a_merge_does_not_go_back_where_an_erasure_made_two_blocks_of_one() {
     assert!(stood > 10, "{stood} steps ended where they began");
 }
 
-/// Of each level when its merge is due, and how far it got.
+/// Each level's compaction deadline and position.
 fn merges(world: &World) -> Vec<(u64, Key)> {
     let jobs = world.forest.tree().levels.iter().map(|level| level.job.as_ref());
     jobs.map(|job| job.map_or((0, Key::MIN), |job| (job.due, job.position))).collect()
 }
 
-/// All messages of the blocks that merges have handled in part.
+/// All messages in blocks that compactions have partly consumed.
 fn partly_handled(world: &World) -> Vec<(u32, u64)> {
     let mut keys = Vec::new();
     for job in world.forest.tree().levels.iter().filter_map(|level| level.job.as_ref()) {
@@ -657,17 +661,16 @@ fn partly_handled(world: &World) -> Vec<(u32, u64)> {
     keys
 }
 
-/// Where a work goes after few erasures, merges do away with some of the others, of which the old copy stays in use while
-/// the merge has handled its block in part. (Found by the simulator: four erasures of an interval were seen to, a merge left
-/// the fifth out, and the wipe after that passed by the block of its old copy, which was in use: all said that they were
-/// clean.)
+/// If a checkpoint handles few erasures, compactions drop some of the others, whose old copy stays in use while
+/// its block is partly consumed. Regression: the next wipe skipped such a block, and all replicas reported
+/// clean.
 #[test]
 fn what_is_said_to_be_cleared_is_gone() {
     let mut seen = 0;
     for erasures_per_work in [0, 1, 2] {
         let shape = ForestShape { erasures_per_work, erasures_max: 5000, ..shape() };
         let (mut world, mut dice) = (World::new(shape, 3, 8, false), disk::Dice(7));
-        // Those whose content may be somewhere, and the op of the first checkpoint without it.
+        // Contents that may still exist, each with the op of the first checkpoint without it.
         let mut erased: Vec<(String, u64)> = Vec::new();
         for round in 0..160 {
             (0..20).for_each(|say| world.step(Do::Say { room: say % 3, size: 600 }).unwrap());
@@ -700,7 +703,7 @@ fn contains(bytes: &[u8], needle: &[u8]) -> bool {
     bytes.windows(needle.len()).any(|window| window == needle)
 }
 
-/// Who erases more than a work goes after, again and again, in rooms with lower numbers.
+/// Other erasures, in lower-numbered rooms, keep arriving faster than a checkpoint handles them.
 #[test]
 fn an_erasure_is_done_within_its_bound_whatever_others_erase() {
     // Hardly anything is merged.

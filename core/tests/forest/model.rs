@@ -1,4 +1,4 @@
-//! A forest, its disk, and a model of what it holds, driven by one list of steps.
+//! A forest, its disk and a model of its contents, driven by one list of steps.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -18,10 +18,10 @@ use super::disk::{Dice, Disk};
 
 pub(crate) const ROOMS: u32 = 6;
 pub(crate) const SLOTS: u32 = 200;
-/// No work takes so many, in however small parts it is done.
+/// More turns than any checkpoint takes, however small its steps.
 const TURNS_MAX: usize = 50_000;
 
-/// Blocks of one sector, levels of two runs: everything happens within a few hundred messages.
+/// One-sector blocks and two runs per level, so that a few hundred messages exercise every path.
 pub(crate) fn shape() -> ForestShape {
     ForestShape {
         grid: GridShape { offset: 1 << 20, block_sectors: 1, blocks_max: 3000, step: 16 },
@@ -51,17 +51,17 @@ pub(crate) enum Do {
         slot: u32,
         value: u8,
     },
-    /// Cuts a room off so many messages before its head.
+    /// Cuts a room, keeping its last `left` messages.
     Cut {
         room: u32,
         left: u64,
     },
-    /// Erases a message so many before its room's head.
+    /// Erases the message `back` positions before its room's head.
     Erase {
         room: u32,
         back: u64,
     },
-    /// Erases the last so many messages of a room: more than one work goes after.
+    /// Erases a room's last `count` messages: more than one checkpoint handles.
     EraseMany {
         room: u32,
         count: u64,
@@ -81,7 +81,7 @@ pub(crate) fn steps(count: usize) -> impl Strategy<Value = Vec<Do>> {
     prop::collection::vec(step, 0..count)
 }
 
-/// What was said, as a model has it.
+/// A message in the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Said {
     pub(crate) time: u64,
@@ -112,29 +112,29 @@ pub(crate) struct World {
     pub(crate) disk: Disk,
     pub(crate) cache: Cache,
     dice: Dice,
-    /// Whether work is done in small parts between ops and writes end in any order.
+    /// Whether work runs in small steps between ops, with writes completing in any order.
     is_busy: bool,
     pub(crate) model: Model,
-    /// The model as of the checkpoint that is due or under way.
+    /// The model as of the checkpoint that is due or in progress.
     frozen: Model,
     /// What the superblock names, and the model as of then.
     pub(crate) durable: Option<(Checkpoint, Model)>,
     /// Every checkpoint that became durable.
     pub(crate) made: Vec<Checkpoint>,
-    /// The power goes after so many writes.
+    /// The power fails after this many writes.
     pub(crate) writes_left: usize,
     submitted: Vec<u64>,
-    /// What the work will want is given to it before it does. (A busy world does so with some of it.)
+    /// Whether blocks are supplied before the work needs them. A busy run does that for some blocks.
     pub(crate) reads_ahead: bool,
-    /// Times that the work could not go on without a block.
+    /// How often the work had to wait for a block.
     pub(crate) waits: usize,
-    /// Blocks that the work under way, or the last one, was given.
+    /// Blocks supplied to the current or last checkpoint.
     pub(crate) given: Vec<BlockRef>,
-    /// Blocks that the last work which was [completed](Self::complete) was expected to make, and to read.
+    /// Blocks that the last [completed](Self::complete) checkpoint was expected to write, and to read.
     pub(crate) expected: [u64; 2],
 }
 
-/// The power went.
+/// The power failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PowerCut;
 
@@ -245,7 +245,7 @@ impl World {
         Ok(self.forest.newest().expect("it was made"))
     }
 
-    /// A part of the work, some reads, some writes.
+    /// Runs part of the work, some reads and some writes.
     fn turn(&mut self) -> Result<(), PowerCut> {
         let steps = if self.is_busy { self.dice.roll(3) as u32 } else { 100 };
         let standing = self.forest.advance(steps).expect("there is room");
@@ -260,7 +260,7 @@ impl World {
         for _ in 0..ended {
             let nth = if self.is_busy { self.dice.roll(self.submitted.len()) } else { 0 };
             let address = self.submitted.remove(nth);
-            // Now and then the disk refuses one: it comes again.
+            // The disk occasionally refuses a write, which is retried.
             if self.is_busy && self.dice.roll(10) == 0 {
                 self.forest.writer().refused(address);
             } else {
@@ -268,7 +268,7 @@ impl World {
             }
         }
         self.read_wanted();
-        // The superblock may take as long as it likes, until the next freeze waits for it.
+        // The superblock write may be delayed until the next freeze waits for it.
         if !self.is_busy || self.dice.roll(8) == 0 {
             self.name();
         }
@@ -319,13 +319,13 @@ impl World {
         self.durable = Some((checkpoint, self.frozen.clone()));
     }
 
-    /// The process ends here and another begins with what the superblock names. What was said since is lost.
+    /// Crashes and restarts from the superblock's checkpoint. Later ops are lost.
     pub(crate) fn restart(self) -> Self {
         let shape = self.forest.shape().clone();
         self.restart_as(shape)
     }
 
-    /// The same with a program of which levels have other sizes.
+    /// Like `restart`, with another shape.
     pub(crate) fn restart_as(self, shape: ForestShape) -> Self {
         let Self { mut disk, mut dice, durable, made, is_busy, cache, reads_ahead, waits, .. } = self;
         disk.cut_power(&mut dice);
@@ -352,7 +352,7 @@ impl World {
         }
     }
 
-    /// No block leaks and none is named twice: what is referenced and what is free are all there is.
+    /// Asserts that no block leaks or is referenced twice: every block is either referenced or free.
     pub(crate) fn check_blocks(&self) {
         let mut named: Vec<u64> = self.forest.references().map(|reference| reference.address).collect();
         named.sort_unstable();
@@ -367,7 +367,7 @@ impl World {
                 levels.flat_map(|level| &level.runs).filter_map(|run| run.first_of(room)).collect();
             assert!(firsts.is_sorted_by(|one, next| one < next), "room {room}: {firsts:?}");
         }
-        // Where rooms begin on disk, all at once, is what a look at each by itself says.
+        // The bulk lookup of each room's oldest record matches the per-room lookups.
         let oldest = self.forest.tree().oldest(ROOMS);
         for (room, oldest) in (0..ROOMS).zip(oldest) {
             let mut first = u64::MAX;
@@ -376,7 +376,7 @@ impl World {
         }
     }
 
-    /// Everything as the model has it, through pages of random places and sizes, both ways.
+    /// Compares everything with the model, using pages of random position and size in both directions.
     pub(crate) fn check_reads(&mut self, pages: usize) {
         for room in 0..ROOMS {
             self.check_page(room, 0, Direction::Up, u32::MAX);
@@ -395,7 +395,7 @@ impl World {
         }
     }
 
-    /// A page is what the model has, and costs no more reads than it may.
+    /// Asserts that a page matches the model and stays within its read bound.
     pub(crate) fn check_page(&mut self, room: u32, from: u64, direction: Direction, limit: u32) -> u32 {
         let (first, last) = (self.model.first(room), self.model.head(room));
         let mut page = Page::new(room, from, direction, limit, first, last);

@@ -1,4 +1,4 @@
-//! How a shard is born, and why a disk that was formatted anew has no part in it (H23).
+//! Tests of bootstrap, and of the exclusion of reformatted disks from a running shard (H23).
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn cut(cluster: &mut Cluster, at: usize) {
     }
 }
 
-/// What an operator who asks for the members is told: the flags, and the last two bytes.
+/// The flags and the last two bytes of the reply to an operator's membership query.
 fn shown(cluster: &mut Cluster, at: usize) -> (u16, Vec<u8>) {
     let header = FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD);
     let (operator, mut frame) = (Address::Edge(EDGE), Frame { header, payload: None });
@@ -47,7 +47,7 @@ fn shown(cluster: &mut Cluster, at: usize) -> (u16, Vec<u8>) {
     (answer.header.flags.get(), answer.body()[answer.body().len() - 2..].to_vec())
 }
 
-/// Message 2 is on replicas 0 and 1, the disk of 1 is lost and formatted anew, and 0 falls.
+/// Message 2 is on replicas 0 and 1. The disk of 1 is lost and reformatted, and 0 crashes.
 fn last_copy_is_down() -> Cluster {
     let mut cluster = started(3);
     cluster.register();
@@ -69,7 +69,7 @@ fn h23_a_disk_that_was_formatted_anew_votes_nothing_away() {
     cluster.pass(LONG);
     assert_eq!(cluster.primary(), None, "those who are there lack message 2");
     assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
-    // It says the same whenever it is started, and the shard goes on without it.
+    // It exits with the same error at every start, and the shard continues without it.
     cluster.start(0);
     cluster.start(1);
     cluster.pass(LONG);
@@ -89,7 +89,7 @@ fn h23_a_disk_that_was_formatted_anew_waits_for_whoever_may_know_of_a_history() 
     cluster.start(1);
     cluster.pass(LONG);
     assert_eq!(cluster.replica(1).waits_to_begin_for(), [ReplicaId(0), ReplicaId(2)]);
-    // The other one is new too: two lost disks leave one that knows.
+    // A second disk is reformatted too. The one remaining original disk still detects it.
     cluster.format(2);
     cluster.start(2);
     cluster.pass(LONG);
@@ -100,7 +100,7 @@ fn h23_a_disk_that_was_formatted_anew_waits_for_whoever_may_know_of_a_history() 
     assert_eq!([1, 2].map(|at| cluster.outside[at].stopped), [Some(Fatal::FormattedAnew); 2]);
 }
 
-/// What peers said to the disk before is of no worth to the one that took its place.
+/// Answers that peers sent to the previous disk do not count for its replacement.
 #[test]
 fn h23_an_answer_to_another_disk_is_none() {
     let mut cluster = Cluster::unborn(3);
@@ -144,14 +144,14 @@ fn h23_a_new_shard_begins_when_all_its_voters_have_been_there() {
             assert_eq!(shown(&mut cluster, at), (2, vec![late as u8, 0]), "an operator is told");
         }
         cluster.start(late);
-        // A few round trips and flushes; nobody waits for the next ping.
+        // Bootstrap takes a few round trips and flushes, and does not wait for the next ping.
         cluster.settle();
         assert_eq!(cluster.statuses(), [Status::Normal; 3]);
         assert!((0..3).all(|at| cluster.replica(at).waits_to_begin_for().is_empty()));
         assert!((0..3).all(|at| shown(&mut cluster, at).0 & 2 == 0));
         cluster.register();
         cluster.open_room();
-        // From now on any of them may be missing.
+        // From now on any replica may be down.
         cluster.crash(late);
         cluster.pass(LONG);
         cluster.register();
@@ -159,7 +159,8 @@ fn h23_a_new_shard_begins_when_all_its_voters_have_been_there() {
     }
 }
 
-/// A shard that serves, and the disks of its replicas as they were when all had been there and nobody took part yet.
+/// A running shard, and images of its disks from late in bootstrap: all replicas had met, and none took part
+/// yet.
 fn with_disks_of_the_eve() -> (Cluster, [Vec<u8>; 3]) {
     let mut cluster = Cluster::unborn(3);
     (0..3).for_each(|at| cluster.start(at));
@@ -179,11 +180,11 @@ fn with_disks_of_the_eve() -> (Cluster, [Vec<u8>; 3]) {
     (cluster, disks)
 }
 
-/// A snapshot that was taken before its shard began is put back: message 1 is on replicas 0 and 1, and 0 falls.
+/// A snapshot from before bootstrap completed is restored. Message 1 is on replicas 0 and 1, and 0 crashes.
 #[test]
 fn h23_a_disk_from_the_eve_of_its_shard_votes_nothing_away() {
     let (mut cluster, [_, older, _]) = with_disks_of_the_eve();
-    // Replica 2 hears how much replica 1 has, and nothing of what that is.
+    // Replica 2 learns the length of replica 1's log, but not its entries.
     cluster.cut.extend([(replica(0), replica(2)), (replica(2), replica(0))]);
     cluster.lost = vec![Command::RequestPrepare];
     assert_eq!(publish(&mut cluster, 1), 1);
@@ -218,7 +219,7 @@ fn h23_a_first_primary_from_the_eve_of_its_shard_does_not_begin_it_again() {
     assert_eq!(publish(&mut cluster, 2), 2);
 }
 
-/// A file from before there were births has zero where they are kept.
+/// A file that predates the bootstrap field has zero there.
 #[test]
 fn h23_how_far_a_birth_is_reads_back_and_zero_means_born() {
     let disk = &Cluster::unborn(3).outside[1].disk;
@@ -244,7 +245,8 @@ fn h23_a_replica_that_is_alone_is_born_with_its_file() {
     assert_eq!(publish(&mut cluster, 1), 1);
 }
 
-/// Frames are lost, doubled and come in any order, and processes end: the shard begins all the same, and nobody is refused.
+/// Frames are lost, duplicated and reordered, and processes crash. Bootstrap still completes and refuses no
+/// replica.
 #[test]
 fn h23_a_shard_is_born_whatever_happens_to_its_frames() {
     for seed in 0..100 {
@@ -290,14 +292,14 @@ fn h23_a_first_voter_whose_disk_is_new_is_told_of_members_that_came_later() {
     cluster.open_room();
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Replace { lost: ReplicaId(1), id, address: Vec::new() }), None);
-    // No member any more, and none of those whom it knows.
+    // It is no longer a member, and neither is any replica that it knows.
     cluster.format(1);
     cluster.start(1);
     cluster.pass(LONG);
     assert_eq!(cluster.outside[1].stopped, Some(Fatal::FormattedAnew));
 }
 
-/// A file that was made to join becomes a voter only once it has acknowledged the log.
+/// A file formatted for joining becomes a voter only after it has acknowledged the log.
 #[test]
 fn h23_a_disk_that_was_made_to_join_anew_does_not_vote() {
     let mut cluster = started(3);
@@ -306,7 +308,7 @@ fn h23_a_disk_that_was_made_to_join_anew_does_not_vote() {
     let id = cluster.join();
     let standby = Change::Standby { id, address: Vec::new() };
     assert_eq!(cluster.change(&standby), None);
-    // A standby may begin anew: it counts for nothing.
+    // A standby may be reformatted, because no quorum counts it.
     cluster.format_to_join(3);
     cluster.start(3);
     cluster.pass(MOMENT);
@@ -320,8 +322,8 @@ fn h23_a_disk_that_was_made_to_join_anew_does_not_vote() {
     assert_eq!(cluster.outside[3].stopped, Some(Fatal::FormattedAnew));
 }
 
-/// A shard of one replica has grown. Its first one is let in again, also when its superblock did not have the new members yet;
-/// not so a new file under its id, which is born by itself and knows of nobody.
+/// A single-replica shard has grown. Its first replica may rejoin, even if its superblock lacks the new
+/// members. A new file under its id may not: that bootstraps alone and knows no peers.
 #[test]
 fn h23_the_first_replica_of_a_shard_that_grew_is_let_in_and_no_new_disk_in_its_place() {
     let mut cluster = started(1);
@@ -348,7 +350,8 @@ fn h23_the_first_replica_of_a_shard_that_grew_is_let_in_and_no_new_disk_in_its_p
     assert_eq!(cluster.outside[0].stopped, Some(Fatal::FormattedAnew));
 }
 
-/// A restored file has all of the log and would be believed to have had it all the time. Who had no vote needs none: it joins.
+/// A restored file has the whole log, and would be trusted to have always had it. A non-voter needs no restore:
+/// it joins.
 #[test]
 fn h23_no_file_of_a_backup_is_made_for_who_has_no_vote() {
     let mut cluster = started(3);
@@ -362,7 +365,8 @@ fn h23_no_file_of_a_backup_is_made_for_who_has_no_vote() {
     assert!(said.contains("standby") && said.contains("format --standby"), "{said}");
 }
 
-/// With 2 copies and 4 votes here, and 3 of each there, two parts of a shard of five could go on, each for itself.
+/// With quorums of 2 copies and 4 votes on some replicas and 3 and 3 on others, a shard of five could split in
+/// two.
 #[test]
 fn h01_voters_that_were_formatted_with_other_quorums_do_not_begin_a_shard() {
     let mut cluster = Cluster::unborn(5);
@@ -373,15 +377,15 @@ fn h01_voters_that_were_formatted_with_other_quorums_do_not_begin_a_shard() {
     assert_eq!(cluster.outside[0].stopped, Some(Fatal::BegunOtherwise));
     let told = Fatal::BegunOtherwise.to_string();
     assert!(told.starts_with("17015 ") && told.contains("--replication-quorum"), "{told}");
-    // The same of all is a shard.
+    // With the same quorums on all replicas, bootstrap succeeds.
     (0..5).for_each(|at| cluster.put(at, Members::first(5, 2).expect("safe")));
     (0..5).for_each(|at| cluster.start(at));
     cluster.pass(LONG);
     assert_eq!(cluster.primary(), Some(0));
 }
 
-/// A replica that was formatted with other sizes would come to another state than the rest. Who begins, and hears a voter with
-/// others, ends; who takes part already goes on.
+/// A replica formatted with different sizes would diverge. A starting replica that sees a voter with other
+/// sizes exits; one that already takes part continues.
 #[test]
 fn h39_who_was_formatted_with_other_sizes_is_refused() {
     let mut cluster = started(3);
@@ -401,7 +405,7 @@ fn h39_who_was_formatted_with_other_sizes_is_refused() {
     assert_eq!(publish(&mut cluster, 2), 2);
 }
 
-/// Who waits for its shard to begin may have no other way to hear that it has.
+/// A replica that is waiting for bootstrap may have no other way to learn that it completed.
 #[test]
 fn h23_who_takes_part_answers_a_disk_that_does_not() {
     let mut cluster = started(3);
@@ -415,7 +419,7 @@ fn h23_who_takes_part_answers_a_disk_that_does_not() {
     assert_eq!(said, [(replica(1), Command::Pong, 77)]);
 }
 
-/// A standby tells the only voter of the members that it knows from itself.
+/// A standby sends the only voter the membership that it learned from that voter.
 #[test]
 fn h23_the_only_voter_that_hears_of_its_own_members_goes_on() {
     let mut cluster = Cluster::new(1).with_room();

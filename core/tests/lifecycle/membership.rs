@@ -1,4 +1,4 @@
-//! Changes of members, one story each (H57, H23, I08, I29).
+//! Tests of membership changes, one scenario each (H57, H23, I08, I29).
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ fn voters(cluster: &Cluster) -> Vec<u16> {
     voters
 }
 
-/// All members that are up have the same members, log and state.
+/// Asserts that all running members have the same membership, log and state.
 fn assert_agree(cluster: &Cluster) {
     let all = members(cluster);
     let up = all.ids().map(|id| usize::from(id.0)).filter(|at| cluster.nodes[*at].is_some());
@@ -77,7 +77,7 @@ fn h57_a_standby_receives_the_log_counts_for_nothing_and_is_promoted() {
     assert_eq!(voters(&cluster), [0, 1, 2]);
     assert_eq!(cluster.view(3).commit, cluster.view(0).commit);
     assert_agree(&cluster);
-    // Two of three voters are gone: the standby makes no quorum.
+    // Two of three voters are down, and the standby does not count toward a quorum.
     cluster.crash(1);
     cluster.crash(2);
     cluster.pass(LONG);
@@ -94,7 +94,7 @@ fn h57_a_standby_receives_the_log_counts_for_nothing_and_is_promoted() {
     assert_agree(&cluster);
 }
 
-/// Two replicas are lost, and of the two that are to succeed them one is never started.
+/// Two replicas are lost, and one of their two replacements never starts.
 #[test]
 fn a_successor_that_never_comes_holds_up_no_other() {
     let mut cluster = ready(5);
@@ -108,7 +108,7 @@ fn a_successor_that_never_comes_holds_up_no_other() {
     assert_eq!(voters(&cluster), [0, 1, 2, comes.0]);
 }
 
-/// A standby never spoke in any view: other members are no reason for it to leave one, in which all others stay.
+/// A standby has never voted in any view, so a membership change is no reason for it to leave the current one.
 #[test]
 fn h57_members_that_change_while_a_standby_asks_where_the_log_begins_do_not_lead_it_astray() {
     let mut cluster = ready(3);
@@ -120,7 +120,7 @@ fn h57_members_that_change_while_a_standby_asks_where_the_log_begins_do_not_lead
     }
     let view = cluster.view(1).view;
     let id = cluster.join();
-    // It begins with a state transfer, which does not end yet.
+    // It starts with a state transfer, which is held up for now.
     cluster.lost = vec![Command::Block];
     assert_eq!(cluster.change(&standby(id)), None);
     cluster.pass(MOMENT);
@@ -158,7 +158,7 @@ fn h23_a_lost_disk_is_replaced_while_the_shard_serves() {
     let id = cluster.join();
     assert_eq!(cluster.change(&replace(u16::try_from(lost).unwrap(), id)), None);
     for number in 3..60 {
-        // The log goes round: the new replica takes a checkpoint.
+        // The log wraps around, so the new replica needs a checkpoint.
         publish(&mut cluster, number);
         cluster.ping();
     }
@@ -166,12 +166,12 @@ fn h23_a_lost_disk_is_replaced_while_the_shard_serves() {
     assert!(members(&cluster).is_voter(id), "promoted as soon as it had caught up");
     assert_eq!(voters(&cluster).len(), 3);
     assert_agree(&cluster);
-    // Now it counts: another one may fail.
+    // It now counts toward quorums, so another replica may fail.
     let primary = cluster.primary().unwrap();
     cluster.crash(primary);
     cluster.pass(LONG);
     publish(&mut cluster, 60);
-    // And the lost one, should it come back, learns that it is out.
+    // If the lost replica returns, it learns that it was removed.
     cluster.start(lost);
     cluster.pass(LONG);
     assert_eq!(cluster.outside[lost].stopped, Some(Fatal::Removed));
@@ -189,12 +189,12 @@ fn h57_what_can_not_be_safe_is_refused() {
     assert_eq!(cluster.change(&Change::Promote { id: ReplicaId(1) }), Some(ErrorCode::ReplicaNotStandby));
     assert_eq!(cluster.change(&Change::Remove { id }), Some(ErrorCode::ReplicaUnknown));
     assert_eq!(cluster.change(&standby(ReplicaId(2))), Some(ErrorCode::ReplicaIdUsed));
-    // A standby that never came can't be promoted.
+    // A standby that never started cannot be promoted.
     assert_eq!(cluster.change(&standby(id)), None);
     assert_eq!(cluster.change(&Change::Promote { id }), Some(ErrorCode::NotCaughtUp));
     assert_eq!(cluster.change(&Change::Remove { id }), None);
     assert_eq!(cluster.change(&standby(id)), Some(ErrorCode::ReplicaIdUsed), "not even by itself");
-    // Without a second voter that follows, none may leave.
+    // No voter may be removed unless a second one is healthy.
     let primary = cluster.primary().unwrap();
     let (down, left) = ((primary + 1) % 3, (primary + 2) % 3);
     cluster.crash(down);
@@ -209,7 +209,7 @@ fn h57_one_change_at_a_time_and_of_the_members_that_were_seen() {
     let mut cluster = ready(3);
     assert_eq!(cluster.change(&standby(ReplicaId(3))), None);
     let primary = cluster.primary().unwrap();
-    // Its disk stands still: the change is in flight.
+    // The change cannot commit, so it stays in flight.
     let other = (primary + 1) % 3;
     let links: Vec<_> =
         (0..3).filter(|at| *at != primary).map(|at| (replica(at), replica(primary))).collect();
@@ -297,7 +297,7 @@ fn h05_the_only_voter_does_not_resume_its_view_before_standbys_that_saw_more_of_
     assert_eq!(cluster.change(&standby(id)), None);
     publish(&mut cluster, 2);
     cluster.pass(MOMENT);
-    // Sent, and not written: the standby has an entry that the only voter forgets.
+    // Sent but not written: the standby has an entry that the only voter loses.
     cluster.number += 1;
     let mut bytes = Vec::new();
     say(cluster.key(9), "x").encode(&mut bytes).unwrap();
@@ -317,7 +317,7 @@ fn h05_the_only_voter_does_not_resume_its_view_before_standbys_that_saw_more_of_
     assert_agree(&cluster);
 }
 
-/// Whoever joins may hear of members that it is not among yet, and waits: it acts by those that name it.
+/// A joining replica may receive a membership that does not include it yet. It waits for one that does.
 #[test]
 fn who_joins_waits_for_members_that_it_is_among() {
     let mut cluster = ready(3);
@@ -339,8 +339,9 @@ fn who_joins_waits_for_members_that_it_is_among() {
     assert_eq!(cluster.view(at).status, Status::Normal);
 }
 
-/// The primary has committed a change, the others act by it, and its own superblock is not written yet. It is cut off with
-/// as many as would do among the old members, and the others have another primary: what it answers would be stale.
+/// The primary has committed a change and the others have adopted it, but its own superblock is not written
+/// yet. It is partitioned together with a quorum of the old members, and the rest elect another primary. Its
+/// answers would be stale.
 #[test]
 fn h48_between_members_no_linearizable_read_is_answered() {
     let promote = |id: u16| Change::Promote { id: ReplicaId(id) };
@@ -354,7 +355,7 @@ fn h48_between_members_no_linearizable_read_is_answered() {
             assert_eq!(cluster.change(&standby(id)), None);
         }
         assert!(cluster.is_answered(0, LINEARIZABLE));
-        // Who is to leave does not hear of it in time either.
+        // The replica being removed does not adopt the change in time either.
         cluster.superblock_held = vec![0, 3].into_iter().filter(|at| *at == 0 || with.contains(at)).collect();
         assert_eq!(cluster.change(&change), None);
         cluster.pass(MOMENT);
@@ -379,8 +380,8 @@ fn h48_between_members_no_linearizable_read_is_answered() {
     }
 }
 
-/// Nothing follows a change before its primary acts by it: where its superblock is not written, requests wait and nothing is
-/// in flight that would miss a quorum. The others could go on.
+/// No entry follows a change until the primary adopts it. While its superblock write is stuck, requests wait
+/// and no entry in flight misses a quorum, although the others could continue.
 #[test]
 fn h19_a_primary_that_never_gets_to_act_by_new_members_is_replaced() {
     let mut cluster = ready(3);
@@ -400,8 +401,8 @@ fn h19_a_primary_that_never_gets_to_act_by_new_members_is_replaced() {
     assert_agree(&cluster);
 }
 
-/// It wrote down that it is no member, and was killed in the midst of a transfer: it has neither a state nor anybody to ask for one.
-/// (Found by the simulator: seed 20204330.)
+/// The replica persisted its removal and was killed during a state transfer. It has no state and no peer to
+/// ask.
 #[test]
 fn h57_who_was_removed_and_lost_its_state_ends_as_one_that_was_removed() {
     let mut cluster = ready(1);
@@ -423,9 +424,9 @@ fn h57_who_was_removed_and_lost_its_state_ends_as_one_that_was_removed() {
     assert_eq!(cluster.outside[1].stopped, Some(Fatal::Removed));
 }
 
-/// The timeline (found by the simulator: seed 32014556): a primary gives a standby a vote and falls; the standby hears nothing of
-/// it for longer than voters bear, which is nothing to a standby; the primary is back for just as long as it takes to tell of the
-/// new members. Now three of four votes are needed for another view, and the third is the standby's.
+/// A primary promotes a standby and crashes. The standby hears nothing for longer than the primary timeout,
+/// which does not apply to standbys. The primary returns just long enough to announce the new members. A view
+/// change now needs three of four votes, and the third is the former standby's.
 #[test]
 fn h17_who_gets_a_vote_while_its_primary_is_silent_asks_for_another_view_too() {
     let mut cluster = ready(3);
@@ -433,7 +434,7 @@ fn h17_who_gets_a_vote_while_its_primary_is_silent_asks_for_another_view_too() {
     assert_eq!(cluster.change(&standby(id)), None);
     (1..=5).for_each(|number| publish(&mut cluster, number));
     let first = cluster.replica(0).members().number;
-    // Only the primary hears that the change is committed.
+    // Only the primary learns that the change is committed.
     cluster.lost =
         vec![Command::Commit, Command::Ping, Command::Pong, Command::Members, Command::StartViewChange];
     while cluster.replica(0).members().number == first {

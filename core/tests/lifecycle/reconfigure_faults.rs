@@ -1,5 +1,5 @@
-//! Changes of members while some replica is cut off, down, or has lost its disk: what an old quorum and a new one may each decide
-//! when they do not know of each other (H57).
+//! Tests of membership changes while a replica is partitioned, down or has lost its disk: what an old and a new
+//! quorum may each decide without knowing of the other (H57).
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn ready(replicas: u8) -> Cluster {
     cluster
 }
 
-/// The same with so many standbys that follow.
+/// Like `ready`, with this many caught-up standbys.
 fn with_standbys(replicas: u8, standbys: usize) -> Cluster {
     let mut cluster = ready(replicas);
     for _ in 0..standbys {
@@ -35,7 +35,7 @@ fn with_standbys(replicas: u8, standbys: usize) -> Cluster {
     cluster
 }
 
-/// No link is left between these and those.
+/// Partitions the two groups from each other.
 fn cut(cluster: &mut Cluster, these: &[usize], those: &[usize]) {
     for (one, other) in
         these.iter().flat_map(|one| those.iter().map(|other| (replica(*one), replica(*other))))
@@ -55,7 +55,7 @@ fn damage(cluster: &mut Cluster, at: usize, op: u64) {
     cluster.outside[at].disk[usize::try_from(slot).unwrap() + 300] ^= 1;
 }
 
-/// Says a message in a new session, and again until it is answered; whether it had been said before.
+/// Publishes a message in a new session, retrying until it is answered. Returns whether it was a duplicate.
 fn retry(cluster: &mut Cluster, key: Key) -> bool {
     for _ in 0..20 {
         if cluster.primary().is_some() {
@@ -79,7 +79,7 @@ fn assert_agree(cluster: &mut Cluster) {
     }
 }
 
-/// What standbys had of an entry of a view that is over counts for nothing once they are voters:
+/// Standbys' acknowledgements from an old view must not count once they are voters:
 ///
 /// ```text
 /// view 0: {0, 3, 4} | {1, 2}   0 makes op n, 3 and 4 have it
@@ -115,9 +115,9 @@ fn h57_a_deposed_primary_commits_nothing_by_what_standbys_had_before_they_were_p
     assert_agree(&mut cluster);
 }
 
-/// One replica has an acknowledged message whole and is down; another one's disk has damaged it; and those who never had it are
-/// as many as could give it up by the members of today. By those of its day they are not, and what a change follows is
-/// committed:
+/// One replica has an acknowledged message intact and is down, and another has it corrupted. The replicas that
+/// never had it form a nack quorum of the current members, but not of the members at the time. Everything
+/// before a membership change is committed:
 ///
 /// ```text
 ///      ops   n   n+1  change to {0, 1, 2, 3}
@@ -134,7 +134,7 @@ fn h57_new_members_give_up_nothing_that_the_old_ones_committed() {
     let key = cluster.key(50);
     assert!(cluster.request(&[say(key, "once")]).is_none());
     let op = cluster.view(1).op;
-    // A view begins with the message in its log: so 1 knows where that ends.
+    // A view starts with the message in its log, so 1 knows where the log ends.
     cluster.crash(0);
     cluster.lost.clear();
     while cluster.primary() != Some(1) {
@@ -158,8 +158,8 @@ fn h57_new_members_give_up_nothing_that_the_old_ones_committed() {
     assert_agree(&mut cluster);
 }
 
-/// The disk of 1 is put back: 0 alone still has a message and the promotion of 3, which 1 had acknowledged. 2 and 3 act by the new
-/// members, who would be enough to say that there was nothing more.
+/// The disk of 1 is rolled back. Only 0 still has a message and the promotion of 3, which 1 had acknowledged. 2
+/// and 3 use the new membership, in which they would be enough to truncate both.
 #[test]
 fn h57_new_members_give_up_nothing_that_an_older_disk_once_had() {
     let mut cluster = with_standbys(3, 1);
@@ -184,8 +184,8 @@ fn h57_new_members_give_up_nothing_that_an_older_disk_once_had() {
     assert_agree(&mut cluster);
 }
 
-/// The promotion of 3 is committed, and 0 acts by it; the next entry is on the disks of 1 and 2, who never came to. They may be a
-/// quorum of the old members, and 0 and 3 go on by the new ones.
+/// The promotion of 3 is committed and 0 has adopted it. The next entry is on the disks of 1 and 2, which have
+/// not. They may form a quorum of the old members, while 0 and 3 continue with the new ones.
 fn with_an_entry_behind_a_promotion(key_of: u64) -> (Cluster, Key) {
     let mut cluster = with_standbys(3, 1);
     cluster.superblock_held = vec![1, 2];
@@ -197,7 +197,7 @@ fn with_an_entry_behind_a_promotion(key_of: u64) -> (Cluster, Key) {
     (cluster, key)
 }
 
-/// Whether an edge heard that its last request took effect.
+/// Whether the edge received a reply to its last request.
 fn is_acknowledged(cluster: &Cluster) -> bool {
     let is_reply = |frame: &Frame| frame.header.command() == Command::Reply;
     cluster.to_edge.iter().any(|frame| is_reply(frame) && frame.header.a.get() == cluster.number)
@@ -244,7 +244,7 @@ fn h57_what_old_members_have_of_an_entry_behind_a_change_is_not_lost_with_one_di
     assert_agree(&mut cluster);
 }
 
-/// 4 was promoted and has lost its disk since. A member that is behind still calls it a standby.
+/// 4 was promoted and has since lost its disk. A lagging member still lists it as a standby.
 #[test]
 fn h23_a_voter_on_a_new_disk_gets_no_vote_by_the_word_of_who_is_behind() {
     let mut cluster = with_standbys(4, 1);
@@ -288,8 +288,9 @@ fn join_0_as_a_standby(cluster: &mut Cluster) {
     cluster.cut.clear();
 }
 
-/// 4 was promoted, has acknowledged a message, and has lost its disk since. The new one joins by the word of a primary that is
-/// deposed and does not know it: it is a standby there. When it hears of its vote, it hears of the other disk too.
+/// 4 was promoted, acknowledged a message and then lost its disk. The new disk joins as a standby through a
+/// primary that does not know it was deposed. When it learns that it is a voter, it also learns of the old
+/// disk.
 #[test]
 fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_ends_when_it_hears_of_its_vote() {
     let mut cluster = with_standbys(4, 1);
@@ -301,7 +302,8 @@ fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_ends_when_it_hears_of_
     assert!(cluster.primary().is_some());
 }
 
-/// The same, but nobody is left who remembers the other disk: the members themselves say whose the vote is, at each start.
+/// The same, but no replica remembers the old disk. The membership itself names the voter's disk, at every
+/// start.
 #[test]
 fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
     let mut cluster = with_standbys(4, 1);
@@ -320,7 +322,8 @@ fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
     Stopped::read(&mut read_from(&cluster.outside[4].disk)).expect("an operator can still look into it");
 }
 
-/// A snapshot of a standby is the disk that was promoted, by its id. What the others heard of the voter tells them apart.
+/// A standby's snapshot has the id of the promoted disk. What peers have seen of the voter distinguishes the
+/// two.
 #[test]
 fn h23_a_snapshot_of_a_standby_ends_when_it_hears_of_its_vote() {
     let mut cluster = with_standbys(4, 1);
@@ -333,7 +336,7 @@ fn h23_a_snapshot_of_a_standby_ends_when_it_hears_of_its_vote() {
     assert_eq!(cluster.outside[4].stopped, Some(Fatal::FormattedAnew));
 }
 
-/// One voter less than there were, and both quorums of all that are left: any other change makes them smaller again.
+/// A removal leaves quorums that need all remaining voters. Any later change shrinks them again.
 #[test]
 fn h57_quorums_that_a_removal_has_left_large_become_majorities_with_the_next_change() {
     let mut cluster = Cluster::with_copies(4, 2).with_room();
@@ -351,8 +354,8 @@ fn h57_quorums_that_a_removal_has_left_large_become_majorities_with_the_next_cha
     cluster.publish(50).expect("two of three are enough");
 }
 
-/// 2 is to leave by a change that was not committed before its primary was gone. The next one does not count the copy of 2 either: of
-/// those who stay only one would have what was committed before.
+/// The change that removes 2 was uncommitted when its primary crashed. The next primary must not count 2's copy
+/// either, or only one remaining replica would have the earlier commits.
 #[test]
 fn h57_who_leaves_is_not_counted_by_a_later_primary() {
     let mut cluster = ready(3);
@@ -373,7 +376,7 @@ fn h57_who_leaves_is_not_counted_by_a_later_primary() {
     assert_agree(&mut cluster);
 }
 
-/// What a standby had acknowledged was on a disk that it has no more.
+/// The standby's acknowledgements refer to a disk that it no longer has.
 #[test]
 fn h23_a_standby_on_a_new_disk_is_promoted_only_when_it_has_caught_up_again() {
     let mut cluster = with_standbys(1, 1);
@@ -391,7 +394,8 @@ fn h23_a_standby_on_a_new_disk_is_promoted_only_when_it_has_caught_up_again() {
     assert_eq!(cluster.change(&promote(1)), None);
 }
 
-/// 3 is removed by 0, 1 and 2, of whom two forget it again; and 0 is gone. By the old members they need one vote more than there is.
+/// 0, 1 and 2 commit the removal of 3, two of them lose that in a restart, and 0 is down. Under the old
+/// membership they are one vote short.
 #[test]
 fn h57_who_is_removed_tells_the_others_before_it_ends() {
     let mut cluster = ready(4);

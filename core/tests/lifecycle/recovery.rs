@@ -1,4 +1,4 @@
-//! A replica comes back: what its slots and its superblock say is what it claims, and nothing more.
+//! Tests of recovery: a restarted replica claims only what its log slots and its superblock hold.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use zerocopy::IntoBytes;
 
 const LONG: Duration = Duration::from_secs(3);
 
-/// Takes the writes of an op's slot off a replica's disk queue: they do not end for now.
+/// Removes the writes to an op's slot from a replica's disk queue, so that they do not complete yet.
 fn hold_back(cluster: &mut Cluster, at: usize, op: u64) -> Vec<DiskOp> {
     let layout = cluster.config.layout;
     let slot = u32::try_from(op % u64::from(layout.wal_slots)).unwrap();
@@ -24,8 +24,8 @@ fn hold_back(cluster: &mut Cluster, at: usize, op: u64) -> Vec<DiskOp> {
     held
 }
 
-/// Two replicas came back whole, so their slots above the head never held what was lost. The next entry reaches them and
-/// is on neither disk when its primary falls: both say that they never had it, and the view goes on without it.
+/// Two replicas recovered intact, so their slots above the head hid no lost entry. The next entry reaches both,
+/// but neither disk, before the primary crashes. Both nack it, and the new view starts without it.
 #[test]
 fn who_came_back_whole_nacks_what_it_never_had() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
@@ -61,8 +61,8 @@ fn who_came_back_whole_nacks_what_it_never_had() {
     assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
 }
 
-/// A long entry fills its slot, then its replica comes back: how much of the slot is filled it knows from looking at it.
-/// So a short entry that takes the slot leaves nothing of the long one behind.
+/// A long entry fills its slot and the replica restarts, learning the used length from the slot. A short entry
+/// that later takes the slot must leave nothing of the long one.
 #[test]
 fn h41_a_short_entry_leaves_nothing_behind_of_a_long_one_that_lay_there_before_a_restart() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
@@ -88,8 +88,8 @@ fn h41_a_short_entry_leaves_nothing_behind_of_a_long_one_that_lay_there_before_a
     assert!(!says_long(&cluster));
 }
 
-/// The disk lost the head of a replica's log. What its primary said of the log before, and comes late, would have it end
-/// sooner than what was acknowledged: only an answer to the question that it asks since counts.
+/// The disk lost the head of a replica's log. A delayed earlier frame from the primary would place the end of
+/// the log before acknowledged ops, so only an answer to a request made since then counts.
 #[test]
 fn h24_what_a_primary_said_before_it_was_asked_tells_nobody_where_the_log_ends() {
     let mut cluster = Cluster::new(3).with_room();
@@ -116,7 +116,7 @@ fn h24_what_a_primary_said_before_it_was_asked_tells_nobody_where_the_log_ends()
     assert_eq!((cluster.view(2).status, cluster.view(2).op), (Status::Normal, head));
 }
 
-/// After a start all of the log is read and executed again, and the disk never waits for that.
+/// After a start the log is read and replayed, and the disk never idles waiting for execution.
 #[test]
 fn a_log_that_is_executed_again_is_read_ahead() {
     let mut cluster = Cluster::with_slots(1, 64).with_room();
@@ -136,7 +136,7 @@ fn a_log_that_is_executed_again_is_read_ahead() {
     }
 }
 
-/// The reads of a long log end in any order: whatever is in memory then, no turn executes all of it.
+/// The reads of a long log complete in any order. However much is in memory, no single turn executes all of it.
 #[test]
 fn a_long_log_is_executed_again_a_little_at_a_time() {
     let mut cluster = Cluster::with_slots(1, 64);
@@ -152,7 +152,7 @@ fn a_long_log_is_executed_again_a_little_at_a_time() {
         let event = cluster.complete(0, op);
         cluster.turn(0, Some(event));
         let view = cluster.view(0);
-        // Where nothing else is read, nothing else brings the next turn.
+        // Once no read is pending, nothing else would trigger the next turn.
         assert!(view.commit - before <= 5 || view.commit == view.commit_max, "from {before} to {view:?}");
     }
 }

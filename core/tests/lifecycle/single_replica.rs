@@ -1,4 +1,5 @@
-//! A replica without others has nobody to ask: it believes its disk only when it has asked twice, and then says what it lacks.
+//! Tests of a single replica, which has no peer to repair from: it retries a failed read before it reports data
+//! as lost.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ fn token_of(op: &DiskOp) -> Token {
     *token
 }
 
-/// Lets time pass; `refuses` says which operations the disk refuses.
+/// Advances time. `refuses` selects the disk operations that fail.
 fn pass(cluster: &mut Cluster, time: Duration, refuses: &mut dyn FnMut(&DiskOp) -> Option<DiskError>) {
     for _ in 0..time.as_millis() {
         while !cluster.outside[0].submitted.is_empty() && cluster.outside[0].stopped.is_none() {
@@ -49,7 +50,7 @@ fn h24_an_entry_is_read_twice_before_it_counts_as_lost() {
         let slot = layout.slot_offset(u32::try_from(op % u64::from(layout.wal_slots)).unwrap());
         cluster.crash(0);
         cluster.start(0);
-        // What a start reads of the log first says what there is; then it is read to be executed.
+        // Startup first scans the log, then reads it again to execute it.
         let (mut flushed, mut refused) = (false, 0);
         pass(&mut cluster, LONG, &mut |op| {
             flushed |= matches!(op, DiskOp::Sync { .. });
@@ -89,8 +90,7 @@ fn h24_what_is_whole_of_a_damaged_log_can_be_read() {
     assert_eq!(missing.iter().map(|one| (one.op, one.is_damaged)).collect::<Vec<_>>(), [(op, true)]);
 }
 
-/// A replica that can't change its superblock can enter no view: the others had better go on without it. A disk without room
-/// has hope.
+/// A replica that cannot write its superblock can enter no view, so it exits. A full disk may recover.
 #[test]
 fn a_disk_that_refuses_the_superblock_for_good_ends_its_replica() {
     for (error, stopped) in [(DiskError::Write, Some(Fatal::SuperblockLost)), (DiskError::Full, None)] {

@@ -1,4 +1,5 @@
-//! A copy of a data file, or an older one, in the place of a replica's own (H23; `docs/decisions/0014-copies.md`).
+//! Tests of a copied or rolled-back data file in place of a replica's own (H23;
+//! `docs/internals/decisions/0014-copies.md`).
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use zerocopy::IntoBytes as _;
 
 const MOMENT: Duration = Duration::from_millis(150);
 const LONG: Duration = Duration::from_secs(3);
-/// When fewer answers than those of all others have to do.
+/// After this long, the rollback check stops waiting for answers from all peers.
 const HEARTBEAT: Duration = Duration::from_millis(20);
 
 /// A shard that serves, with message 1.
@@ -40,7 +41,7 @@ fn restart(cluster: &mut Cluster, at: usize) {
     cluster.start(at);
 }
 
-/// Replicas 0 and 1 have message 2, and 2 is cut off from them; and the disk of 1 from before.
+/// Replicas 0 and 1 have message 2, and 2 is partitioned from them. Also returns an earlier image of 1's disk.
 fn with_message_2_on_0_and_1() -> (Cluster, Vec<u8>) {
     with_message_2(ready(3))
 }
@@ -84,7 +85,7 @@ fn h23_a_file_that_lies_elsewhere_than_its_replica_left_it_is_refused() {
     );
 }
 
-/// Older binaries read what newer ones write, and the other way round.
+/// Older and newer binaries read each other's superblocks.
 #[test]
 fn h23_a_superblock_without_a_home_is_as_it_was_and_one_with_it_only_longer() {
     let cluster = Cluster::new(1);
@@ -96,7 +97,7 @@ fn h23_a_superblock_without_a_home_is_as_it_was_and_one_with_it_only_longer() {
     }
 }
 
-/// An older state of a file lies where its replica left it: the others know that there is a newer one.
+/// A rolled-back file has the right file identity, but the peers know of a newer state.
 #[test]
 fn h23_an_older_disk_is_refused_by_those_who_heard_more_of_it() {
     let lead_changes = |cluster: &mut Cluster| {
@@ -121,13 +122,13 @@ fn h23_an_older_disk_is_refused_by_those_who_heard_more_of_it() {
         assert!(
             cluster.replica(1).marks().has(Mark::RecallRefused) && cluster.replica(1).recall_waits_for() > 0
         );
-        // However often it is started: it takes over nothing meanwhile that would make it look like the newest one.
+        // Restarts do not help: it adopts nothing in between that would make it look current.
         for _ in 0..again {
             restart(&mut cluster, 1);
             cluster.pass(MOMENT);
             assert_eq!(cluster.outside[1].stopped, Some(Fatal::FileOlder));
         }
-        // The others serve, and its own file is as welcome as ever.
+        // The others keep serving, and the replica's current file is still accepted.
         cluster.crash(1);
         cluster.register();
         assert!(cluster.publish(900).is_some());
@@ -141,8 +142,8 @@ fn h23_an_older_disk_is_refused_by_those_who_heard_more_of_it() {
     assert!(said.starts_with("17013 ") && said.contains("replace-replica"), "{said}");
 }
 
-/// Message 2 is on replicas 0 and 1. The disk of 1 is put back as it was before, with the same superblock, and 0 falls: who is
-/// left waits for it.
+/// Message 2 is on replicas 0 and 1. The disk of 1 is rolled back with an unchanged superblock, and 0 crashes.
+/// The remaining replicas wait for 0.
 #[test]
 fn h23_an_older_disk_whose_superblock_is_the_same_votes_nothing_away() {
     waits_for_who_has_message_2(ready(3));
@@ -157,7 +158,7 @@ fn h23_an_older_disk_whose_superblock_is_the_same_votes_nothing_away() {
 
 fn waits_for_who_has_message_2(cluster: Cluster) {
     let (mut cluster, older) = with_message_2(cluster);
-    // Replica 2 hears how much replica 1 has, and nothing of what that is.
+    // Replica 2 learns the length of replica 1's log, but not its entries.
     cluster.cut = links(0, 2).to_vec();
     cluster.lost = vec![Command::RequestPrepare];
     cluster.pass(MOMENT);
@@ -184,7 +185,7 @@ fn waits_for_who_has_message_2(cluster: Cluster) {
     assert!(cluster.state(0) == cluster.state(1) && cluster.state(0) == cluster.state(2));
 }
 
-/// The same, but that replica 2 heard nothing of what replica 1 had. All that it knows is that message 2 was committed.
+/// The same, but replica 2 never learned what replica 1 had. It knows only that message 2 was committed.
 #[test]
 fn h23_no_view_begins_with_a_log_that_ends_before_what_was_committed() {
     let (mut cluster, older) = with_message_2_on_0_and_1();
@@ -205,7 +206,7 @@ fn h23_no_view_begins_with_a_log_that_ends_before_what_was_committed() {
     publish(&mut cluster, 3);
 }
 
-/// Lets time pass. What replica 0 says to replica 1 meanwhile is still on its way.
+/// Advances time, holding back the frames from replica 0 to replica 1, and returns them.
 fn pass_without_word_of_0(cluster: &mut Cluster, time: Duration) -> Vec<Frame> {
     let mut late = Vec::new();
     for _ in 0..time.as_millis() {
@@ -228,8 +229,8 @@ fn pass_without_word_of_0(cluster: &mut Cluster, time: Duration) -> Vec<Frame> {
     late
 }
 
-/// Message 2 is on replicas 0 and 1. The disk of 1 is put back; 2, which knows nothing of that, answers at once, and 0 so late
-/// that it is not waited for any more. Then 0 falls.
+/// Message 2 is on replicas 0 and 1, and the disk of 1 is rolled back. 2, which cannot tell, answers at once; 0
+/// answers after the wait has ended. Then 0 crashes.
 #[test]
 fn h23_what_was_heard_of_an_older_disk_counts_also_if_it_is_told_late() {
     let (mut cluster, older) = with_message_2_on_0_and_1();
@@ -251,8 +252,7 @@ fn h23_what_was_heard_of_an_older_disk_counts_also_if_it_is_told_late() {
     publish(&mut cluster, 3);
 }
 
-/// The log up to an op, as replica 2 would show it, and behind that an entry which it made in view 2: the payload of a
-/// do_view_change or a start_view.
+/// A do_view_change or start_view payload from replica 2: the log up to `head`, plus an entry of its view 2.
 fn log_of_view_2(cluster: &Cluster, head: u64) -> Option<SharedBuffer> {
     let header = |op| cluster.replica(1).header(op).expect("known");
     let last = header(head);
@@ -265,7 +265,7 @@ fn log_of_view_2(cluster: &Cluster, head: u64) -> Option<SharedBuffer> {
     Some(draft.seal())
 }
 
-/// Replicas 0 and 1 go on, and no message that was acknowledged is missing.
+/// Asserts that replicas 0 and 1 serve and that no acknowledged message is missing.
 fn assert_two_serve(cluster: &mut Cluster) {
     cluster.cut.clear();
     cluster.lost.clear();
@@ -281,7 +281,7 @@ fn assert_two_serve(cluster: &mut Cluster) {
     publish(cluster, 2);
 }
 
-/// Replica 1 alone has on its disk what replica 0 made last, and replica 2 heard that it does.
+/// Only replica 1 has replica 0's last entries on disk, and replica 2 knows that it does.
 fn last_is_on_1() -> (Cluster, u64) {
     let mut cluster = ready(3);
     let head = cluster.view(0).op;
@@ -289,15 +289,15 @@ fn last_is_on_1() -> (Cluster, u64) {
     cluster.lost = vec![Command::RequestPrepare, Command::StartViewChange];
     cluster.stalled = vec![0];
     (2..4).for_each(|number| assert!(cluster.publish(number).is_none(), "no quorum has it"));
-    // They are asked for again by nobody.
+    // No client retries them.
     cluster.number -= 2;
     cluster.pass(MOMENT);
     assert_eq!([0, 1, 2].map(|at| cluster.view(at).op), [head + 2, head + 2, head]);
     (cluster, head)
 }
 
-/// A quorum left out what replica 1 had, and so it gave that up for the log of view 2. But the only one who has all of that log
-/// dies, and nobody comes to lead with it.
+/// A quorum truncated replica 1's entries, so it dropped them for the log of view 2. The only replica with all
+/// of that log then crashes, and no view starts with it.
 #[test]
 fn h27_who_gave_up_what_it_had_for_a_newer_log_waits_for_it_no_more() {
     let (mut cluster, head) = last_is_on_1();
@@ -318,8 +318,8 @@ fn h27_who_gave_up_what_it_had_for_a_newer_log_waits_for_it_no_more() {
     assert_two_serve(&mut cluster);
 }
 
-/// Replica 1 lost what it had in view 0. Replica 0 was told of an entry of view 2 that only replica 2 had: that was never on
-/// replica 1, whatever else was.
+/// Replica 1 lost entries of view 0. Replica 0 learned of an entry of view 2 that only replica 2 had. That
+/// entry cannot be among those that replica 1 lost.
 #[test]
 fn h27_an_older_disk_once_had_nothing_of_a_newer_view_than_its_own() {
     let older = ready(3).outside[1].disk.clone();
@@ -338,14 +338,14 @@ fn h27_an_older_disk_once_had_nothing_of_a_newer_view_than_its_own() {
     cluster.stalled.clear();
     cluster.settle();
     assert_eq!((cluster.view(0).log_view, cluster.view(0).op), (2, head + 1));
-    // Nobody tells replica 1 how view 2 began before both are on their way to the next.
+    // Replica 1 does not receive the start of view 2 before both move to the next view.
     cluster.cut.clear();
     cluster.lost = vec![Command::RequestStartView];
     cluster.pass(LONG);
     assert_two_serve(&mut cluster);
 }
 
-/// Nobody remembers anything, and nobody waits for more than an answer.
+/// No replica remembers its peers' state, and none waits for more than one round of answers.
 #[test]
 fn h23_a_shard_that_restarts_as_a_whole_is_held_up_for_a_round_trip() {
     for replicas in [1, 2, 3, 5] {
@@ -375,7 +375,7 @@ fn h23_where_somebody_is_away_a_quorum_of_answers_will_do_after_a_heartbeat() {
     assert_eq!((waits(&cluster), cluster.view(0).commit), (vec![0, 0], cluster.view(0).op));
 }
 
-/// Of five two are away, and the link between two backups is cut: a quorum of answers never comes.
+/// Two of five are down and the link between two backups is cut, so a quorum of answers never arrives.
 #[test]
 fn h23_where_a_quorum_does_not_answer_one_will_do_after_a_while() {
     let mut cluster = ready(5);
@@ -391,7 +391,7 @@ fn h23_where_a_quorum_does_not_answer_one_will_do_after_a_while() {
     publish(&mut cluster, 2);
 }
 
-/// Who counts for nothing may begin anew as often as it likes: what it said before is not held against it.
+/// A standby may be reformatted any number of times: its earlier state does not count as a rollback.
 #[test]
 fn h23_a_standby_that_begins_anew_is_no_older_disk() {
     let mut cluster = ready(3);
@@ -407,14 +407,14 @@ fn h23_a_standby_that_begins_anew_is_no_older_disk() {
     assert_eq!((cluster.outside[3].stopped, cluster.view(3).status), (None, Status::Normal));
 }
 
-/// Two processes under one id: the older one is told when it is heard after the newer, and ends.
+/// Two processes share an id. When the older one sends a frame after the newer one, it is notified and exits.
 #[test]
 fn h23_of_two_processes_under_one_id_the_older_one_ends() {
     let mut cluster = ready(3);
     restart(&mut cluster, 1);
     cluster.pass(MOMENT);
     cluster.collect();
-    // As its first process would say it.
+    // A ping as its first incarnation would send it.
     cluster.forge(1, 0, Command::Ping, |frame| frame.header.flags = 1.into());
     let told: Vec<_> = cluster.collect().into_iter().filter(|(_, to, _)| *to == replica(1)).collect();
     let [(_, _, pong)] = told.as_slice() else { panic!("one answer: {told:?}") };
@@ -428,7 +428,7 @@ fn h23_of_two_processes_under_one_id_the_older_one_ends() {
         cluster.forge(0, 1, Command::Pong, |frame| frame.payload = Some(said.seal()));
         cluster.outside[1].stopped
     };
-    // The newer one learns nothing new from that; and who says what can't be is not believed.
+    // The newer process ignores that pong, and impossible contents are rejected.
     assert_eq!(tell(pong.body()), None);
     assert_eq!(tell(&[0xFF; 40]), None);
     assert_eq!(tell(&[1; 39]), None);
@@ -436,8 +436,8 @@ fn h23_of_two_processes_under_one_id_the_older_one_ends() {
     assert_eq!(tell(&later), Some(Fatal::FileOlder));
 }
 
-/// One of the others heard of the process that ran on the newer state of its file, and one did not. What the second says
-/// does not let it go on.
+/// One peer saw the process that ran on the newer state of the file, and one did not. The second peer's answer
+/// must not let the replica continue.
 #[test]
 fn h23_who_was_told_that_its_file_is_older_waits_for_nobody_who_does_not_know() {
     let mut cluster = Cluster::new(3).with_room();

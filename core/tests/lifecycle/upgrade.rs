@@ -1,5 +1,5 @@
-//! Old and new binaries of one shard (H60): each op means the same to all of them, service never stops for an
-//! upgrade, and whoever is too old says so and ends.
+//! Tests of mixed binaries in one shard (H60): every op means the same to all of them, an upgrade never
+//! interrupts service, and a binary that is too old exits with an error.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const OLD: Releases = Releases { oldest: 1, newest: 1, hold: false };
 const NEW: Releases = Releases { oldest: 1, newest: 2, hold: false };
 const TOO_OLD: WrongRelease = WrongRelease { needed: 2, oldest: 1, newest: 1 };
 
-/// Longer than all that an upgrade waits for.
+/// Longer than every delay in an upgrade.
 const ENOUGH: Duration = Duration::from_millis(600);
 
 fn served(replicas: u8) -> Cluster {
@@ -30,7 +30,7 @@ fn served(replicas: u8) -> Cluster {
     cluster
 }
 
-/// Restarts a replica as another binary.
+/// Restarts a replica with another binary.
 fn restart(cluster: &mut Cluster, at: usize, binary: Releases) {
     cluster.crash(at);
     cluster.binaries[at] = binary;
@@ -38,7 +38,7 @@ fn restart(cluster: &mut Cluster, at: usize, binary: Releases) {
     cluster.settle();
 }
 
-/// Restarts one after the other, and writes meanwhile. The one that stays is a backup, and old.
+/// Upgrades all replicas but one backup, one at a time, while publishing. Returns that backup.
 fn all_but_one(cluster: &mut Cluster) -> usize {
     for at in 0..2 {
         restart(cluster, at, NEW);
@@ -98,7 +98,7 @@ fn h60_a_shard_moves_on_when_all_members_run_the_next_release_and_serves_all_the
 fn h60_an_op_keeps_its_release_whichever_binary_executes_it() {
     let mut cluster = served(3);
     (1..4).for_each(|number| publish(&mut cluster, number));
-    // It executes again what the older binary had executed, before anything is upgraded.
+    // Before the upgrade, the new binary replays what the old one executed.
     let backup = (0..3).find(|at| cluster.primary() != Some(*at)).unwrap();
     restart(&mut cluster, backup, NEW);
     cluster.pass(ENOUGH);
@@ -123,7 +123,8 @@ fn h60_a_binary_that_is_too_old_for_its_log_ends_and_says_which_it_needs() {
     );
     cluster.nodes[backup] = None;
     publish(&mut cluster, 2);
-    // Once the superblock names a checkpoint or a log of that release, it does not even open.
+    // Once the superblock names a checkpoint or log of the new release, the old binary cannot even open the
+    // file.
     cluster.binaries[backup] = NEW;
     cluster.start(backup);
     cluster.pass(ENOUGH);
@@ -154,7 +155,7 @@ fn h60_an_upgrade_that_met_a_downgrade_is_undone_and_the_shard_serves_under_the_
     let mut cluster = served(3);
     let last = all_but_one(&mut cluster);
     let primary = cluster.primary().unwrap();
-    // The upgrade is an entry of the primary's log, and of nobody else's.
+    // The upgrade entry is only in the primary's log.
     cluster.lost = vec![Command::Prepare];
     restart(&mut cluster, last, NEW);
     for _ in 0..150 {
@@ -177,7 +178,7 @@ fn h60_an_upgrade_that_met_a_downgrade_is_undone_and_the_shard_serves_under_the_
     cluster.pass(ENOUGH);
     assert_eq!(releases(&cluster), [1, 1, 1]);
     assert_eq!(cluster.replica(primary).header(op).unwrap().release.get(), 1, "another entry has its place");
-    // Nothing is lost by it: the next time it comes through.
+    // No harm is done: the next attempt succeeds.
     others.iter().for_each(|at| {
         restart(&mut cluster, *at, NEW);
         cluster.pass(ENOUGH);
@@ -191,7 +192,7 @@ fn h60_who_went_back_too_late_lets_the_upgrade_not_in_and_ends_when_it_is_commit
     let mut cluster = served(3);
     let last = all_but_one(&mut cluster);
     restart(&mut cluster, last, NEW);
-    // It said that it runs the next release, and is gone.
+    // It announced the next release and then crashed.
     cluster.crash(last);
     cluster.pass(Duration::from_millis(150));
     let primary = cluster.primary().unwrap();
@@ -230,7 +231,7 @@ fn h60_the_word_of_a_process_that_is_gone_counts_for_nothing() {
         restart(&mut cluster, at, Releases { hold: at == 0, ..NEW });
         cluster.pass(ENOUGH);
     }
-    // Everybody said it once, but one is long down: what comes back may be older.
+    // All announced the release once, but one has been down for long and may return with an older binary.
     cluster.crash(1);
     cluster.pass(ENOUGH);
     restart(&mut cluster, 0, NEW);
@@ -288,7 +289,8 @@ fn h60_no_members_change_while_an_upgrade_is_in_flight() {
     assert_eq!(cluster.replica(primary).release(), 2);
 }
 
-/// What a backup holds a primary to, which may be broken: an entry after its head, of a release, with requests.
+/// A possibly invalid entry after a backup's head, as a faulty primary might send, with this release and these
+/// requests.
 fn entry_after(cluster: &Cluster, at: usize, release: u32, kinds: &[RequestKind]) -> (EntryHeader, Vec<u8>) {
     let request = |kind: &RequestKind| {
         let (client, session, number, size) = (0.into(), 0.into(), 0.into(), 0.into());
@@ -314,7 +316,7 @@ fn malformed(cluster: &Cluster, at: usize) -> u64 {
     cluster.replica(at).ignored()[Ignored::Malformed as usize]
 }
 
-/// A cluster of which one backup, 1, runs more than one release after that in force.
+/// A cluster in which backup 1 supports several releases beyond the current one.
 fn far_ahead() -> Cluster {
     let mut cluster = served(3);
     restart(&mut cluster, 1, Releases { oldest: 1, newest: 9, hold: false });
@@ -346,7 +348,7 @@ fn h60_a_backup_lets_a_release_rise_by_one_and_with_an_upgrade_only() {
         let view = cluster.view(1).view;
         cluster.forge(0, 1, Command::Prepare, |frame| {
             (frame.header.view, frame.header.op) = (view.into(), header.op);
-            // Its sender is normal in its view.
+            // The sender's status is normal.
             frame.header.flags = 2.into();
             frame.payload = payload;
         });
@@ -389,8 +391,8 @@ fn h60_the_primary_proposes_an_upgrade_and_nobody_else() {
     assert_eq!((0..3).filter(|at| proposed(*at)).collect::<Vec<_>>(), [primary]);
 }
 
-/// An upgrade waits behind entries in flight, once however long that takes; when a member is gone meanwhile, whose binary may
-/// come back older, it is not made.
+/// An upgrade queued behind entries in flight is requested only once. It is dropped if a member goes down
+/// meanwhile, because that member may return with an older binary.
 #[test]
 fn h60_an_upgrade_that_waits_is_asked_for_once_and_not_made_when_a_member_is_gone() {
     let mut cluster = served(3);
@@ -430,7 +432,7 @@ fn h60_a_binary_that_is_too_old_for_the_log_of_a_view_says_what_the_head_needs()
     assert_eq!(cluster.outside[1].stopped, Some(Fatal::Release(TOO_OLD)));
 }
 
-/// A disk that is formatted anew begins with low incarnations: what its process says counts all the same.
+/// A reformatted disk restarts its incarnation numbers, and its frames must still count.
 #[test]
 fn h60_a_standby_that_was_formatted_anew_holds_no_upgrade_back() {
     let mut cluster = Cluster::new(3).hearing_once();
@@ -454,7 +456,7 @@ fn h60_a_standby_that_was_formatted_anew_holds_no_upgrade_back() {
     assert_eq!(releases(&cluster), [2; 4]);
 }
 
-/// A peer says that its log reaches to an op that no log will ever have. Nobody counts up to there.
+/// A peer claims an impossibly high head op. No replica may iterate up to it.
 #[test]
 fn a_log_that_is_said_to_be_endless_costs_nothing() {
     let mut cluster = served(3);

@@ -1,4 +1,4 @@
-//! What is promised of a primary that gives up, and of those who take over.
+//! Tests of a primary that abdicates, and of the replicas that take over.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn ready() -> Cluster {
     cluster
 }
 
-/// Lets time pass, and looks at all that is sent meanwhile.
+/// Advances time and passes every frame sent to `see`.
 fn watch(cluster: &mut Cluster, time: Duration, mut see: impl FnMut(&Address, &Address, &Frame)) {
     for _ in 0..time.as_millis() {
         cluster.only_time(Duration::from_millis(1));
@@ -43,12 +43,12 @@ fn heartbeats(cluster: &mut Cluster, time: Duration) -> usize {
     count
 }
 
-/// Whoever hears nobody does harm by sounding alive; whose clock is off serves until another one takes over.
+/// A primary that receives nothing must stop its heartbeats. One with a bad clock serves until it is replaced.
 #[test]
 fn who_gives_up_falls_silent_only_if_it_does_harm_by_sounding_alive() {
     for (why, silent) in [(Abdication::HearsNobody, true), (Abdication::Clock, false)] {
         let mut cluster = ready();
-        // Nobody learns that it asks for the next view, so it goes on asking.
+        // Its start_view_change frames are lost, so it keeps sending them.
         cluster.lost = vec![Command::StartViewChange];
         match why {
             Abdication::Clock => cluster.clocks.push((0, 90_000)),
@@ -70,7 +70,7 @@ fn who_gives_up_falls_silent_only_if_it_does_harm_by_sounding_alive() {
     }
 }
 
-/// Whoever looks for the time that a message took finds it where it went.
+/// Commit latency is attributed to the stage in which it was spent.
 #[test]
 fn the_time_of_an_entry_is_told_by_stages() {
     let mut cluster = ready();
@@ -89,7 +89,7 @@ fn the_time_of_an_entry_is_told_by_stages() {
     assert_eq!(cluster.replica(0).loads()[2].holds, 0);
 }
 
-/// Two that ask at the same time again and again would be in each other's way for ever.
+/// Without jitter, two replicas could keep colliding forever.
 #[test]
 fn what_is_asked_again_is_asked_at_irregular_intervals() {
     let mut cluster = ready();
@@ -108,7 +108,7 @@ fn what_is_asked_again_is_asked_at_irregular_intervals() {
     assert!(asked.len() > 10 && gaps.len() > 3, "asked at {asked:?}");
 }
 
-/// A replica that was told how its view began, and is not yet through with that, is asked to come to the next.
+/// A replica that is still processing a start_view is asked to join the next view change.
 #[test]
 fn who_is_about_to_begin_a_view_comes_along_to_the_next() {
     let mut cluster = ready();
@@ -137,7 +137,8 @@ fn who_is_about_to_begin_a_view_comes_along_to_the_next() {
     assert_eq!(cluster.view(2).view, 1);
 }
 
-/// A session that a new primary never heard of ends too, and whoever asks with one that is gone is told.
+/// A new primary also expires sessions that never contacted it, and notifies an edge that uses an unknown
+/// session.
 #[test]
 fn leases_go_on_with_the_next_primary() {
     let mut cluster = ready();
@@ -158,7 +159,7 @@ fn leases_go_on_with_the_next_primary() {
     assert_eq!(told(&cluster, session), 1);
 }
 
-/// Who was deposed keeps nothing of what it was asked for as primary.
+/// A deposed primary drops the requests that it had queued.
 #[test]
 fn what_waited_for_a_primary_is_gone_with_its_view() {
     let mut cluster = ready();
@@ -184,7 +185,7 @@ fn what_waited_for_a_primary_is_gone_with_its_view() {
     assert_eq!((cluster.statuses(), waits(&cluster)), (vec![Status::Normal; 3], [0; 5]));
 }
 
-/// Whoever hears of a newer view asks its primary first.
+/// A replica that learns of a newer view asks that view's primary first.
 #[test]
 fn a_newer_view_is_asked_for_at_its_primary_first() {
     for (view, primary) in [(3, 3), (4, 4), (7, 2)] {
@@ -201,7 +202,8 @@ fn a_newer_view_is_asked_for_at_its_primary_first() {
     }
 }
 
-/// What somebody sends who was asked says that it has the entry. That it leads, heartbeats and its own prepares say alone.
+/// A repair answer shows only that the sender has the entry. Only heartbeats and its own prepares show that it
+/// leads.
 #[test]
 fn h18_an_answer_is_no_sign_of_life_of_a_primary() {
     let mut cluster = ready();
@@ -222,7 +224,7 @@ fn h18_an_answer_is_no_sign_of_life_of_a_primary() {
     assert!(cluster.replica(2).marks().has(Mark::AskPrimarySilent));
 }
 
-/// Else the next one who misses its primary for a moment would make a quorum with it.
+/// Otherwise its stale vote would form a quorum with the next replica that briefly misses the primary.
 #[test]
 fn h17_who_hears_its_primary_again_asks_for_no_other_any_more() {
     let mut cluster = ready();
@@ -238,7 +240,7 @@ fn h17_who_hears_its_primary_again_asks_for_no_other_any_more() {
     assert_eq!((asked, cluster.view(0).view), (0, 0));
 }
 
-/// Of a view that it has not seen nobody says how it began.
+/// A replica sends no start_view for a view that it has not reached.
 #[test]
 fn who_is_asked_how_a_view_began_says_it_of_its_own_unless_that_is_an_older_one() {
     let mut cluster = ready();
@@ -252,7 +254,7 @@ fn who_is_asked_how_a_view_began_says_it_of_its_own_unless_that_is_an_older_one(
     }
 }
 
-/// A change has to wait until an entry of this view is committed. If one is under way, none is made for it.
+/// A change must wait until an entry of this view is committed. If one is in flight, no extra entry is made.
 #[test]
 fn h57_a_change_waits_for_what_is_in_flight_and_for_nothing_else() {
     for in_flight in [true, false] {
@@ -270,7 +272,7 @@ fn h57_a_change_waits_for_what_is_in_flight_and_for_nothing_else() {
     }
 }
 
-/// Who has no state serves no reads, and says so; its requests go on to who leads.
+/// A replica without state serves no reads and reports that. It still forwards requests to the primary.
 #[test]
 fn h36_an_edge_hears_of_a_replica_that_it_has_lost_its_state() {
     let mut cluster = crate::storage::disk_faults::ready(3, 40);
@@ -304,7 +306,7 @@ fn h36_an_edge_hears_of_a_replica_that_it_has_lost_its_state() {
     assert!(is_normal(&mut cluster, 2));
 }
 
-/// It is not for want of room that a primary without the others gets no further.
+/// A primary without a quorum is not stalled by its full disk, and must not report that it is.
 #[test]
 fn h35_who_is_alone_with_a_full_disk_waits_for_the_others_and_not_for_room() {
     let mut cluster = ready();
@@ -318,7 +320,7 @@ fn h35_who_is_alone_with_a_full_disk_waits_for_the_others_and_not_for_room() {
     assert!(waits.contains("for a quorum of op") && !waits.contains("room on the disks"), "{waits}");
 }
 
-/// What a replica asked for once, and wants no more, is no vote for whoever asks much later.
+/// A vote that a replica no longer stands by does not count for a much later view change.
 #[test]
 fn h17_an_old_vote_makes_no_quorum_with_a_new_one() {
     let mut cluster = ready();
@@ -332,7 +334,7 @@ fn h17_an_old_vote_makes_no_quorum_with_a_new_one() {
     }
 }
 
-/// The word to the one who is to lead got lost: it is said again long before the hand-over is given up.
+/// The frame to the transfer target was lost. It is resent well before the transfer times out.
 #[test]
 fn h58_who_is_to_lead_is_told_again() {
     let mut cluster = ready();
@@ -342,7 +344,7 @@ fn h58_who_is_to_lead_is_told_again() {
     assert_eq!(cluster.primary(), Some(1));
 }
 
-/// Nothing was committed for long, as nobody said anything. That is no reason to give up the first entry at once.
+/// The shard was idle for long. That must not make the first new entry count as stalled.
 #[test]
 fn h19_an_entry_has_its_time_however_long_nothing_was_said() {
     let mut cluster = ready();
@@ -356,7 +358,7 @@ fn h19_an_entry_has_its_time_however_long_nothing_was_said() {
     assert_eq!(cluster.view(0).commit, cluster.view(0).op);
 }
 
-/// The others have a log of one entry that everybody begins with.
+/// The logs hold only the initial entry that all replicas start with.
 #[test]
 fn a_shard_to_which_nobody_wrote_anything_changes_its_primary_too() {
     let mut cluster = Cluster::new(3);
@@ -366,7 +368,7 @@ fn a_shard_to_which_nobody_wrote_anything_changes_its_primary_too() {
     assert_eq!((cluster.primary(), cluster.view(1).op), (Some(1), 0));
 }
 
-/// Of five, of whom two have to have an entry, two may begin alone.
+/// With five replicas and a replication quorum of two, two clocks suffice.
 #[test]
 fn as_many_clocks_do_for_the_first_entry_as_have_to_have_it() {
     let mut cluster = Cluster::with_copies(5, 2);
@@ -379,7 +381,7 @@ fn as_many_clocks_do_for_the_first_entry_as_have_to_have_it() {
     assert_eq!(cluster.view(0).commit, 1);
 }
 
-/// Where clocks agree no more, time goes on from the last entry at the pace of whoever leads, also if that is another one.
+/// When clocks disagree, time continues from the last entry at the primary's rate, even across a view change.
 #[test]
 fn h60_the_next_primary_takes_time_on_from_where_the_last_one_was() {
     let mut cluster = ready();

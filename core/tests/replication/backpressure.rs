@@ -1,5 +1,6 @@
-//! Room in the log beside checkpoints (`core/src/vsr/log/backpressure.rs`): entries wait for the work of checkpoints a little at a time,
-//! not all at once at the end; and for no work that stands still, nor for that of fewer than a quorum needs.
+//! Tests of backpressure from checkpoints (`core/src/vsr/log/backpressure.rs`). Entries wait for checkpoint
+//! work in small steps, not all at once at the end. They never wait for stalled work, or for replicas that a
+//! quorum does not need.
 
 use std::time::Duration;
 
@@ -14,12 +15,12 @@ use zerocopy::IntoBytes as _;
 const SLOTS: u32 = 64;
 const INTERVAL: u64 = 32;
 
-/// What lies in the grid: blocks of a checkpoint.
+/// Whether this is a write to the grid, that is, a checkpoint block.
 fn is_block(cluster: &Cluster, op: &DiskOp) -> bool {
     matches!(op, DiskOp::Write { offset, .. } if *offset >= cluster.config.layout.hot_size())
 }
 
-/// Does everything that is to be done at this moment, but for blocks of those replicas.
+/// Settles the cluster, but holds back the block writes of these replicas.
 fn settle_but_blocks(cluster: &mut Cluster, of: &[usize]) {
     loop {
         let mut idle = true;
@@ -47,7 +48,7 @@ fn settle_but_blocks(cluster: &mut Cluster, of: &[usize]) {
     }
 }
 
-/// Asks for one more entry; says how far the log goes then.
+/// Requests one more entry and returns the resulting head op.
 fn prepare_one(cluster: &mut Cluster, slow: &[usize]) -> u64 {
     let number = cluster.view(0).op + 1;
     let (key, body) = (cluster.key(number), "long ".repeat(190));
@@ -59,7 +60,7 @@ fn prepare_one(cluster: &mut Cluster, slow: &[usize]) -> u64 {
     cluster.view(0).op
 }
 
-/// A shard whose first checkpoint is about to be made: one op more, and the work begins.
+/// A shard that is one op away from starting its first checkpoint.
 fn about_to_work(replicas: u8) -> Cluster {
     let mut cluster = Cluster::with_slots(replicas, SLOTS);
     cluster.register();
@@ -70,7 +71,7 @@ fn about_to_work(replicas: u8) -> Cluster {
     cluster
 }
 
-/// No commit waits for a checkpoint's blocks: they are made when all that a turn has to say and to write is on its way.
+/// No commit waits for checkpoint blocks: they are built after the turn's frames and writes have been issued.
 #[test]
 fn what_a_turn_says_leaves_before_blocks_are_made() {
     let mut cluster = about_to_work(1);
@@ -97,7 +98,7 @@ fn what_a_turn_says_leaves_before_blocks_are_made() {
     assert!(made > 8, "{made} blocks were made");
 }
 
-/// Goes on until no entry is made any more; the requests that wait are as many as the window has room for.
+/// Sends requests until no more entries are prepared. At most a window of requests is left waiting.
 fn until_held(cluster: &mut Cluster, slow: &[usize]) -> u64 {
     for _ in 0..INTERVAL {
         let before = cluster.view(0).op;
@@ -117,7 +118,7 @@ fn entries_wait_for_the_work_and_go_on_with_each_part_of_it() {
     assert!(cluster.replica(0).marks().has(Mark::EntriesHeld));
     let mut steps = 0;
     while cluster.view(0).checkpoint == 0 {
-        // Some of its blocks are written: room for what waits, and for a little more.
+        // Some blocks are written, which admits the waiting requests and a few more.
         for _ in 0..2 {
             cluster.complete_one(0);
         }
@@ -152,14 +153,14 @@ fn one_slow_backup_holds_nobody_and_two_do() {
     let head = until_held(&mut cluster, &[1, 2]);
     assert!(cluster.replica(0).marks().has(Mark::EntriesHeld));
     assert!(head < 2 * INTERVAL, "{head}");
-    // One of them goes on, says so by itself, and that is a quorum.
+    // One backup makes progress and reports it unprompted, which completes a quorum.
     settle_but_blocks(&mut cluster, &[2]);
     cluster.only_time(Duration::from_millis(30));
     settle_but_blocks(&mut cluster, &[2]);
     assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
 }
 
-/// That there is room again is said once; if it gets lost, entries wait a moment and no longer.
+/// Progress is reported once. If the report is lost, entries wait only briefly.
 #[test]
 fn room_of_which_the_word_got_lost_holds_nobody_for_long() {
     let mut cluster = about_to_work(3);
@@ -175,11 +176,11 @@ fn room_of_which_the_word_got_lost_holds_nobody_for_long() {
     assert!(cluster.view(0).op > head, "{:?}", cluster.view(0));
 }
 
-/// What a peer says of its checkpoint is a number like any other.
+/// A peer's checkpoint number is untrusted input.
 #[test]
 fn h49_a_peer_that_claims_any_checkpoint_stops_nothing() {
     let mut cluster = Cluster::new(3).with_room();
-    // What they had room for counts no more; what follows is all that is known of them.
+    // Let their earlier reports expire, so that only the following ones count.
     cluster.only_time(Duration::from_millis(300));
     cluster.collect();
     for peer in [1, 2] {
@@ -190,7 +191,7 @@ fn h49_a_peer_that_claims_any_checkpoint_stops_nothing() {
     assert_eq!(cluster.publish(1).expect("acknowledged").seq, 1);
 }
 
-/// An entry's header comes without its entry, and says of itself what its sender likes.
+/// A header arrives without its entry, so the sender can put any value in it.
 #[test]
 fn h49_a_peer_whose_headers_count_as_far_as_numbers_go_stops_nothing() {
     let mut cluster = Cluster::new(3).with_room();
@@ -214,7 +215,7 @@ fn h49_a_peer_whose_headers_count_as_far_as_numbers_go_stops_nothing() {
     assert_eq!(cluster.publish(1).expect("acknowledged").seq, 1);
 }
 
-/// An entry that is dated at the end of all time would leave none for what follows it.
+/// An entry with the maximum timestamp would leave no time for its successors.
 #[test]
 fn h49_a_peer_that_dates_entries_as_late_as_numbers_go_stops_nothing() {
     let mut cluster = Cluster::new(3).with_room();
@@ -244,7 +245,7 @@ fn h49_a_peer_that_dates_entries_as_late_as_numbers_go_stops_nothing() {
     assert_eq!(cluster.publish(1).expect("acknowledged").seq, 1);
 }
 
-/// What a merge of many runs reads as it begins is spread over ops, like what it writes.
+/// The initial reads of a compaction of many runs are spread over ops, like its writes.
 #[test]
 fn no_op_waits_for_all_that_a_merge_reads() {
     const RUNS: u32 = 8;
@@ -265,7 +266,7 @@ fn no_op_waits_for_all_that_a_merge_reads() {
             cluster.complete_one(0);
         }
         reads.push(count);
-        // Of one millisecond only so many keys are remembered.
+        // Advance the clock: the key table holds only a limited number of keys of one millisecond.
         cluster.now.wall.0 += 100_000;
         cluster.settle();
         cluster.to_edge.clear();

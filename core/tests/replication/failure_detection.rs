@@ -1,5 +1,4 @@
-//! Failures that are told from one another: when a primary gives up its place, when it does not, and how often views
-//! may change at all.
+//! Tests of failure detection: when a primary abdicates, when it does not, and how often views may change.
 
 use std::time::Duration;
 
@@ -28,7 +27,7 @@ fn abdications(cluster: &Cluster) -> u64 {
     live.map(|at| cluster.replica(at).abdications().iter().sum::<u64>()).sum()
 }
 
-/// Publishes for so long, every ten milliseconds; what is not acknowledged is sent again as it was. How many were
+/// Publishes every 10 ms for `time`, resending unacknowledged requests unchanged. Returns the number
 /// acknowledged.
 fn busy(cluster: &mut Cluster, time: Duration, number: &mut u64) -> u64 {
     let mut acknowledged = 0;
@@ -97,7 +96,7 @@ fn h18_a_primary_that_only_receives_does_not_stand_in_the_way() {
     cluster.publish(2).expect("the others serve");
 }
 
-/// It hears one backup and is heard by the other: no answer ever comes.
+/// The primary receives from one backup and reaches only the other, so no ping is ever answered.
 #[test]
 fn h18_a_primary_whose_questions_nobody_answers_gives_up() {
     let mut cluster = ready(3);
@@ -116,7 +115,7 @@ fn h18_whose_reason_has_passed_goes_on() {
         (replica(0), replica(1)),
         (replica(0), replica(2)),
     ];
-    // Nobody hears anybody, so nobody can take over.
+    // All links are cut, so no replica can take over.
     cluster.cut.extend(others);
     cluster.cut.extend([(replica(1), replica(2)), (replica(2), replica(1))]);
     cluster.pass(Duration::from_secs(1));
@@ -163,10 +162,10 @@ fn h19_when_all_disks_stand_still_nobody_gives_up() {
 #[test]
 fn h19_what_finds_no_quorum_though_everybody_answers_ends_with_another_primary() {
     let mut cluster = ready(3);
-    // The others' disks stand still, its own does not.
+    // The backups' disks stall, and the primary's does not.
     cluster.stalled.extend([1, 2]);
     assert_eq!(cluster.publish(2), None);
-    // Another primary would hardly do better: so it is borne for longer than silence.
+    // Another primary would hardly do better, so this is tolerated for longer than silence.
     cluster.pass(Duration::from_millis(2_500));
     assert_eq!(abdicated(&cluster, 0, Abdication::NoProgress), 0);
     cluster.pass(Duration::from_millis(1_500));
@@ -176,8 +175,8 @@ fn h19_what_finds_no_quorum_though_everybody_answers_ends_with_another_primary()
     assert_eq!(cluster.statuses(), [Status::Normal; 3]);
 }
 
-/// The log has its place on the disk, and the blocks of a checkpoint find none: that of the primary fills up, while the
-/// others' do not. It has nothing in flight that would miss a quorum.
+/// The log is preallocated, but checkpoint blocks find no space. Only the primary's disk is full, and none of
+/// its entries in flight lacks a quorum.
 #[test]
 fn h35_a_primary_whose_disk_can_not_grow_gives_up_the_lead() {
     let mut cluster = ready(3);
@@ -194,7 +193,7 @@ fn h35_a_primary_whose_disk_can_not_grow_gives_up_the_lead() {
     assert_eq!(cluster.state(0), cluster.state(1), "it comes back when there is room");
 }
 
-/// Whoever led would stand before the same wall: requests wait, and are served as soon as a quorum has room.
+/// Any primary would hit the same op limit. Requests wait, and are served as soon as a quorum has space.
 #[test]
 fn h35_where_no_quorum_has_room_nobody_gives_up_and_reads_go_on() {
     for full in [vec![0, 1, 2], vec![1, 2], vec![0, 1]] {
@@ -214,7 +213,7 @@ fn h35_where_no_quorum_has_room_nobody_gives_up_and_reads_go_on() {
     }
 }
 
-/// Some file systems write nothing in its place: then a full disk takes no entry at all.
+/// On file systems that never overwrite in place, a full disk accepts no log entry either.
 #[test]
 fn h35_where_no_quorum_can_write_anything_nobody_gives_up_either() {
     for (full, away) in [(vec![0, 1, 2], None), (vec![1, 2], None), (vec![0, 1], None), (vec![1], Some(2))] {
@@ -232,7 +231,7 @@ fn h35_where_no_quorum_can_write_anything_nobody_gives_up_either() {
         cluster.register();
         assert!(busy(&mut cluster, Duration::from_secs(1), &mut number) >= 90, "{full:?}");
     }
-    // Those who have room find a quorum without the primary, which reaches only one of them.
+    // The replicas with space form a quorum without the primary, which reaches only one of them.
     let mut cluster = ready(5);
     (cluster.full, cluster.full_takes_nothing) = (vec![1], true);
     let cut = [2, 3].into_iter().flat_map(|at| [(replica(0), replica(at)), (replica(at), replica(0))]);
@@ -242,7 +241,7 @@ fn h35_where_no_quorum_can_write_anything_nobody_gives_up_either() {
     assert_eq!(abdicated(&cluster, 0, Abdication::NoProgress), 1);
 }
 
-/// How long it takes until another leads when the primary's process ends, and who is told that it refuses connections.
+/// Failover time after the primary's process exits, when the replicas in `told` see its connections refused.
 fn replaced_after(told: &[usize]) -> u32 {
     let mut cluster = ready(3);
     cluster.crash(0);
@@ -268,12 +267,13 @@ fn a_primary_that_refuses_to_be_connected_is_replaced_without_waiting_for_its_si
 fn a_reset_costs_no_view_where_the_primary_is_heard_again() {
     let mut cluster = ready(3);
     let reset = |cluster: &mut Cluster, at, peer| cluster.turn(at, Some(Event::PeerReset(replica(peer))));
-    // All backups: it speaks again at once.
+    // All backups see a reset, but the primary is heard again at once.
     (1..3).for_each(|at| reset(&mut cluster, at, 0));
     cluster.publish(2).expect("acknowledged");
     cluster.pass(Duration::from_secs(1));
     assert_eq!(cluster.view(0).view, 0);
-    // One of them alone, for longer than it waits; and that another backup is gone is no reason at all.
+    // One backup alone sees a reset, for longer than its timeout. Losing another backup never triggers a view
+    // change.
     reset(&mut cluster, 1, 0);
     (0..2).for_each(|at| reset(&mut cluster, at, 2));
     cluster.pass(Duration::from_secs(1));
@@ -286,7 +286,7 @@ fn h60_a_primary_whose_clock_is_off_gives_up_and_poisons_no_timestamp() {
         let mut cluster = ready(3);
         cluster.clocks.push((0, ahead));
         let mut number = 1;
-        // From the first moment on its timestamps are those of the others.
+        // Its timestamps follow the other replicas' clocks from the start.
         for _ in 0..5 {
             number += 1;
             let outcome = cluster.publish(number).expect("served");
@@ -319,7 +319,7 @@ fn h60_two_clocks_far_apart_raise_an_alarm_and_time_goes_on_from_the_last_timest
         for bad in [0, 1] {
             let mut cluster = ready(3);
             cluster.crash(2);
-            // Until nobody knows any more what its clock showed.
+            // Wait until all samples of its clock have expired.
             cluster.pass(Duration::from_secs(12));
             cluster.clocks.push((bad, ahead));
             cluster.pass(LONG);
@@ -351,7 +351,7 @@ fn h60_alone_a_clock_is_what_it_is() {
     assert_eq!((abdications(&cluster), cluster.replica(0).clocks_agree()), (0, true));
 }
 
-/// Disks so slow that a view change takes longer than its first timeouts, again and again.
+/// The disks are so slow that view changes repeatedly exceed their initial timeouts.
 #[test]
 fn h17_views_per_minute_are_bounded_however_slow_the_disks_and_one_view_wins() {
     for replicas in [3, 5] {

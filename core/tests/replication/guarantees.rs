@@ -1,5 +1,5 @@
-//! What replication promises and nothing else here looked at: each was found by a mutant that nobody noticed
-//! (`cargo xtask mutants`).
+//! Tests of replication guarantees that no other test covered. Each kills a surviving mutant (`cargo xtask
+//! mutants`).
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
 const MOMENT: Duration = Duration::from_millis(100);
-/// Longer than the lease of a session and the quarter of it after which it is looked at.
+/// Longer than a session's lease plus the expiry check interval, a quarter of the lease.
 const LEASE: Duration = Duration::from_secs(8);
-/// Of a committed frame: what came before is not to be had any more.
+/// Flag of a committed frame: earlier ops are no longer available.
 const RESET: u16 = 1;
 
 fn ready(replicas: u8) -> Cluster {
@@ -29,7 +29,8 @@ fn ready(replicas: u8) -> Cluster {
     cluster
 }
 
-/// The disk takes everything but one part of the checkpoint: until that is there too, a crash finds the old one.
+/// The disk completes all of a checkpoint but one part. Until that is durable too, a crash recovers the old
+/// one.
 #[test]
 fn no_superblock_names_a_checkpoint_of_which_a_part_is_not_durable() {
     let mut cluster = ready(1);
@@ -69,7 +70,7 @@ fn no_superblock_names_a_checkpoint_of_which_a_part_is_not_durable() {
         assert_eq!(named(&cluster), before, "{} operations have not ended", held.len() + 1);
         let event = cluster.complete(0, op);
         cluster.turn(0, Some(event));
-        // The last of them was the flush: then the superblock is written.
+        // The last of them was the flush, after which the superblock is written.
         let more = std::mem::take(&mut cluster.outside[0].submitted);
         let (of_it, other): (Vec<_>, Vec<_>) = more.into_iter().partition(is_of_a_checkpoint);
         held.extend(of_it);
@@ -79,7 +80,7 @@ fn no_superblock_names_a_checkpoint_of_which_a_part_is_not_durable() {
     assert!(named(&cluster) > before, "and then it is named; {superblocks} writes of the superblock before");
 }
 
-/// The first command of an op happened at the op's time, and has its index in the op.
+/// An op's first command has the op's timestamp and its index in the op.
 #[test]
 fn the_first_command_of_an_entry_has_the_time_of_the_entry() {
     let mut cluster = ready(3);
@@ -88,7 +89,7 @@ fn the_first_command_of_an_entry_has_the_time_of_the_entry() {
     assert_eq!((outcome.index, outcome.time), (0, header.timestamp.get()));
 }
 
-/// An edge whose lease ran out is told: otherwise it believes in a session that is none.
+/// An edge is notified when its lease expires, or it would keep using a dead session.
 #[test]
 fn an_edge_whose_session_expired_is_told() {
     let mut cluster = ready(3);
@@ -100,7 +101,7 @@ fn an_edge_whose_session_expired_is_told() {
         cluster.to_edge.iter().find(|frame| told(frame)).map(|frame| frame.header.flags.get())
     };
     assert_eq!(why(&cluster), Some(2), "the lease of session {session} ran out");
-    // The news may be lost: whoever still pings with that session is told again, and that it has none.
+    // The eviction may be lost, so a ping with that session gets another one.
     cluster.to_edge.clear();
     cluster.ping();
     assert_eq!(why(&cluster), Some(1), "there is no session {session}");
@@ -108,7 +109,7 @@ fn an_edge_whose_session_expired_is_told() {
     assert_eq!(pong.expect("an answer").header.b.get(), 0);
 }
 
-/// A follower that lacks some ops gets these, and not the news that it has to begin anew.
+/// A follower that is missing some ops receives them, not a reset.
 #[test]
 fn a_follower_gets_what_it_lacks_from_the_op_that_it_names_on() {
     let mut cluster = ready(3);
@@ -139,8 +140,8 @@ fn a_follower_gets_what_it_lacks_from_the_op_that_it_names_on() {
     assert_eq!(follow(commit + 1, 12), [(commit, RESET)], "it lacks nothing, and hears that it is heard");
 }
 
-/// Four voters, of which three are a quorum, and one is down: none of the others may be taken away, as its own
-/// consent to that does not count.
+/// Four voters with a quorum of three, and one is down. No other may be removed, because the leaving replica's
+/// own acknowledgement does not count.
 #[test]
 fn who_is_to_leave_does_not_count_for_its_own_leaving() {
     let mut cluster = ready(3);
@@ -159,7 +160,7 @@ fn who_is_to_leave_does_not_count_for_its_own_leaving() {
     assert_eq!(cluster.change(&Change::Remove { id: leaving }), None, "all four are there");
 }
 
-/// Puts a publish into replica 0; what it sends is lost.
+/// Submits a publish to replica 0 and drops the frames that it sends.
 fn prepare_unheard(cluster: &mut Cluster, number: u64) {
     let mut bytes = Vec::new();
     say(cluster.key(number), "x").encode(&mut bytes).unwrap();
@@ -174,7 +175,7 @@ fn is_first_hand_prepare(from: &Address, frame: &Frame) -> bool {
     *from == replica(0) && frame.header.command() == Command::Prepare && frame.header.flags.get() & 1 == 0
 }
 
-/// A primary does not rely on being asked for what was lost; once it leads no more, it says nothing of its own.
+/// A primary resends lost prepares without being asked, and stops once it is deposed.
 #[test]
 fn a_primary_sends_again_what_nobody_acknowledged_and_only_while_it_leads() {
     let mut cluster = ready(3);
@@ -189,7 +190,7 @@ fn a_primary_sends_again_what_nobody_acknowledged_and_only_while_it_leads() {
                 assert!(frame.header.view.get() == 0 && frame.header.op.get() == op, "in view {view}");
                 again += 1;
             }
-            // The backups go on without it; what they say reaches it, so that it learns of their view.
+            // The backups continue without it. Their frames still reach it, so it learns of their view.
             if from != replica(0) {
                 cluster.deliver(from, to, frame);
             }
@@ -201,7 +202,7 @@ fn a_primary_sends_again_what_nobody_acknowledged_and_only_while_it_leads() {
     assert!(deposed > 500, "and others lead for a while: {deposed}");
 }
 
-/// The acknowledgement of an entry was lost. The primary's heartbeat says that it knows of none: it comes again.
+/// An acknowledgement was lost. The primary's heartbeat shows that, and the backup sends it again.
 #[test]
 fn a_heartbeat_that_lacks_an_acknowledgement_brings_it_again() {
     let mut cluster = ready(3);
@@ -237,8 +238,8 @@ fn a_heartbeat_that_lacks_an_acknowledgement_brings_it_again() {
     assert!(answers.iter().any(again));
 }
 
-/// What an operator who asks who the members are is told of each: the op that it acknowledged, the release of its binary, and
-/// how many ms ago it was heard; then the release in force, and what is cleared of erasures here.
+/// The reply to a membership query. Per member: its acknowledged op, its binary's release, and milliseconds
+/// since it was last heard. Then the current release and this replica's erasure progress.
 fn told(cluster: &mut Cluster) -> (Vec<(u64, u32, u32)>, Vec<u8>) {
     let mut frame = Frame { header: FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD), payload: None };
     frame.seal(Address::Edge(EDGE), replica(0), 1, 7_000);
@@ -256,7 +257,7 @@ fn told(cluster: &mut Cluster) -> (Vec<(u64, u32, u32)>, Vec<u8>) {
     (members.chunks_exact(16).map(one).collect(), rest.to_vec())
 }
 
-/// An operator who asks who the members are is told how far each of them has come, also who lags, and who is not there.
+/// A membership query reports each member's progress, including members that lag or are down.
 #[test]
 fn the_list_of_members_says_who_lags_and_who_is_silent() {
     let mut cluster = ready(3);
@@ -272,14 +273,14 @@ fn the_list_of_members_says_who_lags_and_who_is_silent() {
     assert!(silent[0] == 0 && silent[1] <= 200 && (1000..2000).contains(&silent[2]), "{silent:?}");
     assert_eq!(rest, [&1_u32.to_le_bytes()[..], &[0; 8]].concat());
 
-    // Another process of it is there. What the one before acknowledged is not what this one has.
+    // A new incarnation appears. The acknowledgements of the previous one do not count for it.
     let mut ping = Frame { header: FrameHeader::new(Command::Ping, CLUSTER, SHARD), payload: None };
     ping.seal(replica(2), replica(0), 99, 1);
     cluster.deliver(replica(2), replica(0), ping);
     assert_eq!(told(&mut cluster).0[2], (0, 1, 0));
 }
 
-/// An acknowledgement counts only among those who act by the same members.
+/// An acknowledgement counts only within the same configuration.
 #[test]
 fn h57_an_acknowledgement_of_other_members_is_not_counted() {
     let mut cluster = ready(3);
@@ -301,8 +302,8 @@ fn h57_an_acknowledgement_of_other_members_is_not_counted() {
     }
 }
 
-/// What a view change cut off still lies on the disk, and links to what is left. A replica that starts takes what its
-/// superblock says, before it has heard anybody.
+/// Entries truncated by a view change are still on disk and chain to the remaining log. A starting replica must
+/// follow its superblock, before it has heard from any peer.
 #[test]
 fn h25_what_was_cut_off_is_not_taken_from_the_disk_though_it_links() {
     let mut cluster = ready(3);
@@ -312,7 +313,7 @@ fn h25_what_was_cut_off_is_not_taken_from_the_disk_though_it_links() {
     prepare_unheard(&mut cluster, 3);
     while cluster.complete_one(0) {}
     let alone = cluster.view(0).op;
-    // Not for so long that the session expires: the others' entry for that would take the place of these.
+    // Not long enough to expire the session: the entry for that would overwrite these.
     cluster.pass(MOMENT * 10);
     cluster.cut.clear();
     cluster.pass(MOMENT * 10);
@@ -325,7 +326,7 @@ fn h25_what_was_cut_off_is_not_taken_from_the_disk_though_it_links() {
     assert_eq!(cluster.view(0).op, kept);
 }
 
-/// Another replica may have executed it before the primary, and answered the edge.
+/// Another replica may have executed the registration before the primary, and answered the edge.
 #[test]
 fn h45_no_session_is_said_to_be_gone_whose_registration_is_still_to_be_executed() {
     let mut cluster = Cluster::new(3);
@@ -344,7 +345,7 @@ fn h45_no_session_is_said_to_be_gone_whose_registration_is_still_to_be_executed(
     assert_eq!(sessions, [cluster.session], "that was its op");
 }
 
-/// Who does not renew it is sent nothing any more.
+/// A follower that does not renew its subscription receives nothing more.
 #[test]
 fn a_following_lapses_after_five_seconds() {
     let mut cluster = ready(3);

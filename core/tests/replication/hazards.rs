@@ -1,4 +1,4 @@
-//! What is known to go wrong in replication, one story each, named by its number (`docs/hazards.md`).
+//! Tests of known replication hazards, one scenario each, named by number (`docs/internals/hazards.md`).
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn commands(frames: &[(Address, Address, Frame)]) -> Vec<Command> {
     frames.iter().map(|(_, _, frame)| frame.header.command()).collect()
 }
 
-/// Puts a publish into the primary; frames and disks stand still.
+/// Submits a publish to the primary, without delivering frames or completing disk operations.
 fn prepare_one(cluster: &mut Cluster, number: u64) {
     let mut bytes = Vec::new();
     say(cluster.key(number), "x").encode(&mut bytes).unwrap();
@@ -74,7 +74,7 @@ fn h03_no_do_view_change_leaves_before_its_view_is_durable() {
     let mut cluster = ready(3);
     cluster.crash(0);
     cluster.only_time(Duration::from_millis(400));
-    // Both backups ask; each hears the other; both enter the view. Their disks stand still.
+    // Both backups vote, receive each other's vote and enter the view. Their disks are stalled.
     let mut seen = Vec::new();
     for _ in 0..5 {
         let frames = cluster.collect();
@@ -92,7 +92,7 @@ fn h03_no_do_view_change_leaves_before_its_view_is_durable() {
     assert!(cluster.primary().is_some());
 }
 
-/// The incarnation of this process is not durable yet, nor is it known what the disk says of views.
+/// This process's incarnation is not durable yet, and it has not read its view from the disk.
 #[test]
 fn h03_who_still_reads_its_disk_answers_no_edge() {
     let mut cluster = ready(3);
@@ -143,8 +143,8 @@ fn h07_a_commit_number_of_a_newer_view_commits_nothing() {
     assert_eq!((cluster.view(1).commit, cluster.view(1).commit_max), (before, before));
 }
 
-/// Replica 0 led view 0 alone. It is told how a newer view began, and what is committed there, and its disk does not have that
-/// view yet: what it says is of view 0, where others may still be, with other entries. (Found by the simulator: seed 911561.)
+/// Replica 0 led view 0 alone. It receives a newer view's start_view and commit number before that view is
+/// durable. Its frames still belong to view 0, where other replicas may remain with different entries.
 #[test]
 fn h07_who_is_on_its_way_to_a_newer_view_says_in_the_older_one_nothing_of_its_commits() {
     let mut cluster = ready(3);
@@ -231,7 +231,7 @@ fn h09_one_replica_is_one_voter_however_often_it_is_heard() {
     assert_eq!(cluster.primary(), None);
 }
 
-/// Three of five are left and elect: one is heard three times by whoever is to lead, the other never.
+/// Three of five are left. The new primary receives one do_view_change three times, and the other never.
 #[test]
 fn h09_a_do_view_change_is_one_vote_however_often_it_comes() {
     let mut cluster = ready(5);
@@ -263,7 +263,7 @@ fn h09_a_do_view_change_is_one_vote_however_often_it_comes() {
     assert!(cluster.primary().is_some(), "with the third vote there is one");
 }
 
-/// What a replica says for a view it says once: after a restart it votes for later ones alone.
+/// A replica votes in a view only once: after a restart it votes only in later views.
 #[test]
 fn h09_a_restarted_replica_votes_in_no_view_that_it_may_have_voted_in() {
     let mut cluster = ready(3);
@@ -273,7 +273,7 @@ fn h09_a_restarted_replica_votes_in_no_view_that_it_may_have_voted_in() {
         cluster.only_time(Duration::from_millis(1));
         let before = voted.len();
         for (from, to, frame) in cluster.collect() {
-            // Nobody gets a vote, so that one is asked for again and again.
+            // No do_view_change is delivered, so view changes keep repeating.
             if frame.header.command() != Command::DoViewChange {
                 cluster.deliver(from, to, frame);
             } else if from == replica(2) {
@@ -321,7 +321,7 @@ fn h10_no_start_view_leaves_before_the_new_log_is_durable() {
 fn h11_a_replica_that_missed_many_views_joins_again() {
     let mut cluster = ready(3);
     cluster.crash(2);
-    // Views go up while replica 2 is away: each primary dies once.
+    // Views advance while replica 2 is down: each primary crashes once.
     for _ in 0..4 {
         let primary = cluster.primary().unwrap();
         cluster.crash(primary);
@@ -352,7 +352,7 @@ fn h14_an_entry_of_a_deposed_primary_replaces_nothing_and_moves_no_head() {
         .collect();
     assert_eq!(late.len(), 2);
     cluster.pass(LONG);
-    // Its entry would be the next one in the new view, and then it would be in the place of another.
+    // Its entry would first be the next op of the new view, and later conflict with another entry.
     for next in [None, Some(3)] {
         if let Some(number) = next {
             cluster.number -= 1;
@@ -369,8 +369,8 @@ fn h14_an_entry_of_a_deposed_primary_replaces_nothing_and_moves_no_head() {
     assert_agree(&cluster);
 }
 
-/// Found by the simulator. Replica 0, asked in view 1 for the entry that it had prepared alone, answers when all are on
-/// their way to view 2, which begins without that entry; the answer reaches replica 2 when that is a backup of view 2:
+/// In view 1, replica 0 is asked for the entry that only it prepared. It answers during the change to view 2,
+/// which starts without that entry. The answer reaches replica 2 when that is a backup of view 2:
 ///
 /// ```text
 ///   0  view 0: op 7, alone          between views, in view 2: ── prepare (answer, op 7 of view 0, view 2) ──┐
@@ -474,8 +474,8 @@ fn h25_what_a_view_change_truncated_never_comes_back_from_the_disk() {
     assert_agree(&cluster);
 }
 
-/// Replica 0 acknowledged an op that only replica 1 knows to be committed. That one falls, and of what it committed replica 2
-/// has nothing and replica 0 a damaged entry: they wait for it.
+/// Replica 0 acknowledged an op that only replica 1 knows to be committed, and 1 crashes. Replica 2 lacks the
+/// entry and replica 0's copy is damaged, so they wait for 1.
 #[test]
 fn h27_a_damaged_entry_is_fetched_from_a_peer_and_never_reported_as_absent() {
     let mut cluster = ready(3);
@@ -483,7 +483,7 @@ fn h27_a_damaged_entry_is_fetched_from_a_peer_and_never_reported_as_absent() {
     cluster.lost = vec![Command::PrepareOk];
     assert_eq!(cluster.publish(2), None);
     let op = cluster.view(0).op;
-    // View 1 begins with it: so the superblock says what the damaged entry must be.
+    // View 1 starts with the entry, so the superblock records what the damaged entry must be.
     cluster.forge(1, 0, Command::StartViewChange, |frame| {
         (frame.header.view, frame.header.op) = (1.into(), 1.into());
     });
@@ -539,7 +539,7 @@ fn h33_a_replica_that_slept_for_about_one_wrap_comes_back_whole() {
     for asleep in [slots - 2, slots - 1, slots, slots + 1, slots + slots / 2, 2 * slots] {
         let mut cluster = ready(3);
         cluster.crash(2);
-        // Whoever is silent for so long is not waited for.
+        // The primary stops waiting for a replica that is silent this long.
         cluster.pass(Duration::from_millis(100));
         for number in 0..asleep {
             cluster.publish(number + 2).expect("acknowledged");
@@ -551,7 +551,7 @@ fn h33_a_replica_that_slept_for_about_one_wrap_comes_back_whole() {
     }
 }
 
-/// The checkpoint that would free the log is never durable: the log grows to its last slot and no further.
+/// The checkpoint that would free the log never becomes durable. The log grows to its last slot and no further.
 #[test]
 fn h33_the_log_takes_nothing_over_what_is_in_no_durable_checkpoint() {
     let mut cluster = ready(1);
@@ -561,7 +561,7 @@ fn h33_the_log_takes_nothing_over_what_is_in_no_durable_checkpoint() {
         |op: &DiskOp| matches!(op, DiskOp::Write { offset, .. } if *offset >= layout.hot_size());
     for number in 2..slots * 2 {
         if number == slots / 2 + 2 {
-            // Its work stands still, and no entry waits for that before the last slot.
+            // The checkpoint work is stalled, so no entry waits for it before the last slot.
             cluster.only_time(Duration::from_millis(300));
         }
         prepare_one(&mut cluster, number);
@@ -576,7 +576,7 @@ fn h33_the_log_takes_nothing_over_what_is_in_no_durable_checkpoint() {
     assert_eq!((cluster.view(0).checkpoint, cluster.view(0).op), (0, slots), "full to the last slot");
     cluster.settle();
     cluster.pass(LONG);
-    // What it could not take is forgotten; the client goes on after the last that was executed.
+    // Dropped requests are forgotten; the client continues after the last executed one.
     cluster.number = cluster.replica(0).sessions().iter().map(|session| session.number).max().unwrap_or(0);
     cluster.publish(9_000).expect("served again");
     assert!(cluster.view(0).checkpoint > 0);
@@ -584,7 +584,7 @@ fn h33_the_log_takes_nothing_over_what_is_in_no_durable_checkpoint() {
 
 #[test]
 fn h37_a_crash_at_any_disk_operation_of_a_checkpoint_loses_nothing() {
-    // One replica: nobody can help it.
+    // A single replica, so no peer can repair it.
     let mut is_named = false;
     for stop_after in 0..200 {
         if is_named {
@@ -598,7 +598,7 @@ fn h37_a_crash_at_any_disk_operation_of_a_checkpoint_loses_nothing() {
     panic!("no checkpoint was made");
 }
 
-/// Says whether it was named before the crash.
+/// Returns whether the superblock named the checkpoint before the crash.
 fn crash_in_a_checkpoint(stop_after: u32, power_lost: bool) -> bool {
     let context = format!("after {stop_after}, power lost: {power_lost}");
     let mut cluster = ready(1);
@@ -608,7 +608,7 @@ fn crash_in_a_checkpoint(stop_after: u32, power_lost: bool) -> bool {
     for number in 2..=acknowledged {
         cluster.publish(number).expect("acknowledged");
     }
-    // The last of the interval, and the one before which the state is frozen.
+    // The last op of the interval, and the op before which the state is frozen.
     prepare_one(&mut cluster, 9_000);
     prepare_one(&mut cluster, 9_001);
     assert_eq!((cluster.view(0).op, cluster.view(0).checkpoint), (interval + 1, 0));
@@ -637,11 +637,11 @@ fn h46_a_reply_names_the_request_that_it_answers() {
     let mut cluster = ready(3);
     let key = cluster.key(2);
     cluster.request(&[say(key, "mine")]).unwrap();
-    // The same number with other commands: no reply of another request is passed off as its own.
+    // The same request number with different commands must not get the other request's reply.
     assert_eq!(cluster.again(&[say(key, "other")]), None);
 }
 
-/// The way from the primary to one backup is cut, for good: it still follows, by way of the other backup.
+/// The link from the primary to one backup is permanently cut. That backup keeps up through the other one.
 #[test]
 fn h18_one_cut_link_from_the_primary_does_not_cost_the_spare() {
     let mut cluster = ready(3);
@@ -663,15 +663,15 @@ fn h18_one_cut_link_from_the_primary_does_not_cost_the_spare() {
     assert_eq!(cluster.primary(), Some(primary), "no storm");
     assert_eq!((cluster.view(2).status, cluster.view(2).view), (Status::Normal, cluster.view(primary).view));
     assert_eq!(cluster.view(2).commit, cluster.view(primary).commit);
-    // It is a spare indeed: without the primary the two others go on.
+    // It really is a spare: the two backups continue without the primary.
     cluster.crash(primary);
     cluster.pass(LONG);
     cluster.register();
     cluster.publish(41).expect("the other backup and the spare are a quorum");
 }
 
-/// As many entries as there may be are in flight, and all of them are committed: which the primary alone knows when it
-/// falls. One backup has them, the other none.
+/// A full pipeline is committed, which only the primary knows when it crashes. One backup has all the entries,
+/// the other none.
 #[test]
 fn h12_a_full_pipeline_that_was_committed_survives_its_primary() {
     let pipeline = u8::try_from(PIPELINE_MAX).unwrap();
@@ -681,7 +681,7 @@ fn h12_a_full_pipeline_that_was_committed_survives_its_primary() {
     cluster.pass(Duration::from_millis(30));
     let before = cluster.view(0).op;
     cluster.cut = vec![(replica(0), replica(2)), (replica(2), replica(0))];
-    // Long enough that none waits for company.
+    // Large enough that requests are not batched.
     let body = "x".repeat(1_000);
     for request in 0..=u64::from(pipeline) {
         let mut bytes = Vec::new();
@@ -718,7 +718,7 @@ fn h12_a_full_pipeline_that_was_committed_survives_its_primary() {
     assert_agree(&cluster);
 }
 
-/// A replica hears of a newer view before it has heard that its newest entry is committed: it gives up nothing.
+/// A replica learns of a newer view before it learns that its newest entry is committed. It truncates nothing.
 #[test]
 fn h13_hearing_of_a_newer_view_truncates_nothing() {
     let mut cluster = ready(3);
@@ -752,8 +752,7 @@ fn h13_hearing_of_a_newer_view_truncates_nothing() {
     assert_eq!(cluster.publish(3).expect("acknowledged").seq, 3, "the second message is there");
 }
 
-/// A primary that is cut off from the others, and does not know yet that they have another one, answers local reads;
-/// a linearizable one it does not answer.
+/// A partitioned primary that does not know it was replaced answers local reads, but no linearizable ones.
 #[test]
 fn h48_a_deposed_primary_answers_no_linearizable_read() {
     let mut cluster = ready(3);

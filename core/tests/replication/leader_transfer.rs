@@ -1,4 +1,4 @@
-//! Planned hand-over (H58): the lead goes to whom it was meant for, or stays, and no request ever fails.
+//! Tests of leader transfer (H58): leadership moves to the target or stays where it is, and no request fails.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn ready(replicas: u8) -> Cluster {
     cluster
 }
 
-/// It was tried and did not come to be: replica 0 leads in its view, and serves.
+/// Asserts that the transfer failed: replica 0 still leads the same view, and serves.
 fn assert_stays(cluster: &mut Cluster, number: u64) {
     cluster.pass(Duration::from_millis(150));
     assert_eq!((cluster.primary(), cluster.view(0).view), (Some(0), 0));
@@ -117,7 +117,7 @@ fn h58_a_hand_over_to_nobody_who_could_lead_is_refused_at_once() {
 fn h58_to_a_crashed_replica_the_lead_is_not_given() {
     let mut cluster = ready(3);
     cluster.crash(1);
-    // Nobody knows yet: it is tried, and given up.
+    // The primary does not know yet, so it attempts the transfer and times out.
     assert_eq!(cluster.hand_over(1), None);
     assert_eq!(cluster.hand_over(2), Some(ErrorCode::ChangeInFlight));
     assert_stays(&mut cluster, 11);
@@ -140,7 +140,7 @@ fn h58_to_a_lagging_replica_the_lead_is_not_given() {
     assert_eq!(cluster.hand_over(1), Some(ErrorCode::NotCaughtUp));
     cluster.stalled.clear();
     cluster.pass(Duration::from_millis(100));
-    // A little behind: it has heard of an entry that is not durable there, and declines.
+    // The target is slightly behind: it knows of an entry that is not durable on its disk, and declines.
     cluster.stalled.push(1);
     cluster.publish(21).expect("acknowledged");
     assert_eq!(cluster.hand_over(1), None);
@@ -246,7 +246,7 @@ fn h58_only_who_is_to_lead_may_say_that_it_was_planned() {
     assert_eq!((cluster.primary(), cluster.view(0).view), (Some(0), 0));
 }
 
-/// Two balancers that disagree: the lead goes to and fro as often as they say, never oftener, and all is served.
+/// Two balancers disagree. Leadership moves only as often as they request, and every request is served.
 #[test]
 fn h58_two_balancers_that_disagree_cost_a_view_each_and_no_request() {
     let mut cluster = ready(3);
@@ -280,7 +280,7 @@ fn h58_a_primary_that_is_told_to_stop_gives_the_lead_away_first() {
     assert_eq!(cluster.primary(), Some(led));
 }
 
-/// It could not enter the next view before its disk has taken what it is at.
+/// The target could not enter the next view until its pending superblock write completes.
 #[test]
 fn h58_to_a_replica_whose_superblock_is_on_its_way_the_lead_is_not_given() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();

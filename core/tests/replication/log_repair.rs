@@ -1,4 +1,4 @@
-//! What is promised of a log that is repaired, cut off or replaced.
+//! Tests of a log that is repaired, truncated or replaced.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn ready(wal_slots: u32) -> Cluster {
     cluster
 }
 
-/// A state that came from a peer is of committed ops, also for whoever heard of no commit since.
+/// A transferred state covers only committed ops, even for a replica that has seen no commit since.
 #[test]
 fn nothing_is_executed_that_is_not_known_to_be_committed_also_after_a_state_transfer() {
     let mut cluster = ready(16);
@@ -55,8 +55,8 @@ fn nothing_is_executed_that_is_not_known_to_be_committed_also_after_a_state_tran
     assert_eq!(cluster.statuses(), [Status::Normal; 3]);
 }
 
-/// A cluster of which replica 1 has a log of 400 entries, some damaged on its disk, knows what they are and can't have
-/// them from anybody for now.
+/// A cluster in which replica 1 has 400 entries, some damaged on disk. It knows their headers but cannot fetch
+/// them yet.
 fn with_damaged(damaged: impl Fn(u64) -> bool) -> Cluster {
     let mut cluster = ready(1024);
     while cluster.view(0).op < 400 {
@@ -78,7 +78,8 @@ fn with_damaged(damaged: impl Fn(u64) -> bool) -> Cluster {
     cluster
 }
 
-/// Who can't go on for want of one entry gives others all the rest of a long log, and does not run out of memory.
+/// A replica that is blocked on one entry serves the rest of a long log to peers, without running out of
+/// memory.
 #[test]
 fn a_log_longer_than_memory_is_given_to_whoever_asks() {
     let mut cluster = with_damaged(|op| op == 1);
@@ -99,8 +100,8 @@ fn a_log_longer_than_memory_is_given_to_whoever_asks() {
     assert_eq!(given, 399);
 }
 
-/// Who is to lead has a long log of which it executed little, and all of it is damaged on its disk: it gets it back with no more memory
-/// than any replica has.
+/// The next primary has executed little of a long log, all of which is damaged on its disk. It repairs the log
+/// within the normal memory limit.
 #[test]
 fn a_log_longer_than_memory_is_repaired_before_it_is_led() {
     let mut cluster = with_damaged(|_| true);
@@ -112,7 +113,7 @@ fn a_log_longer_than_memory_is_repaired_before_it_is_led() {
             && !frames.is_empty()
         {
             for (from, to, frame) in frames {
-                // Whoever keeps the replies that it gives to the edge keeps its memory.
+                // Drop replies to the edge, which would otherwise pin the replica's buffers.
                 if to != Address::Edge(EDGE) {
                     cluster.deliver(from, to, frame);
                 }
@@ -130,7 +131,7 @@ fn a_log_longer_than_memory_is_repaired_before_it_is_led() {
     assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
 }
 
-/// Brings a publish before replica 0, and returns what that sends.
+/// Submits a publish to replica 0 and returns the frames that it sends.
 fn prepare(cluster: &mut Cluster, number: u64) -> Vec<(Address, Address, Frame)> {
     let mut bytes = Vec::new();
     say(cluster.key(number), "x").encode(&mut bytes).unwrap();
@@ -141,7 +142,7 @@ fn prepare(cluster: &mut Cluster, number: u64) -> Vec<(Address, Address, Frame)>
     cluster.collect()
 }
 
-/// What overtook the entry before it waits for that, and need not be sent again.
+/// An entry that overtakes its predecessor is buffered, and need not be resent.
 #[test]
 fn entries_that_come_in_another_order_are_all_taken() {
     let mut cluster = ready(16);
@@ -156,7 +157,7 @@ fn entries_that_come_in_another_order_are_all_taken() {
     }
 }
 
-/// Whoever is asked for an entry that it does not have says where it is, so that another one is asked.
+/// A replica that lacks a requested entry answers with its position, so that the requester tries another.
 #[test]
 fn who_does_not_have_the_entry_that_it_is_asked_for_answers() {
     let mut cluster = ready(16);
@@ -176,7 +177,7 @@ fn who_does_not_have_the_entry_that_it_is_asked_for_answers() {
     }
 }
 
-/// A replica that starts knows at once what was committed when its last view began.
+/// A starting replica knows at once what was committed when its last view began.
 #[test]
 fn the_superblock_of_a_new_view_says_what_is_committed() {
     let mut cluster = ready(32);
@@ -193,7 +194,7 @@ fn the_superblock_of_a_new_view_says_what_is_committed() {
     }
 }
 
-/// One acknowledgement for one entry: a turn in which nothing became durable is no reason for another.
+/// A turn in which nothing became durable sends no further acknowledgement.
 #[test]
 fn an_entry_is_acknowledged_once() {
     let mut cluster = ready(16);

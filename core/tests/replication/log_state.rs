@@ -1,4 +1,4 @@
-//! What a replica says of its log, and when it makes entries.
+//! Tests of what a replica reports about its log, and of when it prepares entries.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn ready(replicas: u8) -> Cluster {
     cluster
 }
 
-/// Puts so many requests of one message each to the primary, one after the other; nobody else hears of them.
+/// Submits this many single-message requests to the primary, which is cut off from its backups.
 fn ask_alone(cluster: &mut Cluster, requests: u64) {
     for other in [1, 2] {
         cluster.cut.push((replica(0), replica(other)));
@@ -46,7 +46,8 @@ fn what_is_executed_is_committed_and_nothing_beyond() {
     assert!(cluster.replica(0).header(view.op).is_some());
 }
 
-/// Two entries are made at once; whatever comes while they are in flight shares the next, unless it fills half of one.
+/// Two entries are prepared at once. Requests that arrive meanwhile share the next one, unless they fill half
+/// of it.
 #[test]
 fn little_that_waits_makes_no_third_entry_in_flight() {
     let mut cluster = ready(3);
@@ -73,8 +74,8 @@ fn an_answer_to_a_change_says_which_question_it_answers() {
     assert_eq!(answer.expect("an answer").header.nonce.get(), 77);
 }
 
-/// What may have been acknowledged can't be read, and nobody else votes who could know better: it does not go on as if it
-/// had never been.
+/// A possibly acknowledged entry is unreadable, and there is no other voter. The replica must not continue
+/// without it.
 #[test]
 fn h24_who_votes_alone_and_does_not_know_its_head_ends() {
     let mut cluster = ready(1);
@@ -88,7 +89,7 @@ fn h24_who_votes_alone_and_does_not_know_its_head_ends() {
     assert_eq!(cluster.outside[0].stopped, Some(Fatal::LogLost));
 }
 
-/// Entries without a digest are asked for in a view, and mean that view's log: who is in another has nothing to give.
+/// A request for entries without digests refers to one view's log, so a replica in another view has no answer.
 #[test]
 fn who_asks_for_a_range_in_another_view_gets_nothing() {
     let mut cluster = ready(3);
@@ -107,7 +108,7 @@ fn who_asks_for_a_range_in_another_view_gets_nothing() {
     }
 }
 
-/// Who lacks what no other log holds any more can't lead: it gives up the lead, and takes over a state only as a backup.
+/// A primary that lacks entries no longer in any log abdicates, and does a state transfer only as a backup.
 #[test]
 fn h34_who_leads_and_lacks_what_nobody_has_gives_up_the_lead_and_keeps_its_state() {
     let mut cluster = ready(3);
@@ -120,7 +121,7 @@ fn h34_who_leads_and_lacks_what_nobody_has_gives_up_the_lead_and_keeps_its_state
     assert!(!cluster.replica(0).marks().has(Mark::TransferBehind));
 }
 
-/// A replica that is alone is its own quorum: a read that has to be confirmed waits for nobody.
+/// A single replica is its own quorum, so a linearizable read needs no confirmation.
 #[test]
 fn who_is_alone_answers_a_linearizable_read_at_once() {
     let mut cluster = ready(1);
@@ -140,8 +141,8 @@ fn who_is_alone_answers_a_linearizable_read_at_once() {
     assert!(cluster.to_edge.iter().any(|frame| frame.header.command() == Command::Answer));
 }
 
-/// A backup hears of a longer log than it has, and asks for what it lacks and no more: what it asked for beyond that
-/// would keep it from asking again.
+/// A backup that learns of a longer log requests only what it lacks. Requests beyond that would block its next
+/// repair.
 #[test]
 fn who_lacks_three_entries_asks_for_three() {
     let mut cluster = ready(3);

@@ -1,4 +1,4 @@
-//! Replication, one behaviour at a time.
+//! Tests of basic replication, one behavior each.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ fn h05_a_restarted_primary_does_not_go_on_in_its_old_view() {
 fn a_replica_that_slept_through_several_wraps_takes_a_checkpoint() {
     let mut cluster = ready(3);
     cluster.crash(2);
-    // Whoever is silent for so long is not waited for.
+    // The primary stops waiting for a replica that is silent this long.
     cluster.pass(Duration::from_millis(100));
     for number in 1..=150 {
         assert_eq!(cluster.publish(number).expect("acknowledged").seq, number);
@@ -154,7 +154,8 @@ fn h18_every_pattern_of_one_way_links_leads_to_service_after_healing_and_never_t
         cluster.pass(LONG);
         cluster.cut.clear();
         cluster.pass(LONG * 2);
-        // The edge was silent for longer than its lease: a new session, and the key tells what was committed.
+        // The edge was silent for longer than its lease. In the new session, the key reveals what was
+        // committed.
         cluster.register();
         let outcome = cluster.request(&[say(key, "x")]).expect("served after healing")[0];
         assert!(before.is_none_or(|before| before[0].seq == outcome.seq && outcome.duplicate));
@@ -189,7 +190,7 @@ fn a_stopped_replica_reads_as_it_was_and_its_file_is_not_changed() {
     }
 }
 
-/// A backup whose disk is slow but works stays within reach of the log: the primary waits a little for it.
+/// The primary waits briefly for a backup with a slow disk, so that it stays within reach of the log.
 #[test]
 fn a_slow_backup_is_not_lost_to_a_state_transfer() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
@@ -200,7 +201,7 @@ fn a_slow_backup_is_not_lost_to_a_state_transfer() {
         say(cluster.key(number), &body).encode(&mut bytes).unwrap();
         cluster.number += 1;
         cluster.post_request(RequestKind::Commands, &bytes);
-        // Its disk does one thing while the others' do all.
+        // Its disk completes one operation while the others complete all of theirs.
         for _ in 0..12 {
             let frames = cluster.collect();
             transfers +=
@@ -221,8 +222,8 @@ fn a_slow_backup_is_not_lost_to_a_state_transfer() {
     assert_eq!(cluster.state(2), cluster.state(0));
 }
 
-/// Behind by more entries than a start_view names, with a log that goes back beyond what was executed: what lies on
-/// this disk counts all the same, or the two that are left commit nothing. (Found with real processes, under load.)
+/// The backup lags by more entries than a start_view carries, and its log reaches back beyond what was
+/// executed. The entries on its disk must still count, or the two remaining replicas commit nothing.
 #[test]
 fn a_backup_that_lags_by_more_than_a_start_view_serves_with_the_next_primary() {
     // Replica 1 is the next to lead.
@@ -249,7 +250,8 @@ fn a_backup_that_lags_by_more_than_a_start_view_serves_with_the_next_primary() {
     }
 }
 
-/// One lacks the middle of the log, the other its end: whoever leads has to fetch much that can't be executed yet.
+/// One replica lacks the middle of the log and the other its end, so the primary must fetch many entries that
+/// it cannot execute yet.
 #[test]
 fn h20_two_that_each_lack_another_part_of_a_long_log_make_it_whole() {
     let mut cluster = Cluster::with_slots(3, 256).with_room();
@@ -276,8 +278,8 @@ fn h20_two_that_each_lack_another_part_of_a_long_log_make_it_whole() {
     assert!(cluster.state(0) == cluster.state(1));
 }
 
-/// Six replicas, three copies of each entry and four votes for a view: two may be gone, whoever they are. With a third one
-/// gone nobody is elected any more, and whoever leads goes on.
+/// Six replicas, with a replication quorum of three and a view-change quorum of four: any two may fail. After a
+/// third failure no view change succeeds, but the current primary continues.
 #[test]
 fn h16_quorums_that_are_no_majorities_bear_the_losses_that_they_should() {
     let mut cluster = Cluster::with_copies(6, 3).with_room();
@@ -306,8 +308,8 @@ fn h16_quorums_that_are_no_majorities_bear_the_losses_that_they_should() {
     assert_same_state(&cluster);
 }
 
-/// One whose disk takes no checkpoint stands before the end of its log. What it could not keep it does not ask for (I23); once the
-/// disk takes blocks again, it catches up.
+/// A replica whose disk accepts no checkpoint reaches its op limit and requests nothing beyond it (I23). It
+/// catches up once the disk accepts blocks again.
 #[test]
 fn h20_who_has_no_room_in_its_log_asks_for_nothing_beyond() {
     let mut cluster = ready(3);

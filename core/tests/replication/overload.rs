@@ -1,5 +1,5 @@
-//! What is promised of a replica that is asked for more than it can do: every queue stays within its bound (I21), and
-//! whoever found no room is served when it asks again.
+//! Tests of an overloaded replica: every queue stays within its bound (I21), and a rejected request is served
+//! on retry.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes as _;
 
-/// Edges beside that of the cluster, each with its session and window.
+/// Additional edges, each with its own session and window.
 struct Edges {
     cluster: Cluster,
     pool: Pool,
@@ -28,7 +28,7 @@ impl Edges {
         Self { cluster, pool, frames: 0 }
     }
 
-    /// Brings a request before the primary; what it sends thereupon stays on the wire.
+    /// Delivers a request to the primary. The resulting frames stay on the wire.
     fn ask(&mut self, edge: u64, session: u64, number: u64, commands: &[u8]) {
         let kind = if session == 0 { RequestKind::Register } else { RequestKind::Commands };
         let request = RequestHeader {
@@ -56,7 +56,7 @@ impl Edges {
         self.ask(edge, session, number, &commands);
     }
 
-    /// The requests that wait and those in flight, and how many of both there may be.
+    /// The number of queued and in-flight requests together, and their limit.
     fn requests(&self) -> (usize, usize) {
         let [waiting, flying, ..] = self.cluster.replica(0).loads();
         assert_eq!((waiting.what, flying.what), ("requests that wait", "requests in flight"));
@@ -68,7 +68,7 @@ impl Edges {
         self.cluster.replica(0).ignored()[Ignored::NoRoom as usize]
     }
 
-    /// A backup acknowledges the log of replica 0 up to an op, and what follows from that is lost.
+    /// A backup acknowledges replica 0's log up to `op`. The resulting frames are lost.
     fn acknowledge(&mut self, op: u64) {
         while self.cluster.complete_one(0) {}
         let half = self.cluster.replica(0).header(op).expect("known").digest().half();
@@ -82,8 +82,7 @@ impl Edges {
     }
 }
 
-/// A session that is evicted leaves its requests behind in flight. There is no room for all of its successor's beside
-/// them; as soon as they are executed there is.
+/// An evicted session leaves requests in flight. Its successor's full window fits only once they are executed.
 #[test]
 fn requests_in_flight_stay_within_the_windows_of_all_sessions_also_when_one_is_evicted() {
     let mut edges = Edges::new();
@@ -99,7 +98,7 @@ fn requests_in_flight_stay_within_the_windows_of_all_sessions_also_when_one_is_e
         })
         .collect();
     let before = edges.cluster.view(0).commit;
-    // One edge more, as another one's process ends, and behind its register all that the others may ask for.
+    // One edge exits and another registers, followed by a full window from all the others.
     let newcomer = sessions + 1;
     edges.cluster.turn(0, Some(Event::PeerReset(Address::Edge(EdgeId(1)))));
     edges.ask(newcomer, 0, 0, &[]);
@@ -134,7 +133,7 @@ fn requests_in_flight_stay_within_the_windows_of_all_sessions_also_when_one_is_e
     assert_eq!((edges.requests(), edges.refused()), ((0, limit), 2), "nobody is refused twice");
 }
 
-/// A backup that has fallen behind hears new entries all the time. What it lacks comes in any order, and is kept before them.
+/// A lagging backup keeps receiving new entries. The ones that it lacks arrive in any order and take priority.
 #[test]
 fn h20_what_is_new_does_not_crowd_out_what_is_missing() {
     let mut cluster = Cluster::with_slots(3, 64);
@@ -161,7 +160,7 @@ fn h20_what_is_new_does_not_crowd_out_what_is_missing() {
     assert_eq!(cluster.view(2).op, head + 4);
 }
 
-/// Who does not lead says who does, rather than nothing.
+/// A backup answers with the identity of the primary instead of staying silent.
 #[test]
 fn a_read_for_the_primary_that_comes_to_another_is_answered_with_who_leads() {
     let mut cluster = Cluster::new(3);
@@ -179,7 +178,7 @@ fn a_read_for_the_primary_that_comes_to_another_is_answered_with_who_leads() {
     assert_eq!(said, [(Command::PongClient, 0)]);
 }
 
-/// Who asks for a block waits for it, or for word that it is not there: which one, the answer says.
+/// The requester waits for a block or for a negative answer, which names the missing block.
 #[test]
 fn a_block_that_is_not_here_is_said_to_be_gone_by_its_name() {
     let mut cluster = crate::storage::disk_faults::ready(3, 20);
@@ -202,7 +201,7 @@ fn a_block_that_is_not_here_is_said_to_be_gone_by_its_name() {
     );
 }
 
-/// Beside all others that are heard there is no room for a newcomer, until one of them has been silent for half of its lease.
+/// While all sessions are active a newcomer is refused, until one has been silent for half its lease.
 #[test]
 fn h45_a_session_makes_room_once_its_edge_was_silent_for_half_a_lease() {
     let mut edges = Edges::new();
@@ -220,7 +219,7 @@ fn h45_a_session_makes_room_once_its_edge_was_silent_for_half_a_lease() {
     }
 }
 
-/// There is room for one more, and two come at once: whose register is executed last hears that there is none.
+/// Two edges register at once for the last session. The one executed second is notified that there is none.
 #[test]
 fn h45_who_finds_no_room_any_more_when_its_register_is_executed_is_told() {
     let mut edges = Edges::new();
@@ -243,7 +242,7 @@ fn h45_who_finds_no_room_any_more_when_its_register_is_executed_is_told() {
     assert_eq!(told, [(Command::Reply, 0), (Command::Eviction, NO_ROOM)]);
 }
 
-/// A request of many small commands fits into an entry, and what would be answered to it into no reply.
+/// A request of many small commands fits in an entry, but its outcomes would not fit in a reply.
 #[test]
 fn h49_a_request_is_refused_whose_reply_would_be_too_long() {
     let mut cluster = Cluster::new(3).with_room();
@@ -257,7 +256,7 @@ fn h49_a_request_is_refused_whose_reply_would_be_too_long() {
     assert_eq!(cluster.request(&vec![open; most]).map(|outcomes| outcomes.len()), Some(most));
 }
 
-/// Of all that peers ask for at once so much is read, and no more: the others ask again.
+/// Only a limited number of the blocks that peers request at once are read. The other peers retry.
 #[test]
 fn h55_peers_that_ask_for_many_blocks_take_no_more_buffers_than_there_are_for_them() {
     let mut cluster = crate::storage::disk_faults::ready(3, 20);
@@ -275,7 +274,7 @@ fn h55_peers_that_ask_for_many_blocks_take_no_more_buffers_than_there_are_for_th
     assert_eq!(of_blocks.holds, of_blocks.limit);
 }
 
-/// Blocks can't be written for now, the log has room, and nobody waits for anything.
+/// Block writes fail for now, but the log has space and no request is waiting.
 #[test]
 fn h35_disks_that_refuse_what_nobody_waits_for_are_no_reason_to_refuse_anybody() {
     let mut cluster = crate::storage::disk_faults::ready(3, 1);

@@ -1,4 +1,4 @@
-//! What is cut between replicas, and what must go on all the same.
+//! Tests that service continues when links between replicas are cut.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn cut(cluster: &mut Cluster, pattern: u32) {
     cluster.cut.extend(links.map(|(_, (from, to))| (replica(from), replica(to))));
 }
 
-/// An edge asks whoever leads, again and again, as edges do.
+/// Retries a request at the current primary, as an edge does.
 fn serves(cluster: &mut Cluster, number: u64) -> bool {
     let (key, body) = (cluster.key(number), number.to_string());
     cluster.number += 1;
@@ -45,7 +45,7 @@ fn h18_one_cut_link_costs_neither_the_service_nor_a_spare() {
         let views: Vec<_> = (0..3).map(|at| cluster.view(at)).collect();
         assert!(views.iter().all(|view| view.view == views[0].view), "link {:?}: {views:#?}", link);
         assert!(views.iter().all(|view| view.op == views[0].op), "link {:?}: {views:#?}", link);
-        // The spare is one: whoever leads may go.
+        // The spare replica works: the primary may crash.
         let primary = cluster.primary().unwrap();
         cluster.crash(primary);
         cluster.cut.clear();
@@ -84,7 +84,7 @@ fn h18_wherever_two_replicas_hear_each_other_there_is_service() {
             let served = serves(&mut cluster, number);
             assert!(served, "pattern {pattern:06b}, message {number}: {:#?}", waits(&cluster));
         }
-        // Whoever gives up the lead has done so by now.
+        // Any abdication has happened by now.
         cluster.pass(LONG);
         let before = cluster.primary().map(|primary| cluster.view(primary).view);
         cluster.pass(LONG);

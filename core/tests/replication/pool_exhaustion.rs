@@ -1,5 +1,5 @@
-//! Pools that are used up for a while: what waited for a buffer is done once there is one, and whoever leads without one is
-//! replaced.
+//! Tests of temporary buffer pool exhaustion: deferred work resumes once there is a buffer, and a primary
+//! without buffers is replaced.
 
 use std::time::Duration;
 
@@ -20,15 +20,15 @@ fn ready() -> Cluster {
     cluster
 }
 
-/// All buffers of a replica that sectors fit, but for so many: what comes in small frames finds its own.
+/// Takes all but `leaves` of a replica's buffers that fit a sector. Small frames still find buffers.
 fn take(cluster: &Cluster, at: usize, leaves: usize) -> Vec<Draft> {
     let pool = &cluster.outside[at].pool;
     let taken = pool.free(SECTOR) - leaves;
     (0..taken).map(|_| pool.draft(SECTOR).expect("counted")).collect()
 }
 
-/// The others commit an entry that a backup, or the primary itself, could not write. Then one of them dies, and the quorum
-/// needs all of the log here.
+/// The others commit an entry that a backup, or the primary, could not write. One of them then crashes, and the
+/// quorum needs this replica's whole log.
 #[test]
 fn h19_an_entry_for_whose_write_there_was_no_buffer_is_written_later() {
     for (at, leaves) in [(0, 1), (1, 0)] {
@@ -46,7 +46,7 @@ fn h19_an_entry_for_whose_write_there_was_no_buffer_is_written_later() {
     }
 }
 
-/// A new view names entries that a backup lacks. They come when they can't be written.
+/// A new view has entries that a backup lacks. They arrive while it has no buffer to write them.
 #[test]
 fn h19_an_entry_that_was_missing_and_came_when_there_was_no_buffer_is_written_later() {
     let mut cluster = ready();
@@ -75,7 +75,7 @@ fn h19_a_primary_that_finds_no_buffer_for_an_entry_is_replaced() {
     assert!(cluster.primary().is_some_and(|primary| primary != 0), "{:?}", cluster.view(0));
     assert_eq!(cluster.replica(0).abdications()[Abdication::NoProgress as usize], 1);
     cluster.register();
-    // What waited there is forgotten.
+    // The request that was queued there is dropped.
     cluster.number -= 1;
     cluster.publish(3).expect("the others serve");
     drop(taken);
@@ -83,7 +83,7 @@ fn h19_a_primary_that_finds_no_buffer_for_an_entry_is_replaced() {
     assert_eq!(cluster.statuses(), [Status::Normal; 3]);
 }
 
-/// The disk of a replica refuses all that was to be written to its log.
+/// Fails all pending log writes of a replica.
 fn refuse_log(cluster: &mut Cluster, at: usize) {
     let log = SUPERBLOCK_ZONE as u64..cluster.config.layout.hot_size();
     for op in std::mem::take(&mut cluster.outside[at].submitted) {
@@ -93,8 +93,8 @@ fn refuse_log(cluster: &mut Cluster, at: usize) {
     }
 }
 
-/// Nobody writes them any more, whether the disk says so before there is the checkpoint or after. (Found by the simulator: a backup
-/// had no buffer left for good.)
+/// The entries are never written again, whether the disk fails them before or after the checkpoint. Regression:
+/// a backup leaked all its buffers.
 #[test]
 fn h19_entries_that_a_disk_refused_are_let_go_of_once_a_checkpoint_holds_them() {
     for (late, end) in [(1, 103), (25, 90)] {
@@ -116,7 +116,7 @@ fn h19_entries_that_a_disk_refused_are_let_go_of_once_a_checkpoint_holds_them() 
     }
 }
 
-/// The backups say that their room ends with the log.
+/// The backups report that they have reached their op limit.
 fn say_no_room(cluster: &mut Cluster) {
     let head = cluster.view(0).op;
     let half = cluster.replica(0).header(head).expect("known").digest().half();
@@ -129,7 +129,8 @@ fn say_no_room(cluster: &mut Cluster) {
     }
 }
 
-/// Buffers were short for a moment. Then the request waits for the disks of a quorum, which are no faster for another primary.
+/// Buffers were briefly scarce. The request then waits for a quorum's disks, which would be no faster under
+/// another primary.
 #[test]
 fn h35_who_was_short_of_buffers_for_a_moment_does_not_give_up_for_want_of_room() {
     let mut cluster = ready();

@@ -1,4 +1,5 @@
-//! Frames that somebody records and says again to whom they were for (H60; `docs/protocol.md`, "What is said again").
+//! Tests of frames that an attacker records and replays to their receivers (H60;
+//! `docs/internals/peer-links.md`).
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ fn ready(hears_once: bool) -> Cluster {
     cluster
 }
 
-/// Says all of them again every 50 ms.
+/// Replays all the frames every 50 ms.
 fn say_again(cluster: &mut Cluster, said: &[Said], time: Duration) {
     for _ in 0..time.as_millis() / AGAIN.as_millis() {
         said.iter().for_each(|(from, to, frame)| cluster.deliver(*from, *to, frame.clone()));
@@ -41,7 +42,7 @@ fn restart(cluster: &mut Cluster, at: usize) {
 }
 
 /// ```text
-/// replica 0 (primary)            somebody              replicas 1 and 2
+/// replica 0 (primary)            attacker              replicas 1 and 2
 ///  │─ commit ───────────────────────┼───────────────────▶│
 ///  ✕                                │─ the same ────────▶│ every 50 ms: the primary is heard, and nobody takes over
 /// ```
@@ -66,7 +67,7 @@ fn h60_what_a_dead_primary_said_does_not_keep_its_place() {
     }
 }
 
-/// The users of an edge that is gone are not present for as long as somebody says its last ping again.
+/// Replaying a dead edge's last ping must not keep its users present.
 #[test]
 fn h60_what_a_dead_edge_said_does_not_keep_its_session() {
     for hears_once in [true, false] {
@@ -82,7 +83,7 @@ fn h60_what_a_dead_edge_said_does_not_keep_its_session() {
     }
 }
 
-/// A standby may begin anew under its id: its processes are counted from one on again, as are their frames.
+/// A standby may be reformatted under its id, which restarts its incarnation and frame counters.
 #[test]
 fn h60_a_standby_that_begins_anew_is_heard() {
     for starts in [1, 5] {
@@ -101,7 +102,8 @@ fn h60_a_standby_that_begins_anew_is_heard() {
     }
 }
 
-/// An older state of a disk was started more often than its own, and was refused: its own counts as ever.
+/// An old image of a disk was started more often than the current one, and was refused. The current disk is
+/// still accepted.
 #[test]
 fn h60_a_disk_is_heard_after_an_older_one_ran_in_its_place() {
     let mut cluster = ready(true);
@@ -119,8 +121,8 @@ fn h60_a_disk_is_heard_after_an_older_one_ran_in_its_place() {
     assert!(cluster.publish(2).is_some(), "it makes the quorum");
 }
 
-/// A standby begins anew under its id, and has an incarnation that there was. What somebody recorded of the disk before says
-/// nothing of the new one, which has no log yet. (Found by the simulator with an older disk: seed 25205971.)
+/// A reformatted standby reuses an incarnation number. Frames recorded from the old disk must not count for the
+/// new one, whose log is empty.
 #[test]
 fn h60_what_was_said_from_a_disk_that_is_gone_does_not_speak_for_the_next_one() {
     let mut cluster = ready(true);

@@ -1,4 +1,5 @@
-//! Where an entry, and a replica between views, stand and wait: one stage after the other, as `docs/protocol.md` draws them.
+//! Tests of the stages at which an entry, or a replica in a view change, can wait
+//! (`docs/internals/vsr/states.md`).
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tigerchat_core::wire::frame::Command;
 const LONG: Duration = Duration::from_secs(3);
 const SOON: Duration = Duration::from_millis(1);
 
-/// Lets time pass until something is so.
+/// Advances time until the condition holds.
 fn pass_until(cluster: &mut Cluster, is_so: impl Fn(&Cluster) -> bool) {
     let waited = (0..1_000).position(|_| {
         cluster.pass(SOON);
@@ -21,7 +22,7 @@ fn pass_until(cluster: &mut Cluster, is_so: impl Fn(&Cluster) -> bool) {
     assert!(waited.is_some(), "it never was: {waits:#?}");
 }
 
-/// The next entry of a replica stands at this stage, and stays there; when `goes_on` it is executed.
+/// Asserts that a replica's next entry waits at `stage`, and is executed after `goes_on`.
 fn assert_waits_at(cluster: &mut Cluster, at: usize, stage: &str, goes_on: impl FnOnce(&mut Cluster)) {
     let (before, next) =
         (cluster.view(at), format!("to execute op {} ({stage};", cluster.view(at).commit + 1));
@@ -36,7 +37,7 @@ fn assert_waits_at(cluster: &mut Cluster, at: usize, stage: &str, goes_on: impl 
     assert_agree(cluster);
 }
 
-/// It missed more than a start_view tells of.
+/// The replica missed more entries than a start_view carries.
 #[test]
 fn h15_an_entry_waits_for_the_headers_that_link_it() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 1);
@@ -56,7 +57,7 @@ fn h15_an_entry_waits_for_the_headers_that_link_it() {
     assert_waits_at(&mut cluster, 2, "Linking", |cluster| cluster.lost.clear());
 }
 
-/// A checkpoint is due, and a block of the one before is being written again, which had rotted.
+/// A checkpoint is due while a corrupted block of the previous one is being rewritten.
 #[test]
 fn an_entry_waits_until_the_state_before_it_can_be_frozen() {
     let mut cluster = ready(3, 60);
@@ -85,7 +86,7 @@ fn an_entry_waits_until_the_state_before_it_can_be_frozen() {
     assert_waits_at(&mut cluster, 1, "Freezing", |cluster| cluster.stalled.clear());
 }
 
-/// After a start the log is on the disk alone.
+/// After a start, the log is only on disk.
 #[test]
 fn an_entry_waits_for_its_requests_to_be_read() {
     let mut cluster = ready(3, 4);
@@ -98,7 +99,7 @@ fn an_entry_waits_for_its_requests_to_be_read() {
     assert_waits_at(&mut cluster, 1, "Reading", |cluster| cluster.stalled.clear());
 }
 
-/// Replicas 1 and 2 elect the first one, which lacks an entry that was committed.
+/// Replicas 1 and 2 elect replica 1, which lacks a committed entry.
 #[test]
 fn a_replica_goes_into_a_view_stage_by_stage() {
     let mut cluster = ready(3, 1);
@@ -143,8 +144,8 @@ fn a_replica_goes_into_a_view_stage_by_stage() {
     assert_agree(&cluster);
 }
 
-/// Replica 1 leaves view 2 before it is normal there, but after it has put that view's log in the place of its own: so it is
-/// that log of which it speaks, as it would after a restart. (Found by the simulator: seed 3.)
+/// Replica 1 leaves view 2 after installing that view's log but before becoming normal. It must report that log
+/// as view 2's, as it would after a restart.
 #[test]
 fn h02_a_log_that_was_installed_is_called_by_its_view_though_the_next_one_has_begun() {
     let mut cluster = ready(3, 1);

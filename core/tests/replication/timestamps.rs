@@ -1,4 +1,4 @@
-//! What is promised of the time of entries, and of what is asked again in time.
+//! Tests of entry timestamps, and of the confirmation rounds of linearizable reads.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use tigerchat_core::types::Address;
 use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
-/// The clock of whoever leads first is a year ahead, and the log is empty: nothing goes into it before another clock was
-/// heard, for all that follows would be dated by it.
+/// The first primary's clock is a year ahead and the log is empty. Nothing is appended until a second clock is
+/// known, because the first timestamp bounds all later ones.
 #[test]
 fn the_first_entry_of_a_log_waits_for_a_second_clock() {
     let mut cluster = Cluster::new(3);
@@ -28,10 +28,10 @@ fn the_first_entry_of_a_log_waits_for_a_second_clock() {
     assert!(time.abs_diff(cluster.now.wall.0) < 1_000_000_000, "{time}");
 }
 
-/// Set in the nonce of a ping that asks whether this is still everybody's view.
+/// Set in the nonce of a ping that confirms the view for a read.
 const ROUND: u128 = 1 << 127;
 
-/// The pings of a read's round are lost: it is asked again with each heartbeat, until it comes through.
+/// The pings of a read's confirmation round are lost. They are resent with each heartbeat until they arrive.
 #[test]
 fn a_read_whose_question_is_lost_is_asked_again_with_each_heartbeat() {
     let mut cluster = Cluster::new(3);
@@ -67,8 +67,7 @@ fn a_read_whose_question_is_lost_is_asked_again_with_each_heartbeat() {
     assert!(again.len() > 3, "{again:?}");
 }
 
-/// A read that comes while an older one's question is under way needs a question of its own: what the others say to
-/// the first they may have said before the second came.
+/// A read that arrives during an earlier round needs its own round: the answers to the first may predate it.
 #[test]
 fn h48_a_read_is_not_answered_by_a_question_that_was_asked_before_it_came() {
     let mut cluster = Cluster::new(3);
@@ -85,7 +84,7 @@ fn h48_a_read_is_not_answered_by_a_question_that_was_asked_before_it_came() {
     };
     cluster.to_edge.clear();
     ask(&mut cluster, 1);
-    // The question reaches the others, and before their answers come there is a second read.
+    // The pings reach the backups, and a second read arrives before their answers.
     cluster.collect().into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));
     ask(&mut cluster, 2);
     cluster.collect().into_iter().for_each(|(from, to, frame)| cluster.deliver(from, to, frame));

@@ -1,4 +1,5 @@
-//! Checkpoints as one replica makes, scrubs and takes them over: what goes to its disk, when, and what it says in them.
+//! Tests of how a replica writes, scrubs and transfers checkpoints: what goes to its disk, when, and what they
+//! contain.
 
 use std::time::Duration;
 
@@ -18,15 +19,15 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
 const MOMENT: Duration = Duration::from_millis(100);
 const LONG: Duration = Duration::from_millis(600);
-/// Blocks of a checkpoint that a turn makes when nothing else is to be done: two steps of one or two.
+/// Checkpoint blocks built by an idle turn: two steps of one or two blocks.
 const IN_A_QUIET_TURN: usize = 4;
-/// Nothing else is to be done: longer than a replica waits for the next op.
+/// Long enough without an op for a replica to count as idle.
 const QUIET: Duration = Duration::from_millis(30);
-/// Long messages that an entry has room for.
+/// Long messages that fit in one entry.
 const BATCH: u64 = 6;
-/// Questions for a block that nobody has, after which another checkpoint is asked for.
+/// Unanswered requests for a block after which a replica asks for another checkpoint.
 const IN_VAIN: usize = 8;
-/// In a `request_blocks`: a checkpoint is asked for.
+/// Flag of a `request_blocks`: asks the peer to offer a checkpoint.
 const OFFER: u16 = 2;
 
 fn ready(replicas: u8, messages: u64) -> Cluster {
@@ -73,8 +74,8 @@ fn blocks_on_their_way(cluster: &Cluster, at: usize) -> usize {
     cluster.outside[at].submitted.iter().filter(|op| is_block_write(cluster, op)).count()
 }
 
-/// The superblock that names a checkpoint also says how far the log is known to be committed: a replica that comes back
-/// alone executes so far without asking anybody.
+/// The superblock that names a checkpoint also records the known commit number, so a replica that restarts
+/// alone executes that far without its peers.
 #[test]
 fn who_names_a_checkpoint_says_what_is_committed_above_it() {
     let mut cluster = ready(3, 60);
@@ -91,8 +92,8 @@ fn who_names_a_checkpoint_says_what_is_committed_above_it() {
     assert!(cluster.view(1).commit >= known, "{:?}", cluster.view(1));
 }
 
-/// A checkpoint is made in small pieces, also one of many blocks: between any two of them commits go on. While ops come
-/// a turn makes no more than an op's share, if all is to be made in seven eighths of the interval; while none come, a few.
+/// A checkpoint is built in small steps, with commits in between. Under load, a turn builds at most one op's
+/// share, sized to finish in seven eighths of the interval. An idle turn builds a few blocks.
 #[test]
 fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
     let mut cluster = ready(1, 20);
@@ -122,7 +123,7 @@ fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
             checkpoint = begun;
             let now = blocks_on_their_way(&cluster, 0);
             let made = now.saturating_sub(before);
-            // What an op brings, begun; and the step that gets there may make one more.
+            // One op's share, rounded up, plus one block by which the last step may overshoot.
             let share = usize::try_from(expected).unwrap() / ops + 2;
             let most = if is_quiet { IN_A_QUIET_TURN } else { share };
             assert!(made <= most, "{made} blocks in one turn, quiet {is_quiet}, {expected} expected");
@@ -144,7 +145,7 @@ fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
     assert!(paced > 30 && quiet > 30, "{paced} blocks in the measure of ops, {quiet} while none came");
 }
 
-/// What a checkpoint has beside the machine: the members as the log below it says, which is no more.
+/// Besides the machine's state, a checkpoint holds the membership as of the log that it replaces.
 #[test]
 fn a_checkpoint_says_who_the_members_are() {
     let mut cluster = ready(3, 1);
@@ -184,7 +185,7 @@ fn h30_scrubbing_reads_each_block_once_in_a_cycle_and_all_of_them_in_the_time_of
     assert_eq!(done.rotten, 0);
 }
 
-/// Asks a replica for the oldest messages, and gives it time; whether it answers.
+/// Asks a replica for the oldest messages and waits. Returns whether it answers.
 fn answers(cluster: &mut Cluster, at: usize) -> bool {
     let mut query = Vec::new();
     Query::History { tenant: TenantId(1), room: "general", from: 1, limit: 9 }.encode(&mut query).unwrap();
@@ -208,7 +209,7 @@ fn is_message(cluster: &Cluster, block: &BlockRef) -> bool {
     cluster.outside[0].disk[offset + 4] == Kind::Records as u8
 }
 
-/// Nobody had a block whole, and so nobody got it. A disk that reads again what it could not read ends that.
+/// No replica had an intact copy of a block. Repair succeeds once one disk can read it again.
 #[test]
 fn a_block_that_nobody_had_is_asked_for_again_by_who_wants_it_later() {
     let mut cluster = ready(3, 120);
@@ -226,8 +227,8 @@ fn a_block_that_nobody_had_is_asked_for_again_by_who_wants_it_later() {
     assert!(answers(&mut cluster, 0), "one has them");
 }
 
-/// The only block that a transfer lacks is damaged at all peers too: after so many questions, no fewer and no more, it
-/// asks which checkpoint there is, and takes one as soon as somebody has all of it.
+/// The only block that a transfer lacks is damaged on all peers too. After exactly `IN_VAIN` requests the
+/// replica asks for a checkpoint offer, and takes one as soon as a peer has it intact.
 #[test]
 fn a_checkpoint_of_which_nobody_has_a_block_is_given_up() {
     let mut cluster = ready(3, 120);
@@ -261,8 +262,8 @@ fn a_checkpoint_of_which_nobody_has_a_block_is_given_up() {
     assert_eq!(cluster.state(2), cluster.state(0));
 }
 
-/// Blocks of its own checkpoint are on their way to a slow disk when a replica is to take over a peer's: until they are
-/// there they may still overwrite what is taken (H37), so its own is not given up before.
+/// Blocks of the replica's own checkpoint are in flight to a slow disk when a state transfer is due. They could
+/// overwrite transferred blocks (H37), so the replica keeps its checkpoint until they complete.
 #[test]
 fn h37_a_transfer_waits_for_blocks_that_are_on_their_way_to_the_disk() {
     let mut cluster = ready(3, 20);
@@ -304,8 +305,8 @@ fn h37_a_transfer_waits_for_blocks_that_are_on_their_way_to_the_disk() {
     assert_eq!(cluster.state(2), cluster.state(0));
 }
 
-/// Scrubbing finds a block that has rotted and asks for it; before it comes, a checkpoint is made. If that names the block
-/// too, it is repaired. If not, its place may be another block's, and nothing is written there.
+/// Scrubbing requests a corrupted block, and a checkpoint completes before it arrives. If that checkpoint still
+/// references the block, it is repaired. Otherwise its address may be reused, and nothing is written.
 #[test]
 fn h34_a_rotten_block_that_comes_after_another_checkpoint_is_written_if_it_is_still_named() {
     for (is_named, expected, other) in [
@@ -313,7 +314,7 @@ fn h34_a_rotten_block_that_comes_after_another_checkpoint_is_written_if_it_is_st
         (false, Mark::ScrubOvertaken, Mark::BlockRepaired),
     ] {
         let mut cluster = ready(3, 120);
-        // No merge needs it for now. A root is that of one checkpoint.
+        // No compaction needs it for now. A root belongs to only one checkpoint.
         let mut later = ready(3, 120);
         publish(&mut later, 121..=160);
         later.pass(LONG);
@@ -349,8 +350,8 @@ fn h34_a_rotten_block_that_comes_after_another_checkpoint_is_written_if_it_is_st
     }
 }
 
-/// To look up the names of blocks goes through all there are: once for as many as are few here, and for what was made behind
-/// them meanwhile, but not for each checkpoint.
+/// Listing block references scans all of them. Scrubbing does that once per batch, and for newer blocks, but
+/// not for every checkpoint.
 #[test]
 fn h30_checkpoints_do_not_make_scrubbing_look_up_names_anew() {
     let mut cluster = ready(3, 20);
@@ -367,7 +368,7 @@ fn h30_checkpoints_do_not_make_scrubbing_look_up_names_anew() {
     assert_eq!(done.rotten, 0);
 }
 
-/// Nobody else has it: better an end that says why than a log that fills up.
+/// No peer has the block. Exiting with a reason is better than letting the log fill up.
 #[test]
 fn h34_who_is_alone_and_lacks_a_block_that_its_checkpoint_needs_ends() {
     let mut cluster = ready(1, 60);
@@ -384,7 +385,7 @@ fn h34_who_is_alone_and_lacks_a_block_that_its_checkpoint_needs_ends() {
     assert_eq!(cluster.outside[0].stopped, Some(Fatal::CheckpointLost));
 }
 
-/// Who asks for a peer's checkpoint, and is not offered any, goes on with its own: the others may need it.
+/// A replica that asks for a checkpoint and gets no offer continues with its own, which the others may need.
 #[test]
 fn h20_a_replica_that_asks_for_a_checkpoint_goes_on_with_its_own() {
     let mut cluster = ready(3, 20);
@@ -399,7 +400,7 @@ fn h20_a_replica_that_asks_for_a_checkpoint_goes_on_with_its_own() {
     for other in [0, 1] {
         cluster.cut.extend([(replica(2), replica(other)), (replica(other), replica(2))]);
     }
-    // Until nobody waits for it any more.
+    // Until the primary stops waiting for it.
     cluster.pass(LONG);
     publish(&mut cluster, last + 1..=last + 60);
     cluster.cut.clear();
@@ -413,7 +414,7 @@ fn h20_a_replica_that_asks_for_a_checkpoint_goes_on_with_its_own() {
     assert!(superblock(&cluster, 2).checkpoint.op() > before);
 }
 
-/// The network says some frames twice, and a peer that was not asked may say which checkpoint it has.
+/// The network duplicates some frames, and a peer may offer its checkpoint unasked.
 #[test]
 fn h60_an_offer_that_comes_again_or_unasked_changes_nothing() {
     let mut cluster = ready(3, 20);

@@ -1,4 +1,4 @@
-//! What disks do wrong, one story each, named by its hazard (`docs/hazards.md`).
+//! Tests of disk faults, one scenario each, named by hazard (`docs/internals/hazards.md`).
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ pub(crate) fn slot_at(cluster: &Cluster, op: u64) -> std::ops::Range<usize> {
     at..at + layout.slot_sectors as usize * SECTOR
 }
 
-/// Puts the entry that a slot holds into another view.
+/// Rewrites the entry in a slot as one of another view.
 fn make_of_view(cluster: &mut Cluster, at: usize, slot: std::ops::Range<usize>, view: u64) {
     let (offset, first) = (slot.start as u64, slot.start..slot.start + SECTOR);
     let place = Place { cluster: CLUSTER, shard: SHARD, zone: Zone::Wal, sealing: None };
@@ -65,7 +65,7 @@ pub(crate) fn isolate(cluster: &mut Cluster, at: usize) {
     }
 }
 
-/// Every sector that was ever written, one at a time: the cluster goes on, and the replica comes back whole.
+/// Damages each written sector in turn. The cluster continues, and the replica is repaired.
 #[test]
 fn h26_one_damaged_sector_anywhere_costs_nothing() {
     let written = {
@@ -109,7 +109,7 @@ fn h32_a_write_that_was_lost_is_not_taken_for_one_that_never_was() {
         cluster.cut.clear();
         cluster.start(1);
         cluster.pass(LONG);
-        // One who lost it and one who never had it may not decide that it never was.
+        // A replica that lost the entry and one that never had it must not form a nack quorum.
         cluster.start(0);
         cluster.pass(LONG);
         cluster.register();
@@ -119,14 +119,15 @@ fn h32_a_write_that_was_lost_is_not_taken_for_one_that_never_was() {
     }
 }
 
-/// The same of an entry that the superblock names, as a view began with it: whoever lost it knows that it was.
+/// The same for an entry that the superblock names because a view started with it: the replica knows that it
+/// existed.
 #[test]
 fn h32_an_entry_that_a_view_began_with_and_the_disk_lost_is_not_voted_away() {
     let mut cluster = ready(3, 1);
     isolate(&mut cluster, 2);
     let before = cluster.outside[1].disk.clone();
     let lost = cluster.view(0).op + 1;
-    // Replicas 0 and 1 have it, and nobody knows before both of them fall.
+    // Replicas 0 and 1 have it, and both crash before it is known to be committed.
     cluster.cut.push((replica(1), replica(0)));
     assert_eq!(cluster.publish(2), None, "not acknowledged yet");
     for at in [0, 1] {
@@ -157,7 +158,7 @@ fn h32_an_entry_that_a_view_began_with_and_the_disk_lost_is_not_voted_away() {
     assert_agree(&cluster);
 }
 
-/// A damaged slot where the next entry would lie may have held one that was acknowledged.
+/// A damaged slot just after the head may have held an acknowledged entry.
 #[test]
 fn h24_a_replica_that_is_not_certain_of_its_head_does_not_vote() {
     let mut cluster = ready(3, 4);
@@ -197,8 +198,8 @@ fn h24_who_left_the_shard_ends_though_it_is_not_certain_of_its_head() {
     assert_eq!(cluster.outside[left].stopped, Some(Fatal::Removed));
 }
 
-/// 0 and 1 have an entry that 2 lacks, and 0 stays away. As 1 opens its log, the read of that entry's slot lands where
-/// nothing was ever written: taken at its word, it and 2 would be a quorum that never had it.
+/// 0 and 1 have an entry that 2 lacks, and 0 stays down. When 1 opens its log, the read of that slot is
+/// misdirected to blank sectors. If 1 believed it, 1 and 2 would form a nack quorum.
 #[test]
 fn h29_a_read_that_lands_on_blank_sectors_is_no_empty_slot() {
     // A slot's first sector is read, and then all of it.
@@ -237,8 +238,8 @@ fn one_read_lands_on_blank_sectors(which: usize) {
     assert_agree(&cluster);
 }
 
-/// The disk lost an entry that was acknowledged, and for a moment it refuses to read those that say so. It is asked again: else
-/// the entry would count as one that was never here, and be voted away. (Found by the simulator: seeds 21016778 and 21021470.)
+/// The disk lost an acknowledged entry, and briefly fails reads of the later entries that witness it. The reads
+/// are retried; otherwise the entry would count as never written and be truncated.
 #[test]
 fn h32_witnesses_that_are_refused_once_are_read_again() {
     // A slot's first sector is read, and then all of it.
@@ -278,9 +279,9 @@ fn witnesses_are_refused(which: usize) {
     assert_eq!(cluster.view(1).status, Status::RecoveringHead);
 }
 
-/// The log of a newer view was on its way in as the process ended: an entry of it lies where one of the own log was, which a
-/// later one of that log saw durable. A quorum had given that log up, so nothing is lost and nothing uncertain. (Found by
-/// the simulator: two of three replicas waited for each other for ever.)
+/// The process crashed while installing a newer view's log. One of its entries replaced an old entry that a
+/// later old entry witnesses as durable. A quorum had abandoned the old log, so nothing is lost or uncertain.
+/// Regression: two of three replicas waited for each other forever.
 #[test]
 fn h32_what_the_log_of_a_newer_view_was_written_over_was_not_lost_by_the_disk() {
     let mut cluster = ready(3, 4);
@@ -300,8 +301,8 @@ fn h32_what_the_log_of_a_newer_view_was_written_over_was_not_lost_by_the_disk() 
     assert_agree(&cluster);
 }
 
-/// 2 alone enters the next view, falls, and comes back uncertain of its head; the others never left theirs. (Found by
-/// the simulator: whoever leads the older view did not answer it, and it waited for ever.)
+/// Only 2 enters the next view, crashes, and restarts uncertain of its head. The others never left their view.
+/// Regression: the older view's primary did not answer, and 2 waited forever.
 #[test]
 fn h24_an_uncertain_replica_that_alone_entered_a_newer_view_is_fetched_by_the_others() {
     let mut cluster = ready(3, 4);
@@ -327,10 +328,10 @@ fn h24_an_uncertain_replica_that_alone_entered_a_newer_view_is_fetched_by_the_ot
     assert_eq!(cluster.publish(5).expect("acknowledged").seq, 5);
 }
 
-/// 0 and 1 have three entries that 2 lacks; the disk of 1 lost the first of them, which leaves it uncertain of its
-/// head. 0 leads anew, tells both where the log ends, and falls before they have the entries: 1 had the one it lost,
-/// and does not nack it. Nor does it when what the lost write left there is an entry of the same op, of a view before, that
-/// was cut off. (Found by enumerating all that a log may hold.)
+/// 0 and 1 have three entries that 2 lacks. The disk of 1 lost the first, which leaves it uncertain of its
+/// head. 0 becomes primary again, announces the end of the log, and crashes before they have the entries. 1
+/// must not nack the entry that it lost, even if the slot still holds a truncated entry of the same op from an
+/// earlier view.
 #[test]
 fn h32_a_lost_write_past_an_uncertain_head_is_not_voted_away() {
     for cut_off_lies_there in [false, true] {
@@ -340,7 +341,7 @@ fn h32_a_lost_write_past_an_uncertain_head_is_not_voted_away() {
 
 fn a_write_is_lost_past_the_head(cut_off_lies_there: bool) {
     let mut cluster = ready(3, 7);
-    // So that there is a view before: 0 leads again.
+    // Create an earlier view, ending with 0 as primary again.
     for target in [1, 2, 0] {
         assert_eq!(cluster.hand_over(target), None);
         cluster.pass(Duration::from_millis(50));
@@ -398,7 +399,7 @@ fn h36_who_lost_its_state_votes_and_acknowledges_nothing_until_it_has_another() 
     cluster.outside[1].disk[root + 99] ^= 1;
     cluster.start(1);
     cluster.start(0);
-    // As long as no part of a checkpoint reaches it, it follows and acknowledges nothing.
+    // Until it receives a checkpoint, it follows the view and acknowledges nothing.
     for _ in 0..1_000 {
         cluster.only_time(Duration::from_millis(1));
         while cluster.complete_one(0) || cluster.complete_one(1) {}
@@ -420,14 +421,14 @@ fn h36_who_lost_its_state_votes_and_acknowledges_nothing_until_it_has_another() 
     assert_agree(&cluster);
 }
 
-/// A primary finds its own entry damaged when it wants to execute it: it has it from a backup.
+/// A primary finds its own entry damaged at execution and repairs it from a backup.
 #[test]
 fn h34_a_primary_with_a_damaged_entry_goes_on() {
     for damaged in 1..=6_u64 {
         let mut cluster = ready(3, 6);
         let primary = cluster.primary().unwrap();
         let op = cluster.view(primary).op + 1 - damaged;
-        // It restarts, and leads again once its peers' views have come round to it.
+        // It restarts, and becomes primary again when the views come round to it.
         cluster.crash(primary);
         let slot = slot_at(&cluster, op);
         cluster.outside[primary].disk[slot.start + 200] ^= 1;
@@ -451,14 +452,14 @@ fn h34_a_primary_with_a_damaged_entry_goes_on() {
     }
 }
 
-/// Peers that lag ask for more old entries than are read at a time. What is to be executed here is read all the same, and
-/// none of them takes the places of another.
+/// Lagging peers request more old entries than can be read at once. Entries needed for execution are still
+/// read, and no peer takes another's read slots.
 #[test]
 fn h34_entries_that_peers_ask_for_keep_no_commit_waiting() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 28);
     cluster.crash(1);
     cluster.start(1);
-    // It does not hear yet what is committed, and then its disk takes its time.
+    // It does not learn the commit number yet, and then its disk is slow.
     cluster.lost = vec![Command::Commit, Command::Ping, Command::Pong];
     cluster.pass(Duration::from_millis(50));
     assert_eq!((cluster.view(1).op, cluster.view(1).commit), (30, 0));
@@ -487,7 +488,7 @@ fn h34_entries_that_peers_ask_for_keep_no_commit_waiting() {
     assert_agree(&cluster);
 }
 
-/// A backup's disk takes no writes for a while: it lags, costs nothing, and comes back by itself.
+/// A backup's disk refuses writes for a while. It lags without affecting service, and recovers by itself.
 #[test]
 fn h35_a_backup_whose_disk_is_full_lags_and_returns() {
     let mut cluster = ready(3, 2);
@@ -525,7 +526,7 @@ fn h35_a_backup_whose_disk_is_full_lags_and_returns() {
     assert_agree(&cluster);
 }
 
-/// The disk refuses a write of the superblock: nothing that depends on it is said before it took it.
+/// The disk refuses a superblock write. No frame that depends on it is sent until the write succeeds.
 #[test]
 fn h02_a_superblock_that_the_disk_refuses_is_written_again_and_nothing_is_said_before() {
     let mut cluster = ready(3, 2);
@@ -558,9 +559,9 @@ fn h02_a_superblock_that_the_disk_refuses_is_written_again_and_nothing_is_said_b
     assert!(cluster.primary().is_some());
 }
 
-/// A replacement was torn: one copy of it reached the disk. A start opens what was durable, and leaves no copy of what was
-/// not: rot in a copy of the former would bring it up later. (Met by the simulator, as keys that came back after a power
-/// cut had taken them.)
+/// A superblock update was torn, and one copy reached the disk. A start opens the durable version and removes
+/// that copy, or later corruption could bring it back. Regression: keys reappeared after a power loss had
+/// removed them.
 #[test]
 fn h32_a_start_leaves_no_copy_of_a_superblock_that_was_never_durable() {
     let mut cluster = ready(3, 4);
@@ -581,8 +582,8 @@ fn h32_a_start_leaves_no_copy_of_a_superblock_that_was_never_durable() {
     }
 }
 
-/// A crash left a copy of a superblock that was never durable, the next start used its number again, and then the disk lost a
-/// copy of either pair: one of them is the old one again. Nor does a replacement that is torn bring it back.
+/// A crash left a copy of a superblock that was never durable, and the next start reused its sequence number.
+/// The disk then lost one write of each pair, exposing the old copy. It must not win, even after a torn update.
 #[test]
 fn h32_a_superblock_that_was_never_durable_does_not_win_by_its_number() {
     let cluster = ready(1, 3);
@@ -615,7 +616,8 @@ fn h32_a_superblock_that_was_never_durable_does_not_win_by_its_number() {
     }
 }
 
-/// Every bit of every copy of a superblock: the copy is refused or means the same, and the zone opens as before.
+/// Flips every bit of every superblock copy. The copy is rejected or unchanged in meaning, and the zone opens
+/// as before.
 #[test]
 fn h28_every_flipped_bit_of_every_superblock_copy_is_survived() {
     let cluster = ready(1, 3);
@@ -630,14 +632,14 @@ fn h28_every_flipped_bit_of_every_superblock_copy_is_survived() {
             assert!(Superblock::read_copy(copy, &bytes[range.clone()]).is_err(), "copy {copy}, bit {bit}");
             bytes[range.start + bit / 8] ^= 1 << (bit % 8);
         }
-        // One look at the whole zone for each copy with all of it gone.
+        // Open the zone once per copy, with that copy destroyed.
         bytes[range.clone()].fill(0xFF);
         assert_eq!(Superblock::open(&bytes).unwrap(), whole);
         bytes[range.clone()].copy_from_slice(&zone[range]);
     }
 }
 
-/// A replica that fell behind crashes in mid-transfer: what it had received it does not ask for again.
+/// A lagging replica crashes during a state transfer, and does not request the received blocks again.
 #[test]
 fn a_state_transfer_goes_on_where_a_crash_ended_it() {
     let blocks_until_whole = |crash_after: Option<usize>| {
@@ -677,15 +679,14 @@ fn a_state_transfer_goes_on_where_a_crash_ended_it() {
     let all = blocks_until_whole(None);
     assert!(all >= 15, "a state of many blocks: {all}");
     for crash_after in 4..all {
-        // The answer to the first question says what there is; and the answers to the last one, for eight blocks at most,
-        // may have been on the wire.
+        // The first answer is the offer, and up to eight blocks of the last request may have been in flight.
         let blocks = blocks_until_whole(Some(crash_after));
         assert!(blocks <= all + 2 + 8, "after {crash_after}: {blocks} blocks in all instead of {all}");
     }
 }
 
-/// Replica 2 lacks everything and has begun to take the newest checkpoint, of which its only holder has lost a part.
-/// That one waits for a newer checkpoint, which is made once replica 2 takes the older one that is whole.
+/// Replica 2 lacks everything and starts to fetch the newest checkpoint, of which the only holder has lost a
+/// part. The holder waits for a newer checkpoint, which is made once replica 2 takes the older, intact one.
 #[test]
 fn h20_a_checkpoint_that_nobody_has_whole_is_given_up_for_an_older_one() {
     let mut cluster = ready(3, 2);
@@ -713,7 +714,7 @@ fn h20_a_checkpoint_that_nobody_has_whole_is_given_up_for_an_older_one() {
     while !begun {
         while (0..3).any(|at| cluster.complete_one(at)) {}
         for (from, to, frame) in cluster.collect() {
-            // What the follower says of its checkpoint is not heard here: it would be held against its disk.
+            // Drop the follower's checkpoint reports, which would be held against its disk.
             if !begun && (from, to) != (replica(follows), replica(2)) {
                 begun = frame.header.command() == Command::Block && to == replica(2);
                 cluster.deliver(from, to, frame);

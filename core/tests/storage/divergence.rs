@@ -1,4 +1,4 @@
-//! Replicas compare their checkpoints (`core/src/vsr/checkpoint/divergence.rs`).
+//! Tests of divergence detection by comparing checkpoints (`core/src/vsr/checkpoint/divergence.rs`).
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tigerchat_core::wire::frame::Command;
 
 const SLOTS: u32 = 16;
 
-/// All made the checkpoint of this op, and the next one will be so many ops later.
+/// A cluster, and the op of the checkpoint that all its replicas have made.
 fn ready(replicas: u8) -> (Cluster, u64) {
     let mut cluster = Cluster::with_slots(replicas, SLOTS).with_room();
     (1..=10).for_each(|number| assert!(cluster.publish(number).is_some()));
@@ -19,7 +19,7 @@ fn ready(replicas: u8) -> (Cluster, u64) {
     (cluster, op)
 }
 
-/// Replica `from` says that its state after `op` is another one.
+/// Replica `from` reports a different state after `op`.
 fn differs(cluster: &mut Cluster, from: usize, op: u64, root: u128) {
     cluster.forge(from, 2, Command::Checkpoint, |frame| {
         frame.header.op = op.into();
@@ -39,14 +39,14 @@ fn h39_whose_state_is_another_one_than_that_of_a_majority_ends() {
     assert!(Fatal::StateDiffers.to_string().contains("17018 state_differs"));
 }
 
-/// Those who were further may say so before it gets there.
+/// Replicas that are ahead may report a checkpoint before this one reaches it.
 #[test]
 fn h39_what_others_said_of_a_later_op_is_held_against_it_when_it_comes() {
     let (mut cluster, op) = ready(3);
     let next = op + u64::from(SLOTS / 2);
     [0, 1].iter().for_each(|from| differs(&mut cluster, *from, next, 7));
     assert_eq!(cluster.outside[2].stopped, None);
-    // The others must not say what they really have.
+    // Suppress the others' real reports.
     cluster.lost.push(Command::Checkpoint);
     for number in 11..=20 {
         cluster.publish(number);
@@ -55,7 +55,7 @@ fn h39_what_others_said_of_a_later_op_is_held_against_it_when_it_comes() {
     assert_eq!(cluster.outside[2].stopped, Some(Fatal::StateDiffers));
 }
 
-/// Of five, whose others do not agree either.
+/// Five replicas, of which the other four do not all agree either.
 #[test]
 fn h39_of_several_other_states_that_of_the_majority_counts() {
     let (mut cluster, op) = ready(5);
@@ -71,7 +71,7 @@ fn h39_of_several_other_states_that_of_the_majority_counts() {
     assert_eq!(cluster.outside[2].stopped, Some(Fatal::StateDiffers));
 }
 
-/// Who has another state, and was heard by nobody when it said so, hears of it from those who answer.
+/// A diverged replica learns of it from the answers to its own report.
 #[test]
 fn h39_who_tells_of_another_state_is_answered_once() {
     let (mut cluster, op) = ready(3);

@@ -1,4 +1,4 @@
-//! What a replica says of its own disk after an erasure is so: looked for in every byte of it.
+//! Tests that a replica reports its disk clean after an erasure only when it is. The tests search every byte.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ fn holds(cluster: &Cluster, at: usize) -> bool {
     cluster.outside[at].disk.windows(WORD.len()).any(|window| window == WORD)
 }
 
-/// A shard with a secret in it, of which the entry reaches into the second sector of its slot. Its key, and where it is.
+/// A shard with a secret whose entry extends into its slot's second sector. Also returns its key, epoch and
+/// sequence.
 fn with_secret(before: u64) -> (Cluster, Key, u64, u64) {
     with_secret_in(Cluster::with_slots(3, SLOTS), before)
 }
@@ -47,10 +48,10 @@ fn with_secret_in(mut cluster: Cluster, before: u64) -> (Cluster, Key, u64, u64)
     (cluster, key, outcome.epoch, outcome.seq)
 }
 
-/// Publishes until all replicas say that they are clean; whoever says so is.
+/// Publishes until all replicas report that they are clean, and verifies each report.
 fn until_clean(cluster: &mut Cluster, op: u64, most: u64) -> u64 {
     for number in 1..=most {
-        // Refused in a full shard, and an op all the same.
+        // A full shard rejects it, but it still takes an op.
         let key = cluster.key(10_000 + op * 1_000 + number);
         cluster.request(&[say(key, "more")]).expect("answered");
         cluster.pass(Duration::from_millis(20));
@@ -86,13 +87,14 @@ fn a_replica_that_says_it_is_clean_is() {
             cluster.start(at);
             cluster.pass(Duration::from_millis(500));
         }
-        // The rest of the interval, that of the erasure's checkpoint, that of the wipe's, and when it is named.
+        // The rest of this interval, one each for the erasure's and the wipe's checkpoints, and the superblock
+        // write.
         let ops = until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
         assert!(ops >= u64::from(SLOTS / 2), "it is not said before it can be so");
     }
 }
 
-/// Whether any follower that lacks ops is sent the secret, from whichever op on it asks.
+/// Whether a follower can receive the secret by following from any op.
 fn is_sent(cluster: &mut Cluster) -> bool {
     let (primary, commit) = (cluster.primary().unwrap(), cluster.view(0).commit);
     (1..=commit).any(|from| {
@@ -131,10 +133,9 @@ fn without_a_hurry_it_is_gone_within_the_bound() {
     until_clean(&mut cluster, done.op, 130 * u64::from(SLOTS / 2));
 }
 
-/// What retention removes lies in blocks until these are merged; not if it was erased before. (Found by the simulator:
-/// a message of a block of checkpoint 5 was erased by op 47 and removed by op 50, so nobody rewrote the block; checkpoint
-/// 6 wiped what was free, and all five replicas said that they were clean, with the message in a block in
-/// use. With no other erasure nobody ever said so.)
+/// Messages removed by retention stay in blocks until compaction, unless they were erased first. Regression: a
+/// message was erased and then removed in one interval, so its block was never rewritten, and all replicas
+/// reported clean while a block in use still held it.
 #[test]
 fn what_retention_removes_right_after_its_erasure_is_gone_too() {
     for behind in [0, 3, 20] {
@@ -142,7 +143,7 @@ fn what_retention_removes_right_after_its_erasure_is_gone_too() {
         small.config.limits.room_messages = 10;
         let (mut cluster, of, epoch, seq) = with_secret_in(small.formatted_anew(), 3);
         for _ in 0..behind {
-            // Nothing is said in the room: the secret is to be there still.
+            // Publish nothing to the room, so that the secret is still retained.
             cluster.request(&[]).expect("acknowledged");
         }
         let key = cluster.key(9_000);
@@ -157,8 +158,8 @@ fn what_retention_removes_right_after_its_erasure_is_gone_too() {
     }
 }
 
-/// A rule removes a message that was never erased: it lies in blocks in use until a merge or a sweep comes by, and nobody can
-/// read any more whose it was. The operator has it gone all the same.
+/// Retention removes a message that was never erased. It stays in live blocks until a compaction or sweep, and
+/// its author can no longer be read. An operator can still erase it.
 #[test]
 fn what_retention_removed_long_ago_is_gone_once_it_is_erased() {
     let mut few = Cluster::with_slots(3, SLOTS);
@@ -180,7 +181,7 @@ fn what_retention_removed_long_ago_is_gone_once_it_is_erased() {
     until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
 }
 
-/// Says long things until all that is said is refused for want of room, in eight intervals in a row.
+/// Publishes long messages until all are rejected for lack of space, for eight intervals in a row.
 fn fill(cluster: &mut Cluster) {
     let mut refused = 0;
     for number in 0..5_000 {
@@ -197,15 +198,15 @@ fn fill(cluster: &mut Cluster) {
     panic!("it never filled up");
 }
 
-/// A grid of so few blocks that it is filled soon.
+/// A cluster with a grid that fills quickly.
 fn small() -> Cluster {
     let mut small = Cluster::with_slots(3, SLOTS);
     small.config.layout.blocks_max = 600;
     small.formatted_anew()
 }
 
-/// Erasing takes room: for its entry, and for blocks that are made anew. That is set aside, or what must go would stay until
-/// somebody lets other things go.
+/// An erasure needs space for its entry and for rewritten blocks. That is reserved, or a full shard could not
+/// erase.
 #[test]
 fn h35_a_full_shard_erases_and_the_bytes_are_gone_within_the_bound() {
     let (mut cluster, of, epoch, seq) = with_secret_in(small(), 3);
@@ -216,7 +217,7 @@ fn h35_a_full_shard_erases_and_the_bytes_are_gone_within_the_bound() {
     let done = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
     assert_eq!(done.error, None);
     until_clean(&mut cluster, done.op, 5 * u64::from(SLOTS / 2));
-    // One after the other, each in an interval of its own, and as many as there may be.
+    // One erasure per interval, as many as are allowed.
     for number in 0..30 {
         let said = seq - 1 - number % 3;
         let (key, of) = (cluster.key(9_100 + number), cluster.key(2_003 - number % 3));
@@ -231,11 +232,11 @@ fn h35_a_full_shard_erases_and_the_bytes_are_gone_within_the_bound() {
     assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
 }
 
-/// A secret is erased while one replica is away for so long that it takes over a checkpoint when it comes back. Who that is,
-/// and the op of the erasure.
+/// Erases a secret while one replica is down long enough to need a state transfer. Returns that replica and the
+/// erasure's op.
 ///
-/// So much is said after the secret that merges leave it in many blocks, and so much of that is removed meanwhile that these
-/// blocks are not soon needed again.
+/// Enough is published after the secret that compactions leave it in many blocks, and enough is removed that
+/// these blocks are not reused soon.
 fn erased_while_one_is_away() -> (Cluster, usize, u64) {
     let (mut cluster, of, epoch, seq) = with_secret(3);
     for number in 0..400 {
@@ -260,8 +261,8 @@ fn erased_while_one_is_away() -> (Cluster, usize, u64) {
     (cluster, away, done.op)
 }
 
-/// Its free blocks have what the others wiped, and nobody may ever erase anything again: so it does away with it by itself,
-/// within a cycle of scrubbing, however often it is ended meanwhile.
+/// Its free blocks still hold what the others wiped, and there may never be another erasure. It wipes them by
+/// itself within one scrub cycle, however often it restarts.
 #[test]
 fn who_was_away_rids_its_disk_by_itself_of_what_was_erased_meanwhile() {
     for ends in [0, 2] {
@@ -290,7 +291,7 @@ fn who_was_away_rids_its_disk_by_itself_of_what_was_erased_meanwhile() {
     }
 }
 
-/// With an erasure more it need not wait for that.
+/// Another erasure spares it that wait.
 #[test]
 fn who_was_away_is_clean_as_soon_as_the_others_when_something_is_erased_again() {
     let (mut cluster, away, op) = erased_while_one_is_away();
@@ -310,7 +311,7 @@ fn who_was_away_is_clean_as_soon_as_the_others_when_something_is_erased_again() 
     until_clean(&mut cluster, again.op, 5 * u64::from(SLOTS / 2));
 }
 
-/// A request, for as long as it takes: entries wait for the work of checkpoints.
+/// Retries a request until it is answered, because entries wait for checkpoint work.
 fn insist(cluster: &mut Cluster, commands: &[ChatCommand<'_>]) -> Vec<Outcome> {
     cluster.number += 1;
     let mut again = (0..100).filter_map(|_| {
@@ -320,7 +321,7 @@ fn insist(cluster: &mut Cluster, commands: &[ChatCommand<'_>]) -> Vec<Outcome> {
     again.next().expect("acknowledged")
 }
 
-/// Says so many messages and has them erased, in two ops. The error of the last erasure, if it has one.
+/// Publishes `count` messages and erases them, in two ops. Returns the last erasure's error, if any.
 fn say_and_erase(cluster: &mut Cluster, number: u64, count: u64) -> Option<ErrorCode> {
     let keys: Vec<Key> = (0..2 * count).map(|at| cluster.key(number * 100 + at)).collect();
     let (of, keys) = keys.split_at(keys.len() / 2);
@@ -332,8 +333,9 @@ fn say_and_erase(cluster: &mut Cluster, number: u64, count: u64) -> Option<Error
     insist(cluster, &erased).last().expect("some").error
 }
 
-/// How many erasures there may be follows from those that checkpoints have done. A replica stops in the second interval
-/// behind its checkpoint: who reads its file decides as it did, though nobody makes the checkpoint between.
+/// The number of erasures allowed depends on those that checkpoints have completed. A replica stops in the
+/// second interval after its checkpoint. An offline reader must decide as it did, without making the checkpoint
+/// in between.
 #[test]
 fn h39_a_stopped_replicas_file_shows_the_history_that_was() {
     let mut cluster = Cluster::with_slots(3, SLOTS);
@@ -378,8 +380,8 @@ fn h39_a_stopped_replicas_file_shows_the_history_that_was() {
     assert_eq!(verify(&mut read).map(|verified| verified.whole), Ok(named));
 }
 
-/// Which entries lie in its log a replica knows from writing them, or, after a start, from having looked at each: so it can
-/// say again that it is clean, though nobody writes anything more.
+/// A replica knows its log's contents from writing them or, after a start, from scrubbing every slot. It can
+/// therefore report clean again without any further write.
 #[test]
 fn h41_a_replica_that_restarts_says_again_that_it_is_clean_once_it_has_looked() {
     let (mut cluster, of, epoch, seq) = with_secret(3);
@@ -396,7 +398,7 @@ fn h41_a_replica_that_restarts_says_again_that_it_is_clean_once_it_has_looked() 
     assert!(cluster.replica(1).cleared() >= done.op, "{}", cluster.replica(1).cleared());
 }
 
-/// Zeros over what reads as zeros would take the room again.
+/// Writing zeros to a hole would allocate the space again.
 #[test]
 fn a_wipe_passes_over_what_was_given_back_to_the_file_system() {
     let (mut cluster, _, _, _) = with_secret(1);

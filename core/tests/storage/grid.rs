@@ -1,5 +1,5 @@
-//! A replica on its grid: pages of old messages come from blocks, damaged blocks from peers, and a full grid refuses what
-//! would make it grow.
+//! Tests of a replica's grid: old pages are read from blocks, damaged blocks are repaired from peers, and a
+//! full grid rejects commands that would grow it.
 
 use std::collections::BTreeSet;
 use std::iter::repeat;
@@ -35,7 +35,7 @@ fn ready_with(cluster: Cluster, messages: u64) -> Cluster {
     cluster
 }
 
-/// Asks a replica for a page; disks stand still.
+/// Asks a replica for a page, without completing disk operations.
 fn post(cluster: &mut Cluster, at: usize, from: u64, limit: u32) {
     let mut query = Vec::new();
     Query::History { tenant: TenantId(1), room: "general", from, limit }.encode(&mut query).unwrap();
@@ -48,7 +48,7 @@ fn post(cluster: &mut Cluster, at: usize, from: u64, limit: u32) {
     cluster.deliver(Address::Edge(EDGE), replica(at), frame);
 }
 
-/// The same, and gives it time.
+/// Like `post`, and waits for the answer.
 fn ask(cluster: &mut Cluster, at: usize, from: u64, limit: u32) -> Option<(AnswerHead, Vec<String>)> {
     cluster.to_edge.clear();
     post(cluster, at, from, limit);
@@ -90,7 +90,7 @@ fn is_whole(cluster: &Cluster, at: usize, other: usize, block: &BlockRef) -> boo
     cluster.outside[at].disk[offset + 40] == cluster.outside[other].disk[offset + 40]
 }
 
-/// Who gets a longer frame closes the connection, asks again, and gets the same.
+/// The receiver of a longer frame would close the connection, ask again and get the same frame.
 #[test]
 fn a_full_page_is_no_longer_than_an_entry() {
     let mut cluster = ready(1, 200);
@@ -120,7 +120,7 @@ fn pages_of_any_age_are_answered_by_every_replica_also_after_a_restart() {
     assert!(waited, "some of them were not in memory");
 }
 
-/// All blocks of one replica are damaged, one after the other: each page is answered all the same.
+/// Damages each block of one replica in turn. Every page is still answered.
 #[test]
 fn h34_a_damaged_block_is_had_from_a_peer_and_written_again() {
     let mut cluster = ready(3, 120);
@@ -131,7 +131,7 @@ fn h34_a_damaged_block_is_had_from_a_peer_and_written_again() {
     all.iter().for_each(|block| damage(&mut cluster, 1, block));
     assert_eq!(ask(&mut cluster, 1, 1, 50).expect("an answer").1, numbers(1..=50));
     assert!(cluster.replica(1).marks().has(Mark::BlockRepaired));
-    // Scrubbing comes by all others.
+    // Scrubbing repairs the rest.
     for _ in 0..all.len() / 4 {
         cluster.pass(LONG);
     }
@@ -140,8 +140,8 @@ fn h34_a_damaged_block_is_had_from_a_peer_and_written_again() {
     assert!(cluster.replica(1).scrubbed().blocks >= all.len() as u64);
 }
 
-/// A page waits for its turn to read while checkpoints go by, and what it was told to read is gone: its address has another
-/// block. That one is no damaged one, and the old one, which a peer still has in its cache, is not written over it.
+/// A page read is queued while checkpoints pass, and its block's address is reused. The new block is not
+/// damaged, and the old one, which a peer still has cached, must not overwrite it.
 #[test]
 fn h34_a_page_that_waited_writes_no_old_block_over_a_live_one() {
     let mut cluster = ready(3, 120);
@@ -151,7 +151,7 @@ fn h34_a_page_that_waited_writes_no_old_block_over_a_live_one() {
     cluster.crash(1);
     cluster.start(1);
     cluster.pass(LONG);
-    // As many as read at a time wait for the oldest messages.
+    // Occupy all concurrent read slots with reads of the oldest messages.
     (1..=8).for_each(|limit| post(&mut cluster, 1, 1, limit));
     let reads = |op: &mut DiskOp| matches!(op, DiskOp::Read { .. });
     let held: Vec<DiskOp> = cluster.outside[1].submitted.extract_if(.., reads).collect();
@@ -174,8 +174,8 @@ fn h34_a_page_that_waited_writes_no_old_block_over_a_live_one() {
     assert_eq!(cluster.replica(1).scrubbed().rotten, 0);
 }
 
-/// Entries that were executed long ago rot in the log of one replica, and so do copies of its superblock: nobody asks for
-/// them, and they are written again all the same.
+/// Long-executed log entries and superblock copies of one replica are corrupted. Nothing reads them, but
+/// scrubbing rewrites them.
 #[test]
 fn h30_what_rots_in_the_log_and_in_the_superblock_is_found_and_written_again() {
     let mut cluster = ready(3, 120);
@@ -210,7 +210,8 @@ fn h30_what_rots_in_the_log_and_in_the_superblock_is_found_and_written_again() {
     assert_eq!(copies[0].as_ref().unwrap().incarnation, 1);
 }
 
-/// A start looks at a part of the log. What it did not look at is written whole, until scrubbing has: soon, then.
+/// Startup reads only part of the log. Unread slots must be written in full until scrubbed, so they are
+/// scrubbed first.
 #[test]
 fn after_a_start_all_of_the_log_is_read_before_anything_else() {
     let mut cluster = ready(3, 120);
@@ -251,7 +252,7 @@ fn h40_what_no_replica_has_whole_is_served_by_none() {
     assert_eq!(ask(&mut cluster, 0, head, 1).expect("an answer").1, numbers(head..=head));
 }
 
-/// A replica that was away for long takes over a checkpoint, and of its old one all blocks that are the same.
+/// A replica that was down for long does a state transfer, reusing all unchanged blocks of its old checkpoint.
 #[test]
 fn a_transfer_takes_what_is_on_the_own_disk_from_there() {
     let mut cluster = ready(3, 200);
@@ -268,12 +269,12 @@ fn a_transfer_takes_what_is_on_the_own_disk_from_there() {
     assert_eq!(ask(&mut cluster, 2, 1, 50).expect("an answer").1, numbers(1..=50));
 }
 
-/// The disk of a new replica is slow, and its peers make checkpoints faster than it can look at all blocks of one: it takes
-/// over a checkpoint all the same while they go on, because what it has it need not look at again. When it has one, their
-/// logs are past it: so it takes the next ones over too, of which it has the most, and follows in the end. (What it reads
-/// again for each is the tables and the lists of blocks: a small part, as long as messages are many. Measured before: with
-/// 10 million messages each transfer looked at all blocks, which took longer than the log holds, for as long as the load
-/// went on.)
+/// A new replica's disk is slow, and its peers make checkpoints faster than it can verify all blocks of one.
+/// The transfer still completes under load, because verified blocks are not verified again. By then the peers'
+/// logs have moved on, so it transfers the next checkpoints too, which it mostly has, and finally catches up.
+///
+/// Each transfer rereads only the tables and block lists, which are small when there are many messages.
+/// Verifying all blocks each time would outlast the log with 10 million messages, and never finish under load.
 #[test]
 fn a_transfer_gets_there_while_the_shard_serves() {
     let mut large = Cluster::with_slots(3, 64);
@@ -323,18 +324,18 @@ fn a_transfer_gets_there_while_the_shard_serves() {
     assert_eq!(cluster.state(2), cluster.state(0));
 }
 
-/// Blocks of a node's grid that are not what they were.
+/// The number of a node's grid blocks that have changed.
 fn changed(cluster: &Cluster, at: usize, before: &[u8]) -> usize {
     let grid = cluster.config.layout.grid();
     let (from, size) = (usize::try_from(grid.offset_of(1)).unwrap(), grid.block_bytes());
     let now = cluster.outside[at].disk[from..].chunks_exact(size);
-    // Where a disk has grown there was nothing.
+    // Space that the disk has gained counts as zeros before.
     let (nothing, before) = (vec![0; size], before[from..].chunks_exact(size));
     now.zip(before.chain(repeat(&nothing[..]))).filter(|(now, before)| now != before).count()
 }
 
-/// A checkpoint is made in the measure of the ops of its interval: not all of it at once, which the first of them would wait
-/// for, and nothing is left over at the end, for which everybody would.
+/// Checkpoint work is spread over the ops of its interval. Doing it at once would stall the first op, and
+/// leaving some to the end would stall all.
 #[test]
 fn the_work_of_a_checkpoint_keeps_pace_with_ops() {
     let mut large = Cluster::with_slots(3, 128);
@@ -372,8 +373,8 @@ fn the_work_of_a_checkpoint_keeps_pace_with_ops() {
     }
 }
 
-/// The grid is full: what would make it grow is refused with its number and has no effect, reads go on, and a retention
-/// of some messages a room lets the same shard run for ever.
+/// On a full grid, commands that would grow it fail with their error and no effect, and reads continue. With a
+/// per-room message limit, the same shard runs indefinitely.
 #[test]
 fn h35_a_full_grid_refuses_what_grows_and_loses_nothing() {
     let mut small = Cluster::with_slots(3, 16);
@@ -393,7 +394,7 @@ fn h35_a_full_grid_refuses_what_grows_and_loses_nothing() {
     assert!(said > 60, "{said}");
     let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "another", user: "ada" };
     assert_eq!(cluster.request(&[open]).expect("answered")[0].error, Some(ErrorCode::StorageFull));
-    // For many more ops: checkpoints go on. Now and then one frees a little, and somebody finds room.
+    // Checkpoints continue over many more ops. Occasionally one frees some space, and a publish succeeds.
     let mut refusals = 0;
     for number in 0..120 {
         let (key, body) = (cluster.key(10_000 + number), "long ".repeat(190));
@@ -410,7 +411,7 @@ fn h35_a_full_grid_refuses_what_grows_and_loses_nothing() {
     assert!((1..3).all(|at| cluster.state(at) == cluster.state(0)));
 }
 
-/// Publishes until the shard is full and stays so; says how many messages there are.
+/// Publishes until the shard stays full. Returns the number of messages.
 fn fill(cluster: &mut Cluster) -> u64 {
     let (mut said, mut refused) = (0, 0);
     for number in 1..5_000 {
@@ -424,7 +425,7 @@ fn fill(cluster: &mut Cluster) -> u64 {
                 refused += 1;
             }
         }
-        // Merges that end make a little room again: until none is left to do.
+        // Finishing compactions free some space, so continue until none is left.
         if refused == 200 {
             return said;
         }
@@ -432,7 +433,7 @@ fn fill(cluster: &mut Cluster) -> u64 {
     panic!("it never filled up");
 }
 
-/// A full shard with rooms in which nothing is said, and how many messages there are.
+/// A full shard that also has idle rooms, and its number of messages.
 fn filled() -> (Cluster, u64) {
     let mut small = Cluster::with_slots(3, 16);
     small.config.layout.blocks_max = 580;
@@ -449,7 +450,7 @@ fn filled() -> (Cluster, u64) {
     (cluster, said)
 }
 
-/// Time passes, and nobody asks for anything.
+/// Advances time without any request.
 fn rest(cluster: &mut Cluster, seconds: u64) {
     for _ in 0..2 * seconds {
         cluster.ping();
@@ -457,9 +458,9 @@ fn rest(cluster: &mut Cluster, seconds: u64) {
     }
 }
 
-/// An operator makes room in a full shard, and then nobody says anything: the log does not go on by itself, so no checkpoint
-/// would do away with what is gone, and whoever comes next was refused for one or two intervals. The primary sees to it, by
-/// number and by age, and stops when there is no more to be had.
+/// An operator frees space in a full shard, which then stays idle. Without new ops no checkpoint would reclaim
+/// the space, and the next client would be rejected for one or two intervals. The primary appends the ops
+/// itself, for count and age rules, and stops when nothing more can be freed.
 #[test]
 fn h35_a_full_shard_of_which_nobody_asks_anything_gets_free_by_itself() {
     for (messages, age_s) in [(Some(20), None), (None, Some(3))] {
@@ -487,8 +488,8 @@ fn h35_a_full_shard_of_which_nobody_asks_anything_gets_free_by_itself() {
     }
 }
 
-/// Whatever rule an operator makes in a full shard, what goes by it makes room, though nobody can do anything meanwhile but
-/// ask again: by number in a room that no command would come by soon, and by age, for which time has to go on.
+/// Any rule set in a full shard frees space although all commands are rejected: a count rule in a room that no
+/// command visits soon, and an age rule, for which the shard clock must advance.
 #[test]
 fn h35_a_rule_that_is_made_in_a_full_shard_makes_room_though_all_is_refused() {
     for (room, messages, age_s) in [("", Some(20), None), ("general", Some(20), None), ("", None, Some(3))] {
@@ -534,8 +535,7 @@ fn h35_with_retention_a_small_grid_never_fills_up() {
     assert_eq!(gone.error, Some(ErrorCode::PositionGone));
 }
 
-/// All blocks of a peer's checkpoint are here and the superblock is about to name it, when the peer says that it has a
-/// newer one. (Found by the simulator: seed 70477.)
+/// A transfer has all its blocks and is about to write the superblock when the peer offers a newer checkpoint.
 #[test]
 fn h37_a_transfer_that_is_whole_does_not_begin_anew() {
     let mut cluster = ready(3, 2);
@@ -575,8 +575,8 @@ fn h37_a_transfer_that_is_whole_does_not_begin_anew() {
     assert_eq!(cluster.state(2), cluster.state(0));
 }
 
-/// Alone there is nobody to have a block from: a merge that needs a damaged one ends the replica with the reason, before
-/// the log fills up and all stands still.
+/// A single replica cannot repair a block. A compaction that needs a damaged one stops the replica with that
+/// reason, before the log fills up and everything stalls.
 #[test]
 fn h34_a_replica_that_is_alone_says_that_its_history_is_damaged() {
     let mut cluster = ready(1, 120);
@@ -600,7 +600,7 @@ fn h34_a_replica_that_is_alone_says_that_its_history_is_damaged() {
     assert_eq!(cluster.outside[0].stopped, Some(Fatal::CheckpointLost));
 }
 
-/// Completes what the disk of replica 0 was told to do. The first read of each block fails.
+/// Completes replica 0's disk operations, failing the first read of each block.
 fn refuse_once(cluster: &mut Cluster, failed: &mut BTreeSet<u64>) {
     let blocks = cluster.config.layout.hot_size();
     while !cluster.outside[0].submitted.is_empty() {
@@ -614,7 +614,7 @@ fn refuse_once(cluster: &mut Cluster, failed: &mut BTreeSet<u64>) {
     }
 }
 
-/// The first read of each block fails, or goes astray; the second one does not.
+/// The first read of each block fails or is misdirected. The second succeeds.
 #[test]
 fn h34_a_replica_that_is_alone_asks_its_disk_twice_before_a_block_counts_as_lost() {
     let mut cluster = ready(1, 120);
@@ -645,7 +645,8 @@ fn h34_a_replica_that_is_alone_asks_its_disk_twice_before_a_block_counts_as_lost
     assert_eq!(ask(&mut cluster, 0, 151, 50).expect("an answer").1, numbers(151..=200));
 }
 
-/// Whoever reads enough damaged blocks would keep a checkpoint waiting for their repair, and all that is executed with it.
+/// Otherwise enough reads of damaged blocks would keep a checkpoint, and with it execution, waiting for
+/// repairs.
 #[test]
 fn h34_damaged_blocks_that_are_read_are_not_repaired_while_a_checkpoint_waits_for_that() {
     let mut cluster = ready(3, 120);
@@ -673,8 +674,8 @@ fn h34_damaged_blocks_that_are_read_are_not_repaired_while_a_checkpoint_waits_fo
     assert_eq!(cluster.view(1).commit, cluster.view(0).commit);
 }
 
-/// A merge needs a block that nobody has any more, because the others have made that checkpoint. They have no newer one, and
-/// this replica has gone on since: it takes theirs, and executes again what came after it. (Found by reading.)
+/// A compaction needs a block that the peers have freed, because they completed that checkpoint. They have no
+/// newer one, and this replica has executed further. It transfers theirs and replays the ops after it.
 #[test]
 fn h34_a_checkpoint_that_can_not_be_made_is_taken_over_though_more_was_executed_since() {
     let (mut cluster, mut number) = (ready(3, 120), 120);
@@ -714,14 +715,14 @@ fn h34_a_checkpoint_that_can_not_be_made_is_taken_over_though_more_was_executed_
     assert_eq!(cluster.state(1), cluster.state(0));
 }
 
-/// Blocks of a replica's grid that take room on its disk.
+/// The number of a replica's grid blocks that occupy disk space.
 pub(crate) fn taken(cluster: &Cluster, at: usize) -> usize {
     let begins = usize::try_from(cluster.config.layout.hot_size()).unwrap();
     let blocks = cluster.outside[at].disk[begins..].chunks(cluster.config.layout.grid().block_bytes());
     blocks.filter(|block| block.iter().any(|byte| *byte != 0)).count()
 }
 
-/// What a shard needed once and does not need any more is the file system's again, until the shard grows.
+/// Space that a shard no longer needs returns to the file system until the shard grows again.
 #[test]
 fn room_that_retention_has_made_goes_back_to_the_file_system() {
     let mut cluster = ready(3, 0);

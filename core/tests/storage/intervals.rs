@@ -1,4 +1,5 @@
-//! Intervals end by ops or by bytes, whatever comes first (`docs/storage.md`, "Intervals").
+//! Tests of checkpoint intervals, which end by op count or by bytes, whichever comes first
+//! (`docs/internals/storage/checkpoints.md`).
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ fn ready() -> Cluster {
     Cluster::with_slots(3, SLOTS).with_room()
 }
 
-/// An entry of which six are an interval, where eight ops would be one. Says whether it was answered in time.
+/// Submits an entry so large that six fill an interval of eight ops. Returns whether it was answered in time.
 fn asks_much(cluster: &mut Cluster, number: u64) -> bool {
     let body = "long ".repeat(190);
     let commands: Vec<ChatCommand<'_>> =
@@ -39,7 +40,7 @@ fn checkpoint(cluster: &Cluster, at: usize) -> (u64, Digest) {
     (view.checkpoint, view.checkpoint_digest)
 }
 
-/// One replica is restarted after each entry: it counts the bytes of an interval anew, and ends it with the same op.
+/// One replica restarts after each entry. It recounts the interval's bytes and ends it at the same op.
 #[test]
 fn h39_an_interval_ends_with_the_same_op_for_who_was_restarted_in_it() {
     let mut cluster = ready();
@@ -60,8 +61,9 @@ fn h39_an_interval_ends_with_the_same_op_for_who_was_restarted_in_it() {
     assert!(by_bytes >= 5, "{ended:?}");
 }
 
-/// Who acknowledged an op behind the end of an interval has the checkpoint before the last one: the next work overwrites what
-/// that one released. Replica 1 can't write blocks, and its log has room for more than two intervals by far.
+/// A replica that acknowledges an op after an interval's end must have the second-to-last checkpoint, because
+/// the next one overwrites the blocks that it released. Replica 1 cannot write blocks, and its log holds far
+/// more than two intervals.
 #[test]
 fn h36_nothing_is_acknowledged_behind_the_second_end_after_a_checkpoint() {
     let mut cluster = ready();
@@ -92,8 +94,8 @@ fn an_interval_has_no_more_ops_than_half_the_log() {
     }
 }
 
-/// The log of a file may go on beyond the second end of an interval. What follows from a checkpoint there is not known
-/// without its blocks: who only reads the file stops before, and shows no history that never was.
+/// A file's log may extend beyond the second interval end. The state there depends on a checkpoint whose blocks
+/// do not exist, so an offline reader stops before it and shows no invented history.
 #[test]
 fn a_stopped_file_is_executed_to_the_second_end_of_an_interval() {
     let mut cluster = ready();

@@ -1,5 +1,5 @@
-//! Another key for the data file of a replica that runs: all of it goes over, whatever ends the process meanwhile and
-//! whatever is written beside it, and then the key before is gone.
+//! Tests of online file key rotation: the whole file is re-encrypted despite crashes and concurrent writes, and
+//! the old key is then removed.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tigerchat_core::store::sector::{self, Found, Stamp, Zone};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::vsr::diagnostics::marks::Mark;
 
-/// The kind in the tokens of reads that look for the key before.
+/// The token kind of the reads that look for sectors under the old key.
 const TO_RESEAL: u64 = 17;
 
 fn ready(replicas: u8, messages: u64) -> Cluster {
@@ -36,7 +36,7 @@ fn begin(cluster: &mut Cluster, at: usize) {
     cluster.start(at);
 }
 
-/// What each sector behind the superblock is under a key.
+/// The result of decrypting each sector after the superblock with `key`.
 fn seen(cluster: &Cluster, at: usize, key: &Key) -> Vec<Found> {
     let disk = &cluster.outside[at].disk;
     let hot = cluster.config.layout.hot_size();
@@ -60,7 +60,7 @@ fn is_rotating(cluster: &Cluster, at: usize) -> bool {
     cluster.replica(at).rotation().is_some()
 }
 
-/// Of one replica of three, and of one that has nobody to repair it from.
+/// For one replica of three, and for a single replica, which no peer could repair.
 #[test]
 fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_key_before_goes() {
     for replicas in [3, 1] {
@@ -102,8 +102,8 @@ fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_ke
     }
 }
 
-/// A block of a transfer that came to nothing lies behind all that the checkpoint knows of, under the key before too. (Found by the
-/// simulator: seed 12024520.)
+/// A block of an abandoned transfer lies beyond everything that the checkpoint references, also under the old
+/// key.
 #[test]
 fn h41_what_lies_behind_the_last_checkpoint_goes_over_to_the_new_key_too() {
     let mut cluster = ready(1, 60);
@@ -122,7 +122,7 @@ fn h41_what_lies_behind_the_last_checkpoint_goes_over_to_the_new_key_too() {
     assert_eq!(count(&seen(&cluster, 0, &Key::new(1)), is_valid), 0, "the key before opens nothing");
 }
 
-/// Of a replica that nobody could help, at every disk operation, with each kind of what a power cut leaves of writes.
+/// Crashes a single replica at every disk operation, with each kind of power-loss outcome.
 #[test]
 fn h41_a_crash_anywhere_in_a_rotation_of_a_running_replica_costs_nothing_and_it_goes_on() {
     let keeps: [fn(usize, usize) -> bool; 4] =
@@ -164,7 +164,7 @@ fn release(cluster: &mut Cluster, events: Vec<Event>) {
     cluster.pass(Duration::from_millis(200));
 }
 
-/// All slots are written while one was read, and then what was read there is of no use.
+/// All slots are overwritten while a read of one is in flight, so that read is stale.
 #[test]
 fn h41_what_was_written_since_a_part_was_read_is_not_written_over() {
     let mut cluster = ready(1, 30);
@@ -185,19 +185,19 @@ fn h41_what_was_written_since_a_part_was_read_is_not_written_over() {
     }
     release(&mut cluster, events);
     assert!(cluster.replica(0).marks().has(Mark::ResealOvertaken));
-    // What is written over is found by scrubbing.
+    // Scrubbing would detect a stale overwrite.
     cluster.pass(SCRUB_CYCLE);
     assert_eq!(cluster.replica(0).scrubbed().rotten, 0);
 }
 
-/// An entry waits for its slot, which is being sealed anew, and for nothing else.
+/// An entry waits only while its own slot is being re-encrypted.
 #[test]
 fn h41_nothing_is_written_where_a_part_is_being_sealed_anew() {
     let mut cluster = ready(1, 30);
     begin(&mut cluster, 0);
     cluster.pass(Duration::from_millis(20));
     let hot = cluster.config.layout.hot_size();
-    // Entries are written so that they are durable.
+    // Entry writes are durable, so a non-durable log write is a re-encryption.
     let is_resealed =
         |op: &mut DiskOp| matches!(op, DiskOp::Write { offset, durable: false, .. } if *offset < hot);
     let mut held = Vec::new();

@@ -1,4 +1,4 @@
-//! A stopped replica's file, read by the code that `inspect` uses.
+//! Tests of the offline reader that `inspect` uses on a stopped replica's file.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn ready(messages: u64) -> Cluster {
     cluster
 }
 
-/// Reads from a file, or from what is left of it.
+/// Reads from a file, which may be truncated.
 pub(crate) fn read_from(disk: &[u8]) -> impl FnMut(u64, &mut [u8]) -> bool + '_ {
     |offset, into| {
         let from = usize::try_from(offset).unwrap();
@@ -66,7 +66,7 @@ fn a_file_shows_all_messages_and_every_entry_of_its_log() {
     }
 }
 
-/// What a replica has in its log may not be committed: no file alone tells of the last ones.
+/// A file alone cannot prove that its last entries are committed.
 #[test]
 fn what_a_file_does_not_prove_to_be_committed_can_be_left_out() {
     let cluster = ready(21);
@@ -111,7 +111,7 @@ fn what_can_not_be_read_is_not_there_and_everything_else_is() {
     assert_eq!(found.read(&last).err(), Some(Fault::Damaged));
 }
 
-/// One bit of any entry above the checkpoint, or all of it, whatever lies behind it.
+/// Damages one bit, or all, of each entry above the checkpoint, regardless of what follows it.
 #[test]
 fn h30_a_damaged_entry_is_named_wherever_in_the_log_it_lies_and_what_never_was_whole_is_no_damage() {
     // The last entry comes after the checkpoint was named.
@@ -135,13 +135,13 @@ fn h30_a_damaged_entry_is_named_wherever_in_the_log_it_lies_and_what_never_was_w
         disk[at + 100] ^= 1;
         assert_eq!(damaged(&disk), [*op], "a flipped bit, log {log:?}");
         disk[at..at + usize::try_from(slot_bytes).unwrap()].fill(0);
-        // Of the last one nobody says that it was ever durable: so a power cut leaves it.
+        // No later entry witnesses that the last one was durable, so its loss looks like a power failure.
         let lost = if Some(op) == log.last() { vec![] } else { vec![*op] };
         assert_eq!(damaged(&disk), lost, "all of it is gone, log {log:?}");
     }
 }
 
-/// What a damaged list names is not known; the lists beside it are looked at all the same.
+/// The blocks of a damaged list are unknown, but the other lists are still verified.
 #[test]
 fn whatever_is_known_of_a_checkpoint_is_looked_at_though_its_beginning_is_damaged() {
     let cluster = ready(120);
@@ -151,7 +151,7 @@ fn whatever_is_known_of_a_checkpoint_is_looked_at_though_its_beginning_is_damage
     let at = |block: &BlockRef| usize::try_from(grid.offset_of(block.address)).unwrap() + 40;
     let mut disk = whole.clone();
     stopped.references().for_each(|block| disk[at(block)] ^= 1);
-    // First the root is all that is known, then what it names, and so on.
+    // At first only the root is known, then the blocks that it references, and so on.
     let mut beside = 0;
     for known in 0.. {
         let verified = verify(&mut read_from(&disk)).expect("its superblock is whole");
@@ -165,8 +165,8 @@ fn whatever_is_known_of_a_checkpoint_is_looked_at_though_its_beginning_is_damage
     assert!(beside > 2, "{beside} beside each other");
 }
 
-/// The log has nearly two intervals behind its checkpoint, and the superblock knows that all of it is committed, as that of
-/// a restored file does: reading it makes no checkpoint, whose blocks would be nowhere.
+/// The log extends nearly two intervals past its checkpoint, and the superblock marks all of it committed, as
+/// in a restored file. Reading it must not make a checkpoint, whose blocks would not exist.
 #[test]
 fn a_file_whose_log_is_longer_than_an_interval_is_read_as_it_is() {
     let mut cluster = Cluster::with_slots(1, 64).with_room();
@@ -193,7 +193,7 @@ fn a_file_whose_log_is_longer_than_an_interval_is_read_as_it_is() {
         cluster.deliver(from, to, frame);
         without_checkpoints(&mut cluster);
         if cluster.view(0).op == number {
-            // It waits for the checkpoint, until that is seen to stand still.
+            // The entry waits for the checkpoint until that is seen to be stalled.
             cluster.only_time(Duration::from_millis(300));
             without_checkpoints(&mut cluster);
         }

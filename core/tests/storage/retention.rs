@@ -1,5 +1,5 @@
-//! Retention in a shard: by age and by number, with rules that change while replicas are away, and a grid that does not
-//! grow.
+//! Tests of retention in a shard: by age and by count, with rule changes while replicas are down, and with a
+//! bounded grid.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn retain(messages: Option<u32>, age_s: Option<u32>) -> ChatCommand<'static> {
     ChatCommand::Retain(Retain { tenant, room, user, messages, age_s })
 }
 
-/// A shard on small files in which messages become so old.
+/// A shard on small files with this maximum message age.
 fn ready(age_s: u32, blocks_max: u32) -> Cluster {
     let mut cluster = Cluster::with_slots(3, SLOTS);
     cluster.config.limits.room_age_s = age_s;
@@ -27,9 +27,9 @@ fn ready(age_s: u32, blocks_max: u32) -> Cluster {
     cluster.formatted_anew().with_room()
 }
 
-/// Says something long, and lets a moment pass.
+/// Publishes a long message and advances time a little.
 fn said(cluster: &mut Cluster, number: u64) -> Outcome {
-    // Seconds pass: the session's lease would end.
+    // Renew the lease, because the test runs for seconds.
     cluster.ping();
     let (key, body) = (cluster.key(number), format!("{number} {}", "long ".repeat(180)));
     let outcome = cluster.request(&[say(key, &body)]).expect("acknowledged")[0];
@@ -47,7 +47,7 @@ fn first(cluster: &Cluster, at: usize) -> u64 {
     cluster.replica(at).machine().room(TenantId(1), "general").expect("it was opened").first
 }
 
-/// What a replica answers, and the rest of it.
+/// The head and the body of a replica's answer.
 fn ask(cluster: &mut Cluster, at: usize, query: &Query<'_>) -> (AnswerHead, Vec<u8>) {
     let mut bytes = Vec::new();
     query.encode(&mut bytes).unwrap();
@@ -70,7 +70,7 @@ fn history(cluster: &mut Cluster, at: usize, from: u64) -> AnswerHead {
     ask(cluster, at, &Query::History { tenant: TenantId(1), room: "general", from, limit: 9 }).0
 }
 
-/// All replicas have the same state, and of history what it says.
+/// Asserts that all replicas have the same state, and the history that it implies.
 fn must_agree(cluster: &mut Cluster) {
     cluster.pass(Duration::from_secs(2));
     assert!((0..3).all(|at| cluster.outside[at].stopped.is_none()));
@@ -89,7 +89,7 @@ fn must_agree(cluster: &mut Cluster) {
 
 #[test]
 fn a_grid_does_not_grow_while_messages_become_too_old() {
-    // A second that a message may be old, one that marks are wide and one that clocks are coarse: 150 messages at most.
+    // One second each of maximum age, mark width and clock granularity: at most 150 messages.
     let mut cluster = ready(1, 1024);
     let mut used = [0; 4];
     let count = 600;
@@ -123,7 +123,7 @@ fn who_was_away_while_rules_changed_has_the_same_history() {
     do_one(&mut cluster, retain(Some(7), Some(FOREVER)));
     let begins = first(&cluster, cluster.primary().expect("one leads"));
     assert_eq!(begins, 254);
-    // It is so far behind that it takes a checkpoint over.
+    // It is far enough behind to need a state transfer.
     cluster.start(away);
     cluster.pass(LONG);
     for number in 261..=290 {
@@ -134,7 +134,7 @@ fn who_was_away_while_rules_changed_has_the_same_history() {
     let (_, shown) = ask(&mut cluster, away, &Query::Retention { tenant: TenantId(1), room: "general" });
     let shown = Retained::decode(&mut Reader::new(&shown)).unwrap();
     assert_eq!((shown.room.messages, shown.room.age_s, shown.late_s), (7, FOREVER, 0));
-    // All of them begin anew with what they have on their disks.
+    // Restart all replicas from their disks.
     for at in 0..3 {
         cluster.crash(at);
     }
@@ -153,7 +153,7 @@ fn a_silent_room_is_emptied_and_goes_on_behind_what_it_had() {
         said(&mut cluster, number);
     }
     cluster.pass(Duration::from_secs(4));
-    // Nothing was done in the shard meanwhile, so no time has passed in its log.
+    // The shard executed nothing meanwhile, so its clock has not advanced.
     assert_eq!(first(&cluster, 0), 1);
     cluster.register();
     let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "another", user: "ada" };
@@ -173,8 +173,8 @@ fn a_silent_room_is_emptied_and_goes_on_behind_what_it_had() {
     must_agree(&mut cluster);
 }
 
-/// Everything that is asked for is refused because the grid is full of messages, and then nobody asks. They grow old all the
-/// same, are not served any more, and make room.
+/// The grid is full, so every command is rejected, and then requests stop. Messages still expire and free
+/// space.
 #[test]
 fn h35_messages_of_a_full_shard_grow_old_though_everything_is_refused() {
     let mut cluster = ready(20, 560);
@@ -193,7 +193,7 @@ fn h35_messages_of_a_full_shard_grow_old_though_everything_is_refused() {
         assert!(outcome.error.is_none_or(|error| error == ErrorCode::StorageFull), "{outcome:?}");
         outcome.error.is_none()
     };
-    // A merge that ends may make room once more: so until nothing was taken for some intervals.
+    // A finishing compaction may free space again, so continue until several intervals accept nothing.
     let (mut said, mut refused) = (0, 0);
     while refused < 60 && said < 5_000 {
         let is_taken = ask_for_room(&mut cluster);

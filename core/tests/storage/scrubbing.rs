@@ -1,4 +1,4 @@
-//! What rots where nobody reads it is found and mended (H30).
+//! Tests that scrubbing finds and repairs corruption in data that nothing else reads (H30).
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tigerchat_core::wire::frame::Command;
 
 const LONG: Duration = Duration::from_secs(3);
 
-/// Who began uncertain of its head takes part again by another way than the others: what rots there is looked for all the same.
+/// A replica that started uncertain of its head rejoins by a different path, and must scrub too.
 #[test]
 fn h30_a_replica_that_was_uncertain_of_its_head_scrubs_too() {
     let mut cluster = ready(3, 4);
@@ -28,9 +28,9 @@ fn h30_a_replica_that_was_uncertain_of_its_head_scrubs_too() {
     assert!(scrubbed.logs > 0 && scrubbed.entries > 0, "{scrubbed:?}");
 }
 
-/// An entry that was executed rots where it lies, and the replica learns of it when nobody is there to ask. Then the
-/// primary is gone, and the new view counts again what is durable from the checkpoint on: it needs the entry long before
-/// scrubbing would ask for it again. (Found by reading.)
+/// An executed entry is corrupted, and the replica notices while no peer is reachable. The primary then
+/// crashes, and the new view recounts durable entries from the checkpoint, so it needs the entry long before
+/// the next scrub.
 #[test]
 fn h30_what_rotted_below_the_commit_is_had_again_for_a_new_view() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
@@ -60,8 +60,7 @@ fn h30_what_rotted_below_the_commit_is_had_again_for_a_new_view() {
     cluster.publish(27).expect("two are a quorum");
 }
 
-/// The same while the primary lives: an answer that does not come is no reason to wait for the next cycle. (Found by the
-/// simulator: seed 24402053 asked once, somebody who was cut off.)
+/// The same with a live primary: a lost repair request is retried without waiting for the next cycle.
 #[test]
 fn h30_what_rotted_is_asked_for_until_it_is_back() {
     for op in [3, 26] {
@@ -89,7 +88,7 @@ fn h30_what_rotted_is_asked_for_until_it_is_back() {
     }
 }
 
-/// One of four is enough to write them anew: the next one that rots would be the second.
+/// One bad copy of four triggers a rewrite, because the next corruption would be the second.
 #[test]
 fn h30_a_single_rotten_copy_of_the_superblock_is_written_anew() {
     for copy in 0..SUPERBLOCK_COPIES {
@@ -107,7 +106,7 @@ fn h30_a_single_rotten_copy_of_the_superblock_is_written_anew() {
     }
 }
 
-/// Two entries rot while nobody is there to ask: it asks for both.
+/// Two entries are corrupted while no peer is reachable. The replica requests both.
 #[test]
 fn h30_of_several_that_rotted_all_are_had_again() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
@@ -126,7 +125,7 @@ fn h30_of_several_that_rotted_all_are_had_again() {
     assert!(places.iter().all(|at| cluster.outside[1].disk[*at] == whole[*at]));
 }
 
-/// Who is asked for an entry and finds it rotten need not wait for the next cycle to have it again.
+/// A replica that finds an entry corrupted while serving it repairs it without waiting for the next cycle.
 #[test]
 fn h34_an_entry_that_a_peer_could_not_be_given_is_mended() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
@@ -145,7 +144,7 @@ fn h34_an_entry_that_a_peer_could_not_be_given_is_mended() {
     assert_eq!(cluster.outside[1].disk[at], whole);
 }
 
-/// Two ask for an entry that has to be read first: it is read once, and both get it.
+/// Two peers request an entry that must be read from disk. It is read once and sent to both.
 #[test]
 fn an_entry_that_is_being_read_goes_to_all_who_ask_for_it() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);

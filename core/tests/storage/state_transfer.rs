@@ -1,4 +1,4 @@
-//! State transfers that do not go as they should: who gave the checkpoint is gone, or what was given up is needed once more.
+//! Tests of state transfers that go wrong: the source disappears, or the abandoned state is needed again.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tigerchat_core::wire::frame::Command;
 
 const LONG: Duration = Duration::from_secs(3);
 
-/// Until the log of replica 0, who leads, ends in this op.
+/// Publishes until the log of the primary, replica 0, ends at `op`.
 fn publish_to(cluster: &mut Cluster, op: u64) {
     while cluster.view(0).op < op {
         let number = 50_000 + cluster.view(0).op;
@@ -23,8 +23,8 @@ fn publish_to(cluster: &mut Cluster, op: u64) {
     }
 }
 
-/// Whatever it was given so far lies where nothing of the state at op 0 does. (Found by the simulator: all who could have
-/// had a checkpoint took their own for lost, and asked for one of op 0, of which nobody has a block.)
+/// Transferred blocks cannot overwrite the state at op 0, which has no blocks. Regression: replicas took that
+/// state for lost and requested a checkpoint of op 0, which none has.
 #[test]
 fn h37_who_began_a_transfer_at_op_0_still_has_the_state_at_op_0() {
     let mut cluster = ready(3, 2);
@@ -56,8 +56,9 @@ fn h37_who_began_a_transfer_at_op_0_still_has_the_state_at_op_0() {
     assert_agree(&cluster);
 }
 
-/// Replica 0 alone has a checkpoint, and its log begins there, so that replica 2 asks for it. Then it is gone: before it
-/// answers, or in the midst. Replica 1 has all of the log, and can't commit (nor make a checkpoint) without replica 2.
+/// Only replica 0 has a checkpoint, and its log starts there, so replica 2 requests it. Replica 0 then crashes,
+/// before or during the transfer. Replica 1 has the whole log, but can neither commit nor checkpoint without
+/// replica 2.
 fn takes_a_checkpoint_whose_only_holder_goes(messages: u64, given: usize) {
     let mut cluster = ready(3, messages);
     let (executed, checkpoint) = (messages + 2, messages + 6);
@@ -67,7 +68,7 @@ fn takes_a_checkpoint_whose_only_holder_goes(messages: u64, given: usize) {
         cluster.publish(number).expect("two are a quorum");
     }
     cluster.pass(Duration::from_millis(30));
-    // With the entry after it the checkpoint is made; that this one is committed nobody else hears.
+    // The next entry triggers the checkpoint. No other replica learns that this entry is committed.
     cluster.lost = vec![Command::Commit, Command::Ping, Command::Pong];
     cluster.publish(messages + 5).expect("two are a quorum");
     cluster.pass(Duration::from_millis(60));
@@ -111,15 +112,15 @@ fn h37_who_takes_a_checkpoint_when_its_only_holder_goes_turns_to_the_log() {
     [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(2, given));
 }
 
-/// The same an interval later: what replica 2 gives up for the transfer is a checkpoint, and what it has executed since.
-/// The one that replica 1 offers is as old as its own.
+/// The same one interval later: replica 2 abandons a checkpoint and the ops after it for the transfer. The
+/// checkpoint that replica 1 offers is as old as its own.
 #[test]
 fn h37_who_gave_up_its_state_takes_one_that_is_as_old_as_its_own_checkpoint() {
     [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(10, given));
 }
 
-/// Replica 2 has executed the op of which the first checkpoint is to be made when it is cut off, and keeps that state until
-/// it has another: of which there is a checkpoint already. (Found by the simulator: seed 5638.)
+/// Replica 2 is partitioned just when its first checkpoint is due, and keeps that state until a transfer
+/// replaces it with one that already has a checkpoint.
 #[test]
 fn h37_a_checkpoint_that_was_due_is_not_made_of_the_state_that_was_taken_over() {
     let mut cluster = ready(3, 6);
@@ -129,7 +130,7 @@ fn h37_a_checkpoint_that_was_due_is_not_made_of_the_state_that_was_taken_over() 
         cluster.publish(number).expect("two are a quorum");
     }
     cluster.cut.clear();
-    // It hears that the logs of the others begin later before it hears what is committed.
+    // It learns that its peers' logs start later before it learns the commit number.
     let (head, checkpoint) = (cluster.view(0).op, cluster.view(0).checkpoint);
     cluster.forge(0, 2, Command::Ping, |frame| {
         (frame.header.op, frame.header.flags) = (head.into(), 1.into());
@@ -142,8 +143,8 @@ fn h37_a_checkpoint_that_was_due_is_not_made_of_the_state_that_was_taken_over() 
     assert_agree(&cluster);
 }
 
-/// Replica 2 is still in view 0 as it takes over a checkpoint of view 1, with or without knowing where its log ends. What is
-/// committed there it says in no older view, where others may have other entries under the same ops.
+/// Replica 2 is still in view 0, certain of its head or not, when it transfers a checkpoint of view 1. It must
+/// not report that commit number in the older view, where peers may have other entries at the same ops.
 #[test]
 fn h07_who_takes_over_a_checkpoint_of_a_newer_view_says_nothing_of_its_commits_in_the_older_one() {
     for uncertain in [false, true] {
@@ -161,7 +162,7 @@ fn h07_who_takes_over_a_checkpoint_of_a_newer_view_says_nothing_of_its_commits_i
         if uncertain {
             lose_state_and_head(&mut cluster, 2);
         } else {
-            // It hears that the logs of the others begin later before it hears of their view.
+            // It learns that its peers' logs start later before it learns of their view.
             cluster.forge(1, 2, Command::Ping, |frame| {
                 (frame.header.op, frame.header.flags) = (ahead.op.into(), 1.into());
                 (frame.header.a, frame.header.b) = (ahead.checkpoint.into(), ahead.checkpoint.into());
@@ -190,7 +191,7 @@ fn h07_who_takes_over_a_checkpoint_of_a_newer_view_says_nothing_of_its_commits_i
     }
 }
 
-/// Its checkpoint can't be read when it starts again, nor what lies where its log ends.
+/// Makes a replica's checkpoint and the end of its log unreadable at the next start.
 fn lose_state_and_head(cluster: &mut Cluster, at: usize) {
     let next = cluster.view(at).op + 1;
     cluster.crash(at);
@@ -205,7 +206,7 @@ fn lose_state_and_head(cluster: &mut Cluster, at: usize) {
     assert_eq!((cluster.view(at).status, cluster.view(at).state_lost), (Status::RecoveringHead, true));
 }
 
-/// Each answer that is lost is asked for again; what was lost long ago says nothing of what is missing now.
+/// Each lost answer is requested again. Old losses are no evidence about what is missing now.
 #[test]
 fn h20_answers_that_get_lost_now_and_then_are_no_reason_to_give_up_a_good_state() {
     let mut large = Cluster::with_slots(3, 256);
@@ -240,9 +241,8 @@ fn h20_answers_that_get_lost_now_and_then_are_no_reason_to_give_up_a_good_state(
     assert!(answers > 200, "from the log: {answers}");
 }
 
-/// A replica has executed up to where a checkpoint is due, and its log has no room for what the others have: the op behind it,
-/// with which the checkpoint would begin, is beyond its reach. It makes the checkpoint, or takes the same one of a peer.
-/// (Found by the simulator: seeds 22595 and 23839.)
+/// A replica has executed up to a due checkpoint and its log is full, so it cannot fetch the next op, which
+/// would start the checkpoint. It makes the checkpoint anyway, or transfers the same one from a peer.
 #[test]
 fn h20_a_full_log_gets_room_before_the_next_op_is_executed() {
     let mut cluster = Cluster::with_slots(3, 16);
@@ -271,7 +271,7 @@ fn h20_a_full_log_gets_room_before_the_next_op_is_executed() {
     cluster.publish(1_001).expect("two of three serve");
 }
 
-/// A peer that has restarted has its log from its checkpoint on, and others have more of it. (Found by reading.)
+/// A restarted peer has its log only from its checkpoint on, while other peers have more.
 #[test]
 fn h20_one_log_that_does_not_reach_back_is_no_reason_to_give_up_a_good_state() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 2);
@@ -294,7 +294,7 @@ fn h20_one_log_that_does_not_reach_back_is_no_reason_to_give_up_a_good_state() {
     assert!(!marks.has(Mark::TransferBehind) && !marks.has(Mark::TransferGivenUp));
 }
 
-/// A transfer may bring newer members than the superblock names that goes with it, and end before the next one is written.
+/// A transfer may bring a newer membership than its superblock names, and crash before the next one is written.
 #[test]
 fn h31_a_start_writes_nothing_before_what_it_has_read_is_surely_on_the_disk() {
     let mut cluster = ready(3, 10);
@@ -318,7 +318,8 @@ fn h31_a_start_writes_nothing_before_what_it_has_read_is_surely_on_the_disk() {
     assert_agree(&cluster);
 }
 
-/// What it needs next is in the logs of the others still. That what it has is not in memory yet is no reason to take a state.
+/// The ops that it needs are still in its peers' logs. That its own log is not in memory yet is no reason for a
+/// transfer.
 #[test]
 fn h20_who_comes_back_with_a_log_that_goes_on_in_those_of_the_others_takes_no_state() {
     let mut cluster = ready(3, 1);
@@ -334,7 +335,7 @@ fn h20_who_comes_back_with_a_log_that_goes_on_in_those_of_the_others_takes_no_st
     assert_agree(&cluster);
 }
 
-/// Its log begins with the entry of the checkpoint that it took over, which is nowhere in its slots.
+/// Its log starts with the entry of the transferred checkpoint, which is in none of its slots.
 #[test]
 fn h27_who_has_taken_a_checkpoint_shows_its_entry_as_one_that_it_has() {
     let mut cluster = ready(3, 1);

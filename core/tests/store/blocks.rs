@@ -1,4 +1,4 @@
-//! Blocks and who looks after them: the free set, the writer, the cache.
+//! Tests of blocks, the free set, the block writer and the cache.
 
 use tigerchat_core::chat::Limits;
 use tigerchat_core::store::grid::block::{self, BlockRef, Fault, Kind};
@@ -37,7 +37,7 @@ fn open(payload: &[u8], stamp: Stamp) -> Result<(), Fault> {
     opened
 }
 
-/// The digest is right and every sector whole, and yet it is none of our blocks.
+/// The digest matches and every sector is intact, but the block header is invalid.
 #[test]
 fn h28_a_block_whose_header_says_something_else_is_refused_under_its_own_digest() {
     let stamp = Stamp { op: 9, view: 5, witness: 0, index: 0 };
@@ -94,7 +94,7 @@ fn a_reference_names_a_block_that_the_grid_has() {
     }
 }
 
-/// Words of 64 blocks: a grid may end within one, or with one.
+/// The free set has 64 blocks per word, and a grid may end inside a word or at its end.
 #[test]
 fn a_free_set_names_no_block_beyond_the_grid_and_takes_no_more_room_than_it_says() {
     for blocks_max in [1, 63, 64, 65, 127, 128] {
@@ -110,7 +110,7 @@ fn a_free_set_names_no_block_beyond_the_grid_and_takes_no_more_room_than_it_says
         set.encode(&mut bytes);
         let read = FreeSet::decode(&bytes, blocks_max).unwrap();
         assert_eq!((read.used(), read.highest(), read.free()), (blocks_max, blocks_max, 0));
-        // The same with a bit more: what lies beyond the grid is nobody's.
+        // A bit beyond the end of the grid is invalid.
         assert!(FreeSet::decode(&bytes, blocks_max - 1).is_err(), "{blocks_max}");
     }
     let mut one = FreeSet::new(64);
@@ -127,8 +127,8 @@ fn a_free_set_names_no_block_beyond_the_grid_and_takes_no_more_room_than_it_says
     assert_eq!((run(0, 0, 0), run(2, 1, 1), run(4, 0, 0)), (None, None, None));
 }
 
-/// From its making on a block is to be had from the writer, until its write has ended; the disk may refuse it, and words
-/// about others change nothing.
+/// The writer serves a block from its creation until its write completes, even if the disk refuses it.
+/// Completions of other blocks have no effect.
 #[test]
 fn a_block_on_its_way_to_the_disk_is_there_until_it_is_written() {
     let mut writer = Writer::new(SHAPE, FreeSet::new(10), 2);
@@ -165,7 +165,7 @@ fn a_block_on_its_way_to_the_disk_is_there_until_it_is_written() {
     assert_eq!(writer.made(), 0);
 }
 
-/// A wipe leaves zeros in all of the block, and takes its address from nobody for longer than the work goes on.
+/// A wipe zeroes the whole block, and holds its address only during the checkpoint work.
 #[test]
 fn a_wiped_block_is_full_of_zeros_and_free_again() {
     let mut writer = Writer::new(SHAPE, FreeSet::new(10), 2);
@@ -181,7 +181,7 @@ fn a_wiped_block_is_full_of_zeros_and_free_again() {
     assert_eq!((writer.free.take(), writer.free.released()), (Ok(3), 0));
 }
 
-/// Blocks that lie side by side are read one after the other: as many as the cache was made for find room in it together.
+/// Adjacent blocks are read in sequence, so a run of them as large as the cache must fit at once.
 #[test]
 fn as_many_neighbours_stay_in_a_cache_as_it_was_made_for() {
     let reference = |address| BlockRef { address, digest: Digest::ZERO };
@@ -197,14 +197,14 @@ fn as_many_neighbours_stay_in_a_cache_as_it_was_made_for() {
             }
         }
         assert_eq!(cache.hits_and_misses(), (2 * holds, holds));
-        // One more takes the place of another, and of one only.
+        // One more block evicts exactly one.
         cache.put(reference(100 + holds), b"more");
         let left = (100..100 + holds).filter(|address| cache.get(&reference(*address)).is_some()).count();
         assert_eq!(left as u64, holds - 1);
     }
 }
 
-/// Nothing is forgotten while a set has an empty frame, whichever set it is; then the oldest goes.
+/// A set evicts nothing while it has an empty frame, and then evicts its oldest block.
 #[test]
 fn each_set_of_a_cache_has_its_own_hand() {
     let reference = |address| BlockRef { address, digest: Digest::ZERO };
@@ -216,7 +216,7 @@ fn each_set_of_a_cache_has_its_own_hand() {
     }
 }
 
-/// The hand goes round: of what nobody asked for again since, each block goes in its turn.
+/// Clock eviction: blocks that were not used again are evicted in turn.
 #[test]
 fn a_cache_forgets_what_was_not_asked_for_in_the_order_in_which_it_came() {
     let reference = |address| BlockRef { address, digest: Digest::ZERO };
@@ -227,8 +227,8 @@ fn a_cache_forgets_what_was_not_asked_for_in_the_order_in_which_it_came() {
     assert_eq!(stayed, (8..16).collect::<Vec<_>>());
 }
 
-/// What people are told of a disk that mixed up its addresses: for each sector of a log and of a grid its own place, and none
-/// for what is whole where it lies. The buffer that is lent for it never holds more than a sector.
+/// The diagnosis of misdirected writes: every log and grid sector is traced to its own place, and an intact
+/// sector to none. The scratch buffer never holds more than one sector.
 #[test]
 fn h29_a_stray_sector_of_any_place_is_traced_home() {
     let layout = Layout { wal_slots: 4, slot_sectors: 3, block_sectors: 2, blocks_max: 5, grid_step: 1 };

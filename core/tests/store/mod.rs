@@ -1,7 +1,7 @@
-//! What the data file promises at its borders: which sizes there can be, which bytes are refused, what torn copies come to.
+//! Boundary tests of the data file: valid sizes, rejected bytes and torn copies.
 //!
-//! The one law: **each test states the rule again in other words**, over all cases around its border, so that neither a
-//! sharper nor a laxer rule passes. What the parts do together is in `forest`, and with replicas in `storage` and `grid`.
+//! Each test restates its rule independently and covers all cases around the boundary, so that neither a
+//! stricter nor a laxer rule passes. `forest` tests the parts together, and `storage` tests them with replicas.
 
 mod blocks;
 mod records;

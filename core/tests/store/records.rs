@@ -1,5 +1,5 @@
-//! Messages as history keeps them, the indexes over them, and the blocks of pages: what none of ours looks like is refused,
-//! also under the right digest.
+//! Tests of history records, their indexes and blocks of table pages: malformed data is rejected even if its
+//! digest matches.
 
 use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::grid::block::BlockRef;
@@ -52,7 +52,7 @@ fn a_record_has_a_place_in_its_room_and_what_its_state_says() {
     assert!(!is_taken(Record { meta: b"m", content: b"c", parent: 1, ..anchor }));
 }
 
-/// An entry of an index: its block's first message, how many it has, and rooms that begin in it.
+/// An index entry: its block's first message, its message count, and the rooms that start in it.
 type Entry<'a> = (Key, u32, &'a [Key]);
 
 fn index(entries: &[Entry<'_>]) -> Vec<u8> {
@@ -99,7 +99,7 @@ fn an_index_goes_up_and_says_where_each_room_begins() {
     assert_eq!(between(at(2, 10), at(2, 11)), [2]);
     assert_eq!(between(at(1, 1), at(1, 4)), [] as [u64; 0]);
     assert_eq!(run.memory(), 2 * 72 + 3 * 12, "as docs/storage.md counts it");
-    // Of the room in whose midst a run begins the index says so by its first message.
+    // If a run starts in the middle of a room, the index gives that room's first message.
     assert_eq!(read(&[(at(1, 5), 2, &[])], 1).unwrap().first_of(1), Some(5));
 
     let wrong: [(&[Entry<'_>], &str); 7] = [
@@ -117,7 +117,7 @@ fn an_index_goes_up_and_says_where_each_room_begins() {
     assert_eq!(read(&[(at(1, 5), 1, &[]), (at(1, 6), 1, &[])], 1), None, "more than it was said to hold");
 }
 
-/// A block of this grid holds 58 entries of an index.
+/// A block of this grid holds 58 index entries.
 #[test]
 fn a_manifest_lists_no_more_than_there_can_be() {
     let run = |entries: u32| {
@@ -149,7 +149,7 @@ fn written(run: &Run) -> Vec<u8> {
     bytes
 }
 
-/// Two tables of two pages, of which a block has room for nine.
+/// Two tables of two pages each. A block has space for nine pages.
 #[test]
 fn a_block_of_pages_holds_pages_that_there_are_each_once_and_whole() {
     const PAGE: usize = 400;

@@ -1,4 +1,4 @@
-//! A shard that another cluster goes on with: a file made of a backup says what the old one said, and is another's.
+//! Tests of restore: a file made from a backup has the old file's contents but belongs to a new cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,12 +83,12 @@ fn a_restored_file_says_all_that_was_said_under_another_name() {
     assert_eq!(after.superblock.checkpoint.number, old.checkpoint.number);
     let said = (superblock.lineage, superblock.view, superblock.log_view, superblock.commit);
     assert_eq!(said, (old.lineage + 1, old.log_view, old.log_view, head));
-    // Nothing of it passes for the old cluster's.
+    // None of it validates as the old cluster's.
     let root = &after.superblock.checkpoint.root;
     assert!(payload(&after.superblock, &new, root).is_some() && payload(old, &new, root).is_none());
 }
 
-/// Where the new cluster has a key, nothing of the log is written in the clear.
+/// If the new cluster has a key, no part of the log is written unencrypted.
 #[test]
 fn h42_a_file_that_is_restored_under_a_key_is_sealed_from_the_start() {
     let mut cluster = Cluster::with_slots(3, 16);

@@ -1,4 +1,4 @@
-//! Files under a key: all of one goes over to the next key, whatever its length, and a restored one is sealed from the start.
+//! Tests of offline key rotation: a file of any length is completely re-encrypted under the next key.
 
 use crate::support::cipher::Key;
 use tigerchat_core::chat::Limits;
@@ -43,7 +43,7 @@ fn config() -> ShardConfig {
     }
 }
 
-/// What each whole sector behind the superblock says under a key.
+/// The result of decrypting each complete sector after the superblock with `key`.
 fn seen(file: &[u8], key: &Key) -> Vec<(Found, Vec<u8>)> {
     let offsets = (SUPERBLOCK_ZONE..file.len() / SECTOR * SECTOR).step_by(SECTOR);
     let one = |at: usize| {
@@ -54,8 +54,8 @@ fn seen(file: &[u8], key: &Key) -> Vec<(Found, Vec<u8>)> {
     offsets.map(one).collect()
 }
 
-/// Files are looked at 64 sectors at a time: of a log and a grid that end anywhere in that, or were cut short within a sector,
-/// everything goes over to the new key, and nothing else changes.
+/// Files are processed 64 sectors at a time. Wherever the file ends, even inside a sector, everything moves to
+/// the new key and nothing else changes.
 #[test]
 fn h41_a_file_of_any_length_goes_over_to_the_next_key_as_a_whole() {
     for (sectors, rest) in
@@ -96,7 +96,7 @@ fn h41_a_file_of_any_length_goes_over_to_the_next_key_as_a_whole() {
         );
         assert_eq!(seen(&file.0, &Key::new(2)), before);
         assert_eq!(superblock(&mut file).unwrap().envelope, Some(Key::new(2).envelope()));
-        // Whoever waits for a large file hears how far it got.
+        // Progress is reported for large files.
         let (start, size) = (SUPERBLOCK_ZONE as u64, file.0.len() as u64);
         assert!(told.iter().all(|(at, of)| *of == size && (start..=size).contains(at)), "{told:?}");
         assert!(told.len() >= 2 * sectors.div_ceil(64) && told.last() == Some(&(size, size)), "{told:?}");

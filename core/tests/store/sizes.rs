@@ -1,4 +1,4 @@
-//! Sizes of a data file: each at its least, at its most, and one beyond.
+//! Tests of a data file's sizes: each at its minimum, at its maximum and just beyond.
 
 use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::layout::{Layout, PAYLOAD, SECTOR, SUPERBLOCK_ZONE};

@@ -1,4 +1,4 @@
-//! Slots of the log: what is believed of an entry whose sectors are whole, each for itself.
+//! Tests of log slot recovery: how an entry is classified when each of its sectors is intact.
 
 use tigerchat_core::store::layout::{Layout, PAYLOAD, SECTOR};
 use tigerchat_core::store::sector::{self, Place, Stamp, Zone, sectors_for};
@@ -21,7 +21,7 @@ fn header(body: &[u8]) -> EntryHeader {
     header
 }
 
-/// A slot into which this was written, whatever it is.
+/// A slot that holds this header and body, valid or not.
 fn slot(stamp: Stamp, header: &EntryHeader, body: &[u8]) -> Vec<u8> {
     let mut slot = vec![0; 3 * SECTOR];
     let entry = [header.as_bytes(), body].concat();
@@ -30,7 +30,7 @@ fn slot(stamp: Stamp, header: &EntryHeader, body: &[u8]) -> Vec<u8> {
     slot
 }
 
-/// What the whole slot says, and what its first sector does. What was looked at before is no part of it.
+/// The classification of the whole slot and of its first sector. Earlier buffer contents must not affect it.
 fn look(slot: &[u8]) -> (SlotFound, SlotFound, Vec<u8>) {
     let (mut first, mut all) = (vec![7; 99], vec![7; 99]);
     let of_first = look_at_first(PLACE, &LAYOUT, OFFSET, &slot[..SECTOR], &mut first);
@@ -49,8 +49,8 @@ fn an_entry_of_any_size_is_found_in_its_slot_byte_for_byte() {
     }
 }
 
-/// An entry is written again after a restart, when more of the log is durable, and the power goes: the newer of its sectors
-/// say more, wherever they lie (H32).
+/// An entry is rewritten after a restart, when more of the log is durable, and the power fails. Its newer
+/// sectors have a higher witness, wherever they are (H32).
 #[test]
 fn h32_an_entry_bears_witness_with_each_of_its_sectors() {
     let body = [3; 2 * PAYLOAD];
@@ -67,7 +67,8 @@ fn h32_an_entry_bears_witness_with_each_of_its_sectors() {
     }
 }
 
-/// A header that no entry has, whose sector is whole: it was never acknowledged under this name, but something was.
+/// An intact sector with an invalid header: this header was never acknowledged, but something in the slot may
+/// have been.
 #[test]
 fn h24_a_whole_sector_that_begins_no_entry_is_faulty() {
     let right = header(&[]);
@@ -88,12 +89,12 @@ fn h24_a_whole_sector_that_begins_no_entry_is_faulty() {
         (SlotFound::Faulty(None), SlotFound::Faulty(None)),
         "not the first of its write"
     );
-    // Its sectors are one write, and yet the body is not what the header says.
+    // The sectors are from one write, but the body does not match the header.
     let wrong = EntryHeader { body: Digest::of(b"another"), ..right };
     assert_eq!(look(&slot(STAMP, &wrong, &[])).0, SlotFound::Faulty(Some(wrong)));
 }
 
-/// Stamp and header are written together: where they differ the sector is of no write that ended.
+/// Stamp and header are written together, so a mismatch means that no write completed.
 #[test]
 fn h24_a_stamp_of_another_op_or_view_is_a_torn_write() {
     let header = header(b"body");
@@ -107,7 +108,7 @@ fn h24_a_stamp_of_another_op_or_view_is_a_torn_write() {
     assert_eq!((look(&damaged).0, look(&damaged).1), (SlotFound::Faulty(None), SlotFound::Faulty(None)));
 }
 
-/// Images are used again: nothing of what lay in one goes to the disk, where it might be what was erased.
+/// Buffers are reused. Their old contents, which may have been erased, must never reach the disk.
 #[test]
 fn what_lay_in_a_buffer_before_is_in_no_sector_of_the_next_write() {
     for size in [0, 1, PAYLOAD, PAYLOAD + 1] {
@@ -119,7 +120,7 @@ fn what_lay_in_a_buffer_before_is_in_no_sector_of_the_next_write() {
     }
 }
 
-/// Files outlive binaries: a sector is, byte for byte, what docs/formats.md says of it.
+/// Files outlive binaries: a sector matches `docs/reference/data-file.md` byte for byte.
 #[test]
 fn a_sector_has_the_bytes_that_its_format_says() {
     let stamp = Stamp { index: 3, ..STAMP };
@@ -143,7 +144,8 @@ fn a_sector_has_the_bytes_that_its_format_says() {
     }
 }
 
-/// Two entries of one slot may end in the same bytes. Nothing of the newer one was acknowledged before all of it was written.
+/// Two entries in one slot may end in the same bytes. The newer one was not acknowledged before it was fully
+/// written.
 #[test]
 fn h24_a_sector_of_another_write_tears_an_entry_though_it_says_the_same() {
     let body = [3; PAYLOAD];

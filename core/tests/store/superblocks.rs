@@ -1,4 +1,4 @@
-//! Superblocks: which of four copies counts, and that a copy whose seals are whole is still not believed everything.
+//! Tests of the superblock: which of the four copies wins, and validation of copies whose checksums match.
 
 use tigerchat_core::chat::Limits;
 use tigerchat_core::shard::membership::Members;
@@ -29,8 +29,8 @@ fn superblock(sequence: u64, incarnation: u64) -> Superblock {
     Superblock { sequence, incarnation, ..Superblock::born(config, Members::first(3, 2).unwrap()) }
 }
 
-/// Four copies, of which each is an older version, a newer one, one of the same number that a later process made, or
-/// damaged: all 256 ways.
+/// All 256 combinations of four copies that are each older, newer, of the same number from a later process, or
+/// damaged.
 #[test]
 fn h32_which_copy_counts_is_decided_by_pairs_then_by_number_then_by_how_often_it_is_there() {
     let versions = [superblock(5, 1), superblock(6, 1), superblock(6, 2)];
@@ -43,7 +43,7 @@ fn h32_which_copy_counts_is_decided_by_pairs_then_by_number_then_by_how_often_it
             zone[range.clone()].copy_from_slice(&zones[kind][range]);
         }
         let many = |kind: usize| kinds.iter().filter(|other| **other == kind).count();
-        // Numbered by what makes a version newer: 5, then 6, then 6 of a later process.
+        // Ordered by age: 5, then 6, then 6 from a later process.
         let pairs = [kinds[0], kinds[2]].into_iter().zip([kinds[1], kinds[3]]);
         let whole = pairs.filter(|(one, other)| one == other && *one < 3).map(|(kind, _)| kind).max();
         let expected = match (whole, many(1), many(2)) {
@@ -57,7 +57,7 @@ fn h32_which_copy_counts_is_decided_by_pairs_then_by_number_then_by_how_often_it
             continue;
         };
         let opened = opened.unwrap();
-        // Two whole pairs of one number: a crash can't leave them, and either will do.
+        // Two intact pairs with the same number cannot result from a crash, so either may win.
         let is_odd = [[1, 1, 2, 2], [2, 2, 1, 1]].contains(&kinds);
         assert!(opened == versions[expected] || is_odd && opened.sequence == 6, "{kinds:?}");
         let kind = versions.iter().position(|version| *version == opened).unwrap();
@@ -66,15 +66,15 @@ fn h32_which_copy_counts_is_decided_by_pairs_then_by_number_then_by_how_often_it
     }
 }
 
-/// A copy under valid seals, with this payload.
+/// Reads a copy that has valid checksums and this payload.
 fn sealed(superblock: &Superblock, payload: &[u8]) -> Result<Superblock, OpenError> {
     let mut image = vec![0; COPY];
     superblock.write_copy_of(payload, 1, &mut image);
     Superblock::read_copy(1, &image)
 }
 
-/// Each byte of it changed and sealed again: it is refused, or it says what these bytes say and nothing else. Zero is how many
-/// runs are merged, and how many erasures may wait, in files that are older than the choice.
+/// Changes each byte and fixes the checksums. The copy is rejected, or re-encodes to exactly these bytes. Files
+/// that predate the fan-out and erasure limit settings have zero in those fields.
 #[test]
 fn what_a_superblock_says_is_said_in_one_way_only() {
     let mut old = superblock(5, 3);
@@ -94,7 +94,7 @@ fn what_a_superblock_says_is_said_in_one_way_only() {
                 assert_eq!(sealed(&old, &changed), Ok(old.clone()));
             } else if let Ok(read) = sealed(&old, &changed) {
                 let said = read.payload();
-                // One with more headers has them of the zeros behind.
+                // A copy that claims more headers reads them from the zero padding.
                 let (same, rest) = said.split_at(changed.len());
                 assert!(read != old && same == changed && rest.iter().all(|byte| *byte == 0), "byte {at}");
                 taken += 1;
@@ -104,7 +104,7 @@ fn what_a_superblock_says_is_said_in_one_way_only() {
     assert!(taken > 500, "{taken} other superblocks");
 }
 
-/// Where a field lies: the first byte that differs when it is another one.
+/// A field's offset: the first byte that changes with it.
 fn place_of(change: impl FnOnce(&mut Superblock)) -> usize {
     let old = superblock(5, 1);
     let mut other = old.clone();
@@ -123,7 +123,7 @@ fn a_superblock_that_contradicts_itself_is_refused_though_its_seals_are_whole() 
         changed[at] = value;
         sealed(&old, &changed).is_ok()
     };
-    // It lies behind the view.
+    // It follows the view.
     let log_view = place_of(|other| other.view = 1) + 8;
     assert!(
         is_taken(log_view, 6) && is_taken(log_view, 7) && !is_taken(log_view, 8),
@@ -134,7 +134,7 @@ fn a_superblock_that_contradicts_itself_is_refused_though_its_seals_are_whole() 
     let birth = place_of(|other| other.birth = Birth::Ready);
     assert_eq!((0..5).filter(|stage| is_taken(birth, *stage)).collect::<Vec<_>>(), [0, 1, 2]);
     assert!(!is_taken(birth + 1, 1) && !is_taken(birth + 2, 1), "reserved");
-    // A suffix has a header at least, and no more than a view change may bring.
+    // A suffix has at least one header, and no more than a view change can carry.
     let headers = payload.len() - ENTRY_HEADER - 4;
     let header = payload[headers + 4..].to_vec();
     for count in [0, 1, SUFFIX_MAX, SUFFIX_MAX + 1] {
@@ -143,7 +143,7 @@ fn a_superblock_that_contradicts_itself_is_refused_though_its_seals_are_whole() 
         changed.extend(header.iter().cycle().take(count * ENTRY_HEADER));
         assert_eq!(sealed(&old, &changed).is_ok(), (1..=SUFFIX_MAX).contains(&count), "{count} headers");
     }
-    // Whole, but of another copy, or of another number than its sectors say.
+    // Intact, but with another copy's index, or a sequence number that differs from its sectors'.
     let mut image = vec![0; COPY];
     old.write_copy(1, &mut image);
     assert!(Superblock::read_copy(1, &image).is_ok());
@@ -152,7 +152,7 @@ fn a_superblock_that_contradicts_itself_is_refused_though_its_seals_are_whole() 
     assert_eq!(sealed(&superblock(6, 1), &payload), Err(OpenError::Damaged));
 }
 
-/// The release that a file asks for is that of the newest entry that it names, wherever it stands.
+/// A file requires the highest release of any entry that it names.
 #[test]
 fn h60_a_file_names_the_newest_release_that_it_needs() {
     let mut file = superblock(5, 1);
@@ -192,7 +192,7 @@ fn a_checkpoint_lies_where_its_interval_may_end_and_in_the_grid() {
     let named = first.checkpoint().unwrap();
     assert_eq!((first.op(), named.number, named.op, named.root), (16, 1, 16, first.root));
     assert!(decoded(3, 48, 1, some).is_some());
-    // By its bytes an interval may end with any op.
+    // An interval that ends by bytes may end at any op.
     assert!(
         [(1, 1), (1, 15), (2, 2), (2, 32)]
             .iter()
@@ -205,7 +205,7 @@ fn a_checkpoint_lies_where_its_interval_may_end_and_in_the_grid() {
     }
 }
 
-/// What `format` writes: nothing was done, and whoever votes with others waits for them (H23).
+/// What `format` writes: an empty state, and a voter with peers waits for bootstrap (H23).
 #[test]
 fn h23_a_new_file_says_that_nothing_was_done_yet() {
     let config = superblock(1, 0).config;
@@ -236,7 +236,7 @@ fn h23_a_new_file_says_that_nothing_was_done_yet() {
     }
 }
 
-/// Replicas of many builds compare these before they begin together.
+/// Replicas of different builds compare these values during bootstrap.
 #[test]
 fn h39_sizes_and_beginning_are_told_as_other_builds_tell_them() {
     let file = superblock(1, 0);

@@ -1,4 +1,4 @@
-//! A cipher that keeps no secret: it shows which key a sector is under, and that is all that is asked of it here.
+//! A fake cipher without secrecy. It only shows which key a sector was encrypted with.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,10 +8,10 @@ use tigerchat_core::store::sealing::{
 };
 use tigerchat_core::wire::entry::Digest;
 
-/// Salts that were drawn, under whichever key.
+/// Number of salts generated, across all keys.
 static DRAWN: AtomicU64 = AtomicU64::new(0);
 
-/// A node key with a number, and the one before it.
+/// A numbered file key, and the previous one during a rotation.
 #[derive(Debug)]
 pub(crate) struct Key {
     number: u8,
@@ -23,12 +23,12 @@ impl Key {
         Self { number, before: None }
     }
 
-    /// The next key, beside this one.
+    /// The next key, with this one as its predecessor.
     pub(crate) fn next(self) -> Self {
         Self { number: self.number + 1, before: Some(Box::new(self)) }
     }
 
-    /// Those that a superblock names.
+    /// The keys in a superblock's envelope.
     pub(crate) fn of(envelope: &Envelope) -> Self {
         let before = envelope.before.map(|before| Box::new(Self::new(before.wrapped[0])));
         Self { number: envelope.wrapped[0], before }

@@ -1,5 +1,5 @@
-//! A cluster in one thread: three nodes with memory disks, frames delivered in order, time moved by hand.
-//! Enough to look at one behaviour at a time; worlds in which things break are `io-sim`'s.
+//! A single-threaded test cluster: in-memory disks, in-order frame delivery and manually advanced time. It
+//! tests one behavior at a time; randomized fault injection is in `io-sim`.
 
 #![allow(dead_code, reason = "each test uses another part of it")]
 
@@ -36,7 +36,7 @@ pub(crate) const CLUSTER: ClusterId = ClusterId(0xC1);
 pub(crate) const SHARD: ShardId = ShardId(1);
 pub(crate) const EDGE: EdgeId = EdgeId(77);
 const FILE: FileId = FileId(0);
-/// All of a disk is read within this.
+/// The time in which the scrubber reads a whole disk.
 pub(crate) const SCRUB_CYCLE: Duration = Duration::from_secs(5);
 
 pub(crate) struct Cluster {
@@ -45,34 +45,34 @@ pub(crate) struct Cluster {
     pub(crate) config: ShardConfig,
     pub(crate) wire: VecDeque<(Address, Address, Frame)>,
     pub(crate) now: Now,
-    /// Links that are cut, one way.
+    /// Links that are cut, in one direction.
     pub(crate) cut: Vec<(Address, Address)>,
-    /// What is not carried, if somebody wants to know: it holds buffers.
+    /// Records undelivered frames if set. Optional because the frames hold buffers.
     pub(crate) missed: Option<Vec<Frame>>,
-    /// Frames that no link carries.
+    /// Commands whose frames every link drops.
     pub(crate) lost: Vec<Command>,
     pub(crate) to_edge: Vec<Frame>,
-    /// Disks that stand still while everything else goes on.
+    /// Nodes whose disks complete no operations.
     pub(crate) stalled: Vec<usize>,
-    /// Nodes whose superblock is not written while everything else is.
+    /// Nodes whose superblock writes are held back.
     pub(crate) superblock_held: Vec<usize>,
-    /// Nodes whose log is not written while everything else is.
+    /// Nodes whose log writes are held back.
     pub(crate) log_held: Vec<usize>,
-    /// Nodes whose blocks are not written while everything else is.
+    /// Nodes whose block writes are held back.
     pub(crate) blocks_held: Vec<usize>,
-    /// Nodes whose disks can't grow: the log has its place, blocks have none.
+    /// Nodes whose disks are full: the log is preallocated, but blocks get no space.
     pub(crate) full: Vec<usize>,
-    /// They write nothing in its place either.
+    /// Full disks also refuse writes to space that is already allocated.
     pub(crate) full_takes_nothing: bool,
-    /// By how many milliseconds wall clocks are ahead, by node.
+    /// Wall clock offset per node, in milliseconds.
     pub(crate) clocks: Vec<(usize, i64)>,
-    /// Where the file of a node lies, if its process looks.
+    /// The file identity of each node that checks it.
     pub(crate) homes: Vec<(usize, Home)>,
-    /// How often each of the first voters got a new file: what a process draws on one is not what it drew before.
+    /// How often each initial voter was reformatted. It varies the random seed from one file to the next.
     pub(crate) formats: Vec<u8>,
-    /// What each node's binary runs.
+    /// The releases that each node's binary supports.
     pub(crate) binaries: Vec<Releases>,
-    /// Whether what is said again means nothing. Frames that a test makes itself are counted by nobody.
+    /// Whether replicas ignore replayed frames. Frames that a test builds itself are not tracked.
     pub(crate) hears_once: bool,
     /// Takes effect when a node is next started.
     pub(crate) protocol_timeouts: ProtocolTimeouts,
@@ -83,7 +83,7 @@ pub(crate) struct Cluster {
     pub(crate) around_turn: fn(bool),
 }
 
-/// What a power cut decides about: how many sectors each write has that no flush has covered, in order.
+/// What a power loss may keep or drop: the sector count of each unflushed and each in-flight write, in order.
 pub(crate) struct AtStake {
     pub(crate) written: Vec<usize>,
     pub(crate) on_their_way: Vec<usize>,
@@ -102,12 +102,12 @@ impl Cluster {
         Self::of(&Members::first(replicas, replicas / 2 + 1).unwrap(), wal_slots, Limits::tiny())
     }
 
-    /// Three replicas that track so many present users at most.
+    /// Three replicas that track at most `present` users.
     pub(crate) fn with_present(present: u32) -> Self {
         Self::of(&Members::first(3, 2).unwrap(), 32, Limits { present, ..Limits::tiny() })
     }
 
-    /// With so many copies of each entry, and as many votes for a view as that takes.
+    /// A cluster with a replication quorum of `copies` and the matching view-change quorum.
     pub(crate) fn with_copies(replicas: u8, copies: u8) -> Self {
         Self::of(&Members::first(replicas, copies).unwrap(), 32, Limits::tiny())
     }
@@ -170,20 +170,20 @@ impl Cluster {
         self
     }
 
-    /// A new shard: its files are as `format` makes them, and none of its replicas was ever started.
+    /// A shard before bootstrap: freshly formatted files, and no replica has ever started.
     pub(crate) fn unborn(replicas: u8) -> Self {
         let mut cluster = Self::new(replicas);
         (0..usize::from(replicas)).for_each(|at| cluster.format(at));
         cluster
     }
 
-    /// Gives a node a new file, as `format` makes it for one of the first voters. Its process is gone.
+    /// Stops a node and gives it a freshly formatted file for an initial voter.
     pub(crate) fn format(&mut self, at: usize) {
         let voters = u8::try_from(self.formats.len()).unwrap();
         self.put(at, Members::first(voters, voters / 2 + 1).unwrap());
     }
 
-    /// The same of a file that is made to join.
+    /// Like `format`, for a replica that joins an existing shard.
     pub(crate) fn format_to_join(&mut self, at: usize) {
         self.put(at, Members::unknown());
     }
@@ -195,12 +195,12 @@ impl Cluster {
         self.formats.get_mut(at).into_iter().for_each(|formats| *formats += 1);
     }
 
-    /// The same cluster as processes outside are started: what is said again means nothing.
+    /// The same cluster with replay protection enabled, as in production.
     pub(crate) fn hearing_once(self) -> Self {
         Self { hears_once: true, ..self }.formatted_anew()
     }
 
-    /// The same cluster on new files, for a configuration that was changed.
+    /// The same cluster on new files, so that a changed configuration takes effect.
     pub(crate) fn formatted_anew(mut self) -> Self {
         for at in 0..self.nodes.len() {
             self.crash(at);
@@ -212,7 +212,7 @@ impl Cluster {
         self
     }
 
-    /// The same cluster on new files that are sealed, each with its key 1.
+    /// The same cluster on new files, each encrypted with its key 1.
     pub(crate) fn sealed(mut self) -> Self {
         for at in 0..self.nodes.len() {
             self.crash(at);
@@ -240,7 +240,7 @@ impl Cluster {
         let timeouts = Timeouts { scrub_cycle: SCRUB_CYCLE, ..Timeouts::default() };
         let mut seed = [at as u8 + 1 + 16 * self.formats.get(at).unwrap_or(&0); 32];
         if at >= self.formats.len() {
-            // Each disk that joins draws an id of its own.
+            // Each joining disk must generate a distinct id.
             seed[..8].copy_from_slice(&now.mono.0.to_le_bytes());
         }
         let home = self.homes.iter().find(|(of, _)| *of == at).map(|(_, home)| *home);
@@ -267,7 +267,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts a replica of the next id whose file was made to join.
+    /// Starts a replica with the next id, on a file formatted for joining.
     pub(crate) fn join(&mut self) -> ReplicaId {
         let (at, id) = (self.nodes.len(), ReplicaId(self.nodes.len() as u16));
         self.outside.push(Outside::formatted(&self.config, id, Members::unknown(), self.now));
@@ -278,7 +278,7 @@ impl Cluster {
         id
     }
 
-    /// Asks the primary for a change of members once. Its error, if it has one.
+    /// Requests a membership change once. Returns its error, if any.
     pub(crate) fn change_once(&mut self, change: &Change) -> Option<ErrorCode> {
         self.to_edge.clear();
         if !self.post_change(change) {
@@ -289,7 +289,7 @@ impl Cluster {
         ErrorCode::from_code(u32::try_from(answer.header.a.get()).unwrap())
     }
 
-    /// Puts the question for it on the wire to the primary, if there is one.
+    /// Queues the membership change request for the primary. Returns false if there is none.
     pub(crate) fn post_change(&mut self, change: &Change) -> bool {
         let Some(primary) = self.primary() else { return false };
         let mut frame =
@@ -305,7 +305,7 @@ impl Cluster {
         true
     }
 
-    /// Asks the primary to give the lead to `target`. Its error, if it has one.
+    /// Requests a leader transfer to `target`. Returns its error, if any.
     pub(crate) fn hand_over(&mut self, target: usize) -> Option<ErrorCode> {
         let Some(primary) = self.primary() else { return Some(ErrorCode::NoLeader) };
         let mut frame = Frame { header: FrameHeader::new(Command::HandOver, CLUSTER, SHARD), payload: None };
@@ -325,7 +325,7 @@ impl Cluster {
         ErrorCode::from_code(u32::try_from(error).unwrap())
     }
 
-    /// The same, again while its error is one that passes.
+    /// Requests a membership change, retrying while the error is temporary.
     pub(crate) fn change(&mut self, change: &Change) -> Option<ErrorCode> {
         let mut error = None;
         for _ in 0..40 {
@@ -339,22 +339,22 @@ impl Cluster {
         error
     }
 
-    /// Its process ends, and another one starts on an older state of its disk.
+    /// Restarts a node on an older image of its disk.
     pub(crate) fn put_back(&mut self, at: usize, older: Vec<u8>) {
         self.crash(at);
         self.outside[at].disk = older;
         self.start(at);
     }
 
-    /// The process is gone, and with it what was on its way to the disk. What was written is there, flushed or not.
+    /// Kills the process and drops its in-flight disk operations. Completed writes survive, flushed or not.
     pub(crate) fn crash(&mut self, at: usize) {
         self.nodes[at] = None;
         self.outside[at].submitted.clear();
         self.outside[at].sent.clear();
     }
 
-    /// The power is gone: of what no flush has covered, and of what was on its way, the disk has the sectors that `keeps`
-    /// names, by their write (in order, from 0 on) and their place in it.
+    /// Cuts the power. Of unflushed and in-flight writes, the disk keeps the sectors for which `keeps(write,
+    /// sector)` is true. Both indexes start at 0.
     pub(crate) fn lose_power(&mut self, at: usize, keeps: impl Fn(usize, usize) -> bool) {
         let Outside { disk, cache, submitted, .. } = &mut self.outside[at];
         for op in submitted.drain(..) {
@@ -378,7 +378,7 @@ impl Cluster {
         self.nodes[at].as_ref().unwrap().replica(FILE).unwrap().observe()
     }
 
-    /// Where the root of the checkpoint that its superblock names lies in a node's file.
+    /// The file offset of the root block of the checkpoint in a node's superblock.
     pub(crate) fn root_of(&self, at: usize) -> usize {
         let root = Superblock::open(&self.outside[at].disk).unwrap().checkpoint.root;
         usize::try_from(self.config.layout.grid().offset_of(root.address)).unwrap()
@@ -407,16 +407,16 @@ impl Cluster {
         (self.around_turn)(true);
         node.turn(&mut self.outside[at], event.into_iter().map(|event| NodeEvent::Replica(FILE, event)));
         (self.around_turn)(false);
-        // Whatever comes in, every queue keeps to its limit (I21).
+        // No input may push a queue over its limit (I21).
         let loads = node.replica(FILE).into_iter().flat_map(Replica::loads);
         loads.for_each(|load| assert!(load.holds <= load.limit, "replica {at}: {load:?}"));
-        // A checkpoint may be about to write where room is given back.
+        // A checkpoint could write to the space that is being discarded.
         let discards = self.outside[at].submitted.iter().any(|op| matches!(op, DiskOp::Discard { .. }));
         let works = node.replica(FILE).is_some_and(Replica::is_checkpointing);
         assert!(!(discards && works), "replica {at} gives room back while it makes a checkpoint");
     }
 
-    /// The process is told to stop.
+    /// Asks the process to shut down gracefully.
     pub(crate) fn shut_down(&mut self, at: usize) {
         self.outside[at].now = self.time_of(at);
         if let Some(node) = &mut self.nodes[at] {
@@ -432,7 +432,7 @@ impl Cluster {
         self.wire.drain(..).collect()
     }
 
-    /// Delivers all frames and those that follow from them; disks stand still.
+    /// Delivers frames until none are left, without completing disk operations.
     pub(crate) fn settle_frames(&mut self) {
         loop {
             let frames = self.collect();
@@ -454,7 +454,7 @@ impl Cluster {
         true
     }
 
-    /// A frame as a peer would make it.
+    /// Delivers a hand-built frame as if it came from a peer.
     pub(crate) fn forge(&mut self, from: usize, to: usize, command: Command, set: impl FnOnce(&mut Frame)) {
         let mut frame = Frame { header: FrameHeader::new(command, CLUSTER, SHARD), payload: None };
         set(&mut frame);
@@ -463,7 +463,7 @@ impl Cluster {
         self.deliver(replica(from), replica(to), frame);
     }
 
-    /// Lets time pass for the nodes while frames and disks stand still.
+    /// Advances time without delivering frames or completing disk operations.
     pub(crate) fn only_time(&mut self, time: Duration) {
         for _ in 0..time.as_millis() {
             self.now.mono.0 += 1_000_000;
@@ -488,7 +488,7 @@ impl Cluster {
         submitted.take_while(|_| !self.stalled.contains(&at)).position(|op| !is_held(op))
     }
 
-    /// Delivers and completes until nothing is left to do at this moment.
+    /// Delivers frames and completes disk operations until the cluster is idle, without advancing time.
     pub(crate) fn settle(&mut self) {
         for _ in 0..100_000 {
             let mut idle = true;
@@ -628,7 +628,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Asks a node for something that nobody has; whether it answers at once.
+    /// Sends a node a query for nonexistent data. Returns whether it answers at once.
     pub(crate) fn is_answered(&mut self, at: usize, flags: u16) -> bool {
         let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
         self.counter += 1;
@@ -653,7 +653,7 @@ impl Cluster {
         }
     }
 
-    /// Sends the next request with these commands; `None` when nobody answers.
+    /// Sends the next request with these commands. Returns `None` if there is no reply.
     pub(crate) fn request(&mut self, commands: &[ChatCommand<'_>]) -> Option<Vec<Outcome>> {
         self.number += 1;
         self.again(commands)

@@ -1,4 +1,4 @@
-//! Edges in front of a cluster in one thread: clients' bytes in, bytes out, nothing else in between.
+//! A single-threaded harness of edges in front of a test cluster, driven by raw client bytes.
 
 #![allow(dead_code, reason = "each test uses another part of it")]
 
@@ -19,7 +19,7 @@ pub(crate) struct Side {
     pub(crate) sent: Vec<(Address, Address, Frame)>,
     pub(crate) said: Vec<(ConnectionId, Vec<u8>)>,
     pub(crate) closed: Vec<(ConnectionId, CloseCode)>,
-    /// Buffers that wait for the sockets of clients that read nothing.
+    /// Buffers queued for clients that have stopped reading.
     pub(crate) unread: BTreeMap<ConnectionId, Vec<SharedBuffer>>,
     around_turn: fn(bool),
 }
@@ -64,11 +64,11 @@ impl Io for Side {
 pub(crate) struct World {
     pub(crate) cluster: Cluster,
     pub(crate) edges: Vec<(Address, Node, Side)>,
-    /// What each client has read and not looked at yet.
+    /// Bytes that each client has received and the test has not inspected yet.
     pub(crate) read: BTreeMap<ConnectionId, Vec<u8>>,
-    /// Bytes that clients leave in their sockets.
+    /// Clients whose sockets do not drain.
     pub(crate) stuck: Vec<ConnectionId>,
-    /// Called with true when an edge's turn begins, with false when it ends or when it calls the world.
+    /// Called with true when an edge's turn begins, and with false when it ends or calls into the harness.
     pub(crate) around_turn: fn(bool),
 }
 
@@ -172,7 +172,7 @@ impl World {
         self.pass_in_steps(millis, Duration::from_millis(1));
     }
 
-    /// Much time, of which only a few moments are looked at.
+    /// Advances a long time, running the edges only once per step.
     pub(crate) fn pass_in_steps(&mut self, steps: u64, step: Duration) {
         for _ in 0..steps {
             self.cluster.pass(step);
@@ -194,13 +194,13 @@ impl World {
         self.settle();
     }
 
-    /// From now on this client leaves all it is told in its socket, and the edge's buffers with it.
+    /// Makes a client stop reading, so that its output pins the edge's buffers.
     pub(crate) fn stop_reading(&mut self, edge: usize, connection: ConnectionId) {
         self.stuck.push(connection);
         self.edges[edge].2.unread.insert(connection, Vec::new());
     }
 
-    /// Payloads of the WebSocket frames that came since the last look; what is there of another one is kept.
+    /// Payloads of the WebSocket frames received since the last call. An incomplete frame is kept for the next.
     pub(crate) fn frames(&mut self, connection: ConnectionId) -> Vec<String> {
         let bytes = self.read.remove(&connection).unwrap_or_default();
         let mut rest = bytes.as_slice();

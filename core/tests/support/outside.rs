@@ -15,20 +15,20 @@ use super::page_cache::{Cache, reach};
 
 pub(crate) struct Outside {
     pub(crate) now: Now,
-    /// What a read finds: also what is not durable.
+    /// The disk as reads see it, including unflushed writes.
     pub(crate) disk: Vec<u8>,
     pub(super) cache: Cache,
-    /// As long is the file: so far it was written to.
+    /// The file's length: the highest offset written.
     pub(crate) written: u64,
     pub(crate) pool: Pool,
     pub(crate) sent: VecDeque<(Address, Address, Frame)>,
     pub(crate) submitted: Vec<DiskOp>,
-    /// How many of these there were when the last turn let go of what it had to say.
+    /// Length of `submitted` when the last turn flushed its outgoing frames.
     pub(crate) left: Option<usize>,
     pub(crate) stopped: Option<Fatal>,
 }
 
-/// Whether two writes have a sector in common for which they have different stamps.
+/// Whether two writes overlap in a sector for which their stamps differ.
 fn differ((one, written): (u64, &SharedBuffer), (other, also): (u64, &SharedBuffer)) -> bool {
     let stamped = |offset: u64, data: &SharedBuffer| -> Vec<(u64, Vec<u8>)> {
         let stamps = data.chunks(SECTOR).map(|sector| sector[SECTOR - 32..SECTOR - 8].to_vec());
@@ -51,7 +51,8 @@ impl Network for Outside {
     }
 }
 impl Storage for Outside {
-    /// They are carried out in any order: of two writes to one place that say different things nobody knows which stays.
+    /// Operations complete in any order, so two conflicting writes to one place must never be in flight
+    /// together.
     fn submit(&mut self, _: FileId, op: DiskOp) {
         if let DiskOp::Write { offset, data, .. } = &op {
             let clash = |other: &DiskOp| matches!(other, DiskOp::Write { offset: at, data: other, .. } if differ((*offset, data), (*at, other)));
@@ -77,7 +78,7 @@ impl Io for Outside {
 }
 
 impl Outside {
-    /// So many bytes of the disk from an offset on, whether anybody wrote there or not.
+    /// `len` bytes of the disk at `offset`, whether or not they were ever written.
     pub(crate) fn part(&mut self, offset: u64, len: usize) -> &mut [u8] {
         let from = usize::try_from(offset).unwrap();
         reach(&mut self.disk, from + len);

@@ -1,7 +1,7 @@
-//! What a disk has taken and no flush has covered. Reads see it; a power cut keeps of it what it likes.
+//! A model of unflushed writes. Reads see them, and a power loss keeps an arbitrary subset.
 //!
-//! The one law: **a durable write promises itself alone, a `Sync` all that was written before it** (`core/src/io.rs`): so
-//! whoever relies on more than that is found here.
+//! Invariant: a durable write guarantees only itself, and a `Sync` guarantees all earlier writes
+//! (`core/src/io.rs`). Code that relies on more fails against this model.
 
 use tigerchat_core::store::layout::SECTOR;
 
@@ -14,10 +14,10 @@ pub(crate) struct Cache {
 
 #[derive(Debug)]
 struct Unflushed {
-    /// Which write it is of, and where in that.
+    /// The write that this sector belongs to, and its index within it.
     write: usize,
     index: usize,
-    /// Its place on the disk, what that held before, and holds now.
+    /// Its disk offset, and its old and new contents.
     at: usize,
     before: Vec<u8>,
     now: Vec<u8>,
@@ -45,14 +45,14 @@ impl Cache {
         self.sectors.clear();
     }
 
-    /// How many sectors each write has that is not durable, in order.
+    /// The sector count of each unflushed write, in order.
     pub(crate) fn unflushed(&self) -> Vec<usize> {
         let of_one = self.sectors.chunk_by(|one, next| one.write == next.write);
         of_one.map(<[Unflushed]>::len).collect()
     }
 
-    /// The power goes: the disk is as it was when last flushed, but for the sectors that are kept, by their write and
-    /// their place in it.
+    /// Simulates a power loss: reverts to the last flush, except for the sectors where `keeps(write, sector)`
+    /// is true.
     pub(crate) fn cut(&mut self, disk: &mut [u8], keeps: impl Fn(usize, usize) -> bool) {
         for sector in self.sectors.iter().rev() {
             disk[sector.at..][..sector.before.len()].copy_from_slice(&sector.before);
@@ -66,7 +66,8 @@ impl Cache {
     }
 }
 
-/// A disk takes memory as far as it was used: thousands of them are made, and zeros cost as much as what is tested.
+/// Grows a disk on demand. Tests create thousands of disks, and zeroing them in full would dominate the run
+/// time.
 pub(crate) fn reach(disk: &mut Vec<u8>, end: usize) {
     if disk.len() < end {
         disk.resize(end, 0);
