@@ -9,7 +9,7 @@
 //! ```text
 //!  a room, newest mark first:   (until 90, from 7)   (until 60, from 5)   (until 30, from 1)
 //!  messages   1 2 3 4  | 5 6   | 7 8 9
-//!  said at    3 .. 29  | 31 55 | 72 .. 88          the messages from 5 on, before 7, were published before 60
+//!  time       3 .. 29  | 31 55 | 72 .. 88          messages 5 and 6 were published before 60
 //! ```
 //!
 //! A mark's messages expire once `until` plus the maximum age has passed: never early, and late by at most the

@@ -339,7 +339,7 @@ fn h11_a_replica_that_missed_many_views_joins_again() {
 #[test]
 fn h14_an_entry_of_a_deposed_primary_replaces_nothing_and_moves_no_head() {
     let mut cluster = ready(3);
-    // Replica 0 prepares alone; nobody gets it.
+    // Replica 0 prepares an entry that no backup receives.
     for other in [1, 2] {
         cluster.cut.push((replica(0), replica(other)));
         cluster.cut.push((replica(other), replica(0)));

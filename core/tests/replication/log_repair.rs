@@ -217,8 +217,8 @@ fn an_entry_is_acknowledged_once() {
     assert_eq!(acks, [(replica(1), op), (replica(2), op)]);
 }
 
-/// All of a checkpoint is durable, and the superblock does not name it yet. What is committed goes on as far as the log has room
-/// beside the checkpoint before, and then the power goes.
+/// A checkpoint is durable, but the superblock does not name it yet. Commits continue up to the op limit of the
+/// previous checkpoint, and then the power fails.
 #[test]
 fn h36_what_a_checkpoint_replaces_stays_in_the_log_until_that_is_named() {
     let mut cluster = Cluster::with_slots(1, 16);
@@ -226,7 +226,7 @@ fn h36_what_a_checkpoint_replaces_stays_in_the_log_until_that_is_named() {
     cluster.open_room();
     let before = cluster.view(0).checkpoint;
     cluster.superblock_held = vec![0];
-    // More than the log has room for: the last ones wait.
+    // More requests than the log has space for: the last ones wait.
     let acknowledged = (1..=24).filter(|number| {
         cluster.pass(MOMENT / 10);
         cluster.publish(*number).is_some()
@@ -245,7 +245,7 @@ fn h36_what_a_checkpoint_replaces_stays_in_the_log_until_that_is_named() {
     assert_eq!(cluster.publish(99).expect("it serves").seq, acknowledged + 1);
 }
 
-/// It asks for some at a time, and for the next as soon as these are there.
+/// The replica requests a batch of entries, and the next batch as soon as that arrives.
 #[test]
 fn h20_who_lacks_much_has_it_without_waiting_in_between() {
     let mut cluster = Cluster::with_slots(3, 64);

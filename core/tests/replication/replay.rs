@@ -44,7 +44,7 @@ fn restart(cluster: &mut Cluster, at: usize) {
 /// ```text
 /// replica 0 (primary)            attacker              replicas 1 and 2
 ///  │─ commit ───────────────────────┼───────────────────▶│
-///  ✕                                │─ the same ────────▶│ every 50 ms: the primary is heard, and nobody takes over
+///  ✕                                │─ the same ────────▶│ every 50 ms: the primary seems alive, so no view change
 /// ```
 #[test]
 fn h60_what_a_dead_primary_said_does_not_keep_its_place() {
