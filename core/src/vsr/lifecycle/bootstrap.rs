@@ -1,21 +1,21 @@
-//! The birth of a shard: before any of its first voters takes part, all of them have been there once.
+//! Bootstrap: a new shard starts only after all of its initial voters have been up.
 //!
-//! The one law: **a disk that is new counts for nothing until every other voter has said, since it was formatted, that it
-//! has no history either** (H23). The superblock keeps how far a replica has come:
+//! Invariant: a freshly formatted replica does not participate until every other voter has confirmed, after
+//! the formatting, that it has no history either (H23). The superblock records the stage:
 //!
-//! | stage | reached when | meanwhile |
+//! | stage | reached | in this stage the replica |
 //! |---|---|---|
-//! | `Formatted` | by `format` or `restore` | asks all other voters where they stand |
-//! | `Ready` | all others answered that they are `Formatted` or `Ready` | asks again |
-//! | `Born` | all others answered that they are `Ready`; or anybody takes part already | goes on as ever |
+//! | `Formatted` | by `format` or `restore` | polls all other voters |
+//! | `Ready` | when all others report `Formatted` or `Ready` | polls again |
+//! | `Born` | when all others report `Ready`, or any voter already participates | operates normally |
 //!
-//! So whoever takes part knows that every voter was `Ready` on its disk, and a disk that is only `Formatted` and hears
-//! of somebody who takes part has taken the place of another one: it ends, with a number. Why that is enough:
-//! `docs/protocol.md`, "Birth".
+//! A participating replica thus knows that every voter was durably `Ready`. If a `Formatted` replica sees
+//! one, its disk has replaced an earlier disk, and it exits with an error. See
+//! `docs/internals/vsr/startup.md`.
 //!
-//! Words are the flags of pings and pongs; every other frame of a replica says that it takes part. That counts whenever it
-//! is said, for it stays true. That somebody does not take part yet counts only as the answer to a question of this
-//! process: what was said to a disk before ours is of no worth.
+//! The stage travels in the flags of pings and pongs; any other frame implies `Born`. `Born` is permanent,
+//! so it always counts. An earlier stage counts only in an answer to this process's nonce, because an
+//! answer sent to a previous disk proves nothing.
 
 use alloc::vec::Vec;
 
@@ -30,31 +30,32 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
-/// In the flags of a ping and a pong the stage of the sender stands above the lowest bit, and below that of [`crate::vsr::maintenance::disk_full`].
+/// Position of the sender's stage in ping and pong flags: above bit 0, below the disk-full flag.
 const STAGE_SHIFT: u32 = 1;
 const STAGE_BITS: u16 = 3;
 
-/// What a replica that does not take part yet heard of the others.
+/// The answers that a bootstrapping replica has collected.
 #[derive(Debug)]
 pub(in crate::vsr) struct RollCall {
-    /// Drawn by this process: what answers it was said since.
+    /// A nonce chosen by this process, which proves that an answer is fresh.
     question: u128,
-    /// How far each was as it answered.
+    /// The stage that each voter reported.
     heard: ByMember<Option<Birth>>,
-    /// With which of its questions, and at which stage, each made us ask it once more.
+    /// The nonce and stage of each voter's last ping, so that each triggers at most one ping in return.
     asked_by: ByMember<Option<(u128, Birth)>>,
 }
 
 impl RollCall {
-    /// Whether all others answered this process that they do not take part yet either. Then nobody had a history, and we had none:
-    /// whoever is born because somebody takes part may have been born before, and its disk be older than that.
+    /// Whether all other voters reported `Ready` to this process, so that no replica has a history. A
+    /// replica that finished bootstrap because a peer participates may instead be running on a rolled-back
+    /// disk.
     pub(in crate::vsr) fn found_nobody_born(&self) -> bool {
         self.heard.values().all(|heard| is_enough(*heard, true))
     }
 }
 
 impl<M: Machine> Replica<M> {
-    /// Whether this replica does not take part yet, and asks the others where they stand.
+    /// Whether this replica is still bootstrapping.
     pub(in crate::vsr) fn calls_roll(&self) -> bool {
         self.roll_call().is_some()
     }
@@ -63,7 +64,7 @@ impl<M: Machine> Replica<M> {
         self.recovery.as_ref()?.roll_call.as_ref()
     }
 
-    /// What the superblock says of our birth is durable: tells the others, asks them, and goes on if all have answered.
+    /// Announces our stage, which is now durable, and polls the other voters.
     pub(in crate::vsr) fn call_roll(&mut self, effects: &mut Effects) {
         if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.roll_call.is_none()) {
             let question = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
@@ -74,7 +75,7 @@ impl<M: Machine> Replica<M> {
         self.call_roll_again(effects);
     }
 
-    /// Asks all others where they stand: after a while once more, for they may not have been there.
+    /// Polls all peers. This repeats periodically, because some may not be up yet.
     pub(in crate::vsr) fn call_roll_again(&mut self, effects: &mut Effects) {
         if let Some(roll) = self.roll_call() {
             let ping = self.stage_frame(Command::Ping, roll.question);
@@ -90,7 +91,7 @@ impl<M: Machine> Replica<M> {
         frame
     }
 
-    /// A frame of a member. Returns whether one of the two does not take part yet: then it means nothing else.
+    /// Handles a member's frame if either side is bootstrapping. Returns true if the frame was consumed.
     pub(in crate::vsr) fn is_about_birth(
         &mut self,
         from: ReplicaId,
@@ -103,7 +104,7 @@ impl<M: Machine> Replica<M> {
         };
         match (self.calls_roll(), said) {
             (false, Birth::Born) => return false,
-            // Others than voters need nobody's word to take part: theirs says nothing.
+            // A non-voter participates without bootstrap, so its stage proves nothing.
             (true, Birth::Born) if self.members.is_voter(from) => self.hear_of_history(effects),
             (true, Birth::Born) => self.ignore(Ignored::NotNow),
             (false, _) if frame.header.command() == Command::Ping => {
@@ -115,12 +116,12 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Another one that does not take part yet asks, or answers.
+    /// Handles a ping or pong from another bootstrapping replica.
     fn on_roll_call(&mut self, from: ReplicaId, said: Birth, frame: &Frame, effects: &mut Effects) {
         let nonce = frame.header.probe();
         let own = self.superblock.durable();
         let is_ready = own.birth == Birth::Ready;
-        // With other quorums two halves of the shard could go on, each for itself; of two logs one would win.
+        // Different quorums would allow split brain, and of two different initial logs one would be lost.
         if frame.header.bootstrap_digest() != own.beginning() {
             return effects.push(Effect::Stop(Fatal::BegunOtherwise));
         }
@@ -131,13 +132,13 @@ impl<M: Machine> Replica<M> {
             if nonce != roll.question {
                 return self.ignore(Ignored::Duplicate);
             }
-            // Nobody goes back; but answers may overtake each other.
+            // Stages never go back, but answers may be reordered.
             if roll.heard.get(from) != Some(&Some(Birth::Ready)) {
                 roll.heard.set(from, Some(said));
             }
             return self.grow_up();
         }
-        // It is there, or further than we know: its answer is what we wait for. Once for each of its news.
+        // The peer has come up or advanced, and we need its answer. Ask once per such change.
         let missing = !roll.heard.get(from).is_some_and(|heard| is_enough(*heard, is_ready));
         let again = missing && is_enough(Some(said), is_ready);
         let news = roll.asked_by.get(from) != Some(&Some((nonce, said)));
@@ -151,7 +152,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The next stage, if all others have come far enough. It counts once it is durable.
+    /// Advances to the next stage if all other voters are far enough. The stage counts once it is durable.
     fn grow_up(&mut self) {
         if !self.superblock.is_settled() || !self.waits_to_begin_for().is_empty() {
             return;
@@ -166,7 +167,8 @@ impl<M: Machine> Replica<M> {
         self.superblock.change(|superblock| superblock.birth = next);
     }
 
-    /// Somebody takes part already. Then all voters were ready; and whose disk is not took the place of one that was.
+    /// A peer already participates, so all voters were `Ready`. A disk that is not has replaced one that
+    /// was.
     pub(in crate::vsr) fn hear_of_history(&mut self, effects: &mut Effects) {
         if self.superblock.durable().birth == Birth::Formatted {
             return self.refuse_birth(effects);
@@ -177,13 +179,13 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// This disk lacks what another one under our id may have acknowledged.
+    /// Exits, because this disk lacks what an earlier disk with our id may have acknowledged.
     pub(in crate::vsr) fn refuse_birth(&mut self, effects: &mut Effects) {
         self.mark(Mark::BirthRefused);
         effects.push(Effect::Stop(Fatal::FormattedAnew));
     }
 
-    /// The voters of whom this replica has to hear before it takes part in its new shard; none if it does, or is about to.
+    /// The voters whose answers this replica needs to finish bootstrap. Empty if it needs none.
     #[must_use]
     pub fn waits_to_begin_for(&self) -> Vec<ReplicaId> {
         let Some(roll) = self.roll_call() else { return Vec::new() };
@@ -193,16 +195,16 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-/// Whether who said this is as far as it must be for us to go on.
+/// Whether a peer's reported stage lets us advance.
 fn is_enough(heard: Option<Birth>, we_are_ready: bool) -> bool {
     if we_are_ready { heard == Some(Birth::Ready) } else { heard.is_some() }
 }
 
-/// How far the sender of a frame is. None: no stage that there is.
+/// The bootstrap stage of a frame's sender, or `None` if the code is invalid.
 fn stage_of(header: &FrameHeader) -> Option<Birth> {
     match header.command() {
         Command::Ping | Command::Pong => {
-            // Other bits say other things, and later builds may say more.
+            // Ignore the other bits: they have other meanings, and later builds may add more.
             Birth::from_code(u8::try_from(header.flags.get() >> STAGE_SHIFT & STAGE_BITS).ok()?)
         }
         _ => Some(Birth::Born),

@@ -1,4 +1,4 @@
-//! A replica's life in its shard: bootstrap, recovery, rollback checks, reconfiguration and upgrades.
+//! A replica's lifecycle: bootstrap, recovery, rollback checks, reconfiguration and upgrades.
 
 pub(crate) mod bootstrap;
 pub(crate) mod reconfigure;

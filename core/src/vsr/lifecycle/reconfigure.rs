@@ -1,16 +1,16 @@
-//! Changing the members, as an op of the log: asked for by an operator, proposed by the primary, executed by all.
+//! Reconfiguration: membership changes, requested by an operator and replicated as ops of the log.
 //!
-//! The one law: **there is one chain of configurations, and of two that follow one another any two quorums share a
-//! voter** (H57). What makes it so:
-//! - The primary proposes a change only once an entry that carries its own view *and* its own config number is
-//!   committed, so what earlier primaries proposed is decided, and a quorum acts by the newest members.
-//! - Nothing follows a change in the pipeline: later entries are counted by the new members alone.
-//! - Who leaves by a change is not counted for it, nor is it by a later primary that finds the change in its log: so what
-//!   was committed before it is on as many disks of those who stay.
-//! - A promotion names the disk that has caught up. Another one under that id ends when it hears of the vote (H23).
-//! - Votes and acknowledgements count only between replicas of one config number. Whoever is behind is told, and
-//!   takes the new members over once they are in its superblock.
-//! - A view in which a replica may have spoken under other members is left: it never speaks twice for one view.
+//! Invariant: configurations form a single chain, and any two quorums of consecutive configurations share a
+//! voter (H57). These rules ensure it:
+//! - The primary proposes a change only after committing an entry with its own view *and* config number.
+//!   Earlier proposals are then decided, and a quorum uses the newest membership.
+//! - No entry follows a change in the pipeline. Only the new members count for later entries.
+//! - A departing voter does not count towards the change that removes it, even under a later primary. So
+//!   earlier commits are on a full quorum of the remaining disks.
+//! - A promotion names the disk that caught up. Another disk with that id exits when it learns of it (H23).
+//! - Votes and acknowledgements count only between replicas with the same config number. A replica that is
+//!   behind is sent the membership, and adopts it once it is in its superblock.
+//! - A replica leaves a view in which it may have voted under another membership, so it never votes twice.
 
 use alloc::vec::Vec;
 
@@ -29,17 +29,17 @@ use crate::wire::frame::{Command, Frame};
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Reconfiguration {
-    /// What the executed part of the log says last; `None`: the members are those of format.
+    /// The newest membership in the executed log. `None` means the one set by `format`.
     logged: Option<Members>,
     /// Primary: the op of the change that it proposed in this view.
     proposed: Option<u64>,
-    /// Primary: who leaves by it, and so is not counted for it.
+    /// Primary: the voter that the change removes, which does not count towards it.
     leaving: Option<ReplicaId>,
-    /// Primary: the last entry that earlier views left, as long as it may be a change that nobody here has looked at.
+    /// Primary: the last entry from earlier views, until it has been checked for a reconfiguration.
     inherited: Option<u64>,
     /// The view and config number of the last entry executed.
     settled: (u64, u32),
-    /// Of who was removed while it was away: so often it tells the others before it ends.
+    /// How many more times a replica that was removed while down announces the membership before it exits.
     farewells: u32,
 }
 
@@ -47,17 +47,17 @@ pub(in crate::vsr) struct Reconfiguration {
 const FAREWELLS: u32 = 10;
 
 impl Reconfiguration {
-    /// The view is over, and with it what its primary had in mind.
+    /// Forgets the primary's pending change when its view ends.
     pub(in crate::vsr) fn leave_view(&mut self) {
         (self.proposed, self.leaving, self.inherited) = (None, None, None);
     }
 
-    /// A view begins with a log that ends in this op.
+    /// Starts a view whose log ends at `head`.
     pub(in crate::vsr) fn begin_view(&mut self, head: u64) {
         self.inherited = Some(head);
     }
 
-    /// Whether it is not known yet whose copies of an op count.
+    /// Whether `op` may be a reconfiguration, so that its quorum is not known yet.
     pub(in crate::vsr) fn is_unread(&self, op: u64) -> bool {
         self.inherited == Some(op)
     }
@@ -66,7 +66,7 @@ impl Reconfiguration {
         self.leaving != Some(replica)
     }
 
-    /// An entry was made with a change (or, if empty, with none).
+    /// Records that an entry carries a reconfiguration. An empty body is a no-op.
     pub(in crate::vsr) fn was_proposed(&mut self, op: u64, body: &[u8]) {
         if !body.is_empty() {
             self.proposed = Some(op);
@@ -77,7 +77,7 @@ impl Reconfiguration {
         self.settled = (view, config);
     }
 
-    /// The config number that the executed part of the log leads to.
+    /// The newest config number in the executed log.
     pub(in crate::vsr) fn logged_number(&self) -> u32 {
         self.logged.as_ref().map_or(0, |members| members.number)
     }
@@ -90,7 +90,7 @@ impl Reconfiguration {
 }
 
 impl<M: Machine> Replica<M> {
-    /// An operator asks for a change, or (without payload) who the members are.
+    /// Handles an operator's request: a change or, without a payload, a query for the membership.
     pub(in crate::vsr) fn on_reconfigure(&mut self, operator: EdgeId, frame: &Frame, effects: &mut Effects) {
         if self.members.is_unknown() {
             return self.ignore(Ignored::NotNow);
@@ -109,7 +109,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Accepts a change for the log, or says why not. `base` is the config number that its author saw.
+    /// Validates a change and queues it. `base` is the config number that the operator saw.
     fn request_change(&mut self, base: u64, change: &Change) -> Result<(), ErrorCode> {
         if !self.is_primary() {
             return Err(ErrorCode::NoLeader);
@@ -153,15 +153,16 @@ impl<M: Machine> Replica<M> {
         Ok(())
     }
 
-    /// From its request to the moment when this replica acts by the new members.
+    /// Whether a reconfiguration is in progress: from its request until this replica adopts the new
+    /// membership. Also true while a new primary executes the entries of earlier views.
     #[must_use]
     pub fn is_changing(&self) -> bool {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { body } if !body.is_empty());
         self.is_between_members() || self.queue.iter().any(waits)
     }
 
-    /// A change is in the log and this replica does not act by it yet, or what earlier views left (a change, maybe)
-    /// is not executed: nothing may follow it.
+    /// Whether new entries must wait: a logged change is not adopted yet, or entries of earlier views,
+    /// which may include a change, are not executed.
     pub(in crate::vsr) fn is_between_members(&self) -> bool {
         let number = self.members.number;
         self.reconfiguration.proposed.is_some()
@@ -170,17 +171,18 @@ impl<M: Machine> Replica<M> {
             || self.commit_min() < self.view_start
     }
 
-    /// Whether a replica's log is durable nearly to the head, and it acts by our members.
+    /// Whether a replica is alive and has the log durable to within one pipeline of the commit number.
     pub(in crate::vsr) fn follows(&self, id: ReplicaId) -> bool {
         let pipeline = u64::from(self.config.pipeline);
         let near = self.commit_max.saturating_sub(pipeline);
         let heard = self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_patience());
-        // What it had acknowledged may have been on a disk that it has no more: so what it says of its log counts too.
+        // It may have lost the disk that acknowledged, so its reported log must be recent too.
         let has_it = |acked: &Acked| acked.op >= near && acked.op > 0 && acked.lag <= pipeline;
         id == self.me || (heard && self.acked.get(id).is_some_and(has_it))
     }
 
-    /// Both the members now (without who leaves) and those to be must have quorums of voters that follow us.
+    /// Checks that the current members (without `leaving`) and the next ones have quorums of caught-up
+    /// voters.
     fn check_quorum_without(&self, leaving: Option<ReplicaId>, next: &Members) -> Result<(), ErrorCode> {
         let healthy = |members: &Members| {
             let followers = members.voters().filter(|id| Some(*id) != leaving && self.follows(*id));
@@ -192,7 +194,7 @@ impl<M: Machine> Replica<M> {
         if decides && goes_on { Ok(()) } else { Err(ErrorCode::NoHealthyQuorum) }
     }
 
-    /// An entry of this view and these members that changes nothing.
+    /// Queues a no-op entry with the current view and config number, unless one is queued or in flight.
     pub(in crate::vsr) fn enqueue_settling(&mut self) {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { .. });
         let flies = self.journal.head > self.commit_min()
@@ -202,8 +204,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Primary: an earlier one may have left a change at the end of the log. Who leaves by it is as little counted for it as it was
-    /// there.
+    /// Primary: checks whether the inherited log ends in a reconfiguration. The voter that it removes must
+    /// not count towards it, just as under the primary that proposed it.
     pub(in crate::vsr) fn look_for_change(&mut self, effects: &mut Effects) {
         let Some(op) = self.reconfiguration.inherited.filter(|op| *op <= self.wanted_through()) else {
             return;
@@ -225,7 +227,7 @@ impl<M: Machine> Replica<M> {
         self.reconfiguration.inherited = None;
     }
 
-    /// With each round of pings: a successor that has caught up becomes a voter.
+    /// Promotes a successor that has caught up. Runs with each round of pings.
     pub(in crate::vsr) fn promote_successors(&mut self) {
         if !self.is_primary() {
             return;
@@ -233,13 +235,13 @@ impl<M: Machine> Replica<M> {
         let waiting = self.members.list().iter().filter(|member| member.role == Role::Successor);
         let waiting: Vec<ReplicaId> = waiting.map(|member| member.id).collect();
         let number = u64::from(self.members.number);
-        // What is not possible now is tried again; one that never comes holds up no other.
+        // Failures are retried in the next round. A successor that never catches up does not block others.
         if waiting.into_iter().any(|id| self.request_change(number, &Change::Promote { id }).is_ok()) {
             self.mark(Mark::SuccessorPromoted);
         }
     }
 
-    /// A committed change: from now on the log says so, and the superblock soon.
+    /// Executes a committed change and starts writing it to the superblock.
     pub(in crate::vsr) fn execute_reconfigure(&mut self, body: &[u8]) {
         if let Ok(members) = Members::decode(&mut Reader::new(body)) {
             self.learn_members(&members);
@@ -247,7 +249,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The members as a checkpoint has them.
+    /// Loads the membership from a checkpoint.
     pub(in crate::vsr) fn load_members(&mut self, bytes: &[u8]) -> Result<(), crate::wire::codec::Malformed> {
         self.reconfiguration.logged = None;
         if !bytes.is_empty() {
@@ -258,14 +260,14 @@ impl<M: Machine> Replica<M> {
         Ok(())
     }
 
-    /// Who acts by members has them from a committed entry: they are a fact, also where that entry is not known yet.
+    /// Every membership in use comes from a committed entry, so it is final even if we lack that entry.
     fn learn_members(&mut self, members: &Members) {
         if members.number > self.superblock.wanted().members.number {
             self.superblock.change(|superblock| superblock.members = members.clone());
         }
     }
 
-    /// The superblock is durable: if it names newer members, this replica acts by them.
+    /// Adopts the membership of the durable superblock, if it is newer.
     pub(in crate::vsr) fn members_settled(&mut self, effects: &mut Effects) {
         if self.superblock.durable().members.number <= self.members.number {
             return;
@@ -275,7 +277,8 @@ impl<M: Machine> Replica<M> {
         }
         let before = core::mem::replace(&mut self.members, self.superblock.durable().members.clone());
         if !before.is_unknown() && self.members.get(self.me).is_none() {
-            // Those who don't know yet may need a vote more by the old members than there is without us.
+            // Members that have not learned of the change may lack a quorum of the old membership without
+            // us.
             self.members.ids().collect::<Vec<_>>().into_iter().for_each(|id| self.tell_members(id, effects));
             self.members = before;
             return self.leave_shard(effects);
@@ -283,8 +286,8 @@ impl<M: Machine> Replica<M> {
         self.reconfiguration.leave_view();
         self.drop_changes();
         self.acked.reshape(self.members.ids());
-        // An entry that is not committed may be of a view that is over. What somebody had of it before it had a vote, two
-        // changes ago perhaps, would make a quorum of today. Whoever has it says so again.
+        // An uncommitted entry may belong to an old view. An acknowledgement from before its sender became
+        // a voter must not count in today's quorum. Replicas that have the entry acknowledge it again.
         for id in self.members.ids().filter(|id| *id != self.me) {
             let acked = self.acked.get_mut(id).expect("reshaped");
             acked.op = acked.op.min(self.commit_max);
@@ -310,7 +313,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Acts by newer members than these, in its view or in the next one.
+    /// Continues under the new membership, in the current view or the next.
     fn go_on_after(&mut self, before: &Members, effects: &mut Effects) {
         match self.status {
             Status::Recovering => {}
@@ -321,7 +324,7 @@ impl<M: Machine> Replica<M> {
                 self.on_heartbeat(effects);
                 self.ask_view_change_again(effects);
             }
-            // Whoever had no vote never spoke for its view, and the others may well stay in it.
+            // A former standby never voted in its view, and the others may well stay in it.
             Status::ViewChange if !before.is_voter(self.me) && self.primary_of(self.view) != self.me => {
                 self.mark(Mark::MembersWait);
             }
@@ -329,7 +332,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// In a view for which this replica may have spoken under other members it does not speak again.
+    /// Moves to the next view, because this replica may have voted in this one under the old membership.
     fn leave_view_of(&mut self, before: &Members, effects: &mut Effects) {
         self.mark(Mark::MembersLeave);
         if self.status == Status::Normal && before.primary_of(self.view) == self.me {
@@ -338,7 +341,7 @@ impl<M: Machine> Replica<M> {
         self.enter_view_change(self.view + 1);
     }
 
-    /// This replica is no member any more. It tells the others what it knows, and ends.
+    /// Exits after removal from the shard. A primary first announces its commit number.
     fn leave_shard(&mut self, effects: &mut Effects) {
         self.mark(Mark::MembersGone);
         if self.is_primary() {
@@ -347,14 +350,14 @@ impl<M: Machine> Replica<M> {
         effects.push(Effect::Stop(Fatal::Removed));
     }
 
-    /// This replica finds that it was removed while it was away. Others who were away too may need a vote more by the old members
-    /// than there is without us: so they are told, and then it ends.
+    /// Starts the exit of a replica that was removed while down. It first announces the membership: others
+    /// that were down too may lack a quorum of the old membership without it.
     pub(in crate::vsr) fn take_leave(&mut self) {
         self.reconfiguration.farewells = FAREWELLS;
         self.timers.set(Timer::Ping, self.now.mono);
     }
 
-    /// With each round of pings; says whether this replica is leaving.
+    /// Runs with each round of pings. Returns whether this replica is leaving.
     pub(in crate::vsr) fn say_farewell(&mut self, effects: &mut Effects) -> bool {
         let Some(left) = self.reconfiguration.farewells.checked_sub(1) else { return false };
         self.reconfiguration.farewells = left;
@@ -366,7 +369,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Compares config numbers with a peer: who is behind is told. Whether they are the same.
+    /// Returns whether a peer has our config number. If not, the side that is behind gets the membership.
     pub(in crate::vsr) fn compare_members(
         &mut self,
         with: ReplicaId,
@@ -389,18 +392,20 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// A peer asks (by its config number alone), or tells us.
+    /// Handles a peer's membership. A frame without a payload is a request, which `compare_members`
+    /// answered.
     pub(in crate::vsr) fn on_members(&mut self, frame: &Frame, effects: &mut Effects) {
         if frame.payload.is_none() {
             return;
         }
         let is_from_primary = frame.header.primary().is_some_and(|id| frame.header.sender == u64::from(id.0));
         match Members::decode(&mut Reader::new(frame.body())) {
-            // Whoever joins waits for members that it is among.
+            // A joining replica waits for a membership that includes it.
             Ok(members) if self.members.is_unknown() && members.get(self.me).is_none() => {}
-            // Nor does it believe who may be behind: it would be a standby by that, and have a vote by the next.
+            // It trusts only the primary: a stale peer could show it as a standby when it is already a
+            // voter.
             Ok(_) if self.members.is_unknown() && !is_from_primary => {}
-            // It becomes a voter only once it has acknowledged the log: that was another disk.
+            // A replica is promoted only after acknowledging the log, so that was another disk.
             Ok(members) if self.members.is_unknown() && members.is_voter(self.me) => {
                 self.refuse_birth(effects);
             }
@@ -420,14 +425,14 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Whether nobody else votes, by the newest members that we know.
+    /// Whether this replica is the only voter in the newest membership that it knows.
     fn alone_makes_members(&self) -> bool {
         let members = &self.superblock.wanted().members;
         members.is_voter(self.me) && members.voters().count() == 1
     }
 
-    /// The only voter commits by itself what makes others voters, so its log leads to all newer members. Where it does not,
-    /// and all that is committed is executed, they are those of another disk under our id (H23).
+    /// A sole voter commits every change itself, so its log contains all newer memberships. If it has
+    /// executed everything and still sees a newer one, another disk with our id committed it (H23).
     fn hear_of_own_members(&mut self, members: &Members, effects: &mut Effects) {
         let newer = members.number > self.superblock.wanted().members.number;
         let knows_all = self.is_primary() && self.commit_min() >= self.view_start.max(self.commit_max);
@@ -437,8 +442,9 @@ impl<M: Machine> Replica<M> {
         self.ignore(Ignored::NotNow);
     }
 
-    /// Our members. For an operator or an edge also what this replica knows of each of them, the release in force, up to
-    /// which op erasures are gone from this replica's disk, and whom it waits for if its shard has not begun.
+    /// Builds a frame with our membership. For an operator or edge (`is_outside`) it adds each member's
+    /// status, the active release, the op up to which erasures are complete on this disk, and the voters
+    /// that bootstrap waits for.
     pub(in crate::vsr) fn members_frame(&self, is_outside: bool) -> Option<Frame> {
         let mut bytes = Vec::new();
         self.members.encode(&mut bytes);
@@ -466,7 +472,7 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-/// What counts only among replicas that act by the same members (I29).
+/// Whether the command counts only between replicas with the same membership (I29).
 pub(in crate::vsr) fn is_vote(command: Command) -> bool {
     matches!(
         command,

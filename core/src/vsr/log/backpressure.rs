@@ -1,21 +1,21 @@
-//! Room in the log, for the shard: how far entries may run ahead of the work of checkpoints.
+//! Backpressure: how far the log may run ahead of checkpoint work.
 //!
-//! The wall is [`Journal::has_room`](super::journal::Journal::has_room): nothing overwrites what no checkpoint has. A
-//! shard that runs into it stands still until a quorum has ended its checkpoint, and where disks are slow together that
-//! takes as long as all that was left of the work. (Measured: 2 to 6 s, once in a while, at full load on one disk.) So
-//! entries are held back before that, each a little: **while a replica works at a checkpoint, its room grows with the work**.
+//! The hard op limit is [`Journal::has_room`](super::journal::Journal::has_room): no entry is overwritten
+//! before a checkpoint covers it. A shard that reaches the limit stalls until a quorum finishes its
+//! checkpoint, which takes seconds if the disks are slow at the same time. To avoid that, entries are
+//! delayed slightly and earlier, by a soft limit that advances with the progress of the checkpoint:
 //!
 //! ```text
-//!        C(k)              C(k+1)                           C(k+2)
-//!  ───────┼───────────────────┼───────────────────────────────┼──▶ op
-//!  work k │◀ a quarter ▶◀ as much of the interval as of the work ▶│ the wall, until the checkpoint is named
+//!        C(k)                C(k+1)                            C(k+2)
+//!  ───────┼─────────────────────┼─────────────────────────────────┼──▶ op
+//!  work k │◀ 1/4 interval ▶◀ interval × fraction of work done ▶   │ op limit until C(k) is durable
 //! ```
 //!
-//! A primary makes no entry beyond its own room, nor beyond what a quorum has room for; backups say theirs with each
-//! acknowledgement. It is a hint: it holds entries back, and nothing else follows from it. Work that stands still (a
-//! full disk, a block that nobody has) is no reason to wait: then there is room up to the wall, and whoever stands before
-//! that is dealt with as ever (repair, transfer). A primary that stands there alone gives up the lead; where a quorum does,
-//! requests wait until one of them has room.
+//! A primary prepares nothing beyond its own soft limit or that of a quorum. Backups report theirs with
+//! each acknowledgement. The soft limit is a hint that only delays entries. If checkpoint work stalls (a
+//! full disk, a block that no replica has), the hard limit applies instead, and a replica that reaches it
+//! catches up by repair or state transfer. A primary that alone is at the limit abdicates. If a quorum is
+//! at the limit, requests wait.
 
 use super::normal::Acked;
 use crate::machine::Machine;
@@ -23,7 +23,7 @@ use crate::vsr::checkpoint::pacer::STILL;
 use crate::vsr::replica::Replica;
 
 impl<M: Machine> Replica<M> {
-    /// Up to which op this replica would have the log go on now.
+    /// The soft op limit of this replica.
     pub(in crate::vsr) fn room(&self) -> u64 {
         let (wall, work) = (self.journal.wall(), self.work_under_way());
         if work.is_some_and(|work| work.stands_still(self.now.mono)) {
@@ -33,9 +33,9 @@ impl<M: Machine> Replica<M> {
         wall.min(self.op_expected_at(|whole| whole.div_ceil(4) + done(whole)))
     }
 
-    /// Primary: up to which op a quorum, and it itself, would have the log go on. Who has not said anything of late has room
-    /// up to its wall: what it said may have got lost. (Found by the simulator: seed 45.) Beyond the walls of a quorum
-    /// nothing can be committed, by no primary: what can't be is not begun, and nobody gives up the lead for it (H35).
+    /// Primary: the highest op that both this replica and a quorum allow. A peer without a recent report is
+    /// assumed to allow its hard limit, because the report may have been lost. No primary could commit
+    /// beyond a quorum's hard limits, so such entries are not prepared and cause no abdication (H35).
     pub(in crate::vsr) fn room_of_shard(&self) -> u64 {
         let own = self.room();
         let mut rooms = [0; 7];
@@ -51,8 +51,9 @@ impl<M: Machine> Replica<M> {
         own.min(rooms[usize::from(self.members.quorums().replication) - 1])
     }
 
-    /// Primary: requests wait before our own wall, while a quorum of the others has room. Our checkpoint does not get on: the disk
-    /// takes no more blocks, maybe, though the log, which has its place, can still be written.
+    /// Primary: whether requests wait at our own op limit while a quorum of peers has space. Our checkpoint
+    /// is then stuck, for example because a full disk rejects new blocks while the preallocated log stays
+    /// writable.
     pub(in crate::vsr) fn stands_before_wall(&self) -> bool {
         let next = self.journal.head + 1;
         let has_room = |acked: &Acked| {
@@ -61,9 +62,9 @@ impl<M: Machine> Replica<M> {
         !self.queue.is_empty() && !self.journal.has_room(next) && self.others_do(has_room)
     }
 
-    /// Entries that may be in flight: all of the pipeline, unless a backup that follows is about to fall behind what
-    /// the log holds. Rather than losing it to a state transfer, commits wait a little for it. One that does not
-    /// follow (dead, hung, its disk full) slows nobody down.
+    /// How many entries may be in flight. This is the full pipeline unless a live backup is about to fall
+    /// out of the log's range; commits then slow down to spare it a state transfer. A backup that makes no
+    /// progress (crashed, hung, disk full) does not slow the shard.
     pub(in crate::vsr) fn pipeline_allowed(&self) -> u64 {
         let (now, slots) = (self.now.mono, self.journal.slots());
         let follows = |acked: &&Acked| acked.op > 0 && now.since(acked.at) < self.resend_after() * 2;
@@ -76,7 +77,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Backup: whether the primary may be waiting for room that there is now.
+    /// Backup: whether our soft limit has risen and the primary may be waiting for it.
     pub(in crate::vsr) fn has_more_room(&self) -> bool {
         let may_wait = self.room_said < self.journal.head + u64::from(self.config.pipeline);
         may_wait && self.room() > self.room_said

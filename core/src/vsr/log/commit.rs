@@ -1,18 +1,18 @@
-//! Executing committed entries, in order, each once.
+//! Execution of committed entries, in order and exactly once.
 //!
-//! The one law: **an entry is executed only when the log from the last executed one up to the head is linked by
-//! digest** (H15, I09), so a wrong entry can't slip in between.
+//! Invariant: an entry is executed only when the log is linked by digest from the last executed entry to
+//! the head (H15, I09), so a wrong entry cannot slip in.
 //!
-//! Every entry goes through the same stages, one entry at a time:
+//! Entries pass through these stages, one entry at a time:
 //!
 //! ```text
-//!  Idle ─ committed ─ Linking ─ linked to the last ─ Freezing ─ no checkpoint is due ─ Reading ─ in memory ─ Executing ─ Publishing
-//!   ▲                                                                                                                     │
-//!   └── the next one ─────────────────────────────────────────────────────────────────────────────────────────────────────┘
+//!  Idle ─ committed ─ Linking ─ linked ─ Freezing ─ no checkpoint due ─ Reading ─ in memory ─ Executing
+//!   ▲                                                                                            │
+//!   └── next entry ─────────────────────────────────────────────────────────────── Publishing ◀──┘
 //! ```
 //!
-//! The first four may have to wait. Nothing calls them back: each turn looks anew, from the beginning, because what was
-//! there may be gone with the view or the state.
+//! The first four may have to wait. There are no callbacks: each turn starts again from `Idle`, because a
+//! view change or state transfer may have invalidated an earlier check.
 
 use core::time::Duration;
 
@@ -24,36 +24,36 @@ use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::vsr::transitions::stages;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader, RequestHeader, RequestKind, Requests};
 
-/// Entries executed in a turn at most while those that follow are still being read.
+/// Maximum number of entries executed per turn while later ones are still being read from disk.
 const BEHIND_MAX: usize = 2;
-/// A committed entry that waits for so long is more than one that is being read.
+/// Execution counts as stalled once a committed entry has waited this long, longer than a disk read takes.
 const STANDS_STILL: Duration = Duration::from_millis(100);
 
 stages! {
-    /// Where the entry is that is executed next.
+    /// The stage of the next entry to execute.
     pub(in crate::vsr) enum Stage {
-        /// It is not known to be committed, or nothing is executed now.
+        /// The entry is not known to be committed, or execution is suspended.
         Idle => [Idle, Linking],
-        /// Is it the one that follows the last executed one?
+        /// Checking that its parent is the last executed entry.
         Linking => [Idle, Freezing],
-        /// Where a checkpoint is due, the state is frozen before this entry changes it.
+        /// If a checkpoint is due, the state is frozen before this entry changes it.
         Freezing => [Idle, Reading],
-        /// Its requests are fetched, if they are not in memory.
+        /// Reading the entry from disk, unless it is in memory.
         Reading => [Idle, Executing],
-        /// Its requests change the state, one by one, and the primary answers each.
+        /// Applying its requests one by one. The primary replies to each.
         Executing => [Publishing],
-        /// It is executed: followers hear of it, and what was kept for it is let go.
+        /// Sending its events to feed followers and releasing its resources.
         Publishing => [Idle],
     }
 }
 
-/// How far execution is.
+/// Progress of execution.
 #[derive(Debug)]
 pub(in crate::vsr) struct Commit {
     pub(in crate::vsr) stage: Stage,
     /// Entries executed in this turn while those that follow were still being read.
     behind: usize,
-    /// The entry that waits to be executed, committed as it is, and since when.
+    /// The committed op that is waiting to be executed, and since when.
     waits: Option<(u64, Instant)>,
 }
 
@@ -76,12 +76,12 @@ impl<M: Machine> Replica<M> {
         self.commit.waits = (next <= self.commit_max).then(|| waited.unwrap_or((next, self.now.mono)));
     }
 
-    /// Whether what is committed is not executed here, for whatever reason: others know what became of it.
+    /// Whether execution has stalled here, for any reason. Other replicas may already know the results.
     pub(in crate::vsr) fn execution_stands_still(&self) -> bool {
         self.commit.waits.is_some_and(|(_, since)| self.now.mono.since(since) >= STANDS_STILL)
     }
 
-    /// Does what the stage is there for, and says which follows; none if it has to wait.
+    /// Runs the current stage. Returns the next stage, or `None` if it has to wait.
     fn commit_stage(&mut self, effects: &mut Effects) -> Option<Stage> {
         let next = self.commit_min() + 1;
         match self.commit.stage {
@@ -101,7 +101,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn may_execute(&self, op: u64) -> bool {
-        // A log that is read again after a start is no reason to be silent for long: the next read brings the next turn.
+        // Replay after a restart must not block the replica for long. The next read triggers the next turn.
         let enough = self.commit.behind >= BEHIND_MAX;
         let has_state = self.sync.is_none() && !self.state_lost;
         let is_committed = op <= self.commit_max.min(self.journal.head);
@@ -110,7 +110,7 @@ impl<M: Machine> Replica<M> {
 
     fn is_linked(&mut self, op: u64) -> bool {
         if self.journal.low > op {
-            // Headers are missing between: they are asked for.
+            // Headers are missing in between. Repair requests them.
             return false;
         }
         let linked = self.journal.header(op).is_some_and(|header| header.parent == self.executed_digest);
@@ -153,7 +153,7 @@ impl<M: Machine> Replica<M> {
         self.executed_digest = self.journal.digest(op).expect("linked");
     }
 
-    /// An entry is executed: whoever waited for it hears of it, and the next ones are read.
+    /// Publishes an executed entry, releases its resources and reads ahead.
     fn let_go(&mut self, op: u64, effects: &mut Effects) {
         self.forget_in_flight(op);
         self.publish(op, effects);
@@ -191,11 +191,11 @@ impl<M: Machine> Replica<M> {
         if self.sessions.of_client(client).is_none() {
             if self.sessions.iter().any(|other| other.session == at.op) {
                 self.mark(Mark::RegisterTwins);
-                // A session is known by its op: of two registers in one op the second is for the next try.
+                // A session is identified by its op, so a second registration in one op must be retried.
                 return;
             }
             if self.sessions.is_full() {
-                // Somebody else was first, or whoever was to make room has come back.
+                // Another edge took the free slot, or the session to be evicted has come back.
                 if self.answers(client) {
                     self.refuse_session(EdgeId(client), None, effects);
                 }
@@ -227,7 +227,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Primary: an entry is through; its requests are no longer in flight, its times are known.
+    /// Primary: removes an executed entry's requests from the in-flight list and records its latency.
     fn forget_in_flight(&mut self, op: u64) {
         while self.in_flight.front().is_some_and(|one| one.op <= op) {
             self.in_flight.pop_front();
@@ -241,7 +241,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Lets go of an entry that has fallen behind the cache, once it is durable.
+    /// Evicts the entry that has left the cache window, if it is durable.
     fn drop_old_entry(&mut self, op: u64) {
         let keep = 2 * u64::from(self.config.pipeline);
         let Some(old) = op.checked_sub(keep) else { return };
@@ -250,7 +250,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Takes over the state that a checkpoint holds.
+    /// Sets the last executed entry to that of a checkpoint.
     pub(in crate::vsr) fn adopt(&mut self, header: EntryHeader) {
         self.executed = header;
         self.executed_digest = header.digest();

@@ -1,11 +1,13 @@
-//! The log in memory: which entries there are, which of them are durable here.
+//! The in-memory index of the log: which entries exist and which are durable on this replica.
 //!
-//! The one law: **headers `low..=head` are known and linked by digest**; nothing else is believed. An op at or
-//! below `base` (our durable checkpoint) may be overwritten; an op above `base + slots` has no place yet, and one behind
-//! the second end of an [interval](crate::vsr::checkpoint::interval) after `base` is acknowledged by nobody.
+//! Invariant: the headers `low..=head` are known and linked by digest; nothing else is trusted. An op at or
+//! below `base` (the durable checkpoint) may be overwritten. An op above `base + slots` has no slot yet. An
+//! op beyond the end of the second [interval](crate::vsr::checkpoint::interval) after `base` is not
+//! acknowledged.
 //!
-//! State of a slot, as `docs/protocol.md` has it: *reserved* (no entry known), *dirty* (known, not durable here),
-//! *clean* (durable here), *faulty* (was here, is damaged). It is derived, never stored, so it can't be stale.
+//! A slot is *reserved* (no entry known), *dirty* (known, not durable here), *clean* (durable here) or
+//! *faulty* (was durable here, now corrupt). The state is derived, never stored, so it cannot be stale. See
+//! `docs/internals/vsr/README.md`.
 
 use alloc::vec::Vec;
 
@@ -25,45 +27,46 @@ pub(in crate::vsr) enum SlotState {
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Slot {
     pub(in crate::vsr) op: u64,
-    /// What the entry must be; known before its header when the entry above it is.
+    /// The digest that the entry must have. The next entry's parent gives it before the header is known.
     pub(in crate::vsr) digest: Option<Digest>,
     pub(in crate::vsr) header: Option<EntryHeader>,
-    /// The entry that lies on disk here, whole and flushed, whether or not it is still the right one.
+    /// The entry that is intact and flushed in this slot, even if it no longer belongs to the log.
     pub(in crate::vsr) durable: Option<Digest>,
-    /// The entry that a write in flight will leave here. One write per slot at a time.
+    /// The entry being written. A slot has at most one write in flight.
     pub(in crate::vsr) writing: Option<Digest>,
-    /// The disk has something here that can't be read: it may have been acknowledged (H27).
+    /// The slot holds unreadable data, which may have been acknowledged (H27).
     pub(in crate::vsr) faulty: bool,
-    /// The whole entry, while somebody may want it soon.
+    /// The cached entry, while it may be needed soon.
     pub(in crate::vsr) entry: Option<SharedBuffer>,
     pub(in crate::vsr) traces: Traces,
 }
 
-/// What lies in a slot on the disk, whatever it is worth: an entry that is written over it leaves nothing of it.
+/// The data that may remain in a slot on disk, valid or not. It is tracked so that the next write can erase
+/// it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::vsr) struct Traces {
-    /// Sectors from the first on that may hold something.
+    /// Number of leading sectors that may hold data.
     pub(in crate::vsr) sectors: u32,
-    /// Those that the write in flight fills with its entry.
+    /// Number of sectors of the entry being written.
     pub(in crate::vsr) writing: u32,
-    /// The op of the oldest entry of which something may be there; zero: not known.
+    /// The oldest op of which data may remain; zero if unknown.
     pub(in crate::vsr) op: u64,
     pub(in crate::vsr) writing_op: u64,
-    /// Nobody has looked since the start: anything may be anywhere.
+    /// The slot has not been read since startup, so any sector may hold data.
     unread: bool,
     /// Recovery found the first sector blank, and nothing has been written since.
     starts_blank: bool,
-    /// The write in flight is no longer than its entry, and what may lie behind stays.
+    /// The write in flight covers only its entry and leaves later sectors unchanged.
     leaves_rest: bool,
 }
 
 impl Traces {
-    /// Of a slot that was not looked at: anything may be anywhere.
+    /// For a slot that has not been read: any sector may hold data.
     pub(in crate::vsr) fn unknown(sectors: u32) -> Self {
         Self { sectors, unread: true, ..Self::default() }
     }
 
-    /// Of a slot whose first sector is blank and whose other sectors were not read.
+    /// For a slot whose first sector is blank and whose other sectors were not read.
     pub(in crate::vsr) fn behind_blank_start(sectors: u32) -> Self {
         Self { starts_blank: true, ..Self::unknown(sectors) }
     }
@@ -72,7 +75,7 @@ impl Traces {
         self.starts_blank
     }
 
-    /// Of one that was read as a whole.
+    /// For a slot that was read in full.
     pub(in crate::vsr) fn seen(sectors: u32, op: u64) -> Self {
         Self { sectors, op, ..Self::default() }
     }
@@ -81,12 +84,12 @@ impl Traces {
         self.unread
     }
 
-    /// An entry of so many sectors is to be written. Says how many are: nothing of what lay there stays behind it. Those
-    /// beyond the entry are zeros, sealed like it, and nobody looks at them.
+    /// Starts the write of an entry of `sectors` sectors. Returns the number of sectors to write so that no
+    /// old data remains. The padding is zeros, encoded like the entry and ignored by readers.
     ///
-    /// Where nobody knows what lies there, that would be the whole slot, with each entry until the log has gone round: a
-    /// replica that was just started would hold up all commits. So there it is done only in a `hurry`; otherwise
-    /// scrubbing looks first.
+    /// For an unread slot that would mean writing the full slot, so a restarted replica would slow every
+    /// commit until the log wraps. Unread slots are therefore padded only if `hurry` is set; otherwise the
+    /// scrubber reads them first.
     pub(in crate::vsr) fn begin(&mut self, op: u64, sectors: usize, hurry: bool) -> usize {
         (self.writing, self.writing_op) = (sectors as u32, op);
         self.leaves_rest = self.unread && !hurry;
@@ -94,7 +97,7 @@ impl Traces {
         if self.leaves_rest { sectors } else { sectors.max(self.sectors as usize) }
     }
 
-    /// A write ended.
+    /// Records the result of the write in flight.
     pub(in crate::vsr) fn written(&mut self, written: bool) {
         if written && !self.leaves_rest {
             (self.sectors, self.op, self.unread) = (self.writing, self.writing_op, false);
@@ -126,7 +129,7 @@ impl Slot {
 }
 
 impl Journal {
-    /// A journal whose log is one entry: `root`, which is durable as (part of) the checkpoint.
+    /// Creates a journal with the single entry `root`, which is durable as part of the checkpoint.
     pub(in crate::vsr) fn new(layout: Layout, root: &EntryHeader) -> Self {
         let op = root.op.get();
         let slots = (0..layout.wal_slots).map(|_| Slot::default()).collect();
@@ -181,42 +184,42 @@ impl Journal {
         slot
     }
 
-    /// Of no entry up to this op the disk holds anything in the log.
+    /// The op up to which no entry has left any data in the log on disk.
     pub(in crate::vsr) fn cleared(&self) -> u64 {
         let filled = self.slots.iter().filter(|slot| slot.traces.sectors > 0);
         filled.map(|slot| slot.traces.op.saturating_sub(1)).min().unwrap_or(0)
     }
 
-    /// The wall: the last op that may be acknowledged before the checkpoint after this one is durable. It has a place in a log
-    /// of this size, and no more than one interval ends before it. Peers say which checkpoint they have, and may say any
-    /// number: of one that is older than ours the wall may be lower.
+    /// The op limit of a replica with this checkpoint: the last op that it may acknowledge before its next
+    /// checkpoint is durable. That op has a slot, and at most one interval ends before it. `checkpoint` may
+    /// be any number that a peer reported. For one older than ours, the true limit may be lower.
     pub(in crate::vsr) fn wall_after(&self, checkpoint: u64) -> u64 {
         let last = checkpoint.saturating_add(self.slots());
         self.ends.second_after(checkpoint).map_or(last, |end| end.min(last))
     }
 
-    /// Our own wall.
+    /// This replica's op limit.
     pub(in crate::vsr) fn wall(&self) -> u64 {
         self.wall_after(self.base)
     }
 
-    /// Whether the log may go on with an op.
+    /// Whether `op` is above the checkpoint and within the op limit.
     pub(in crate::vsr) fn has_room(&self, op: u64) -> bool {
         op > self.base && op <= self.wall()
     }
 
-    /// Whether an op has a place: everything it would overwrite is checkpointed.
+    /// Whether `op` has a slot: the checkpoint covers whatever it would overwrite.
     pub(in crate::vsr) fn has_place(&self, op: u64) -> bool {
         op > self.base && op <= self.base.saturating_add(self.slots())
     }
 
-    /// Counts the intervals of what is known of the log behind the checkpoint.
+    /// Updates the interval ends from the known headers after the checkpoint.
     fn count_ends(&mut self) {
         let goes_on = |(op, digest)| op >= self.base && self.digest(op) == Some(digest);
         if !self.ends.last().is_some_and(goes_on) {
-            // That there are headers up to the checkpoint shows in its own, or in that of the entry behind it.
+            // The checkpoint's digest comes from its own header or from the parent of the next entry.
             let root = self.digest(self.base).or_else(|| Some(self.header(self.base + 1)?.parent));
-            // Of a log that does not reach down to the checkpoint no end is known, least of all those of the log before.
+            // If the log does not reach down to the checkpoint, no end is known. Drop those of the old log.
             self.ends = Ends::default();
             let Some(root) = root else { return };
             self.ends.begin(self.base, root);
@@ -258,7 +261,7 @@ impl Journal {
         self.count_ends();
     }
 
-    /// Notes what an op's entry is.
+    /// Records which entry belongs to an op.
     fn know(&mut self, header: EntryHeader, digest: Digest) {
         let slot = self.place_mut(header.op.get());
         if slot.digest != Some(digest) {
@@ -267,7 +270,7 @@ impl Journal {
         (slot.header, slot.digest) = (Some(header), Some(digest));
     }
 
-    /// Links a header below the lowest known one. Refused unless it is the very one that the chain asks for.
+    /// Links a header below the lowest known one. Returns false unless it is the parent and has a slot.
     pub(in crate::vsr) fn extend_down(&mut self, header: EntryHeader) -> bool {
         let Some(parent) = self.header(self.low).map(|lowest| lowest.parent) else { return false };
         let digest = header.digest();
@@ -282,9 +285,9 @@ impl Journal {
         true
     }
 
-    /// Goes on downwards along headers that are known already, as far as they link. Otherwise a log that a new view
-    /// has cut off from what is below it never counts as durable, though all of it is here: what was executed is
-    /// not asked for again.
+    /// Lowers `low` along headers that are already known, as far as they link. Executed entries are never
+    /// requested again, so without this a log that a view change cut from its prefix would never count as
+    /// durable.
     fn relink(&mut self) {
         while let Some(below) = self.low.checked_sub(1).filter(|below| *below >= self.base) {
             let parent = self.header(self.low).map(|lowest| lowest.parent);
@@ -296,9 +299,9 @@ impl Journal {
         }
     }
 
-    /// Makes `suffix` (descending) the newest part of the log: what is above it is forgotten, what is below it
-    /// stays when it links, and is forgotten above `committed` when it does not (H06, H14).
-    /// What lies on disk is remembered, so that a header which comes again finds its entry.
+    /// Makes `suffix` (descending) the top of the log. Headers above it are dropped. Those below it stay if
+    /// they link, and are otherwise dropped above `committed` (H06, H14). Slots keep their durable digest,
+    /// so a header that returns finds its entry.
     pub(in crate::vsr) fn install(&mut self, suffix: &[EntryHeader], committed: u64) {
         let (first, last) = (suffix[0], suffix[suffix.len() - 1]);
         let (head, lowest) = (first.op.get(), last.op.get());
@@ -319,7 +322,7 @@ impl Journal {
             self.low = lowest.max(if base_known { self.base } else { self.base + 1 });
         }
         self.low = self.low.max((head + 1).saturating_sub(self.slots()));
-        // What lies right below the suffix may be known, and not have been linked to what was the log before.
+        // Headers just below the suffix may be known even though they did not link to the previous log.
         self.relink();
         self.count_ends();
     }
@@ -332,16 +335,16 @@ impl Journal {
         }
     }
 
-    /// Entries that the disk refused are not written any more once a checkpoint holds what they did: nobody else would let go of
-    /// them. (Found by the simulator: seeds 1549 and 2483.)
+    /// Evicts cached entries below `op`. An entry whose write failed is not retried once a checkpoint
+    /// covers it, so nothing else would release its buffer.
     pub(in crate::vsr) fn let_go_below(&mut self, op: u64) {
         let old = self.slots.iter_mut().filter(|slot| slot.op < op && slot.writing.is_none());
         old.for_each(|slot| slot.entry = None);
     }
 
-    /// A checkpoint came from a peer: the log goes on beyond it, or begins anew with its entry. What lies above may have
-    /// been acknowledged here, and stays unless it is of another log (H36), also where headers in between are missing:
-    /// whoever forgets it votes as if it had never been.
+    /// Rebases the log on a peer's checkpoint, or restarts it from that entry. Entries above the checkpoint
+    /// may have been acknowledged here, so they stay unless they belong to another log (H36), even if
+    /// headers in between are missing. A replica that forgot them would vote as if they had never existed.
     pub(in crate::vsr) fn restart_at(&mut self, root: &EntryHeader) {
         let (op, digest) = (root.op.get(), root.digest());
         self.base = op;
@@ -357,7 +360,7 @@ impl Journal {
             self.set_root(root);
             (self.head, self.low) = (op, op);
         }
-        // Nobody executes these any more, nor lets go of them.
+        // These entries will never be executed, so nothing else would release them.
         self.slots.iter_mut().filter(|slot| slot.op <= op).for_each(|slot| slot.entry = None);
         self.count_ends();
     }
@@ -400,7 +403,7 @@ mod tests {
         log
     }
 
-    /// A journal that knows of `log` what is above `low`, and nothing below.
+    /// A journal that knows the headers of `log` from `low` up.
     fn knows_above(log: &[EntryHeader], low: usize) -> Journal {
         let mut journal = Journal::new(layout(64), &log[0]);
         let suffix: Vec<EntryHeader> = log[low..].iter().rev().copied().collect();
@@ -415,7 +418,7 @@ mod tests {
         assert!(!Traces { sectors: 8, ..Traces::default() }.is_unknown(), "something reaches to its end");
     }
 
-    /// An entry of one sector over eight of which nobody knows what they hold.
+    /// A one-sector entry is written to an unread slot of eight sectors.
     #[test]
     fn only_a_hurry_writes_over_what_nobody_has_looked_at() {
         for hurry in [false, true] {
@@ -428,7 +431,7 @@ mod tests {
         assert_eq!(known.begin(5, 1, false), 8);
     }
 
-    /// What was written over counts no more; what is empty never did; of a slot that was not looked at nothing is known.
+    /// Overwritten entries and empty slots do not count. An unread slot may hold any op.
     #[test]
     fn cleared_is_what_lies_before_the_oldest_entry_in_any_slot() {
         let mut journal = Journal::new(layout(4), &log(0)[0]);
@@ -443,12 +446,12 @@ mod tests {
         assert_eq!(journal.cleared(), 0);
     }
 
-    /// Where the ends are follows from the log from the checkpoint on: it is the same however that became known.
+    /// Interval ends depend only on the log after the checkpoint, not on the order in which it was learned.
     #[test]
     fn h36_the_wall_is_the_second_end_after_a_checkpoint() {
         let layout = layout(64);
         let mut log = log(40);
-        // Three such entries are an interval by their bytes.
+        // Three such entries fill an interval by bytes.
         let size = u32::try_from(layout.interval_bytes() / 3 + 1).unwrap();
         for at in 1..log.len() {
             (log[at].size, log[at].parent) = (size.into(), log[at - 1].digest());
@@ -460,7 +463,7 @@ mod tests {
         journal.base = 3;
         assert_eq!((journal.wall(), journal.has_room(9), journal.has_room(10)), (9, true, false));
 
-        // Of the log of a newer view the upper part comes first, and what was known of the log before says nothing of it.
+        // A newer view's log arrives top first. The ends of the previous log do not apply to it.
         let mut journal = Journal::new(layout, &log[0]);
         log[1..].iter().for_each(|header| journal.append(*header, header.digest()));
         for at in 1..log.len() {
@@ -484,7 +487,7 @@ mod tests {
         }
     }
 
-    /// A checkpoint lies below what is known of the log; then a suffix brings all that lies between.
+    /// The checkpoint is below the known headers; then a suffix fills the gap.
     #[test]
     fn a_suffix_that_begins_right_above_the_checkpoint_is_known_as_a_whole() {
         let log = log(20);
@@ -496,7 +499,7 @@ mod tests {
         assert_eq!(journal.header(5).map(|header| header.op.get()), Some(5));
     }
 
-    /// The headers of a longer log did not reach down to what is here; that log is given up, and those of the next one do.
+    /// The suffix of a longer log leaves a gap to our headers. The suffix that replaces it closes the gap.
     #[test]
     fn h14_what_one_suffix_was_not_linked_to_the_next_one_is() {
         let log = log(40);
@@ -508,8 +511,8 @@ mod tests {
         assert_eq!((journal.low, journal.head), (0, 27));
     }
 
-    /// All of the log before is on the disk, and the one of the new view is not known right above what was executed: nothing
-    /// of the log before counts there.
+    /// The old log is fully on disk, and the new view's log has a gap just above the executed op. No entry
+    /// of the old log counts as durable in that gap.
     #[test]
     fn h32_what_a_new_view_cut_off_is_not_said_to_have_been_durable() {
         let before = log(20);

@@ -1,7 +1,7 @@
-//! The normal case: requests become entries, entries are prepared, written, acknowledged.
+//! Normal operation: requests are batched into entries, which are prepared, written and acknowledged.
 //!
-//! The one law: **`prepare_ok` leaves after the entry and everything below it is durable here** (H04), in the
-//! view that was durable before (H03). An acknowledgement therefore speaks for the whole log up to its op.
+//! Invariant: `prepare_ok` is sent only after the entry and all earlier ones are durable here (H04), in a
+//! view that is already durable (H03). An acknowledgement therefore covers the log up to its op.
 
 use alloc::vec::Vec;
 
@@ -27,13 +27,14 @@ use crate::wire::entry::{
 use crate::wire::fields::BackupStorage;
 use crate::wire::frame::{Command, Frame};
 
-/// In the flags of a prepare: it answers a request_prepare.
+/// Flag of a `prepare`: it answers a `request_prepare`.
 pub(in crate::vsr) const ANSWER: u16 = 1;
-/// In the flags of a prepare: its sender is normal in the view of the frame, so that the entry is one of that view's log.
-/// Nothing else may move a head (H14): who is between views still has entries that the view left out.
+/// Flag of a `prepare`: the sender is normal in the frame's view, so the entry belongs to that view's log.
+/// Only such a prepare may move the head (H14): a replica in a view change may hold entries that the view
+/// dropped.
 pub(in crate::vsr) const OF_THE_VIEW: u16 = 2;
 
-/// What waits for an entry.
+/// A request that is queued for the next entry.
 #[derive(Debug)]
 pub(in crate::vsr) enum Pending {
     Request {
@@ -42,16 +43,16 @@ pub(in crate::vsr) enum Pending {
         payload: SharedBuffer,
         came: Instant,
     },
-    /// The members from the next entry on; empty: an entry that changes nothing.
+    /// The membership from the next entry on. An empty body makes a no-op entry.
     Reconfigure {
         body: Vec<u8>,
     },
-    /// A session's lease ran out.
+    /// Ends a session whose lease has expired.
     Expire {
         client: u64,
         session: u64,
     },
-    /// The next release, from its entry on.
+    /// Raises the release, starting with this entry.
     Upgrade,
 }
 
@@ -65,8 +66,8 @@ impl Pending {
     }
 }
 
-/// The highest op that a replica acknowledged in this view, when it rose; the room that it last said it has, and when;
-/// the checkpoint that it has, and from which op on up to which it has the log, once it said so.
+/// A replica's reported progress: the highest op that it acknowledged in this view and when that last rose,
+/// its soft op limit and when that was reported, its checkpoint, and the op range of its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::vsr) struct Acked {
     pub(in crate::vsr) op: u64,
@@ -75,19 +76,19 @@ pub(in crate::vsr) struct Acked {
     pub(in crate::vsr) room_at: Instant,
     pub(in crate::vsr) checkpoint: Option<u64>,
     pub(in crate::vsr) log: Option<(u64, u64)>,
-    /// By how much that was behind what was committed then.
+    /// How far its log was behind the commit number at the time of the report.
     pub(in crate::vsr) lag: u64,
-    /// The disk that acknowledged last, if it was made to join.
+    /// The disk that sent the last acknowledgement, if it was formatted to join an existing shard.
     pub(in crate::vsr) disk: Option<DiskId>,
 }
 
-/// Entries in flight below which a small batch is not held back for company.
+/// With fewer entries than this in flight, a small batch is prepared without waiting for more requests.
 const EAGER: u64 = 2;
 
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_request(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
         if !self.is_primary() {
-            // The frame answers for the header alone.
+            // The frame's checks cover only the request header.
             if frame.payload.as_ref().is_none_or(|payload| well_formed(payload, edge).is_none()) {
                 return self.ignore(Ignored::Malformed);
             }
@@ -107,8 +108,8 @@ impl<M: Machine> Replica<M> {
         }
         if self.commit_min() < self.view_start {
             self.mark(Mark::RequestTooEarly);
-            // What earlier views left is executed first: until then nobody knows which requests are new. The
-            // edge sends again; this is over within a round trip.
+            // Duplicates cannot be detected until the entries of earlier views are executed. That takes
+            // about a round trip, and the edge retries.
             return self.ignore(Ignored::NotNow);
         }
         let (client, number) = (edge.0, request.number.get());
@@ -122,7 +123,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Changes that waited are for other members; so are upgrades.
+    /// Drops queued reconfigurations and upgrades, which were meant for the previous membership.
     pub(in crate::vsr) fn drop_changes(&mut self) {
         self.queue.retain(|pending| !matches!(pending, Pending::Reconfigure { .. }));
         self.drop_upgrades();
@@ -132,8 +133,8 @@ impl<M: Machine> Replica<M> {
         self.queue.retain(|pending| !matches!(pending, Pending::Upgrade));
     }
 
-    /// A session that is evicted may leave requests behind in flight, beside which there is no room for all of its
-    /// successor's: what finds none is sent again.
+    /// Queues a request, or drops it if the queue is full; the edge retries. That can happen when an
+    /// evicted session still has requests in flight while its successor fills its window.
     pub(in crate::vsr) fn enqueue(&mut self, pending: Pending) {
         let of_a_session = matches!(pending, Pending::Request { .. });
         let beside = if of_a_session { self.in_flight.len() } else { 0 };
@@ -158,7 +159,7 @@ impl<M: Machine> Replica<M> {
             return false;
         }
         if let Some(lost) = self.sessions.of_client(edge.0) {
-            // It was told that this one is gone, by mistake, and has numbered anew what is unanswered in it.
+            // The edge wrongly believes this session ended, and has renumbered its unanswered requests.
             let (client, session) = (edge.0, lost.session);
             self.enqueue(Pending::Expire { client, session });
             return true;
@@ -175,8 +176,8 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// An edge registers only when it has no session, and says which one it had before. If there is a later one, the reply was
-    /// lost.
+    /// Resends a lost registration reply, and returns whether it did. An edge registers only when it has no
+    /// session and names its previous one, so a later session means that the reply was lost.
     pub(in crate::vsr) fn registered_again(
         &mut self,
         edge: EdgeId,
@@ -191,7 +192,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Requests of a session enter in the order of their numbers, at most a window beyond what is executed.
+    /// Admits a session's requests in order of their numbers, at most one window beyond the last executed.
     fn admit_commands(
         &mut self,
         edge: EdgeId,
@@ -220,7 +221,7 @@ impl<M: Machine> Replica<M> {
         next
     }
 
-    /// Whether a request was executed already: then its reply is sent once more, if it is still kept.
+    /// Returns whether the request was already executed, and resends its reply if that is still stored.
     pub(in crate::vsr) fn reply_again(
         &mut self,
         edge: EdgeId,
@@ -244,7 +245,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// The highest request number of a client that waits for an entry or is in one that is not executed yet.
+    /// The highest request number of a client that is queued or in an unexecuted entry.
     pub(in crate::vsr) fn admitted(&self, client: u64) -> Option<u64> {
         let waiting = self.queue.iter().filter_map(|pending| match pending {
             Pending::Request { client: of, number, .. } if *of == client => Some(*number),
@@ -254,7 +255,7 @@ impl<M: Machine> Replica<M> {
         waiting.chain(in_flight).max()
     }
 
-    /// Bytes of an entry of what waits, as far as that fits.
+    /// Size in bytes of the next entry: as many queued requests as fit.
     fn next_entry_size(&self) -> usize {
         let max = self.config.layout.entry_max();
         let sizes = self.queue.iter().map(Pending::size);
@@ -269,10 +270,10 @@ impl<M: Machine> Replica<M> {
         !self.is_between_members() && self.hand_over.is_none() && self.time_is_known()
     }
 
-    /// Primary: makes entries of what waits, as far as the pipeline and the log have room.
+    /// Primary: batches queued requests into entries while the pipeline and the log have space.
     pub(in crate::vsr) fn build_entries(&mut self, effects: &mut Effects) {
         self.reconsider_upgrade();
-        // Whatever else holds requests back is another reason.
+        // Reset, so that only a lack of buffers counts as starvation.
         let mut starved = self.fitness.starved.take();
         while !self.queue.is_empty() && self.admits_entries() {
             let flying = self.journal.head - self.commit_max;
@@ -296,7 +297,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// False when there is no buffer for an entry, or none to write it from.
+    /// Returns false if there is no buffer for the entry or for its disk write.
     fn build_entry(&mut self, effects: &mut Effects) -> bool {
         let max = self.config.layout.entry_max();
         let op = self.journal.head + 1;
@@ -344,7 +345,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// `upgrade`: by how much the release goes up; else it is that of the entry before.
+    /// `upgrade` is added to the release of the previous entry.
     fn next_header(&mut self, body: &[u8], upgrade: u32) -> EntryHeader {
         let head = *self.journal.header(self.journal.head).expect("the head is known");
         let mut header = head;
@@ -352,7 +353,7 @@ impl<M: Machine> Replica<M> {
         header.body = Digest::of(body);
         header.view = self.view.into();
         header.op = (self.journal.head + 1).into();
-        // Command i of an op happens at its timestamp plus i, and an op has less commands than bytes.
+        // Command i of an op has the op's timestamp plus i, and an op has fewer commands than bytes.
         let earliest = head.timestamp.get() + u64::from(head.size.get());
         header.timestamp = self.timestamp(earliest).into();
         header.size = u32::try_from(ENTRY_HEADER + body.len()).expect("bounded by the slot").into();
@@ -362,7 +363,7 @@ impl<M: Machine> Replica<M> {
         header
     }
 
-    /// Sends before it writes: backups flush while we do. Our own copy counts only after our own flush.
+    /// Sends before writing, so that backups flush in parallel. Our own copy counts only after our flush.
     fn prepare(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
         if self.journal.head == self.commit_max {
@@ -378,7 +379,7 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Heartbeat, self.in_a(self.timeouts.heartbeat));
     }
 
-    /// A prepare around the cached entry of an op.
+    /// Builds a `prepare` from the cached entry of an op.
     pub(in crate::vsr) fn prepare_frame(&self, op: u64, answer: bool) -> Option<Frame> {
         let slot = self.journal.get(op)?;
         let mut frame = self.frame(Command::Prepare);
@@ -391,16 +392,16 @@ impl<M: Machine> Replica<M> {
         Some(frame)
     }
 
-    /// Whether there is a buffer to write an entry of so many bytes from. The log takes none in without: such entries could
-    /// hold all buffers, and wait for one.
+    /// Whether a write buffer is free for an entry of this size. Without one the log accepts no entry:
+    /// unwritten entries could otherwise hold every buffer and deadlock.
     fn can_write(&self, op: u64, bytes: usize) -> bool {
         let mut traces = self.journal.at(self.journal.slot_of(op)).traces;
         let hurry = self.machine.forest().hurries();
         self.pool.free(traces.begin(op, sectors_for(bytes), hurry) * SECTOR) > 0
     }
 
-    /// Writes a cached entry into its slot, unless it is there or the slot is being written. Without a buffer it is tried
-    /// again in the next turn.
+    /// Writes a cached entry to its slot, unless it is durable or the slot is being written. Without a
+    /// buffer, the next turn retries.
     pub(in crate::vsr) fn write_entry(&mut self, op: u64, effects: &mut Effects) {
         let slot_number = self.journal.slot_of(op);
         let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
@@ -427,7 +428,7 @@ impl<M: Machine> Replica<M> {
         Self::submit(effects, DiskOp::Write { token, offset, data: image.seal(), durable: true });
     }
 
-    /// Entries that could not be written when they came: the slot or the pool was busy, or the disk refused.
+    /// Retries entries that were not written because the slot or the pool was busy, or the write failed.
     pub(in crate::vsr) fn write_what_waits(&mut self, effects: &mut Effects) {
         if core::mem::take(&mut self.unwritten) {
             for op in self.first_to_write()..=self.journal.head {
@@ -444,17 +445,17 @@ impl<M: Machine> Replica<M> {
         slot.traces.written(written);
         let (overtaken, content) = (slot.writing != slot.digest, slot.writing.take());
         if slot.op <= base && slot.op + keep <= commit_min {
-            // Whatever became of it: a checkpoint holds what it did, and it is not written again.
+            // A checkpoint covers this entry, so it is not written again even if this write failed.
             slot.entry = None;
         }
         if !written {
-            // Not at once: a disk that refuses may refuse for long.
+            // Retry later: the disk may keep failing for a long time.
             self.refused = true;
             return self.mark(Mark::WriteRefused);
         }
         (slot.durable, slot.faulty) = (content, false);
         if overtaken {
-            // The op that this slot is for changed meanwhile.
+            // The slot was assigned another entry during the write.
             self.unwritten = true;
             self.mark(Mark::WriteOvertaken);
         } else if slot.op + keep <= commit_min || slot.op > commit_min + keep {
@@ -462,25 +463,25 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Moves the mark up to which the log is durable here, and tells who waits for it.
+    /// Advances `durable_op` and acknowledges the new entries.
     pub(in crate::vsr) fn advance_durable(&mut self, effects: &mut Effects) {
         if self.journal.low > self.durable_op + 1 {
             return;
         }
         self.durable_op = self.journal.durable_through(self.durable_op);
-        // Whose state is lost or being replaced counts for no durability (H36).
+        // A replica whose state is lost or being replaced does not count towards a quorum (H36).
         let settled =
             self.superblock.durable().log_view == self.view && self.sync.is_none() && !self.state_lost;
         if self.status != Status::Normal || !settled {
             return;
         }
-        // A new view may bring more of a log than our checkpoint allows for.
+        // A new view may install a log that goes beyond our op limit.
         let through = self.durable_op.min(self.journal.wall());
         if self.is_primary() {
             self.note_acked(self.me, through);
             self.count_quorum();
         } else if !self.recalls() {
-            // Taken in any case: one acknowledgement is enough for both reasons.
+            // Always clear the flag: one acknowledgement serves both purposes.
             let due = core::mem::take(&mut self.ok_due) || self.has_more_room();
             if due || through > self.acknowledged {
                 self.send_prepare_ok(through, effects);
@@ -505,7 +506,7 @@ impl<M: Machine> Replica<M> {
         if !self.check_view(from, header.view.get(), effects) || !self.is_primary() {
             return self.ignore(Ignored::NotNow);
         }
-        // The digest stands for the whole log below it (H08).
+        // The digest covers the entire log up to this op (H08).
         let op = header.op.get();
         let same = self.journal.digest(op).is_some_and(|digest| digest.half() == header.entry_digest());
         if !same {
@@ -537,8 +538,8 @@ impl<M: Machine> Replica<M> {
         acked.iter_mut().zip(ops).for_each(|(into, op)| *into = op);
         acked.sort_unstable_by(|a, b| b.cmp(a));
         let mut committed = acked[usize::from(self.members.quorums().replication) - 1];
-        // What follows a change is counted by the new members alone. Whoever is not among them yet may have it from a primary
-        // that was (H57).
+        // Only the new members may count entries that follow a reconfiguration. This replica may have
+        // received such entries from an earlier primary without having adopted that membership yet (H57).
         let is_of_newer =
             |op| self.journal.header(op).is_some_and(|header| header.config.get() > self.members.number);
         let is_open = |op| is_of_newer(op) || self.reconfiguration.is_unread(op);
@@ -579,7 +580,7 @@ impl<M: Machine> Replica<M> {
         self.accept_early(effects);
     }
 
-    /// Takes an entry of this view's log in that is beyond the head, if it is the next one.
+    /// Handles an entry of this view beyond the head: appends it if it is next, and otherwise buffers it.
     pub(in crate::vsr) fn accept(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
         let head = self.journal.head;
@@ -615,7 +616,7 @@ impl<M: Machine> Replica<M> {
         self.write_entry(op, effects);
     }
 
-    /// An entry at or below the head: welcome if its slot lacks it, and only if it is the one (H14).
+    /// Handles an entry at or below the head: stores it if it is missing and its digest matches (H14).
     fn fill(&mut self, header: EntryHeader, entry: SharedBuffer, answer: bool, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
         let wanted = op <= self.wanted_through();
@@ -624,7 +625,7 @@ impl<M: Machine> Replica<M> {
         };
         slot.header = Some(header);
         if slot.durable == Some(digest) {
-            // The primary sends again what we have: our acknowledgement was lost.
+            // The primary resent an entry that we have, so our acknowledgement was lost.
             self.ok_due |= !answer;
             if !answer {
                 self.mark(Mark::PrepareAgain);
@@ -637,7 +638,7 @@ impl<M: Machine> Replica<M> {
         self.write_entry(op, effects);
     }
 
-    /// The heartbeat of a primary.
+    /// Handles the primary's heartbeat.
     pub(in crate::vsr) fn on_commit(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         if !self.check_view(from, frame.header.view.get(), effects) {
             return;
@@ -681,7 +682,7 @@ impl<M: Machine> Replica<M> {
         self.broadcast(&frame, effects);
     }
 
-    /// Sends again what a backup did not acknowledge: the oldest of it, a pipeline at most.
+    /// Resends the oldest unacknowledged entries to each backup, at most one pipeline.
     pub(in crate::vsr) fn on_resend(&mut self, effects: &mut Effects) {
         if !self.is_primary() || self.journal.head == self.commit_max {
             return;
@@ -697,20 +698,20 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Resend, self.in_a(self.resend_after()));
     }
 
-    /// A frame of our view: perhaps a sign of life of its primary, and what is known to be committed (H07: of our
-    /// view only).
+    /// Takes the commit number from a frame of our view (H07: only of our view). If `alive` is set and the
+    /// sender is the primary, the frame also counts as a heartbeat.
     fn note_primary(&mut self, from: ReplicaId, alive: bool, commit: u64) {
         if self.status != Status::Normal {
             return;
         }
-        // Whoever is in our view knows of the commits of our log, also a backup that answers for its primary.
+        // Any replica in our view reports commits of our log, including a backup that answers a repair.
         self.commit_max = self.commit_max.max(commit);
         if alive && self.is_backup() && from == self.primary_of(self.view) {
             self.heard_primary();
         }
     }
 
-    /// Whether a frame is of our view. One of an older view is answered with ours; a newer one sends us looking.
+    /// Whether a frame belongs to our view. An older view is answered with ours; a newer one is requested.
     pub(in crate::vsr) fn check_view(&mut self, from: ReplicaId, view: u64, effects: &mut Effects) -> bool {
         if view < self.view {
             self.ignore(Ignored::OldView);
@@ -728,7 +729,7 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-/// How many length-prefixed items there are: the reply needs room for an outcome of each.
+/// Counts length-prefixed items. The reply needs space for one outcome per item.
 fn count_items(mut items: &[u8]) -> usize {
     let mut count = 0;
     while let Some((len, rest)) = items.split_first_chunk::<4>() {
@@ -738,7 +739,7 @@ fn count_items(mut items: &[u8]) -> usize {
     count
 }
 
-/// A request, if it is one that this edge may make.
+/// Decodes a request, if it is intact and this edge may send it.
 pub(in crate::vsr) fn well_formed(payload: &[u8], edge: EdgeId) -> Option<(RequestHeader, &[u8])> {
     let (request, commands) = RequestHeader::read_from_prefix(payload).ok()?;
     let kind = RequestKind::from_code(request.kind.get())?;

@@ -1,8 +1,8 @@
-//! Prepares that overtook others, and wait for them.
+//! The reorder buffer, for prepares that arrive ahead of their predecessors.
 //!
-//! The one law: **of many the next ones stay.** Who has fallen behind hears new entries all the time, and what it asks for
-//! comes in any order, as disks read it: if what is far ahead kept its place, each request would bring an entry or two.
-//! (Measured: 85 ops a second, while the shard went on by 120; and without the other backup it stood still for a second.)
+//! Invariant: when the buffer is full, it keeps the lowest ops. A lagging replica receives new entries all
+//! the time, and repair responses arrive in any order. If far-ahead entries kept their place, each repair
+//! request would gain only an entry or two and the replica might never catch up.
 
 use zerocopy::FromBytes;
 
@@ -14,7 +14,7 @@ use crate::vsr::replica::Replica;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
 
 impl<M: Machine> Replica<M> {
-    /// One comes before its turn.
+    /// Buffers a prepare that arrived out of order.
     pub(in crate::vsr) fn keep_early(&mut self, op: u64, entry: SharedBuffer) {
         if self.early.iter().any(|early| early[..ENTRY_HEADER] == entry[..ENTRY_HEADER]) {
             return;
@@ -28,7 +28,7 @@ impl<M: Machine> Replica<M> {
         self.mark(Mark::PrepareEarly);
     }
 
-    /// Those whose turn it is.
+    /// Appends the buffered prepares that now follow the head.
     pub(in crate::vsr) fn accept_early(&mut self, effects: &mut Effects) {
         loop {
             let next = self.journal.head + 1;
@@ -44,7 +44,7 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-/// The op of an entry that was checked.
+/// The op of a validated entry.
 fn op_of(entry: &SharedBuffer) -> u64 {
     EntryHeader::read_from_prefix(entry).map_or(0, |(header, _)| header.op.get())
 }

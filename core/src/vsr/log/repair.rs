@@ -1,8 +1,8 @@
-//! Getting what is missing: headers below the linked part, entries by digest, what the primary has beyond us.
+//! Log repair: fetching missing headers and entries, and catching up with the primary.
 //!
-//! The one law: **repair fills in below the head, along the chain; it never moves the head** (H14). The exception
-//! proves it: a backup that is normal in the view of its primary has a prefix of the primary's log and may append
-//! what that primary sends.
+//! Invariant: repair fills gaps below the head along the hash chain and never moves the head (H14). The one
+//! exception is a backup that is normal in its primary's view: its log is a prefix of the primary's, so it
+//! may append that view's entries.
 
 use alloc::vec::Vec;
 
@@ -27,26 +27,27 @@ use crate::vsr::view::abdication::Abdication;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
 use crate::wire::frame::{Command, Frame};
 
-/// Entries asked for at a time, and read at a time for one peer.
+/// Maximum number of entries requested at a time, and read at a time for one peer.
 pub(in crate::vsr) const BUDGET: usize = 8;
-/// Entries read at a time for all peers together.
+/// Maximum number of concurrent entry reads for all peers together.
 const READS_FOR_PEERS: usize = 2 * BUDGET;
-/// Entries read at a time. Places are left for those that are to be executed here, whatever peers ask for (H34).
+/// Maximum number of concurrent entry reads. Some are reserved for execution, so peers cannot starve it
+/// (H34).
 pub(in crate::vsr) const READS: usize = READS_FOR_PEERS + BUDGET;
-/// Repair requests in a row that came to nothing before a checkpoint past the missing entry is asked for.
+/// Consecutive failed repair requests after which a checkpoint beyond the missing entry is requested.
 const ATTEMPTS: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Repair {
-    /// Somebody said that the log reaches this far.
+    /// The highest head that a peer reported.
     heard_head: u64,
-    /// What the last request asked for and did not get yet.
+    /// Ops that were requested and have not arrived.
     outstanding: Vec<u64>,
-    /// How often the timer ran out since nothing was missing: spreads requests over peers.
+    /// Timeouts since the log was last complete. Used to spread requests over peers.
     attempts: u64,
-    /// What was missing first when it last did, and how often in a row that was the same.
+    /// The first missing op at the last timeout, and the number of consecutive timeouts with that op.
     in_vain: (u64, u64),
-    /// The first op above the checkpoint whose entry was durable here and rotted.
+    /// The first op above the checkpoint whose entry was durable here and is now corrupt.
     rotten: Option<u64>,
     reads: Vec<SlotRead>,
 }
@@ -57,7 +58,7 @@ struct SlotRead {
     slot: u32,
     op: u64,
     peers: Vec<ReplicaId>,
-    /// It was read before and was not what it must be.
+    /// This is the second read; the first returned bad data.
     again: bool,
 }
 
@@ -74,26 +75,26 @@ impl Repair {
         self.reads.len() < READS && peer.is_none_or(fair)
     }
 
-    /// Entries asked for, slots being read.
+    /// Numbers of requested entries and of slots being read.
     pub(in crate::vsr) fn holds(&self) -> (usize, usize) {
         (self.outstanding.len(), self.reads.len())
     }
 
-    /// What was asked for no longer matters.
+    /// Abandons all outstanding requests.
     pub(in crate::vsr) fn restart(&mut self) {
         self.heard_head = 0;
         self.outstanding.clear();
         (self.attempts, self.in_vain) = (0, (0, 0));
     }
 
-    /// The timer ran out while this op was the first that is missing.
+    /// Records a timeout while `missing` was the first missing op.
     fn note_in_vain(&mut self, missing: u64) {
         let (op, times) = self.in_vain;
         self.in_vain = (missing, if op == missing { times + 1 } else { 1 });
         self.attempts += 1;
     }
 
-    /// Whether this op was asked for in vain so often that a checkpoint past it has to do.
+    /// Whether repair of this op has failed so often that state transfer should take over.
     fn has_given_up(&self, missing: u64) -> bool {
         let (sought, times) = self.in_vain;
         sought == missing && times > ATTEMPTS
@@ -101,7 +102,7 @@ impl Repair {
 }
 
 impl<M: Machine> Replica<M> {
-    /// Asks for what is missing, unless an earlier request is still being answered.
+    /// Requests what is missing, unless an earlier request is still outstanding.
     pub(in crate::vsr) fn repair_turn(&mut self, effects: &mut Effects) {
         if self.sync.is_some() {
             return;
@@ -149,8 +150,9 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The first op whose entry is not durable here. What was executed, and rotted since, is wanted too: a new view counts what
-    /// is durable from the checkpoint on, and nobody could lead, or acknowledge, past it.
+    /// The first op whose entry is not durable here. This includes executed entries that became corrupt: a
+    /// new view counts durability from the checkpoint, so the replica could neither lead nor acknowledge
+    /// past them.
     pub(in crate::vsr) fn first_to_write(&mut self) -> u64 {
         if let Some(first) = self.repair.rotten {
             let whole = self.journal.durable_through(self.journal.base.max(first - 1));
@@ -160,15 +162,16 @@ impl<M: Machine> Replica<M> {
         first.max(self.journal.low)
     }
 
-    /// An entry that was durable here is rotten. It is asked for until it is back: whoever is asked first may be cut off, or
-    /// have lost it too. One that a checkpoint holds is asked for once: nobody here needs it, and the others may have none.
+    /// Repairs an entry that was durable here and is now corrupt. It is requested until it arrives, because
+    /// a peer may be unreachable or have lost it too. An entry below the checkpoint is requested only once:
+    /// this replica does not need it, and peers may have overwritten it.
     pub(in crate::vsr) fn mend_entry(&mut self, op: u64, effects: &mut Effects) {
         if self.is_alone() {
             return;
         }
         if op > self.journal.base {
             self.repair.rotten = Some(self.repair.rotten.map_or(op, |first| first.min(op)));
-            // One that is in memory still is written from there.
+            // If the entry is still cached, it is rewritten from memory.
             self.unwritten = true;
         } else if let Some(digest) = self.journal.digest(op) {
             self.ask_for_entry(op, &digest, effects);
@@ -187,8 +190,8 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Entries up to here have room in memory. Who is to lead executes nothing yet, but needs all of the log: there,
-    /// what is durable makes room for more.
+    /// The highest op that may be cached. A new primary needs the entire log before it executes anything,
+    /// so its window advances with the durable op.
     pub(in crate::vsr) fn wanted_through(&self) -> u64 {
         let done = if self.status == Status::Normal {
             self.commit_min()
@@ -214,14 +217,14 @@ impl<M: Machine> Replica<M> {
                 .journal
                 .get(op)
                 .and_then(|slot| slot.digest)
-                .expect("dirty and faulty ones have a digest");
+                .expect("dirty and faulty slots have a digest");
             self.repair.outstanding.push(op);
             self.ask_for_entry(op, &digest, effects);
         }
         !self.repair.outstanding.is_empty()
     }
 
-    /// Asks for the one entry that has this digest.
+    /// Requests the entry with this digest.
     pub(in crate::vsr) fn ask_for_entry(&mut self, op: u64, digest: &Digest, effects: &mut Effects) {
         let mut frame = self.frame(Command::RequestPrepare);
         frame.header.op = op.into();
@@ -230,9 +233,9 @@ impl<M: Machine> Replica<M> {
         self.send(to, frame, effects);
     }
 
-    /// A backup asks for what its primary has beyond our head: the primary, or another backup of the view when that
-    /// does not answer (one cut link must not cost the shard its spare). Not for what the log has no room for: whose disk takes no
-    /// checkpoint would be sent the same entries for ever. (Found by the simulator: seed 20012626.)
+    /// Backup: requests the entries beyond our head from the primary or, if that does not answer, from
+    /// another backup, so that one broken link does not cost the shard its redundancy. Requests stop at the
+    /// op limit: a replica that cannot checkpoint would otherwise be sent the same entries forever.
     fn ask_beyond(&mut self, effects: &mut Effects) -> bool {
         let head = self.journal.head;
         let last = self.repair.heard_head.min(self.journal.wall());
@@ -250,8 +253,9 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// The primary of our view, or, when it does not answer, anybody. Who is to lead asks those that told it of
-    /// their logs: whoever did not may be the one whose death made this view.
+    /// The peer to ask: the primary or, when it does not answer, a random peer. A new primary asks a
+    /// replica that sent a `do_view_change`, since any other may be the one whose failure caused the view
+    /// change.
     fn repair_peer(&mut self) -> ReplicaId {
         if self.status == Status::ViewChange {
             let voters = self.peers().filter(|peer| self.view_change.has_voted(*peer)).count();
@@ -298,7 +302,7 @@ impl<M: Machine> Replica<M> {
         self.send(from, frame, effects);
     }
 
-    /// Headers are proved by the chain alone: whoever sent them, in whatever view.
+    /// The hash chain alone authenticates headers, so their sender and view do not matter.
     pub(in crate::vsr) fn on_headers(&mut self, frame: &Frame, effects: &mut Effects) {
         let before = self.journal.low;
         let (headers, _) = frame.body().as_chunks::<ENTRY_HEADER>();
@@ -317,8 +321,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// With a digest: that very entry, in any view. Without: the next entries of our log, to a backup of our view;
-    /// all logs of a view are prefixes of its primary's.
+    /// Serves the entry with the given digest, in any view. Without a digest, serves the next entries of
+    /// our log to a replica in our view; all logs of a view are prefixes of its primary's.
     pub(in crate::vsr) fn on_request_prepare(
         &mut self,
         from: ReplicaId,
@@ -361,27 +365,28 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Reads the entry that is to be executed next, and those that follow it: after a start that is all of the log.
+    /// Reads the next entry to execute and up to a pipeline after it. After a restart all entries come from
+    /// disk.
     pub(in crate::vsr) fn read_for_commit(&mut self, op: u64, effects: &mut Effects) {
         for op in op..=op + u64::from(self.config.pipeline) {
             self.read_committed(op, effects);
         }
     }
 
-    /// An entry was executed: one more is read. Says whether entries that are to be executed are being read.
+    /// Reads one more entry after one was executed. Returns whether committed entries are being read.
     pub(in crate::vsr) fn read_ahead(&mut self, executed: u64, effects: &mut Effects) -> bool {
         self.read_committed(executed + u64::from(self.config.pipeline), effects);
         self.repair.reads.iter().any(|read| read.op > executed && read.op <= self.commit_max)
     }
 
-    /// Starts reading a committed entry that is here and not in memory.
+    /// Starts reading a committed entry that is on disk but not cached.
     fn read_committed(&mut self, op: u64, effects: &mut Effects) {
         if op <= self.commit_max.min(self.journal.head) {
             self.read_own(op, effects);
         }
     }
 
-    /// Starts reading an entry that is here and not in memory.
+    /// Starts reading an entry that is on disk but not cached.
     pub(in crate::vsr) fn read_own(&mut self, op: u64, effects: &mut Effects) {
         let is_only_here = |slot: &Slot| slot.entry.is_none() && slot.state() == SlotState::Clean;
         if self.journal.get(op).is_some_and(is_only_here) {
@@ -403,7 +408,7 @@ impl<M: Machine> Replica<M> {
 
     fn read_entry(&mut self, read: SlotRead, effects: &mut Effects) {
         let SlotRead { slot, op, .. } = read;
-        // Behind the entry lies nothing of it.
+        // Read only the sectors that the entry occupies.
         let size = self.journal.header(op).map(|header| sectors_for(header.size.get() as usize));
         let all = self.config.layout.slot_sectors as usize;
         let bytes = size.unwrap_or(all).min(all) * SECTOR;
@@ -431,7 +436,7 @@ impl<M: Machine> Replica<M> {
             draft.extend(&self.scratch.entry).ok()?;
             Some(draft.seal())
         });
-        // Whoever needs it asks again.
+        // The read is repeated if the entry is still needed.
         let Some(entry) = copy else { return self.ignore(Ignored::NoRoom) };
         let SlotRead { op, peers, .. } = read;
         slot.entry = Some(entry);
@@ -440,15 +445,16 @@ impl<M: Machine> Replica<M> {
                 self.send(peer, frame, effects);
             }
         }
-        // A long log does not fit into memory: what is executed only much later is read again then.
+        // A long log does not fit in memory. An entry that is executed much later is read again then.
         let soon = self.commit_min() + 2 * u64::from(self.config.pipeline);
         if op <= self.commit_min() || op > soon {
             self.journal.get_mut(op).expect("looked at").entry = None;
         }
     }
 
-    /// An entry was durable here and is not what it was (or is being overwritten): it is fetched. Where nobody could have it,
-    /// it is read once more, for a read may fail or go astray.
+    /// Handles a bad read of a durable entry. Unless the slot is being overwritten, the entry is repaired
+    /// from a peer. A replica without peers first reads it again, because a read may fail or be
+    /// misdirected.
     fn miss_entry(&mut self, read: SlotRead, effects: &mut Effects) {
         let (op, is_alone) = (read.op, self.is_alone());
         let slot = self.journal.get_mut(op).filter(|slot| slot.writing.is_none());
@@ -465,7 +471,7 @@ impl<M: Machine> Replica<M> {
         self.ignore(Ignored::Mismatch);
     }
 
-    /// Leaves the entry that a slot holds in the scratch buffer.
+    /// Decodes a slot's entry into the scratch buffer.
     fn unseal_entry(&mut self, slot: u32, bytes: &[u8]) -> Option<EntryHeader> {
         let layout = &self.config.layout;
         let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
@@ -484,22 +490,22 @@ impl<M: Machine> Replica<M> {
         self.consider_upgrade();
         self.retry_refused(effects);
         if self.recovery.is_some() {
-            // No other frame before the incarnation is durable.
+            // Only bootstrap pings may be sent before recovery completes.
             return self.call_roll_again(effects);
         }
         self.discard_next(effects);
         self.repeat_for_view(effects);
         self.peers().for_each(|peer| self.ping(peer, effects));
         if self.is_primary() {
-            // While there is work, no heartbeat is due.
+            // A busy primary sends no heartbeats, so the heartbeat timer alone would skip this check.
             self.consider_abdicating(effects);
         }
     }
 
-    /// What the disk refused is written again, at a pace that a broken disk can stand.
+    /// Retries failed writes, at the ping interval so as not to overload a failing disk.
     fn retry_refused(&mut self, effects: &mut Effects) {
         if !self.superblock.retry() {
-            // Without it no view can be entered and no checkpoint named: others had better go on.
+            // Without its superblock the replica can neither change view nor checkpoint, so it exits.
             effects.push(Effect::Stop(Fatal::SuperblockLost));
         }
         self.retry_blocks();
@@ -507,7 +513,7 @@ impl<M: Machine> Replica<M> {
         self.unwritten |= core::mem::take(&mut self.refused);
     }
 
-    /// Says where we stand, and asks the same, and what time it is.
+    /// Sends our position, and asks for the peer's position and clock.
     pub(in crate::vsr) fn ping(&self, peer: ReplicaId, effects: &mut Effects) {
         let mut frame = self.position_frame(Command::Ping);
         frame.header.set_probe(self.time_question());
@@ -516,12 +522,12 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn position_frame(&self, command: Command) -> Frame {
         let mut frame = self.frame(command);
-        // It is remembered, and held against what our disk has at the next start: only what is durable is said.
+        // Peers remember this op for our next rollback check, so report only what is durable.
         frame.header.op = self.durable_op.into();
         frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
         frame.header.set_lowest_linked_op(self.journal.low);
         let no_room = if self.has_no_room() { NO_ROOM } else { 0 };
-        // Who recalls confirms nothing.
+        // A replica confirms nothing during its rollback check.
         let stands = if self.recalls() { RECALLS } else { u16::from(self.status == Status::Normal) };
         frame.header.flags = (stands | no_room).into();
         frame
@@ -533,7 +539,7 @@ impl<M: Machine> Replica<M> {
         self.send(to, frame, effects);
     }
 
-    /// Says where we stand, what time it is, and to whom it matters what was heard of it.
+    /// Replies with our position and clock and, if needed, what we remember of the sender.
     pub(in crate::vsr) fn answer_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let mut pong = self.position_frame(Command::Pong);
         pong.header.set_probe(self.time_answer(frame.header.probe()));
@@ -565,7 +571,7 @@ impl<M: Machine> Replica<M> {
         self.look_at_position(from, frame, effects);
     }
 
-    /// Where a peer stands: in a view that we missed, or with a log that no longer holds what we need.
+    /// Reacts to a peer's position: a view that we missed, or a log that no longer holds what we need.
     fn look_at_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let header = &frame.header;
         self.note_room(from, header);
@@ -588,7 +594,7 @@ impl<M: Machine> Replica<M> {
             self.repair.behind(header.op.get());
         }
         let missing = self.first_missing();
-        // Nobody's log holds it any more; or whoever's does can't read it, and the state past it will do.
+        // No peer's log holds the entry in readable form, and this peer's checkpoint covers it.
         let given_up = self.repair.has_given_up(missing);
         let nowhere = header.lowest_linked_op() > missing && !self.may_be_had(missing);
         let lost = (nowhere || given_up) && header.checkpoint_op() >= missing;
@@ -599,13 +605,13 @@ impl<M: Machine> Replica<M> {
             self.mark(if nowhere { Mark::TransferBehind } else { Mark::TransferGivenUp });
             self.start_sync(from, effects);
         } else if self.is_primary() && self.view_change.asked() <= self.view {
-            // Who can't execute what is committed can't lead (H20, H34).
+            // A replica that cannot execute committed entries cannot lead (H20, H34).
             self.abdicate(Abdication::Behind, effects);
         }
     }
 
-    /// Primary to be: nobody gives what is missing, and a peer has a checkpoint past it. That one can lead, and nobody is to wait
-    /// out all the patience for this view (H20). (Found by the simulator: seed 21225015774.)
+    /// New primary: asks for the next view if repair keeps failing and a peer's checkpoint covers the
+    /// missing entry. That peer can lead, and the shard need not wait for the view change timeout (H20).
     fn yield_to_checkpoint(&mut self, checkpoint: u64, effects: &mut Effects) {
         if !self.view_change.is_repairing() || self.view_change.asked() > self.view {
             return;
@@ -617,8 +623,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Whether somebody who is there said that its log has an entry, or has not said yet what its log has, and nothing was
-    /// asked in vain. One log that does not reach back is no reason to give up a state: its replica may have restarted.
+    /// Whether a live peer reported that its log holds `op`, or a peer has not reported yet and no request
+    /// has timed out. One short log does not justify a state transfer: that peer may have just restarted.
     fn may_be_had(&self, op: u64) -> bool {
         let (patience, (_, in_vain)) = (self.peer_patience(), self.repair.in_vain);
         let has = |peer| match self.acked.get(peer).and_then(|acked| acked.log) {
@@ -628,7 +634,7 @@ impl<M: Machine> Replica<M> {
         self.peers().any(has)
     }
 
-    /// The first op that this replica needs and has no entry of.
+    /// The first op that this replica needs and has no entry for.
     pub(in crate::vsr) fn first_missing(&self) -> u64 {
         let first = self.commit_min() + 1;
         if self.journal.low > first {

@@ -1,7 +1,8 @@
-//! When a primary should not be one, though it can still send heartbeats (H18, H19, H20, H60).
+//! Abdication: a primary that can still send heartbeats but is unfit steps down (H18, H19, H20, H60).
 //!
-//! It asks for the next view itself, and its backups join at once: the ordinary steps of a view change, none skipped.
-//! A reason must be one that another primary would not have: a stall of all is none.
+//! The primary asks for the next view itself and its backups join at once. No step of the view change is
+//! skipped. It abdicates only for a problem that another primary would not have, so not when all replicas
+//! stall.
 
 use core::fmt;
 use core::time::Duration;
@@ -14,26 +15,26 @@ use crate::vsr::log::normal::Acked;
 use crate::vsr::maintenance::disk_full::Space;
 use crate::vsr::replica::Replica;
 
-/// Why a primary asks for another one. Each has a counter.
+/// Why a primary steps down. Each reason has a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Abdication {
-    /// It hears no quorum: it can send only.
+    /// It receives nothing from a quorum, although it may be able to send.
     HearsNobody,
-    /// It is heard by no quorum, or its peers' answers do not come through: it can receive only.
+    /// It receives frames, but no quorum answers its own.
     HeardByNobody,
-    /// What it prepared finds no quorum, what is committed can't be executed, or its log is full and the others' are not.
+    /// Its entries reach no quorum, committed entries cannot be executed, or only its own log is full.
     NoProgress,
     /// Its disk is slow while its peers' disks are not.
     SlowDisk,
-    /// Its clock is none of those that agree.
+    /// Its clock disagrees with the majority.
     Clock,
-    /// It lacks what only a checkpoint still holds: it can't execute what is committed.
+    /// It needs entries that only survive in a peer's checkpoint, so it cannot execute committed ops.
     Behind,
 }
 
 impl Abdication {
-    /// All of them, in the order of their counters.
+    /// All reasons, in the order of their counters.
     pub const ALL: [Self; 6] =
         [Self::HearsNobody, Self::HeardByNobody, Self::NoProgress, Self::SlowDisk, Self::Clock, Self::Behind];
 
@@ -48,7 +49,8 @@ impl Abdication {
         }
     }
 
-    /// It does harm by sounding alive: no heartbeat leaves any more. The others serve on until the next one takes over.
+    /// Whether heartbeats stop, because appearing alive would do harm. For the other reasons the primary
+    /// keeps serving until its successor takes over.
     fn silences(self) -> bool {
         !matches!(self, Self::SlowDisk | Self::Clock)
     }
@@ -57,34 +59,34 @@ impl Abdication {
 impl fmt::Display for Abdication {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::HearsNobody => "no quorum is heard",
-            Self::HeardByNobody => "no quorum answers",
-            Self::NoProgress => "nothing is committed or executed any more",
-            Self::SlowDisk => "the disk is much slower than the others'",
-            Self::Clock => "the clock is off",
-            Self::Behind => "the log lacks what only a checkpoint of another replica holds",
+            Self::HearsNobody => "no messages from a quorum",
+            Self::HeardByNobody => "no answers from a quorum",
+            Self::NoProgress => "commits or execution have stalled",
+            Self::SlowDisk => "the disk is much slower than those of its peers",
+            Self::Clock => "the clock disagrees with the majority",
+            Self::Behind => "the log lacks entries that only a peer's checkpoint covers",
         })
     }
 }
 
-/// Who gave up the lead for a bad clock or a slow disk and leads again bears the same for this long: perhaps all others
-/// are worse.
+/// After abdicating for a bad clock or slow disk, a replica does not do so again for this long. The other
+/// replicas may be worse.
 const CONTENT: Duration = Duration::from_secs(10);
-/// A disk that is faster than this is not slow.
+/// A disk with less latency than this never counts as slow.
 const SLOW: Duration = Duration::from_millis(100);
-/// Nor one that is not slower than so many times its peers'.
+/// A slow disk also has more than this multiple of its peers' latency.
 const SLOWER: u32 = 8;
 
-/// What a replica knows of its own fitness to lead.
+/// A replica's assessment of its own fitness to lead.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Fitness {
     counts: [u64; Abdication::ALL.len()],
-    /// Why we are asking for another primary.
+    /// Why we are abdicating, if we are.
     asking: Option<Abdication>,
     slow_since: Option<Instant>,
-    /// When we last asked because of our clock or our disk.
+    /// When we last abdicated because of our clock or disk.
     unfit: Option<Instant>,
-    /// Since when requests wait for a buffer to make an entry of them.
+    /// Since when queued requests have been waiting for a buffer.
     pub(in crate::vsr) starved: Option<Instant>,
     /// When an entry was last executed here.
     pub(in crate::vsr) executed: Instant,
@@ -92,20 +94,20 @@ pub(in crate::vsr) struct Fitness {
 }
 
 impl Fitness {
-    /// A new view begins.
+    /// Resets the state that belongs to one view.
     pub(in crate::vsr) fn begin_view(&mut self, now: Instant) {
         (self.asking, self.slow_since, self.starved, self.executed) = (None, None, None, now);
     }
 }
 
 impl<M: Machine> Replica<M> {
-    /// How often this replica gave up the lead for each reason, in the order of [`Abdication::ALL`].
+    /// How often this replica abdicated for each reason, in the order of [`Abdication::ALL`].
     #[must_use]
     pub fn abdications(&self) -> &[u64; Abdication::ALL.len()] {
         &self.fitness.counts
     }
 
-    /// With each heartbeat: whether we should go on. Says whether the heartbeat may leave.
+    /// Checks fitness before each heartbeat. Returns whether the heartbeat may be sent.
     pub(in crate::vsr) fn consider_abdicating(&mut self, effects: &mut Effects) -> bool {
         if self.is_only_voter() {
             return true;
@@ -122,7 +124,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Asks for another primary. Until a quorum asks too, we are the one.
+    /// Asks for the next view. This replica stays primary until a quorum asks too.
     pub(in crate::vsr) fn abdicate(&mut self, why: Abdication, effects: &mut Effects) {
         if self.view_change.asked() <= self.view {
             self.fitness.counts[why as usize] += 1;
@@ -135,13 +137,13 @@ impl<M: Machine> Replica<M> {
         self.ask_view_change(self.view + 1, effects);
     }
 
-    /// Primary: whether it asks for another one because no quorum is there. (If there is none, it goes on asking.)
+    /// Primary: whether it is abdicating for lack of a quorum. It keeps asking until a quorum returns.
     pub(in crate::vsr) fn lacks_quorum(&self) -> bool {
         let why = self.fitness.asking.filter(|_| self.is_primary());
         matches!(why, Some(Abdication::HearsNobody | Abdication::HeardByNobody))
     }
 
-    /// What spoke against us has passed before anybody took over.
+    /// Cancels an abdication whose cause went away before another replica took over.
     fn stay(&mut self) {
         let passed = self.fitness.asking.is_some_and(|why| why != Abdication::Behind);
         if passed {
@@ -166,7 +168,7 @@ impl<M: Machine> Replica<M> {
         self.reason_of_its_own()
     }
 
-    /// What others may do better, if not all of them are as bad.
+    /// A slow disk or bad clock, which matter only if the other replicas are better.
     fn reason_of_its_own(&mut self) -> Option<Abdication> {
         let (now, borne) = (self.now.mono, self.timeouts.unfit);
         let slow = self.has_slow_disk();
@@ -180,10 +182,10 @@ impl<M: Machine> Replica<M> {
         if slow { Some(Abdication::SlowDisk) } else { off.then_some(Abdication::Clock) }
     }
 
-    /// The oldest entry finds no quorum, or what is committed is not executed. Where all disks stand still, and where
-    /// the others hear us and answer, another primary would hardly do better: that is borne longer, and as long as it lasts where
-    /// no quorum has room. Or nothing can be
-    /// prepared, here and not elsewhere: for want of a buffer, or of room (H35).
+    /// Whether this primary makes no progress: the oldest entry reaches no quorum, committed entries are
+    /// not executed, or it alone cannot prepare for lack of a buffer or of log space (H35). If peers
+    /// answer, another primary would hardly do better, so the timeout is longer. An uncommitted entry is
+    /// tolerated indefinitely while our own write is pending too, or while no quorum has disk space.
     fn is_stuck(&self) -> bool {
         let now = self.now.mono;
         let uncommitted = self.journal.head > self.commit_max;
@@ -196,32 +198,33 @@ impl<M: Machine> Replica<M> {
         if uncommitted && now.since(self.progress) > borne {
             return !stalled && now.since(self.progress) > borne * 4 && self.others_have_room();
         }
-        // Where the log can't be written either, the disk is slow, or the others' stands still too.
+        // If log writes stall too, either our disk is slow (a separate reason) or all disks have stalled.
         if !stalled && self.stands_before_wall() && now.since(self.progress) > borne {
             return true;
         }
-        // The others may act by members that our superblock does not get: nothing follows the change before.
+        // Peers may have adopted a membership that we cannot make durable, which blocks all later entries.
         let is_wanted = !self.queue.is_empty() || self.reads.holds() > 0;
         let between = is_wanted && self.is_between_members();
         (unexecuted || between) && now.since(self.fitness.executed.max(self.progress)) > borne * 4
     }
 
-    /// Whether that holds for a quorum of the others, or for all of them.
+    /// Whether `has` holds for enough other voters to form a quorum, or for all of them if there are fewer.
     pub(in crate::vsr) fn others_do(&self, has: impl Fn(&Acked) -> bool) -> bool {
         let peers = self.members.voters().filter(|id| *id != self.me);
         peers.filter(|id| self.acked.get(*id).is_some_and(&has)).count() >= self.without_us()
     }
 
-    /// Our disk takes many times as long as those of a quorum of the others, or of all others, while they go on.
+    /// Whether our disk is many times slower than those of a quorum of peers (or all peers) that make
+    /// progress.
     fn has_slow_disk(&self) -> bool {
         let (now, next) = (self.now.mono, self.durable_op + 1);
         let theirs = self.peers_flush();
         let bound = SLOW.max(theirs.unwrap_or_default() * SLOWER);
-        // What it is at: they have it already.
+        // The current write: the peers already have this entry.
         let waits = next <= self.journal.head
             && self.detector.sent_at(next).is_none_or(|sent| now.since(sent) > bound)
             && self.others_do(|acked| acked.op >= next);
-        // What it did lately.
+        // Recent writes.
         let ours = self.detector.ack_mean(self.me);
         let lags = theirs.is_some()
             && ours.is_some_and(|ours| ours > bound)

@@ -1,11 +1,11 @@
-//! What time it is, as the cluster sees it.
+//! Cluster time, agreed from the replicas' wall clocks.
 //!
-//! Each replica measures its peers' wall clocks against its own monotonic one: a pong says what the peer's clock
-//! showed at some moment between our ping and its answer. Marzullo's algorithm (1984) finds the interval in which
-//! most clocks agree. The primary takes its timestamps from its own clock, held within that interval.
+//! Each replica measures its peers' wall clocks against its own monotonic clock: a pong carries a reading
+//! taken between our ping and the answer. Marzullo's algorithm (1984) finds the interval on which most
+//! clocks agree. The primary takes timestamps from its own clock, clamped to that interval.
 //!
-//! The one law: **a bad clock delays or annoys, it never stops the service nor poisons the log.** Where no interval is
-//! agreed, time goes on from the last timestamp at the pace of the monotonic clock.
+//! Invariant: a bad clock may cause delays, but never stops the service or corrupts the log's time. Without
+//! an agreed interval, time advances from the last timestamp at the rate of the monotonic clock.
 
 use core::time::Duration;
 
@@ -15,18 +15,19 @@ use crate::types::{Instant, Now, ReplicaId};
 use crate::vsr::replica::Replica;
 use crate::wire::frame::Frame;
 
-/// Clocks that differ by less than twice this agree.
+/// Clocks agree if they differ by less than twice this, in nanoseconds.
 const TOLERANCE: i64 = 250_000_000;
-/// A sample is worth nothing after this.
+/// Samples expire after this long.
 const FRESH: Duration = Duration::from_secs(10);
-/// In a second of age, clocks may have drifted apart by this many nanoseconds.
+/// Assumed maximum drift between clocks, in nanoseconds per second.
 const DRIFT: i64 = 1_000_000;
-/// Where a ping's number keeps the time; above it stand bits of the incarnation.
+/// Low bits of a ping's nonce that hold its send time. The bits above hold part of the incarnation.
 const MONO_BITS: u32 = 48;
-/// Set in the nonce of a ping that is no question for the time.
+/// Set in the nonce of a ping that does not ask for the time.
 const OTHER: u128 = 1 << 127;
 
-/// A span of time, both ends in it. Ends are how far a wall clock is ahead of our monotonic one, in nanoseconds.
+/// A closed interval of clock offsets: how far a wall clock is ahead of our monotonic clock, in
+/// nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
     pub low: i64,
@@ -42,18 +43,19 @@ impl Interval {
         self.high.saturating_sub(self.low)
     }
 
-    /// What is in both.
+    /// The intersection, if it is not empty.
     fn shared(self, other: Self) -> Option<Self> {
         let shared = Self { low: self.low.max(other.low), high: self.high.min(other.high) };
         (shared.low <= shared.high).then_some(shared)
     }
 }
 
-/// Marzullo's algorithm: the interval that most of the sources share, and how many do. Of several, the narrowest; of
-/// those, the earliest.
+/// Marzullo's algorithm. Returns the interval that the most sources share, and their number, or `None`
+/// without sources. Ties go to the narrowest interval, then to the earliest.
 #[must_use]
 pub fn agree(sources: &[Interval]) -> Option<(Interval, usize)> {
-    // What most share begins where one of them begins, and ends where the first of those that share it ends.
+    // The best interval starts at the start of some source and ends at the first end among those that share
+    // it.
     let shared_from = |low: i64| {
         let sharing = || sources.iter().filter(move |source| source.low <= low && low <= source.high);
         let high = sharing().map(|source| source.high).min()?;
@@ -63,7 +65,7 @@ pub fn agree(sources: &[Interval]) -> Option<(Interval, usize)> {
     candidates.min_by_key(|(interval, count)| (usize::MAX - count, interval.width(), interval.low))
 }
 
-/// What a peer's clock showed.
+/// A measurement of a peer's clock.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     ahead: Interval,
@@ -71,7 +73,7 @@ struct Sample {
 }
 
 impl Sample {
-    /// What is known of it now.
+    /// The offset, widened by the possible drift until `now`. `None` once the sample has expired.
     fn at(&self, now: Instant) -> Option<Interval> {
         let age = now.since(self.at);
         let seconds = i64::try_from(age.as_secs()).ok()? + 1;
@@ -82,11 +84,11 @@ impl Sample {
 /// One replica's view of all clocks.
 #[derive(Debug)]
 pub(in crate::vsr) struct Clock {
-    /// By voter; ours is never set.
+    /// One per voter. Our own is never set.
     samples: ByMember<Option<Sample>>,
-    /// The last timestamp of the log, and when it came.
+    /// The last timestamp in the log, and when we saw it.
     last: Option<(u64, Instant)>,
-    /// Since when our own clock is not one of those that agree.
+    /// Since when our clock has disagreed with the majority.
     outside: Option<Instant>,
 }
 
@@ -99,7 +101,7 @@ impl Clock {
         self.samples.reshape(members.voters());
     }
 
-    /// The log has an entry of this time.
+    /// Records the timestamp of a new entry.
     pub(in crate::vsr) fn note(&mut self, timestamp: u64, now: Instant) {
         self.last = Some((timestamp, now));
     }
@@ -111,7 +113,7 @@ impl Clock {
         let fresh = Sample { ahead: Interval { low: ahead_of(now), high: ahead_of(asked) }, at: now };
         let Some(known) = self.samples.get_mut(peer) else { return };
         let old = known.and_then(|sample| sample.at(now));
-        // The narrower says more, unless the clock was set meanwhile.
+        // Keep the narrower sample, unless the peer's clock was stepped in between.
         let better =
             old.is_none_or(|old| fresh.ahead.width() <= old.width() || fresh.ahead.shared(old).is_none());
         if better {
@@ -119,7 +121,7 @@ impl Clock {
         }
     }
 
-    /// The interval that so many clocks, ours perhaps among them, agree on: with ours if that is possible.
+    /// The interval on which `quorum` clocks agree. One that includes our own clock is preferred.
     fn agreed(&self, now: Now, quorum: usize) -> Option<Interval> {
         let own = own(now)?.widened(TOLERANCE);
         let mut sources = [own; 8];
@@ -143,7 +145,7 @@ impl Clock {
         self.samples.values().filter_map(move |sample| sample.as_ref()?.at(now))
     }
 
-    /// The earliest of the clocks that are known, once a quorum is: whatever others show, no time that is ahead of all.
+    /// The earliest known clock, once `quorum` clocks are known. One fast clock cannot move it forward.
     fn earliest(&self, now: Now, quorum: usize) -> Option<u64> {
         let own = own(now)?;
         let known = self.fresh(now.mono).count() + 1;
@@ -151,7 +153,7 @@ impl Clock {
         (known >= quorum).then(|| wall_at(low, now.mono))
     }
 
-    /// Watches whether our clock is one of those that agree. Says for how long it has not been.
+    /// Returns how long our clock has disagreed with the majority, or `None` if it does not.
     fn watch(&mut self, now: Now, quorum: usize) -> Option<Duration> {
         let outside = own(now).zip(self.agreed(now, quorum));
         let outside = outside.is_some_and(|(own, agreed)| own.widened(TOLERANCE).shared(agreed).is_none());
@@ -176,25 +178,26 @@ impl<M: Machine> Replica<M> {
         usize::from(self.members.quorums().replicas) / 2 + 1
     }
 
-    /// So many can commit: they need not wait for more.
+    /// A replication quorum can commit, so it must not have to wait for more clocks than its own.
     fn few_clocks(&self) -> usize {
         usize::from(self.members.quorums().replication).min(self.clock_quorum())
     }
 
-    /// Whether enough wall clocks agree. If not, timestamps go on from the last one, and somebody should look at the
-    /// clocks.
+    /// Whether a majority of wall clocks agree. If not, timestamps advance from the last one, and the
+    /// operator should check the clocks.
     #[must_use]
     pub fn clocks_agree(&self) -> bool {
         self.clock.agreed(self.now, self.clock_quorum()).is_some()
     }
 
-    /// The first entry of a log waits until as many as commit it have told the time: one bad clock must not date all that follows.
+    /// The first entry waits for the clocks of a replication quorum, so one bad clock cannot skew all later
+    /// entries.
     pub(in crate::vsr) fn time_is_known(&self) -> bool {
         let dated = self.journal.header(self.journal.head).is_some_and(|head| head.timestamp.get() > 0);
         dated || self.clock.earliest(self.now, self.few_clocks()).is_some()
     }
 
-    /// When the next entry happens: not before `earliest`.
+    /// The timestamp of the next entry, at least `earliest`.
     pub(in crate::vsr) fn timestamp(&mut self, earliest: u64) -> u64 {
         let (now, quorum) = (self.now, self.clock_quorum());
         let time = if let Some(agreed) = self.clock.agreed(now, quorum) {
@@ -210,19 +213,20 @@ impl<M: Machine> Replica<M> {
         time
     }
 
-    /// For how long our clock has not been one of those that agree.
+    /// How long our clock has disagreed with the majority.
     pub(in crate::vsr) fn clock_outside(&mut self) -> Option<Duration> {
         let quorum = self.clock_quorum();
         self.clock.watch(self.now, quorum)
     }
 
-    /// The nonce of a ping that asks for the time: it says when it was sent, and by which incarnation.
+    /// The nonce of a ping that asks for the time. It encodes the send time and our incarnation.
     pub(in crate::vsr) fn time_question(&self) -> u128 {
         let mono = self.now.mono.0 & ((1 << MONO_BITS) - 1);
         u128::from(self.incarnation() << MONO_BITS | mono)
     }
 
-    /// The nonce of the pong to a ping: the same, and above it what our clock shows if that was asked.
+    /// The nonce of a pong: the ping's nonce, with our wall clock in the upper half if the ping asked for
+    /// it.
     pub(in crate::vsr) fn time_answer(&self, question: u128) -> u128 {
         if question & OTHER != 0 || question >> 64 != 0 || question == 0 {
             return question;
@@ -230,7 +234,7 @@ impl<M: Machine> Replica<M> {
         u128::from(self.now.wall.0 & !(1 << 63)) << 64 | question
     }
 
-    /// A pong: when its ping was sent, if it is an answer to one of ours of this incarnation.
+    /// Samples the clock in a pong. Returns when the ping was sent, if this incarnation sent it.
     pub(in crate::vsr) fn note_answer(&mut self, from: ReplicaId, pong: &Frame) -> Option<Instant> {
         let asked = self.asked_at(pong)?;
         let wall = u64::try_from(pong.header.probe() >> 64).expect("64 bits");
@@ -238,7 +242,7 @@ impl<M: Machine> Replica<M> {
         Some(asked)
     }
 
-    /// The same without a look at the other's clock.
+    /// Like [`Self::note_answer`], without taking a sample.
     pub(in crate::vsr) fn asked_at(&self, pong: &Frame) -> Option<Instant> {
         let nonce = pong.header.probe();
         let (wall, question) = (nonce >> 64, nonce & u128::from(u64::MAX));
@@ -270,7 +274,7 @@ mod tests {
         prop::collection::vec(one, 0..8)
     }
 
-    /// Tries every moment.
+    /// Reference implementation that tries every point.
     fn by_force(sources: &[Interval]) -> Option<(Interval, usize)> {
         let sharing = |at: i64| sources.iter().filter(|one| one.low <= at && at <= one.high).count();
         let most = (-20..40).map(sharing).max().filter(|most| *most > 0)?;
@@ -316,7 +320,7 @@ mod tests {
 
     const SECOND: i64 = 1_000_000_000;
 
-    /// A clock of three that heard of two peers, so far ahead of the true time.
+    /// The clock of one of three replicas, with samples of peers at the given offsets from true time.
     fn heard(peers: &[(u16, i64)]) -> (Clock, Now) {
         let mut clock = Clock::new(&Members::first(3, 2).expect("safe"));
         let now = Now { mono: Instant(5_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };
@@ -340,14 +344,14 @@ mod tests {
         assert_eq!((clock.agreed(now, 2), clock.watch(now, 2)), (None, None), "nobody agrees");
     }
 
-    /// Two others agree on less time than one of them and we do: ours is right for as long as it may be.
+    /// Both peers agree with each other, and one of them with us. The interval with our clock wins.
     #[test]
     fn of_two_pairs_that_agree_the_one_with_our_clock_counts() {
         let (clock, now) = heard(&[(1, 300_000_000), (2, 700_000_000)]);
         let ours = own(now).expect("after 1970");
         let agreed = clock.agreed(now, 2).expect("two of three agree");
         assert!(ours.widened(TOLERANCE).shared(agreed).is_some(), "{agreed:?}, ours {ours:?}");
-        // Both widened by the tolerance, they share what lies between 50 and 250 ms ahead of us.
+        // Widened by the tolerance, the two clocks share the range from 50 to 250 ms ahead of ours.
         let ahead = [agreed.low, agreed.high].map(|at| (at - ours.low) / 1_000_000);
         assert!((45..=50).contains(&ahead[0]) && ahead[1] == 250, "{ahead:?}");
     }

@@ -1,7 +1,7 @@
-//! What a replica shows of its log for a new view, and how it is read.
+//! The contents of a `do_view_change` message, and their decoding.
 //!
-//! The one law: **what was here once is never said to have been missing** (H27): an op is present, or provably never was, or
-//! neither.
+//! Invariant: a replica never nacks an entry that it once had (H27). It reports each op as present, as
+//! provably never received (a nack), or as neither.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ use crate::wire::codec::Reader;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
 use crate::wire::frame::Frame;
 
-/// A do_view_change: what a replica has.
+/// A replica's report of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::vsr) struct DoViewChange {
     pub(in crate::vsr) log_view: u64,
@@ -20,7 +20,7 @@ pub(in crate::vsr) struct DoViewChange {
     pub(in crate::vsr) nack: u128,
     /// Descending by op, linked.
     pub(in crate::vsr) headers: Vec<EntryHeader>,
-    /// Up to here its sender once had that log. Beyond the head, its disk has less by now.
+    /// The sender once had the log up to this op. If that is beyond the head, its disk has lost entries.
     pub(in crate::vsr) had: u64,
 }
 
@@ -33,7 +33,7 @@ impl DoViewChange {
         usize::try_from(self.head().checked_sub(op)?).ok().filter(|at| *at < self.headers.len())
     }
 
-    /// Says for an entry: is it here, was it provably never here (or neither)? Of a log no entry is newer than its view.
+    /// Returns `(present, nacked)` for an entry. A log holds no entry of a view later than its `log_view`.
     pub(in crate::vsr) fn says(&self, header: &EntryHeader, digest: Digest) -> (bool, bool) {
         let op = header.op.get();
         if op > self.head() {
@@ -49,7 +49,7 @@ impl DoViewChange {
     }
 }
 
-/// Present and nack bits, and headers, as a do_view_change and a start_view have them.
+/// Decodes the present bits, nack bits and headers of a `do_view_change` or `start_view`.
 pub(in crate::vsr) fn decode_suffix(frame: &Frame) -> Option<(u128, u128, Vec<EntryHeader>)> {
     let mut reader = Reader::new(frame.body());
     let (present, nack) = (reader.u128().ok()?, reader.u128().ok()?);

@@ -1,7 +1,7 @@
-//! How long is too long: timeouts from what was measured, within configured bounds.
+//! Failure detection: adaptive timeouts, derived from measured latencies within configured bounds.
 //!
-//! Estimates are those of TCP's retransmission timer (Jacobson 1988): a running mean and a running deviation. Safety
-//! depends on none of this.
+//! The estimator is that of TCP's retransmission timer (Jacobson 1988): a running mean and a running
+//! deviation. Safety does not depend on any timeout.
 
 use core::time::Duration;
 
@@ -10,14 +10,14 @@ use crate::shard::membership::{ByMember, Members};
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::replica::{Adaptive, Replica};
 
-/// Entries whose way to the quorum is timed.
+/// Number of recent entries whose prepare time is kept.
 const TIMED: usize = 32;
-/// Samples before an estimate is believed.
+/// Samples needed before an estimate is used.
 const ENOUGH: u32 = 4;
-/// No sample counts for more, so that one stall is forgotten again.
+/// Samples are capped at this many nanoseconds, so that the estimate recovers from a single stall.
 const LONGEST: u64 = 2_000_000_000;
 
-/// How long something takes, from experience. Nanoseconds.
+/// A latency estimate, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::vsr) struct Estimate {
     mean: u64,
@@ -41,21 +41,21 @@ impl Estimate {
         (self.samples >= ENOUGH).then(|| Duration::from_nanos(self.mean))
     }
 
-    /// What it hardly ever takes longer than.
+    /// An upper bound that is rarely exceeded.
     fn bound(&self) -> Option<Duration> {
         (self.samples >= ENOUGH).then(|| Duration::from_nanos(self.mean + 4 * self.deviation))
     }
 }
 
 impl Adaptive {
-    /// What was measured, within the bounds.
+    /// The measured value clamped to the bounds, or `first` if there is none.
     #[must_use]
     pub fn hold(&self, measured: Option<Duration>) -> Duration {
         measured.map_or(self.first, |measured| measured.clamp(self.least, self.most))
     }
 }
 
-/// What a replica has measured of itself and of its peers.
+/// The latencies that a replica has measured for itself and its peers.
 #[derive(Debug)]
 pub(in crate::vsr) struct Detector {
     /// Backup: from one heartbeat of the primary to the next.
@@ -64,7 +64,7 @@ pub(in crate::vsr) struct Detector {
     trips: ByMember<Estimate>,
     /// Primary: from a prepare to its acknowledgement. Ours is our own flush.
     acks: ByMember<Estimate>,
-    /// When each peer last answered something of ours: then the way was open in both directions.
+    /// When each peer last answered us, which shows that the link worked in both directions.
     answered: ByMember<Instant>,
     /// Primary: when the last entries were prepared.
     sent: [(u64, Instant); TIMED],
@@ -88,7 +88,7 @@ impl Detector {
         self.answered.reshape(members.ids());
     }
 
-    /// A new view: nobody has been silent in it yet.
+    /// Starts a view by treating every peer as having just answered.
     pub(in crate::vsr) fn begin_view(&mut self, now: Instant) {
         self.answered.fill(&now);
         self.sent = [(0, now); TIMED];
@@ -122,13 +122,13 @@ impl Detector {
         self.answered.get(peer).copied()
     }
 
-    /// When an op was prepared, if that is not too long ago to be remembered.
+    /// When an op was prepared, if it is among the most recent.
     pub(in crate::vsr) fn sent_at(&self, op: u64) -> Option<Instant> {
         let (of, at) = self.sent[Self::place(op)];
         (of == op && op > 0).then_some(at)
     }
 
-    /// How long this replica takes to make an entry durable, from the prepare on.
+    /// The mean time from a prepare until `replica` has the entry durable.
     pub(in crate::vsr) fn ack_mean(&self, replica: ReplicaId) -> Option<Duration> {
         self.acks.get(replica)?.mean()
     }
@@ -137,7 +137,7 @@ impl Detector {
         usize::try_from(op % TIMED as u64).expect("below the number of places")
     }
 
-    /// The n-th shortest of estimates (from 1).
+    /// The n-th shortest estimate, counting from 1.
     fn nth(of: impl Iterator<Item = Option<Duration>>, n: usize) -> Option<Duration> {
         let mut all = [Duration::MAX; crate::shard::membership::MEMBERS_MAX];
         let mut count = 0;
@@ -160,13 +160,13 @@ impl<M: Machine> Replica<M> {
         usize::from(self.members.quorums().replication).saturating_sub(1)
     }
 
-    /// How long the silence of the primary is borne, before jitter.
+    /// The primary timeout, before jitter.
     pub(in crate::vsr) fn silence_borne(&self) -> Duration {
         self.timeouts.primary_silent.hold(self.detector.heartbeats.bound().map(|bound| bound * 3))
     }
 
-    /// When to send again what was not answered: the acknowledgement that makes a quorum is late, or, where nothing
-    /// is acknowledged, an answer is.
+    /// The retransmission timeout. It follows the acknowledgement that completes a quorum or, without such
+    /// samples, the ping round trip.
     pub(in crate::vsr) fn resend_after(&self) -> Duration {
         let acks = self.voting_peers().map(|id| self.detector.acks.get(id).and_then(Estimate::bound));
         let trips = self.voting_peers().map(|id| self.detector.trips.get(id).and_then(Estimate::bound));
@@ -182,26 +182,26 @@ impl<M: Machine> Replica<M> {
         self.timeouts.view_change.hold(measured)
     }
 
-    /// How long a peer may say nothing before a primary counts it among those that it does not reach.
+    /// How long a peer may be silent before the primary considers it unreachable.
     pub(in crate::vsr) fn peer_patience(&self) -> Duration {
         let trips = self.voting_peers().map(|id| self.detector.trips.get(id).and_then(Estimate::bound));
         let trip = Detector::nth(trips, self.others_needed()).unwrap_or_default();
         (self.timeouts.ping * 3 + trip).min(self.timeouts.primary_silent.most * 2)
     }
 
-    /// Voters that answered within a time, not counting us.
+    /// Number of other voters that answered within the given time.
     pub(in crate::vsr) fn voters_answered(&self, within: Duration) -> usize {
         let now = self.now.mono;
         let answered = |id: &ReplicaId| self.detector.answered(*id).is_some_and(|at| now.since(at) < within);
         self.voting_peers().filter(answered).count()
     }
 
-    /// What a quorum of the others, or all of them, need to make an entry durable.
+    /// The time that a quorum of peers (or all peers) needs to make an entry durable.
     pub(in crate::vsr) fn peers_flush(&self) -> Option<Duration> {
         Detector::nth(self.voting_peers().map(|id| self.detector.ack_mean(id)), self.without_us())
     }
 
-    /// Peers that are a quorum without us, or all of them.
+    /// Number of peers that form a quorum without us, capped at the number of other voters.
     pub(in crate::vsr) fn without_us(&self) -> usize {
         let quorums = self.members.quorums();
         usize::from(quorums.replication.min(quorums.replicas - 1))
@@ -227,8 +227,8 @@ mod tests {
         assert!(estimate.bound().expect("enough samples") < Duration::from_millis(22));
     }
 
-    /// The first sample is the mean and half of it the deviation; of each that follows an eighth counts for the mean and a
-    /// quarter of its distance for the deviation.
+    /// The first sample sets the mean, and half of it the deviation. Later samples have a weight of 1/8 in
+    /// the mean, and their distance from it a weight of 1/4 in the deviation.
     #[test]
     fn an_estimate_is_that_of_tcp() {
         let mut estimate = Estimate::default();

@@ -1,15 +1,16 @@
-//! Planned hand-over: a primary gives the lead to a replica of its choice, and nobody sees a failure.
+//! Leader transfer: a primary hands leadership to a chosen replica without a visible outage.
 //!
-//! The one law: **the ordinary steps of a view change, none skipped** (H58). Whatever becomes of a hand-over, safety
-//! is that of any view change; what is planned is only that the next view is one the target leads, that nothing is in
-//! flight, and that everybody joins at once.
+//! Invariant: a transfer runs every step of an ordinary view change (H58), so it is equally safe whatever
+//! its outcome. It only arranges that the target leads the next view, that no entry is in flight, and that
+//! all replicas join at once.
 //!
 //! ```text
-//! primary: admits nothing more into the log (requests wait), commits and executes what is in flight
+//! primary: stops preparing (requests queue), commits and executes the entries in flight
 //!          ─ hand_over(v', head) → target
-//! target:  caught up, sound, its clock right? ─ start_view_change(v', planned) → all, else ─ hand_over(refused) → primary
-//! all:     join at once; the rest is a view change
-//! primary: refused, or not done in time: goes on as before
+//! target:  caught up, healthy, clock agrees? ─ start_view_change(v', planned) → all
+//!          otherwise ─ hand_over(refused) → primary
+//! all:     join at once; an ordinary view change follows
+//! primary: on refusal or timeout, resumes as before
 //! ```
 
 use crate::errors::ErrorCode;
@@ -20,30 +21,30 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Timer};
 use crate::wire::frame::{Command, Frame};
 
-/// In the flags of a hand_over: the target declines. In those of a start_view_change: it was asked to lead.
+/// Flag of a `hand_over`: the target declines. `PLANNED` marks the target's `start_view_change`.
 const REFUSED: u16 = 1;
 pub(in crate::vsr) const PLANNED: u16 = 1;
 
-/// One under way, at the primary.
+/// A transfer in progress, as the primary sees it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::vsr) struct HandOver {
     target: ReplicaId,
-    /// The next view that it leads.
+    /// The next view that the target leads.
     view: u64,
     until: Instant,
-    /// The target was told, not long ago.
+    /// The target was notified recently.
     told: bool,
 }
 
-/// What became of hand-overs that this replica began as primary.
+/// Outcomes of the leader transfers that this replica started as primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HandOvers {
     pub begun: u64,
-    /// The target led the view that was meant for it.
+    /// The target became primary of the planned view.
     pub done: u64,
     /// The target declined.
     pub refused: u64,
-    /// It took too long, or another view came in between.
+    /// The transfer timed out, or another view started first.
     pub given_up: u64,
 }
 
@@ -53,13 +54,21 @@ impl<M: Machine> Replica<M> {
         self.hand_overs
     }
 
-    /// Whether a hand-over of ours is under way: until we are normal in another view.
+    /// Whether a transfer that this replica started is still in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         self.hand_over.is_some()
     }
 
-    /// Gives the lead to `target`, or to whoever is best at it. Errors say why that can't be now; the lead stays then.
+    /// Starts a transfer of leadership to `target`, or to the most up-to-date voter if it is `None`.
+    ///
+    /// # Errors
+    /// This replica keeps its role and returns:
+    /// - `NoLeader` if it is not the primary;
+    /// - `ChangeInFlight` during another transfer, a reconfiguration or an abdication;
+    /// - `PrimaryNotSettled` until it has executed the entries of earlier views;
+    /// - `ReplicaUnknown` if the target is this replica or not a voter;
+    /// - `NotCaughtUp` if the target lags, or no voter is caught up.
     pub fn hand_over(
         &mut self,
         now: Now,
@@ -93,13 +102,13 @@ impl<M: Machine> Replica<M> {
         Ok(())
     }
 
-    /// The voter that acknowledged most, of those that follow.
+    /// The caught-up voter with the highest acknowledged op.
     fn best_successor(&self) -> Option<ReplicaId> {
         let others = self.members.voters().filter(|id| *id != self.me && self.follows(*id));
         others.max_by_key(|id| self.acked.get(*id).map(|acked| acked.op))
     }
 
-    /// An operator asks for it: the id of the target plus one, or zero for whoever is best.
+    /// Handles an operator's request for a transfer, with or without a target.
     pub(in crate::vsr) fn on_hand_over_request(
         &mut self,
         operator: EdgeId,
@@ -114,7 +123,8 @@ impl<M: Machine> Replica<M> {
         effects.push(Effect::Send { to: Address::Edge(operator), frame: answer });
     }
 
-    /// Once nothing is in flight the target is told; again and again, until it leads or time is up.
+    /// Notifies the target once no entry is in flight. This repeats until it leads or the transfer times
+    /// out.
     pub(in crate::vsr) fn hand_over_turn(&mut self, effects: &mut Effects) {
         let Some(hand_over) = self.hand_over.filter(|hand_over| !hand_over.told) else { return };
         if self.commit_min() == self.journal.head {
@@ -128,7 +138,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The turn that follows tells the target again, unless time is up.
+    /// Abandons the transfer at its deadline. Before that, makes the next turn notify the target again.
     pub(in crate::vsr) fn on_hand_over_timer(&mut self) {
         let Some(hand_over) = self.hand_over else { return };
         if self.now.mono >= hand_over.until {
@@ -141,7 +151,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Another view has begun.
+    /// Records the outcome of the transfer when a new view starts.
     pub(in crate::vsr) fn end_hand_over(&mut self) {
         if let Some(hand_over) = self.hand_over.take() {
             let done = hand_over.view == self.view;
@@ -171,7 +181,7 @@ impl<M: Machine> Replica<M> {
         if !meant || !self.is_backup() {
             return self.ignore(Ignored::NotNow);
         }
-        // It has executed all of its log, which is our log.
+        // The primary has executed its entire log, and ours is a prefix of it.
         self.commit_max = self.commit_max.max(header.commit.get());
         if self.is_fit_to_lead(head, header.head_digest()) {
             self.mark(Mark::HandOverTaken);
@@ -186,7 +196,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Whether we have all of this log, durable and sound, and nothing that speaks against us.
+    /// Whether this replica has the given log durable and intact, and is otherwise healthy.
     fn is_fit_to_lead(&mut self, head: u64, digest: u128) -> bool {
         let same = self.journal.head == head
             && self.journal.digest(head).is_some_and(|ours| ours.half() == digest)

@@ -1,19 +1,20 @@
-//! From one view to the next: who leads, and which log is the shard's.
+//! View change: electing the next primary and choosing the log of its view.
 //!
-//! The one law: **nothing that speaks for a view leaves before that view is in the durable superblock** (H02, H03,
-//! H10), and a replica says one thing for a view, ever (H09): a restarted replica votes only in views above the
-//! one that it found on its disk.
+//! Invariant: no message for a view is sent before that view is in the durable superblock (H02, H03, H10),
+//! and a replica never reports two different logs for one view (H09). A restarted replica therefore votes
+//! only in views above the one on its disk.
 //!
 //! ```text
-//! backup: primary silent ─ start_view_change(v) to all, still normal in its view (H18)
-//!   quorum asks for v    ─ status view_change, superblock(view = v) durable ─ do_view_change(v) to the primary of v
-//! primary of v: quorum of do_view_change ─ choose the log ─ repair it ─ superblock(log_view = v, suffix) durable
-//!                        ─ normal; start_view(v) to all
-//! backup: start_view(v)  ─ install the suffix, superblock(view = log_view = v, suffix) durable ─ normal
+//! backup: primary timeout ─ start_view_change(v) to all; stays normal in its view (H18)
+//!   quorum asks for v     ─ status view_change, superblock(view = v) durable ─ do_view_change(v) to its primary
+//! primary of v: quorum of do_view_change ─ choose log ─ repair it ─ superblock(log_view = v, suffix) durable
+//!                         ─ normal; start_view(v) to all
+//! backup: start_view(v)   ─ install the suffix, superblock(view = log_view = v, suffix) durable ─ normal
 //! ```
 //!
-//! Choosing (H01, H27): of the highest `log_view`, then of the highest op. An op beyond what is known to be
-//! committed stays if somebody has it, goes if a nack quorum never had it, and otherwise the choice waits.
+//! The log with the highest `log_view`, then the highest op, is chosen (H01, H27). An op not known to be
+//! committed is kept if a replica has it and truncated if a nack quorum never had it. Otherwise the choice
+//! waits.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -39,27 +40,27 @@ use crate::wire::frame::{Command, Frame};
 
 #[derive(Debug)]
 pub(in crate::vsr) struct ViewChange {
-    /// The view that we ask for; zero or an old one when we do not.
+    /// The view that we ask for. Zero or an old view if we ask for none.
     asked: u64,
-    /// The view that our primary wants us to lead, if it does.
+    /// The view that our primary asked us to lead in a leader transfer.
     planned: u64,
     /// The highest view that each replica asks for, and when it last did.
     votes: ByMember<Vote>,
-    /// What each replica says of its log, for the view that we are to lead.
+    /// The `do_view_change` of each replica, for the view that we are to lead.
     dvcs: ByMember<Option<DoViewChange>>,
     sent: Option<Frame>,
-    /// The view found on disk at start: we may have spoken for it before.
+    /// The view found on disk at startup. An earlier process may have voted in it.
     spent: u64,
     pub(in crate::vsr) stage: Stage,
-    /// Ties a start_view to our asking for it; and when we may ask again.
+    /// Matches a `start_view` to our request. The next field is the earliest time of another request.
     nonce: u128,
     asked_for_view_at: Option<Instant>,
-    /// How often we asked for a start_view.
+    /// Number of `request_start_view` messages sent.
     questions: u32,
     rounds: u32,
 }
 
-/// A replica asks for a view. It does so again and again as long as it wants it.
+/// A replica's request for a view. It repeats the request for as long as it wants the view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Vote {
     view: u64,
@@ -67,23 +68,23 @@ struct Vote {
 }
 
 stages! {
-    /// How far this replica is on its way into its view. It may ask for another one (`asked`) in any of them.
+    /// Progress of this replica into its view. In any stage it may also ask for a later view (`asked`).
     pub(in crate::vsr) enum Stage {
-        /// On no way: the log of its view is its own.
+        /// No view change is in progress: the replica has the log of its view.
         Idle => [Silent],
-        /// Says nothing for the view: it is not durable here, a process before this one may have spoken for it (H09), or
-        /// this replica has no vote.
+        /// Sends nothing for the view: the view is not durable yet, an earlier process may have voted in it
+        /// (H09), or this replica is not a voter.
         Silent => [Silent, Choosing, Installing],
-        /// Has said what it has. Who is to lead chooses among the logs of a quorum; the others wait for its start_view.
+        /// Has reported its log. The new primary chooses among a quorum's logs; backups await `start_view`.
         Choosing => [Silent, Choosing, Repairing],
-        /// Primary to be: the log is chosen, not all of it is here yet.
+        /// New primary: the log is chosen, but some entries are missing here.
         Repairing => [Silent, Installing],
-        /// The new log is on its way into the superblock.
+        /// The new log is being written to the superblock.
         Installing => [Silent, Idle],
     }
 }
 
-/// What is to become of an op that may or may not be committed.
+/// The decision on an op that may or may not be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Keep,
@@ -108,7 +109,7 @@ impl ViewChange {
         }
     }
 
-    /// Votes and logs of replicas that acted by other members count no more.
+    /// Discards the votes and logs that were received under the previous membership.
     pub(in crate::vsr) fn restart(&mut self, members: &Members) {
         self.votes = ByMember::new(members.voters(), &Vote::default());
         self.dvcs = ByMember::new(members.voters(), &None);
@@ -118,12 +119,12 @@ impl ViewChange {
         self.spent = view;
     }
 
-    /// The primary wants us to lead this view.
+    /// Records that the primary asked us to lead this view.
     pub(in crate::vsr) fn plan(&mut self, view: u64) {
         self.planned = view;
     }
 
-    /// We ask for no view any more.
+    /// Stops asking for a view.
     pub(in crate::vsr) fn withdraw(&mut self) {
         (self.asked, self.planned) = (0, 0);
     }
@@ -133,7 +134,7 @@ impl ViewChange {
         self.asked
     }
 
-    /// Whether this replica told us of its log, for the view that we are to lead.
+    /// Whether this replica sent a `do_view_change` for the view that we are to lead.
     pub(in crate::vsr) fn has_voted(&self, replica: ReplicaId) -> bool {
         self.dvcs.get(replica).is_some_and(Option::is_some)
     }
@@ -154,7 +155,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn heard_primary(&mut self) {
         let gap = self.now.mono.since(self.primary_heard);
         if gap >= self.timeouts.heartbeat / 2 {
-            // While it has work it is heard more often; only what is as far apart as heartbeats tells of them.
+            // A busy primary sends more often. Only gaps as long as heartbeats are useful samples.
             self.detector.note_heartbeat(gap.min(self.timeouts.primary_silent.most));
         }
         self.primary_heard = self.now.mono;
@@ -170,8 +171,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Who had no vote let its primary's silence pass, or the time of a view that never came, and did nothing. With a vote it may
-    /// be the one without whom no other view comes. (Found by the simulator: seed 32014556.)
+    /// Restarts the timeouts of a newly promoted voter. They may have expired without effect while it was a
+    /// standby, and the next view change may need its vote.
     pub(in crate::vsr) fn watch_as_voter(&mut self) {
         match self.status {
             Status::Normal if !self.timers.is_set(Timer::PrimarySilent) => {
@@ -182,7 +183,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// A primary is gone when its process is: no need to wait for its silence.
+    /// A connection reset suggests that the primary's process has exited, so the timeout is cut short.
     pub(in crate::vsr) fn on_peer_reset(&mut self, peer: Address) {
         if let Address::Edge(edge) = peer {
             return self.on_edge_reset(edge);
@@ -200,7 +201,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Asks everybody for a view. Nothing changes here until a quorum asks too.
+    /// Asks all replicas for a view. Our own view does not change until a quorum asks too.
     pub(in crate::vsr) fn ask_view_change(&mut self, view: u64, effects: &mut Effects) {
         let recovering = matches!(self.status, Status::Recovering | Status::RecoveringHead);
         if recovering || self.is_alone() || !self.members.is_voter(self.me) {
@@ -212,7 +213,7 @@ impl<M: Machine> Replica<M> {
         self.count_votes();
     }
 
-    /// Votes were forgotten: what was asked for is asked for again.
+    /// Repeats our request after the votes were discarded.
     pub(in crate::vsr) fn ask_view_change_again(&mut self, effects: &mut Effects) {
         if self.view_change.asked > self.view {
             self.ask_view_change(self.view_change.asked, effects);
@@ -249,12 +250,13 @@ impl<M: Machine> Replica<M> {
         if self.view_change.votes.get(from).is_some_and(|vote| vote.view <= wanted) {
             self.view_change.votes.set(from, Vote { view: wanted, at });
         }
-        // A replica that hears its primary does not join (H18), unless it is the primary itself that asks, or one
-        // that has left our view for good: without the others it would be alone in the newer one for ever.
+        // A backup with a live primary does not join (H18), unless the primary itself asks or the sender
+        // has already left our view. That sender cannot return, and would stay alone in the newer view
+        // forever.
         let abdicates = from == self.primary_of(self.view) && frame.header.view.get() == self.view;
         let gone_ahead = frame.header.view.get() > self.view;
         let asking = self.view_change.asked > self.view;
-        // Its primary gives it the lead (H58).
+        // The sender is the target of a leader transfer (H58).
         let planned = frame.header.flags.get() & PLANNED != 0
             && from == self.primary_of(wanted)
             && frame.header.view.get() == self.view;
@@ -269,7 +271,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The highest view that a quorum, we among it, asks for.
+    /// Enters the view that we ask for, once a quorum asks for it or a later one.
     fn count_votes(&mut self) {
         let asked = self.view_change.asked;
         let quorum = usize::from(self.members.quorums().view_change);
@@ -285,7 +287,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn enter_view_change(&mut self, view: u64) {
-        assert!(view > self.view, "views go up (I07)");
+        assert!(view > self.view, "the view must increase (I07)");
         self.leave_normal();
         self.view = view;
         self.view_change.rounds += 1;
@@ -293,21 +295,22 @@ impl<M: Machine> Replica<M> {
         self.set_view_change_timer();
     }
 
-    /// What we are about to take over is of this view's log, and so no older one may be ours any more.
+    /// Moves to the view of a checkpoint that is being installed, since no older log may be ours
+    /// afterwards.
     pub(in crate::vsr) fn follow_to(&mut self, view: u64) {
         if view <= self.view {
             return;
         }
         self.mark(Mark::EnterByCheckpoint);
         if self.is_uncertain() {
-            // Where our log ends we are told as before, in that view or a later one; until then we have no vote.
+            // We still have no vote until a `start_view` of this or a later view gives us the head.
             self.view = view;
             return self.superblock.change(|superblock| superblock.view = view);
         }
         self.enter_view_change(view);
     }
 
-    /// Gives up everything that belongs to the view that ends.
+    /// Drops all state that belongs to the view that ends.
     fn leave_normal(&mut self) {
         self.enter(Status::ViewChange);
         self.view_change.sent = None;
@@ -327,8 +330,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Longer after each view that came to nothing, so that a slow cluster does not elect for ever (H17); but never so
-    /// long that a healed cluster is not served for want of a question.
+    /// The timeout doubles after each failed view change, so that a slow cluster does not elect forever
+    /// (H17). It is capped, so that a healed cluster resumes service soon.
     fn set_view_change_timer(&mut self) {
         if self.view_change.rounds >= 4 {
             self.mark(Mark::TriedInVain);
@@ -357,9 +360,9 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Between two views and uncertain of the head, it may be the only one that ever entered the newer: whoever leads
-    /// the older can't tell it where the log ends, for it does not go back. So it asks the others to come, which is
-    /// no vote: how a log begins is decided by those who are certain. (Found by the simulator: seed 1507.)
+    /// A replica with an uncertain head may be the only one that entered its view. It cannot go back, so
+    /// the old primary cannot give it the head. It therefore asks the others for a later view. This does
+    /// not vote on a log: only replicas with a certain head do that.
     fn ask_for_a_view_beyond(&mut self, effects: &mut Effects) {
         if self.view == self.log_view || !self.members.is_voter(self.me) {
             return;
@@ -370,7 +373,7 @@ impl<M: Machine> Replica<M> {
         self.broadcast(&frame, effects);
     }
 
-    /// What was wanted of the superblock is durable: say so, or go on.
+    /// Continues the view change after the superblock became durable.
     pub(in crate::vsr) fn view_change_settled(&mut self, effects: &mut Effects) {
         self.finish_recovery(effects);
         let durable = self.superblock.durable();
@@ -385,7 +388,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The log of the view is durable here.
+    /// Becomes normal, now that the view's log is durable.
     fn begin_view(&mut self, effects: &mut Effects) {
         self.log_view = self.view;
         self.enter(Status::Normal);
@@ -397,7 +400,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Says what we have. Said once, it stays the same for this view (H09).
+    /// Reports our log. The report never changes within a view (H09).
     fn send_do_view_change(&mut self, effects: &mut Effects) {
         if !self.members.is_voter(self.me) || self.recalls() {
             return;
@@ -423,14 +426,14 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// With each round of pings, while our view has not begun: the vote for it, and what we have. Either may be lost, or have
-    /// come before its receiver acted by our members, and that must not cost the view and all the patience for it.
-    /// (Found by `h57_a_promotion_in_every_order`.)
+    /// Resends our vote and our log with each round of pings until the view starts. Either may be lost, or
+    /// arrive before the receiver has our membership, which would otherwise cost a full view change
+    /// timeout. See the test `h57_a_promotion_in_every_order`.
     pub(in crate::vsr) fn repeat_for_view(&mut self, effects: &mut Effects) {
         if self.view_change.stage != Stage::Choosing {
             return;
         }
-        // A vote for a later view is repeated by itself, and counts for this one too.
+        // A vote for a later view has its own timer, and counts for this view too.
         if self.view_change.asked <= self.view {
             let mut vote = self.frame(Command::StartViewChange);
             vote.header.op = self.view.into();
@@ -442,7 +445,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn my_log(&mut self) -> DoViewChange {
-        // As after a restart: a log that was installed is that of its view, though this replica was never normal there.
+        // As after a restart, an installed log belongs to its view even if we were never normal in it.
         let log_view = self.superblock.durable().log_view;
         let had = self.recall.had(log_view);
         let headers = self.journal.suffix(SUFFIX_MAX);
@@ -513,7 +516,7 @@ impl<M: Machine> Replica<M> {
         }
         if view > self.view {
             self.mark(Mark::EnterByLog);
-            // Its sender saw a quorum that asks for this view.
+            // The sender saw a quorum for this view.
             self.enter_view_change(view);
         }
         if self.view_change.has_voted(from) {
@@ -540,11 +543,12 @@ impl<M: Machine> Replica<M> {
         marks[0] = (self.journal.digest(head) != Some(digest_of_best)).then_some(Mark::ChoseOther);
         let longer = dvcs.iter().any(|dvc| dvc.head() > head);
         marks[1] = longer.then_some(Mark::ChoseHigherLogView);
-        // A commit number beyond the log: a disk has lost what a quorum had, and somebody who is away may still have it.
+        // A commit number beyond the log means that a disk lost entries. An absent replica may still have
+        // them.
         if self.lacks_what_was_had(best, &dvcs) || head < commit {
             return self.mark(Mark::ChoiceWaits);
         }
-        // As many as there are headers: who says how long its log is may say anything.
+        // Iterate over headers, not ops: the op numbers come from a peer and may be arbitrary.
         for header in best.headers.iter().rev().filter(|header| header.op.get() > commit) {
             match self.judge(header, &dvcs) {
                 Verdict::Keep => marks[2] = Some(Mark::KeptUncommitted),
@@ -568,19 +572,20 @@ impl<M: Machine> Replica<M> {
         }
         if self.state_lost || self.sync.is_some() || head > self.journal.base + self.journal.slots() {
             self.mark(Mark::CantLead);
-            // We can't hold or execute this log: somebody else must lead (H20).
+            // We cannot store or execute this log, so another replica must lead (H20).
             return self.ask_view_change(self.view + 1, effects);
         }
         self.give_up_for(log_view, &suffix);
         self.install_suffix(&suffix);
         self.commit_max = self.commit_max.max(commit);
-        // The turn goes on with it.
+        // `continue_view_change` resumes from here at the end of the turn.
         self.view_change.stage.enter(Stage::Repairing);
     }
 
     fn judge(&self, header: &EntryHeader, dvcs: &[&DoViewChange]) -> Verdict {
-        // We act by newer members than those by whom it was made: their change is committed, and nothing of the older ones
-        // follows it in the log. Of today's members enough may lack the entry to give it up all the same.
+        // The entry predates our membership. That reconfiguration is committed and no entry of the old
+        // membership follows it, so the entry is committed, even if a nack quorum of the current members
+        // lacks it.
         if header.config.get() < self.members.number {
             return Verdict::Keep;
         }
@@ -599,7 +604,7 @@ impl<M: Machine> Replica<M> {
         self.unwritten = true;
     }
 
-    /// The primary to be has the whole log on its disk: make it the log of the new view.
+    /// New primary: repairs the chosen log, and adopts it for the view once all of it is durable.
     pub(in crate::vsr) fn continue_view_change(&mut self, effects: &mut Effects) {
         if !self.view_change.is_repairing() {
             return;
@@ -616,7 +621,7 @@ impl<M: Machine> Replica<M> {
         self.adopt_log(self.view, effects);
     }
 
-    /// Makes what the journal holds the log of `view`, durably.
+    /// Durably makes the journal's contents the log of `view`.
     fn adopt_log(&mut self, view: u64, effects: &mut Effects) {
         self.view_change.stage.enter(Stage::Installing);
         let suffix = self.journal.suffix(SUFFIX_MAX);
@@ -629,7 +634,7 @@ impl<M: Machine> Replica<M> {
         });
         if self.superblock.is_settled() {
             self.mark(Mark::StartAsItWas);
-            // The disk says it already (a head that was uncertain turned out as it was).
+            // No write is needed: an uncertain head turned out to match the superblock.
             self.view_change_settled(effects);
         }
     }
@@ -664,7 +669,7 @@ impl<M: Machine> Replica<M> {
         self.heard_primary();
     }
 
-    /// Tells one replica that asked (with its nonce), or all, what the log of this view is.
+    /// Sends `start_view` to one replica that asked (with its nonce), or to all.
     fn start_view_for(&mut self, to: Option<(ReplicaId, u128)>, effects: &mut Effects) {
         let log = self.my_log();
         let Some(mut frame) = self.suffix_frame(Command::StartView, &log) else {
@@ -682,11 +687,11 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_start_view(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let view = frame.header.view.get();
         if self.recalls() {
-            // The log that it has is what tells an older file, at the next start too.
+            // Keep our log: it is the evidence of a rollback, also at the next restart.
             return self.ignore(Ignored::NotNow);
         }
-        // Any replica that is normal in a view may say how its log began: all logs of the view go on from there. But
-        // where the log ends, which is what an uncertain head asks, its primary alone knows.
+        // Any normal replica may send `start_view`, since all logs of a view share their start. But only
+        // the primary knows where the log ends, which a replica with an uncertain head needs.
         let told_by_primary = from == self.primary_of(view);
         if view < self.view || self.sync.is_some() || (!told_by_primary && self.is_uncertain()) {
             if self.is_uncertain() && !told_by_primary {
@@ -697,7 +702,7 @@ impl<M: Machine> Replica<M> {
         let asked = self.view_change.nonce != 0 && frame.header.question_id() == self.view_change.nonce;
         let wanted = match self.status {
             Status::Recovering => false,
-            // Only an answer is recent enough to say where the log ends.
+            // Only an answer to our own request is recent enough to give the head.
             Status::RecoveringHead => asked,
             Status::Normal => view > self.view,
             Status::ViewChange => view > self.log_view && self.view_change.stage != Stage::Installing,
@@ -725,7 +730,7 @@ impl<M: Machine> Replica<M> {
         }
         if head > self.journal.base + self.journal.slots() {
             self.mark(Mark::StartWithoutRoom);
-            // The log has no room for it: state first, then we ask again.
+            // The log does not fit. Transfer state first, then ask again.
             return self.start_sync(from, effects);
         }
         if self.is_uncertain() {
@@ -741,7 +746,7 @@ impl<M: Machine> Replica<M> {
         self.adopt_log(view, effects);
     }
 
-    /// A newer view exists, or ours has begun without us: ask its primary for it.
+    /// Requests the `start_view` of a newer view, or of our own if it started without us.
     pub(in crate::vsr) fn heard_of_view(&mut self, view: u64, effects: &mut Effects) {
         let primary = self.primary_of(view);
         if primary == self.me || view < self.view || self.sync.is_some() {
@@ -758,7 +763,7 @@ impl<M: Machine> Replica<M> {
         frame.header.set_question_id(self.view_change.nonce);
         frame.header.op = view.into();
         self.view_change.questions = self.view_change.questions.wrapping_add(1);
-        // Every other time somebody else of the view: the way from its primary to us may be cut.
+        // Every second request goes to a random peer, in case the link from the primary is down.
         let relay = self.view_change.questions.is_multiple_of(2) && !self.is_uncertain();
         let to = if relay { self.random_peer() } else { primary };
         self.send(to, frame, effects);
