@@ -1,4 +1,4 @@
-//! What a disk operation of a replica is for: an enum, packed into the seam's opaque [`Token`].
+//! Disk tokens: the purpose of each disk operation, packed into the IO interface's opaque [`Token`].
 
 use crate::io::Token;
 
@@ -6,47 +6,47 @@ use crate::io::Token;
 pub(super) enum Waits {
     /// The slot's write became durable.
     SlotWritten { slot: u32 },
-    /// A slot was read while opening.
+    /// A slot was read during recovery.
     SlotRecovered { slot: u32 },
     /// A slot was read, to commit its entry or to send it to a peer.
     SlotRead { slot: u32 },
-    /// A slot was read to see whether its entry is still whole.
+    /// A slot was read by the scrubber.
     SlotScrubbed { slot: u32 },
-    /// A copy of the superblock was read to see whether it is still whole.
+    /// A superblock copy was read by the scrubber.
     SuperblockScrubbed { copy: u32 },
     /// One copy of the superblock became durable.
     SuperblockWritten { copy: u32 },
-    /// A block of a checkpoint that is being made was written.
+    /// A block of the checkpoint in progress was written.
     BlockWritten { address: u32 },
-    /// All blocks of a checkpoint that was made are durable.
+    /// All blocks of a new checkpoint are durable.
     CheckpointFlushed,
-    /// A block of our checkpoint was read while opening.
+    /// A block of our checkpoint was read during recovery.
     BlockRecovered { address: u32 },
-    /// A block was read because somebody here wants it.
+    /// A block was read for local use.
     BlockRead { address: u32 },
     /// A block was read for a peer.
     BlockServed { address: u32 },
-    /// A block that was damaged was written anew.
+    /// A corrupt block was rewritten.
     BlockRepaired { address: u32 },
-    /// What our disk has in the place of a block of a peer's checkpoint was read.
+    /// A block was read to see whether a state transfer can reuse it.
     BlockLooked { address: u32 },
     /// A block of a peer's checkpoint was written.
     BlockTransferred { address: u32 },
     /// All blocks of a peer's checkpoint are durable.
     TransferFlushed,
-    /// Everything that opening read is durable.
+    /// Everything that recovery read is durable.
     Synced,
-    /// A part of the file was read, to see which key it is under.
+    /// Key rotation read a chunk of the file.
     ToReseal,
-    /// What was under the key before was written again, under the newest.
+    /// Key rotation wrote re-encrypted sectors.
     Resealed,
-    /// All that was sealed anew is durable.
+    /// All re-encrypted sectors are durable.
     ResealedFlushed,
     /// Zeros were written over a free block.
     BlockWiped { address: u32 },
-    /// All such zeros are durable.
+    /// All wiped blocks are durable.
     WipedFlushed,
-    /// The file system has the room of some free blocks back.
+    /// A chunk of free blocks was returned to the file system.
     ChunkDiscarded { chunk: u32 },
 }
 
@@ -80,7 +80,7 @@ impl Waits {
     }
 
     /// # Panics
-    /// On a token that we did not make: the world's bug.
+    /// On a token that [`Self::token`] did not create, which is a bug in the IO layer.
     pub(super) fn of(token: Token) -> Self {
         let number = u32::try_from(token.0 & u64::from(u32::MAX)).expect("masked");
         match token.0 >> 32 {
@@ -106,7 +106,7 @@ impl Waits {
             20 => Self::BlockWiped { address: number },
             21 => Self::WipedFlushed,
             22 => Self::ChunkDiscarded { chunk: number },
-            _ => panic!("a token that no replica made: {token:?}"),
+            _ => panic!("unknown disk token: {token:?}"),
         }
     }
 }

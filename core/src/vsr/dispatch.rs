@@ -1,6 +1,6 @@
-//! What comes in from others: whether it counts, and who looks at it.
+//! Dispatch of incoming frames: validation, replay protection and routing to handlers.
 //!
-//! The one law: **what is not for us, not from one of ours, or was said before has no effect** (I25).
+//! Invariant: a frame that is misaddressed, from an unknown sender or replayed has no effect (I25).
 
 use super::diagnostics::marks::Mark;
 use super::lifecycle::reconfigure::is_vote;
@@ -11,16 +11,17 @@ use crate::shard::membership::MEMBERS_MAX;
 use crate::types::{Address, EdgeId, ReplicaId};
 use crate::wire::frame::{Command, Frame};
 
-/// Edges without a session, and operators, whose frames count once too.
+/// Additional senders with replay protection: operators, and edges without a session.
 const OTHERS_MAX: usize = 64;
 
-/// Senders that a replica remembers: its peers, the edges that have a session, and others.
+/// The number of senders tracked for replay protection: peers, edges with a session, and others.
 pub(super) fn senders_max(config: &ShardConfig) -> usize {
     MEMBERS_MAX + usize::from(config.sessions) + OTHERS_MAX
 }
 
 impl<M: Machine> Replica<M> {
-    /// Whether it does not know yet what its disk has. Who waits for members, or for the shard to be born, does.
+    /// Whether recovery is still reading the disk, as opposed to waiting for the membership or for
+    /// bootstrap.
     fn reads_disk(&self) -> bool {
         self.status == Status::Recovering && !self.waits_for_members() && !self.calls_roll()
     }
@@ -35,7 +36,8 @@ impl<M: Machine> Replica<M> {
         if !ours {
             return self.ignore(Ignored::Stranger);
         }
-        // Until its disk is read it does not know what it says there, and its incarnation is not durable (H03).
+        // Until recovery ends, the replica does not know its own state, and its incarnation is not durable
+        // (H03).
         if self.reads_disk() {
             return self.ignore(Ignored::NotNow);
         }
@@ -44,8 +46,9 @@ impl<M: Machine> Replica<M> {
             Address::Edge(_) if !counts => self.ignore(Ignored::SaidAgain),
             Address::Edge(edge) => self.on_edge_frame(edge, &frame, effects),
             Address::Replica { replica, .. } => {
-                // Also of one that we don't know: it may be a member of an older configuration, or of a newer one.
-                // Whoever tells is not asked: its answer would be the same, for as long as it is not taken.
+                // Compare even for an unknown sender, which may belong to an older or newer configuration.
+                // Do not ask a peer that is sending its membership: until we adopt it, the exchange would
+                // loop.
                 let tells = header.command() == Command::Members && frame.payload.is_some();
                 let same = self.compare_members(replica, header.config.get(), tells, effects);
                 if ![0, self.sizes].contains(&header.sizes.get()) {
@@ -78,8 +81,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Who was formatted with other sizes executes the log otherwise (H39). Whoever takes part already goes on without it; who
-    /// is about to begin, and hears a voter with other ones, ends.
+    /// Handles a peer formatted with other sizes, which would execute the log differently (H39). A running
+    /// replica ignores it. A starting replica exits if that peer is a voter.
     fn hear_of_other_sizes(&mut self, from: ReplicaId, effects: &mut Effects) {
         let begins = self.status == Status::Recovering || self.recalls();
         if begins && (self.members.is_unknown() || self.members.is_voter(from)) {
@@ -88,7 +91,7 @@ impl<M: Machine> Replica<M> {
         self.ignore(Ignored::Stranger);
     }
 
-    /// Whether a frame is said for the first time, by the process of its sender that is there.
+    /// Whether a frame is new, not a replay, and comes from the sender's current process.
     fn counts(&mut self, from: Address, frame: &Frame) -> bool {
         let (members, sessions) = (&self.members, &self.sessions);
         let keeps = |other| match other {
@@ -101,8 +104,8 @@ impl<M: Machine> Replica<M> {
                 && self.asked_at(frame).is_some_and(|asked| self.windows.answers(from, header, asked, now)))
     }
 
-    /// Who asks is answered all the same, a frame for a frame: it may be the process of an older file, which has to be told
-    /// (H23).
+    /// Drops a replayed frame, but still answers a ping with one pong. The sender may be running on a
+    /// rolled-back file and must find out (H23).
     fn on_what_was_said_again(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         if frame.header.command() == Command::Ping && self.status != Status::Recovering {
             self.answer_ping(from, frame, effects);

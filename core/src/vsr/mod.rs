@@ -1,6 +1,6 @@
-//! Replication: one Viewstamped Replication group per shard (Liskov, Cowling 2012, with the corrections that
-//! practice has shown to be needed). The protocol is drawn in `docs/protocol.md`, its invariants are numbered in
-//! `docs/invariants.md`.
+//! Replication: one Viewstamped Replication group per shard (Liskov and Cowling 2012, with later
+//! corrections). `docs/internals/vsr/README.md` describes the protocol. Invariants (I..) are listed in
+//! `docs/internals/invariants.md` and hazards (H..) in `docs/internals/hazards.md`.
 //!
 //! | module | concern |
 //! |---|---|
@@ -49,10 +49,10 @@ pub use crate::shard::{membership, quorum};
 #[doc(hidden)]
 pub use crate::{machine, offline};
 
-/// Most entries that may be in flight, whatever the configuration says.
+/// Upper limit on the number of entries in flight, for any configuration.
 pub const PIPELINE_MAX: usize = 16;
 
-/// Headers in the suffix of a do_view_change, a start_view and a superblock.
+/// Maximum number of headers in the suffix of a `do_view_change`, a `start_view` and a superblock.
 pub const SUFFIX_MAX: usize = 24;
 
 // H12: an op that a primary could have had in flight must be visible to the next one. A backup whose head is X

@@ -1,8 +1,8 @@
-//! One replica of one shard: its state, and where each event goes.
+//! A replica of one shard: its state and its event handlers.
 //!
-//! Contract: call [`Replica::on_event`] for each event, [`Replica::turn_ended`] once the events of a turn are
-//! through, and again with [`Event::Elapsed`] at [`Replica::deadline`]. Time never goes back. Effects are carried
-//! out in order. The replica knows only what events tell it.
+//! The driver calls [`Replica::on_event`] for each event and [`Replica::turn_ended`] after the last event
+//! of a turn, and delivers [`Event::Elapsed`] at [`Replica::deadline`]. Time must never go back, and
+//! effects must be carried out in order. Events are the replica's only input.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -60,34 +60,35 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 #[doc(hidden)]
 pub use self::{ReplicaInfo as View, StartOptions as Start};
 
-/// A timeout that follows what is measured.
+/// A timeout that adapts to measured latency, between `least` and `most`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Adaptive {
-    /// Until something was measured.
+    /// The value until there are enough samples.
     pub first: Duration,
     pub least: Duration,
     pub most: Duration,
 }
 
-/// What may differ from start to start.
+/// Settings that may change between restarts.
 #[derive(Clone, Debug)]
 pub struct StartOptions {
     pub timeouts: Timeouts,
     pub binary: Releases,
-    /// With the node key of its data file, if that is sealed.
+    /// The cipher with the file key, if the data file is encrypted.
     pub sealing: Sealer,
-    /// Where the data file lies, if that is to be looked at.
+    /// The identity of the data file, used to detect copies. `None` skips that check.
     pub home: Option<Home>,
-    /// Bytes of the data file: behind the newest checkpoint something may lie that a process before this one left there.
+    /// Size of the data file in bytes. An earlier process may have written beyond the newest checkpoint.
     pub file_size: u64,
-    /// Fresh entropy (the run's in simulation).
+    /// Seed of the random generator: fresh entropy, or derived from the run's seed in simulation.
     pub seed: [u8; 32],
-    /// What is said again means nothing. Off in a share of the simulated worlds, where the protocol alone has to stand that.
+    /// Drop replayed frames. Some simulation runs turn this off to test that the protocol tolerates
+    /// replays.
     pub hears_once: bool,
 }
 
 impl StartOptions {
-    /// With the usual timeouts, as this build.
+    /// The default timeouts and this build's releases, without encryption.
     #[must_use]
     pub fn with_seed(seed: [u8; 32]) -> Self {
         let (timeouts, binary) = (Timeouts::default(), Releases::OURS);
@@ -95,29 +96,31 @@ impl StartOptions {
     }
 }
 
-/// Bounds of failure detection; safety depends on none of them.
+/// Timeouts for failure detection and maintenance. Safety depends on none of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// A primary without work says that often that it is there.
+    /// Interval between the heartbeats of an idle primary.
     pub heartbeat: Duration,
-    /// Silence of the primary after which a backup asks for a view change. Up to half as much again is added at
-    /// random, so that two backups do not duel (H17).
+    /// Silence of the primary after which a backup asks for a view change. Up to 50 % random jitter is
+    /// added, so that backups do not time out together (H17).
     pub primary_silent: Adaptive,
-    /// The same after the primary's connection was reset and reconnecting was refused.
+    /// The same timeout after the primary's connection was reset and reconnecting was refused.
     pub primary_reset: Duration,
-    /// How long a view change may take before the next view is asked for.
+    /// How long a view change may take before the replica asks for the next view.
     pub view_change: Adaptive,
     /// Unacknowledged prepares and unanswered repair requests are sent again after this.
     pub resend: Adaptive,
-    /// A primary whose oldest entry finds no quorum for so long asks for another one.
+    /// A primary that makes no progress for this long abdicates. If its oldest entry lacks only a quorum,
+    /// or execution has stalled, it waits four times as long.
     pub no_progress: Duration,
-    /// A primary whose clock is off, or whose disk is much slower than the others', bears it for so long.
+    /// A primary abdicates when its clock is wrong, or its disk is much slower than its peers', for this
+    /// long.
     pub unfit: Duration,
-    /// Views and checkpoints are exchanged this often.
+    /// Interval between pings, in which replicas exchange views and checkpoints.
     pub ping: Duration,
-    /// Everything on the disk is read within this, to see whether it is whole.
+    /// The scrubber verifies the entire disk within this time.
     pub scrub_cycle: Duration,
-    /// A session whose edge was silent for so long is ended.
+    /// A session expires when its edge has been silent for this long.
     pub session_lease: Duration,
 }
 
@@ -149,32 +152,32 @@ impl Default for Timeouts {
 pub enum Ignored {
     /// Not for this cluster, shard or replica, or not from one of its members.
     Stranger,
-    /// Of a view that is over.
+    /// From an earlier view.
     OldView,
-    /// Of a view that this replica is not (yet) in.
+    /// From a view that this replica has not entered.
     NewerView,
-    /// Only a primary, or only a backup, handles it; or only in another status.
+    /// Not valid in this replica's current role or status.
     NotNow,
-    /// The payload is not what its command says.
+    /// The payload is invalid for its command.
     Malformed,
     /// It does not link to the log, or is not what was asked for.
     Unlinked,
-    /// It was here before.
+    /// Already received.
     Duplicate,
-    /// A queue, the pool or the log has no room.
+    /// A queue, the buffer pool or the log is full.
     NoRoom,
-    /// A vote or an acknowledgement by other members than ours.
+    /// A vote or acknowledgement under another membership.
     OtherMembers,
     /// A digest that does not match.
     Mismatch,
-    /// It was said before, or another process of its sender counts.
+    /// A replayed frame, or one from a superseded process of its sender.
     SaidAgain,
 }
 
-/// How many ways to be ignored there are.
+/// The number of variants of [`Ignored`].
 pub const IGNORED: usize = 11;
 
-/// What an observer (status page, simulator) may see.
+/// A snapshot of a replica's state, for the status page and the simulator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaInfo {
     pub status: Status,
@@ -184,24 +187,24 @@ pub struct ReplicaInfo {
     pub is_primary: bool,
     pub primary: ReplicaId,
     pub op: u64,
-    /// Executed here.
+    /// The highest op executed here.
     pub commit: u64,
-    /// Known to be committed.
+    /// The highest op known to be committed.
     pub commit_max: u64,
     pub checkpoint: u64,
     pub checkpoint_digest: Digest,
     pub incarnation: u64,
-    /// The config number of the members by whom it acts.
+    /// The config number of the membership in use.
     pub members: u32,
-    /// Under which the last executed op was.
+    /// The release of the last executed op.
     pub release: u32,
-    /// Its checkpoint is damaged: it votes, and does nothing else until a peer's has taken its place.
+    /// Its checkpoint is corrupt or invalidated. It only votes until a peer's checkpoint replaces it.
     pub state_lost: bool,
-    /// Its superblock says that its checkpoint is worth nothing: a peer's is being written over it.
+    /// Its superblock marks its checkpoint invalid, because a state transfer is overwriting it.
     pub transferring: bool,
 }
 
-/// Where the time of the entries that a primary made went, in nanoseconds, summed.
+/// Commit latency at the primary by stage, in nanoseconds, summed over all requests or entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stages {
     pub entries: u64,
@@ -222,7 +225,8 @@ pub(super) struct InFlight {
     pub(super) number: u64,
 }
 
-/// See the module.
+/// A replica of one shard, which runs the state machine `M`. The module documentation explains how to drive
+/// it.
 #[derive(Debug)]
 pub struct Replica<M> {
     pub(super) config: ShardConfig,
@@ -230,7 +234,7 @@ pub struct Replica<M> {
     pub(super) me: ReplicaId,
     /// See [`ShardConfig::sizes`].
     pub(super) sizes: u16,
-    /// Those of the durable superblock.
+    /// The membership in the durable superblock.
     pub(super) members: Members,
     pub(super) reconfiguration: Reconfiguration,
     pub(super) release: Release,
@@ -252,46 +256,48 @@ pub struct Replica<M> {
     /// Header of the last executed entry.
     pub(super) executed: EntryHeader,
     pub(super) executed_digest: Digest,
-    /// Our checkpoint can't be read: machine and sessions are not what `executed` says. See [`super::checkpoint::state_transfer`].
+    /// Our checkpoint is unusable, so the machine and sessions do not match `executed`. See
+    /// [`super::checkpoint::state_transfer`].
     pub(super) state_lost: bool,
     pub(super) commit: Commit,
     pub(super) commit_max: u64,
-    /// Up to here all of the log is durable at this replica.
+    /// The log is durable on this replica up to this op.
     pub(super) durable_op: u64,
     /// What this backup last acknowledged in this view.
     pub(super) acknowledged: u64,
-    /// Acknowledge again even if nothing is new: the primary seems not to know.
+    /// Acknowledge again even if nothing is new, because the primary seems to have missed it.
     pub(super) ok_due: bool,
-    /// Backup: the room that it said last.
+    /// Backup: the soft op limit that it last reported.
     pub(super) room_said: u64,
 
     /// Primary: what each replica acknowledged in this view.
     pub(super) acked: ByMember<Acked>,
-    /// Primary: when the commit number last went up, or something to commit came.
+    /// Primary: when the commit number last rose, or an entry entered an empty pipeline.
     pub(super) progress: Instant,
-    /// Primary: the head as this view began; requests are admitted once it is executed.
+    /// Primary: the head when this view started. Requests are admitted once it is executed.
     pub(super) view_start: u64,
     pub(super) queue: VecDeque<Pending>,
     /// Primary: requests in entries that are not executed yet, for admission in order.
     pub(super) in_flight: VecDeque<InFlight>,
-    /// Some entry could not be written when it came; or the disk refused it, and it is tried again later.
+    /// `unwritten`: an entry's write is retried in the next turn. `refused`: one failed and is retried
+    /// later.
     pub(super) unwritten: bool,
     pub(super) refused: bool,
-    /// Primary: prepares whose time of birth is measured.
+    /// Primary: each entry in flight, with the times when it was prepared and when it reached a quorum.
     pub(super) births: VecDeque<(u64, Instant, Instant)>,
-    /// Backup: when the primary of this view was last heard, and prepares that came before their turn.
+    /// Backup: when the primary of this view was last seen.
     pub(super) primary_heard: Instant,
-    /// How much longer its silence is borne in this view than need be, in 1024ths: drawn anew for each, so that two
-    /// backups do not duel (H17).
+    /// Jitter added to the primary timeout in this view, in units of 1/1024, so that backups do not time
+    /// out together (H17).
     pub(super) leniency: u32,
-    /// When each peer was last heard.
+    /// When each peer's last frame arrived.
     pub(super) peer_heard: ByMember<Instant>,
     pub(super) windows: Windows,
     pub(super) recall: Recall,
     pub(super) clock: Clock,
     pub(super) detector: Detector,
     pub(super) fitness: Fitness,
-    /// Primary: one that is under way.
+    /// Primary: the leader transfer in progress.
     pub(super) hand_over: Option<HandOver>,
     pub(super) hand_overs: HandOvers,
     pub(super) edges: Edges,
@@ -315,7 +321,7 @@ pub struct Replica<M> {
     told: Told,
 }
 
-/// Buffers that are used again, so that execution does not allocate.
+/// Reusable buffers, so that execution does not allocate.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     pub(super) reply: Vec<u8>,
@@ -323,7 +329,7 @@ pub(super) struct Scratch {
     pub(super) entry: Vec<u8>,
 }
 
-/// What is counted for observers, and read by nobody here.
+/// Counters for observers. The replica's logic never reads them.
 #[derive(Debug, Default)]
 struct Told {
     ignored: [u64; IGNORED],
@@ -403,7 +409,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// One event. Effects are appended.
+    /// Handles one event and appends its effects.
     pub fn on_event(&mut self, now: Now, event: Event, effects: &mut Effects) {
         self.now = now;
         match event {
@@ -418,7 +424,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// All events of a turn were seen: what waited for company (batches, acknowledgements) leaves now.
+    /// Ends a turn: does the work that is batched across its events, such as new entries and
+    /// acknowledgements.
     pub fn turn_ended(&mut self, now: Now, effects: &mut Effects) {
         self.now = now;
         if self.ends_for_release(effects) {
@@ -447,8 +454,8 @@ impl<M: Machine> Replica<M> {
         self.superblock.pump(&self.pool, effects);
     }
 
-    /// What nobody waits for, once everything that the turn said has left: a checkpoint's blocks take longer to make than
-    /// an entry takes to execute.
+    /// Does background work. Call it after the turn's frames have been sent, because building checkpoint
+    /// blocks takes longer than executing an entry.
     pub fn work(&mut self, effects: &mut Effects) {
         if self.recovery.is_none() {
             self.checkpoint_turn(effects);
@@ -490,7 +497,7 @@ impl<M: Machine> Replica<M> {
     ) {
         if matches!(result, Err(DiskError::Fsync)) {
             self.mark(Mark::FlushFailed);
-            // A failed flush says nothing of what was written before it (H31): this replica ends.
+            // After a failed fsync, the state of earlier writes is unknown (H31), so the replica exits.
             return effects.push(Effect::Stop(Fatal::FsyncFailed));
         }
         if matches!(result, Err(DiskError::Full)) {
@@ -534,7 +541,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The superblock that was wanted is durable: what waited for it goes on.
+    /// Resumes everything that waited for a superblock write.
     fn on_superblock_durable(&mut self, effects: &mut Effects) {
         self.checkpoint_settled();
         self.compare_settled(effects);
@@ -549,7 +556,7 @@ impl<M: Machine> Replica<M> {
         self.peer(self.me)
     }
 
-    /// This process start, durable before its first frame.
+    /// The number of this process start. It is durable before the first frame is sent.
     #[must_use]
     pub fn incarnation(&self) -> u64 {
         self.superblock.durable().incarnation
@@ -614,7 +621,7 @@ impl<M: Machine> Replica<M> {
         &mut self.told.stages
     }
 
-    /// How often each [`Ignored`] happened, in the order of the enum.
+    /// Counts of dropped events, indexed by [`Ignored`].
     #[must_use]
     pub fn ignored(&self) -> &[u64; IGNORED] {
         &self.told.ignored
@@ -638,12 +645,13 @@ impl<M: Machine> Replica<M> {
         self.executed.op.get()
     }
 
-    /// Whether there is nobody else, not even a standby. Who was removed, and knows it, is not: the others have what it lacks.
+    /// Whether this is the only member, with no standby. A removed replica is not: others have what it
+    /// lacks.
     pub(super) fn is_alone(&self) -> bool {
         self.members.list().len() == 1 && self.members.get(self.me).is_some()
     }
 
-    /// Whether nobody else votes.
+    /// Whether this is the only voter.
     pub(super) fn is_only_voter(&self) -> bool {
         self.members.quorums().replicas == 1 && self.members.is_voter(self.me)
     }
@@ -665,14 +673,14 @@ impl<M: Machine> Replica<M> {
         self.status == Status::Normal && self.primary_of(self.view) != self.me
     }
 
-    /// Voters that were heard within a time, ourselves among them, and how many a commit needs.
+    /// The number of voters seen within the given time, including this replica, and the replication quorum.
     #[must_use]
     pub fn quorum_heard(&self, within: Duration) -> (usize, usize) {
         let heard = self.voters_heard(within) + usize::from(self.members.is_voter(self.me));
         (heard, usize::from(self.members.quorums().replication))
     }
 
-    /// Voters that were heard within a time, not counting us.
+    /// The number of other voters seen within the given time.
     pub(super) fn voters_heard(&self, within: Duration) -> usize {
         self.members.voters().filter(|id| *id != self.me && self.hears(*id, within)).count()
     }
@@ -689,14 +697,15 @@ impl<M: Machine> Replica<M> {
         self.members.ids().filter(|replica| *replica != self.me)
     }
 
-    /// A frame with what all of ours say: the durable view, the commit number.
+    /// A frame with the fields common to all our frames, such as the durable view and the commit number.
     pub(super) fn frame(&self, command: Command) -> Frame {
         let mut header = FrameHeader::new(command, self.config.cluster, self.config.shard);
         let view = self.superblock.durable().view;
         header.view = view.into();
         header.config = self.members.number.into();
         header.sizes = self.sizes.into();
-        // Of the log of that view: who is on its way to a newer one may know what is committed there (H07).
+        // During a view change, `commit_max` may belong to the newer view and must not be sent in the old
+        // (H07).
         header.commit = if view == self.view { self.commit_max } else { 0 }.into();
         header.release = self.release_to_say().into();
         Frame { header, payload: None }
@@ -727,19 +736,19 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-/// The pool that one replica needs: the sum of what each holder may hold. `frames` buffers of each class are for frames
-/// that the network holds: on their way in, and waiting to leave.
+/// The buffer pool that one replica needs: the sum of every holder's maximum. `frames` more buffers per
+/// class are for frames that the network is receiving or has queued for sending.
 #[must_use]
 pub fn pool_classes(config: &ShardConfig, frames: usize) -> Vec<Class> {
     let pipeline = usize::from(config.pipeline);
     let requests = usize::from(config.sessions) * usize::from(config.window);
     let slot = config.layout.slot_sectors as usize * crate::store::layout::SECTOR;
     let block = config.layout.grid().block_bytes();
-    // Entries: cached behind and ahead of the commit number (4 pipelines), being written, early ones, the feed's,
-    // read for peers, reads that wait (for a quorum, or for blocks), answers; requests that wait; superblock copies; a part
-    // of a file whose key changes.
-    // Blocks: fetched, served, transferred, being written. Each class may have to serve all of them, because entries
-    // come in all sizes; but no block needs a buffer that is larger than one.
+    // Entries: cached around the commit number (4 pipelines), being written, reordered, in the feed, read
+    // for peers; waiting reads (for a quorum or for blocks) and answers; queued requests; superblock
+    // copies; one chunk of key rotation.
+    // Blocks: fetched, served, transferred, being written. Entries come in all sizes, so each class may
+    // have to serve all holders. Only blocks never need a buffer larger than a block.
     let blocks = 2 * super::checkpoint::block_io::FETCHES_MAX
         + super::checkpoint::block_io::SERVED_MAX
         + 2 * super::checkpoint::block_io::PARTS_MAX;

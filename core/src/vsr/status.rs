@@ -1,7 +1,7 @@
-//! Where a replica stands, and which ways lead there.
+//! A replica's status and its transitions.
 //!
-//! The one law: **the status changes here alone**, and with it begins and ends the way into a view; whatever else belongs
-//! to a change is done by who asks for it. What brings each change: `docs/protocol.md`.
+//! Invariant: the status changes only here, and the view change stage starts and ends with it. The caller
+//! does everything else that a transition requires. `docs/internals/vsr/states.md` lists the triggers.
 
 use super::replica::Replica;
 use super::transitions::stages;
@@ -9,12 +9,12 @@ use super::view::view_change::Stage;
 use crate::machine::Machine;
 
 stages! {
-    /// Where a replica stands. What follows from it: `docs/protocol.md`.
+    /// The protocol status of a replica. See `docs/internals/vsr/states.md`.
     pub enum Status {
         /// Reading its disk.
         Recovering => [RecoveringHead, Normal, ViewChange],
-        /// It may have acknowledged entries that it can't read: it votes for nothing until a start_view tells it
-        /// where the log ends (H24).
+        /// It may have acknowledged entries that it cannot read. It does not vote until a `start_view`
+        /// gives it the head (H24).
         RecoveringHead => [ViewChange],
         Normal => [ViewChange],
         ViewChange => [ViewChange, Normal],
@@ -32,7 +32,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Offline nobody else is there: the log is executed whatever it is worth.
+    /// Offline there are no peers, so the log is executed as it is.
     pub(super) fn enter_offline(&mut self) {
         self.status = Status::Normal;
     }

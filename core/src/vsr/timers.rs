@@ -1,4 +1,4 @@
-//! Deadlines with reasons. Time leaps from one to the next; nothing ticks.
+//! A replica's timers. Each is a named deadline; there is no periodic tick.
 
 use crate::types::Instant;
 
@@ -6,33 +6,33 @@ use crate::types::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Timer {
-    /// Primary: say that we are here.
+    /// Primary: send a heartbeat.
     Heartbeat,
     /// Backup: the primary was silent for too long.
     PrimarySilent,
-    /// Ask again for a view change, or give up on the one under way.
+    /// Repeat a request for a view change, or abandon the one in progress.
     ViewChange,
-    /// Primary: send prepares again that were not acknowledged.
+    /// Primary: resend unacknowledged prepares.
     Resend,
-    /// Ask again for what is missing.
+    /// Repeat a repair or state transfer request.
     Repair,
-    /// Ask another peer for blocks that are damaged here.
+    /// Ask another peer for blocks that are corrupt here.
     Blocks,
-    /// Read the next block, to see whether it is whole.
+    /// Scrub the next block or slot.
     Scrub,
-    /// Look at the next part of a file whose key changes.
+    /// Process the next chunk of a key rotation.
     Rotation,
     /// Write zeros over the next free block.
     Wiping,
     /// Exchange views and checkpoints with the other replicas.
     Ping,
-    /// Primary: sessions whose edge fell silent.
+    /// Primary: expire the sessions of silent edges.
     Lease,
-    /// Primary: the next entry that a full grid needs to get free.
+    /// Primary: prepare the next no-op entry to free a full grid.
     Freeing,
-    /// Primary: a hand-over under way.
+    /// Primary: repeat or abandon a leader transfer.
     HandOver,
-    /// Starting: not all have said what they heard of this replica.
+    /// Repeat the rollback check's request to peers that have not answered.
     Recall,
 }
 
@@ -56,7 +56,7 @@ const TIMERS: [Timer; 14] = [
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     at: [Option<Instant>; TIMERS.len()],
-    /// The nearest of them: it is asked for several times in each turn, and changes in few.
+    /// The earliest deadline, cached because it is read several times per turn and rarely changes.
     next: Option<(Instant, Timer)>,
 }
 
@@ -67,7 +67,7 @@ impl Timers {
         self.next = Some(self.next.map_or((at, timer), |next| next.min((at, timer))));
     }
 
-    /// Moves a timer nearer, never farther.
+    /// Sets a timer, unless it is already set to an earlier time.
     pub(super) fn hasten(&mut self, timer: Timer, at: Instant) {
         self.set(timer, self.at[timer as usize].map_or(at, |old| old.min(at)));
     }

@@ -1,12 +1,12 @@
-//! Stages: what something goes through, each declared beside those that it leads to.
+//! The `stages!` macro, which declares a state machine's states together with their allowed transitions.
 //!
-//! The one law: **a stage changes by `enter` alone, and only along a way that its declaration has**. Nothing that comes from
-//! outside can ask for another one: that would be our own bug.
+//! Invariant: a stage changes only through `enter`, and only along a declared transition. No external input
+//! can cause another transition, so a violation is a bug and panics.
 //!
-//! `docs/protocol.md` says of each when it is left, and for what it waits; a test below holds its tables to the
-//! declarations.
+//! `docs/internals/vsr/states.md` describes what each stage waits for. A test below checks its tables
+//! against the declarations.
 
-/// An enum of stages, each with those that may follow it.
+/// Declares an enum of stages, each with those that may follow it.
 macro_rules! stages {
     (
         $(#[$of_all:meta])*

@@ -140,7 +140,7 @@ fn h23_a_new_shard_begins_when_all_its_voters_have_been_there() {
         for at in others {
             assert_eq!(cluster.replica(at).waits_to_begin_for(), [ReplicaId(late as u16)]);
             let waits = cluster.replica(at).waits_for();
-            assert!(waits.contains("a new shard begins when all its voters have been there"), "{waits}");
+            assert!(waits.contains("a new shard starts only after all its voters have been up"), "{waits}");
             assert_eq!(shown(&mut cluster, at), (2, vec![late as u8, 0]), "an operator is told");
         }
         cluster.start(late);

@@ -315,7 +315,7 @@ fn h35_who_is_alone_with_a_full_disk_waits_for_the_others_and_not_for_room() {
     assert_eq!(cluster.publish(1), None);
     cluster.pass(Duration::from_millis(900));
     let waits = cluster.replica(0).waits_for();
-    assert!(waits.contains("for a quorum of op") && !waits.contains("room on the disks"), "{waits}");
+    assert!(waits.contains("for a quorum of op") && !waits.contains("disk space on a quorum"), "{waits}");
 }
 
 /// What a replica asked for once, and wants no more, is no vote for whoever asks much later.

@@ -1,18 +1,17 @@
-//! Blocks of the grid on their way: read from our own disk, fetched from peers when they are damaged there, served to
-//! peers, kept in the cache.
+//! Grid block IO: reading, caching, repairing from peers and serving to peers.
 //!
-//! The one law: **a block is what its digest says, or it is not here** (I33): whatever the disk or a peer gives is
-//! checked against the reference of whoever asked.
+//! Invariant: a block is used only if it matches its digest (I33). Data from the disk or a peer is always
+//! checked against the caller's reference.
 //!
 //! ```text
-//!  wanted ─ under way to the disk? in the cache? ─ yes ─▶ here
-//!     └ no ─ read ─ whole ──────────────────────────────▶ here
-//!              └ damaged ─ request_blocks ─▶ a peer ─ block ▶ here, and written to its place once somebody takes it
+//!  wanted ─ being written, or cached? ─ yes ─────────────▶ available
+//!     └ no ─ read ─ intact ──────────────────────────────▶ available
+//!              └ corrupt ─ request_blocks ─▶ peer ─ block ▶ available; rewritten on disk when taken
 //! ```
 //!
-//! Who wants a block asks for it in each turn until it is here; so nobody is called back, and what nobody asks for any
-//! more is forgotten. A block that came from a peer is written only while the one who takes it still refers to it: its
-//! address may belong to another block by then.
+//! Callers poll for a block each turn. There are no callbacks, and a block that is no longer requested is
+//! dropped. A block from a peer is written only while its caller still references it, because the address
+//! may have been reused.
 
 use alloc::vec::Vec;
 
@@ -33,29 +32,29 @@ use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::codec::Reader;
 use crate::wire::frame::{Command, Frame};
 
-/// Blocks that may be fetched at a time for pages: one may need so many.
+/// Maximum number of concurrent fetches for history pages. One page may need this many.
 const FOR_PAGES: usize = 24;
-/// The same for everything else: two ahead for each of 24 runs that are merged. Not shared with pages, or whoever reads
-/// enough would keep checkpoints waiting, and then commits.
+/// Maximum for all other work: two blocks of read-ahead for each of the 24 runs of a compaction. The
+/// budgets are separate so that heavy reads cannot delay checkpoints, and through them commits.
 const FOR_WORK: usize = 48;
 pub(in crate::vsr) const FETCHES_MAX: usize = FOR_PAGES + FOR_WORK;
-/// Blocks that one request names at most.
+/// Maximum number of blocks in one request.
 pub(in crate::vsr) const ASKED_MAX: usize = 8;
-/// Blocks of a checkpoint that is taken over, on their way at a time.
+/// Maximum number of state transfer blocks in flight.
 pub(in crate::vsr) const PARTS_MAX: usize = 2 * ASKED_MAX;
-/// Blocks being read for peers at a time.
+/// Maximum number of concurrent block reads for peers.
 pub(in crate::vsr) const SERVED_MAX: usize = 24;
-/// Peers that were asked in a row for a block and did not have it, after which whoever wants it has to do without.
+/// Consecutive failed requests to peers after which a block counts as lost.
 const IN_VAIN_MAX: u32 = 8;
-/// Blocks in the cache at most.
+/// Maximum number of blocks in the cache.
 pub const CACHED_MAX: usize = 256;
 
-/// In a `block`: the payload is not a block but the names of some that are not here.
+/// Flag of a `block`: the payload holds references to blocks that the sender does not have.
 pub(in crate::vsr) const GONE: u16 = 1;
-/// In a `block`: the payload names our checkpoint. In `request_blocks`: that is what is asked for.
+/// Flag of a `block`: the payload describes the sender's checkpoint. In `request_blocks` it asks for that.
 pub(in crate::vsr) const OFFER: u16 = 2;
 
-/// See the module.
+/// The block cache and the block operations in flight.
 #[derive(Debug)]
 pub(in crate::vsr) struct Blocks {
     cache: Cache,
@@ -63,16 +62,16 @@ pub(in crate::vsr) struct Blocks {
     here: Vec<Here>,
     /// Being read for peers.
     serving: Vec<(BlockRef, ReplicaId)>,
-    /// Writes of the forest's blocks that were submitted and have not ended.
+    /// Number of checkpoint block writes in flight.
     pub(in crate::vsr) writing: usize,
-    /// Blocks of the forest that the disk refused, to be written again.
+    /// Checkpoint blocks whose write failed and will be retried.
     pub(in crate::vsr) refused: Vec<u32>,
-    /// Blocks on their way to the disk that no checkpoint is made of: repaired ones, and zeros over free ones.
+    /// Number of other block operations in flight: repairs, wipes and discards.
     pub(in crate::vsr) repairs: usize,
     spare: Vec<Vec<u8>>,
     pub(in crate::vsr) held: Held,
-    /// Beyond this block nobody ever wrote: neither this process nor one before it, whose checkpoint or transfer may never have
-    /// ended.
+    /// The highest block address that may have been written, by this process or by an unfinished checkpoint
+    /// or transfer of an earlier one.
     reach: u64,
 }
 
@@ -83,7 +82,7 @@ struct Fetch {
     stage: Stage,
 }
 
-/// Who asked for it first.
+/// The budget that a fetch counts against, set by its first caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::vsr) enum Purpose {
     Page,
@@ -92,20 +91,21 @@ pub(in crate::vsr) enum Purpose {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// From our own disk; once more where there is no peer to ask, since a read may be refused or go astray.
+    /// Reading from our disk. Without peers a bad read is repeated, since it may have failed or been
+    /// misdirected.
     Reading { again: bool },
-    /// From a peer; so many did not have it.
+    /// Requesting it from peers. `in_vain` requests have timed out.
     Asking { in_vain: u32 },
-    /// Nobody has it.
+    /// No replica supplied it.
     Lost,
 }
 
-/// A block that came in this turn.
+/// A block that arrived in this turn.
 #[derive(Debug)]
 struct Here {
     reference: BlockRef,
     payload: Vec<u8>,
-    /// It has to be written to its place.
+    /// It came from a peer and must be written to our disk.
     repairs: bool,
 }
 
@@ -132,12 +132,12 @@ impl Blocks {
         }
     }
 
-    /// Whether no disk operation of ours will end.
+    /// Whether no checkpoint write and no fetch is in flight.
     pub(in crate::vsr) fn is_idle(&self) -> bool {
         self.writing == 0 && self.fetches.is_empty()
     }
 
-    /// Whether blocks of the forest or repaired ones are on their way to the disk.
+    /// Whether checkpoint blocks or repairs are being written.
     pub(in crate::vsr) fn is_writing(&self) -> bool {
         self.writing > 0 || self.repairs > 0
     }
@@ -156,7 +156,7 @@ impl Blocks {
         self.spare.pop().unwrap_or_default()
     }
 
-    /// A buffer that was taken comes back.
+    /// Returns a buffer for reuse.
     pub(in crate::vsr) fn recycle(&mut self, mut payload: Vec<u8>) {
         if self.spare.len() < FETCHES_MAX {
             payload.clear();
@@ -164,23 +164,23 @@ impl Blocks {
         }
     }
 
-    /// Nobody wants anything any more, of what was wanted.
+    /// Abandons peer requests and write retries. Reads in flight still complete.
     pub(in crate::vsr) fn forget(&mut self) {
         self.fetches.retain(Fetch::is_read);
         self.refused.clear();
     }
 
-    /// Whether nobody has this block.
+    /// Whether no replica supplied this block.
     pub(in crate::vsr) fn is_lost(&self, reference: &BlockRef) -> bool {
         self.fetches.iter().any(|fetch| fetch.reference == *reference && fetch.stage == Stage::Lost)
     }
 
-    /// Whether it came in this turn.
+    /// Whether the block arrived in this turn.
     pub(in crate::vsr) fn is_here(&self, reference: &BlockRef) -> bool {
         self.here.iter().any(|here| here.reference == *reference)
     }
 
-    /// Whether somebody is looking for it.
+    /// Whether the block is being fetched.
     pub(in crate::vsr) fn is_fetched(&self, reference: &BlockRef) -> bool {
         self.fetches.iter().any(|fetch| fetch.reference == *reference)
     }
@@ -192,7 +192,8 @@ impl Blocks {
 }
 
 impl<M: Machine> Replica<M> {
-    /// The payload of a block that somebody refers to now; when it is nowhere in memory, it is fetched.
+    /// The payload of a currently referenced block. If it is not in memory, starts a fetch and returns
+    /// `None`.
     pub(in crate::vsr) fn take_block(
         &mut self,
         reference: &BlockRef,
@@ -205,7 +206,7 @@ impl<M: Machine> Replica<M> {
         self.take_kept(reference, Purpose::Page, effects)
     }
 
-    /// The same of one that is in the cache, or on its way to the disk.
+    /// Like [`Self::take_block`], looking only at the cache and at blocks being written.
     pub(in crate::vsr) fn take_kept(
         &mut self,
         reference: &BlockRef,
@@ -223,7 +224,7 @@ impl<M: Machine> Replica<M> {
         Some(payload)
     }
 
-    /// The same of one that came in this turn, and past the cache: scrubbing must not drive out what is asked for.
+    /// Takes a block that arrived in this turn. It bypasses the cache, so that scrubbing evicts nothing.
     pub(in crate::vsr) fn take_here(
         &mut self,
         reference: &BlockRef,
@@ -231,8 +232,8 @@ impl<M: Machine> Replica<M> {
     ) -> Option<Vec<u8>> {
         let at = self.blocks.here.iter().position(|here| here.reference == *reference)?;
         let Here { payload, repairs, .. } = self.blocks.here.swap_remove(at);
-        // A checkpoint that is to begin, or one that is to be taken over, waits for these writes: whoever reads enough would
-        // keep it waiting, and then everybody. What is still damaged is repaired the next time.
+        // A pending checkpoint or state transfer waits for repair writes, so a stream of reads could stall
+        // it and then the shard. Skip the repair; the next read of the block does it.
         let is_awaited = self.checkpoint_is_next() || self.sync.as_ref().is_some_and(Sync::stops_work);
         if repairs && !is_awaited {
             self.repair_block(reference, &payload, effects);
@@ -240,11 +241,11 @@ impl<M: Machine> Replica<M> {
         Some(payload)
     }
 
-    /// Starts reading a block, unless it is being fetched, and from peers when it is damaged here.
+    /// Starts fetching a block: from our disk, and from peers if it is corrupt there.
     pub(in crate::vsr) fn fetch(&mut self, reference: BlockRef, purpose: Purpose, effects: &mut Effects) {
         let fetches = &self.blocks.fetches;
         let known = fetches.iter().any(|fetch| fetch.reference == reference);
-        // One read of an address at a time: its token names nothing else.
+        // One read per address at a time, because the token holds only the address.
         let read = |fetch: &Fetch| fetch.is_read() && fetch.reference.address == reference.address;
         let most = if purpose == Purpose::Page { FOR_PAGES } else { FOR_WORK };
         let full = fetches.iter().filter(|fetch| fetch.purpose == purpose).count() >= most;
@@ -273,7 +274,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// What was read, if it is the block that was asked for.
+    /// Decodes a read, if it is the referenced block.
     pub(in crate::vsr) fn open_block(
         &mut self,
         reference: &BlockRef,
@@ -304,7 +305,7 @@ impl<M: Machine> Replica<M> {
         if self.is_alone() && self.blocks.fetches[at].stage == (Stage::Reading { again: false }) {
             self.blocks.fetches[at].stage = Stage::Reading { again: true };
             if !self.read_block(&reference, |address| Waits::BlockRead { address }, effects) {
-                // Whoever wants it asks anew.
+                // The caller polls again.
                 self.blocks.fetches.swap_remove(at);
             }
             return;
@@ -316,7 +317,7 @@ impl<M: Machine> Replica<M> {
         self.ask_for_blocks(effects);
     }
 
-    /// Asks some peer for all blocks that our disk does not have.
+    /// Asks a random peer for the blocks that are corrupt on our disk.
     fn ask_for_blocks(&mut self, effects: &mut Effects) {
         let asking = |fetch: &&Fetch| matches!(fetch.stage, Stage::Asking { .. });
         let mut wanted: Vec<BlockRef> =
@@ -348,7 +349,7 @@ impl<M: Machine> Replica<M> {
         self.send(to, frame, effects);
     }
 
-    /// Nobody answered, or not with what was asked for.
+    /// Retries peer requests that brought no valid block.
     pub(in crate::vsr) fn on_blocks_timer(&mut self, effects: &mut Effects) {
         for fetch in &mut self.blocks.fetches {
             if let Stage::Asking { in_vain } = &mut fetch.stage {
@@ -361,7 +362,7 @@ impl<M: Machine> Replica<M> {
         self.ask_for_blocks(effects);
     }
 
-    /// A block that we asked a peer for; false when it is not one of those.
+    /// Accepts a block from a peer. Returns false if it is invalid or was not requested.
     pub(in crate::vsr) fn take_peers_block(&mut self, reference: &BlockRef, payload: &[u8]) -> bool {
         let asked =
             |fetch: &Fetch| fetch.reference == *reference && matches!(fetch.stage, Stage::Asking { .. });
@@ -375,7 +376,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Writes a block that was damaged here to its place, where it belongs: whoever took it refers to it still.
+    /// Overwrites a corrupt block. The caller must still reference it.
     fn repair_block(&mut self, reference: &BlockRef, payload: &[u8], effects: &mut Effects) {
         self.mark(Mark::BlockRepaired);
         if self.write_block(reference, payload, |address| Waits::BlockRepaired { address }, effects) {
@@ -383,12 +384,12 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The last block that may hold something.
+    /// The highest block address that may hold data.
     pub(in crate::vsr) fn last_block(&self) -> u64 {
         self.machine.forest().high_water().max(self.blocks.reach)
     }
 
-    /// Starts writing a block; false when there is no buffer, or something else is being written there.
+    /// Starts writing a block. Returns false without a buffer, or while key rotation writes there.
     pub(in crate::vsr) fn write_block(
         &mut self,
         reference: &BlockRef,
@@ -413,13 +414,12 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Whether the repair reached the disk matters to nobody: what is still damaged is repaired the next time.
+    /// A failed repair needs no handling: the next read repairs the block again.
     pub(in crate::vsr) fn on_block_repaired(&mut self) {
         self.blocks.repairs -= 1;
     }
 
-    /// What came in this turn and was not taken is of no use; what nobody has is forgotten, so that who
-    /// still wants it asks anew.
+    /// Drops the blocks that arrived but were not taken, and forgets lost ones so that callers can retry.
     pub(in crate::vsr) fn blocks_turn_ended(&mut self) {
         while let Some(here) = self.blocks.here.pop() {
             self.blocks.recycle(here.payload);
@@ -540,7 +540,8 @@ mod tests {
         Blocks::new(&layout, 0)
     }
 
-    /// A transfer waits for all that is on its way to the disk: it could come to lie over what was taken (H37).
+    /// A transfer waits for every write in flight, which could otherwise overwrite a transferred block
+    /// (H37).
     #[test]
     fn h37_blocks_that_are_repaired_are_on_their_way_too() {
         let is_writing = |writing, repairs| Blocks { writing, repairs, ..blocks() }.is_writing();
@@ -550,7 +551,7 @@ mod tests {
         );
     }
 
-    /// What the disk refused of the state before is not to be written over the next one.
+    /// A failed write of the old state must not be retried over the new state.
     #[test]
     fn h37_of_a_state_that_is_given_up_only_reads_are_still_awaited() {
         let fetch = |address, stage| {

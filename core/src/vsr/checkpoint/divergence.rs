@@ -1,11 +1,11 @@
-//! Checkpoints are compared: who executed the log otherwise than the others is found out while these are there, and not when
-//! it leads or one of its blocks is to repair theirs (H39, I12).
+//! Divergence detection by comparing checkpoints. A replica that executed the log differently is found
+//! while its peers are available, before it leads or supplies blocks for their repair (H39, I12).
 //!
-//! The one law: **a replica ends when a majority of the voters has one other state at an op than it has.** Where there is no
-//! such majority nobody knows who is right, and all go on: the next replica that tells decides it.
+//! Invariant: a replica exits when a majority of voters agrees on a different state at the same op. Without
+//! such a majority all continue, until another replica's report decides.
 //!
-//! Each tells the others of a checkpoint once, when its superblock names it. Who has another one of the same op answers with
-//! its own, so that it does not matter which of them was away, or whose frame was lost.
+//! Each replica announces a checkpoint once, when it becomes durable. A replica with a different one at the
+//! same op answers with its own, so detection works whichever of them was down or lost a frame.
 
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
@@ -15,15 +15,15 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::frame::{Command, Frame};
 
-/// Flag of a frame that answers another one, and is not answered.
+/// Flag of a reply, which is not answered in turn.
 const ANSWER: u16 = 1;
 
 /// The state after an op.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
-    /// Zero: none was told.
+    /// Zero if none was reported.
     op: u64,
-    /// Half of the digest of its checkpoint's root, which names all blocks.
+    /// Half of the digest of the checkpoint's root, which covers all blocks.
     root: u128,
 }
 
@@ -33,12 +33,12 @@ impl State {
     }
 }
 
-/// See the module.
+/// The latest checkpoint digests of this replica and its peers.
 #[derive(Debug)]
 pub(in crate::vsr) struct Comparison {
-    /// The newest and the one before: others may be an interval behind.
+    /// Our two newest checkpoints, since peers may be one interval behind.
     ours: [State; 2],
-    /// What each told last.
+    /// The last report of each member.
     theirs: ByMember<State>,
 }
 
@@ -51,12 +51,12 @@ impl Comparison {
         self.theirs.reshape(members.ids());
     }
 
-    /// Ours of the same op, if it is another one.
+    /// Our state at the same op, if it differs.
     fn against(&self, theirs: State) -> Option<State> {
         self.ours.into_iter().find(|ours| ours.differs(theirs))
     }
 
-    /// Voters who told of the same state.
+    /// Number of voters that reported this state.
     fn agree(&self, members: &Members, state: State) -> usize {
         let told = |id: &ReplicaId| self.theirs.get(*id) == Some(&state);
         members.voters().filter(told).count()
@@ -64,7 +64,7 @@ impl Comparison {
 }
 
 impl<M: Machine> Replica<M> {
-    /// The superblock is durable: if it names another checkpoint, the others are told.
+    /// Announces the durable superblock's checkpoint, if it is new.
     pub(in crate::vsr) fn compare_settled(&mut self, effects: &mut Effects) {
         let superblock = self.superblock.durable();
         let checkpoint = &superblock.checkpoint;
@@ -75,7 +75,7 @@ impl<M: Machine> Replica<M> {
         }
         self.comparison.ours = [newest, self.comparison.ours[0]];
         self.broadcast(&self.checkpoint_frame(newest, 0), effects);
-        // They may differ among each other too: whichever of their states most have counts.
+        // Peers may also differ from each other. Compare with their most common state.
         let different = self.comparison.theirs.values().filter(|theirs| newest.differs(**theirs));
         let agree = |theirs: &&State| self.comparison.agree(&self.members, **theirs);
         if let Some(theirs) = different.max_by_key(agree).copied() {
@@ -102,7 +102,7 @@ impl<M: Machine> Replica<M> {
         self.note_difference(theirs, effects);
     }
 
-    /// Somebody has another state than ours at the same op: perhaps a majority has.
+    /// Handles a differing state at the same op, and exits if a majority has it.
     fn note_difference(&mut self, theirs: State, effects: &mut Effects) {
         self.mark(Mark::StateDiffers);
         self.ignore(Ignored::Mismatch);

@@ -1,27 +1,29 @@
-//! Intervals: where in the log checkpoints lie.
+//! Checkpoint intervals: the ops at which checkpoints are taken.
 //!
-//! An interval ends by ops or by bytes ([`Layout`]), whatever comes first. That follows from the checkpoint before and the
-//! log, so it is the same for all replicas, and after each start (H39).
+//! An interval ends after a number of ops or of bytes ([`Layout`]), whichever comes first. That depends
+//! only on the previous checkpoint and the log, so it is the same on all replicas and after every restart
+//! (H39).
 //!
-//! The one law: **nobody acknowledges an op behind the second end after its checkpoint.** So when an op behind the end of
-//! interval `k` is committed, checkpoint `k - 1` is durable on a quorum, and what it released is nobody's any more (I33).
+//! Invariant: no replica acknowledges an op beyond the second interval end after its checkpoint. So once an
+//! op after interval `k` is committed, checkpoint `k - 1` is durable on a quorum, and the blocks that it
+//! released can be reused (I33).
 
 use alloc::collections::VecDeque;
 
 use crate::store::layout::Layout;
 use crate::wire::entry::{Digest, EntryHeader};
 
-/// Ops since the last end.
+/// The progress of the current interval.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::vsr) struct Interval {
     now: Extent,
-    /// Bytes of the last entry, and running means of the last 8 and the last 64; zero: there was none.
+    /// Size of the last entry, and running means over 8 and 64 entries, in bytes. Zero before the first.
     last: u64,
     recent: u64,
     usual: u64,
 }
 
-/// Entries, and all their bytes.
+/// A number of entries and their total size.
 #[derive(Clone, Copy, Debug, Default)]
 struct Extent {
     ops: u64,
@@ -29,7 +31,7 @@ struct Extent {
 }
 
 impl Interval {
-    /// The next entry belongs to it; says whether it is the last one.
+    /// Counts the next entry. Returns whether it ends the interval.
     pub(in crate::vsr) fn ends_with(&mut self, entry: &EntryHeader, layout: &Layout) -> bool {
         let size = u64::from(entry.size.get());
         let mean = |mean: u64, of: u64| if mean == 0 { size } else { ((of - 1) * mean + size).div_ceil(of) };
@@ -43,18 +45,19 @@ impl Interval {
         ends
     }
 
-    /// Whether the last entry is larger by half than usual: requests have gathered, as they do when commits are late.
+    /// Whether the last entry is over 1.5 times the usual size. Requests pile up like that when commits are
+    /// slow.
     pub(in crate::vsr) fn is_crowded(&self) -> bool {
         2 * self.last > 3 * self.usual
     }
 
-    /// As much of `whole` as has passed of the interval: by ops or by bytes, whichever is further.
+    /// `whole` times the elapsed fraction of the interval, by ops or by bytes, whichever is larger.
     pub(in crate::vsr) fn passed(&self, layout: &Layout, whole: u64) -> u64 {
         (whole * self.now.ops / layout.interval()).max(whole * self.now.bytes / layout.interval_bytes())
     }
 
-    /// Ops until a point is reached, if entries go on like those of late: a hint. `point` says how far from the last end it
-    /// lies, given the length of an interval.
+    /// Estimates the number of ops until a point is reached, from recent entry sizes. `point` maps the
+    /// length of an interval to the point's distance from the last interval end.
     pub(in crate::vsr) fn ops_until(&self, layout: &Layout, point: impl Fn(u64) -> u64) -> u64 {
         let ops = point(layout.interval()).saturating_sub(self.now.ops);
         let bytes = point(layout.interval_bytes()).saturating_sub(self.now.bytes);
@@ -62,10 +65,10 @@ impl Interval {
     }
 }
 
-/// The ends in a log, as far as its headers are known behind the checkpoint.
+/// The interval ends in the known part of the log after the checkpoint.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Ends {
-    /// The last entry that was counted; its digest stands for all of the log below it.
+    /// The last entry counted. Its digest identifies the log up to there.
     last: Option<(u64, Digest)>,
     interval: Interval,
     known: VecDeque<u64>,
@@ -76,12 +79,12 @@ impl Ends {
         self.last
     }
 
-    /// The log is another one, or begins anew behind this checkpoint.
+    /// Restarts counting from a checkpoint.
     pub(in crate::vsr) fn begin(&mut self, checkpoint: u64, digest: Digest) {
         *self = Self { last: Some((checkpoint, digest)), ..Self::default() };
     }
 
-    /// The entry behind the last one. Ends before `oldest` are forgotten.
+    /// Counts the next entry, and forgets ends before `oldest`.
     pub(in crate::vsr) fn count(
         &mut self,
         entry: &EntryHeader,
@@ -99,7 +102,7 @@ impl Ends {
         }
     }
 
-    /// The second end after a checkpoint, if the log gets there.
+    /// The second interval end after a checkpoint, if the log reaches it.
     pub(in crate::vsr) fn second_after(&self, checkpoint: u64) -> Option<u64> {
         self.known.iter().copied().filter(|end| *end > checkpoint).nth(1)
     }

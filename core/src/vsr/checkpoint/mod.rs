@@ -1,18 +1,18 @@
-//! Checkpoints: made of the forest at ops that follow from the log, written beside it while it goes on, and named by the
-//! superblock.
+//! Checkpoints: snapshots of the forest, taken at ops that the log determines, written while the log
+//! continues, and recorded in the superblock.
 //!
-//! The one law: **the log below a checkpoint may be overwritten only when the superblock that names the checkpoint
-//! is durable** (H36, H37): `journal.base` moves then and not before. All replicas make the checkpoint of an op
-//! of the same blocks at the same addresses (I12, I34).
+//! Invariant: the log below a checkpoint may be overwritten only once the superblock that references the
+//! checkpoint is durable (H36, H37). `journal.base` moves only then. All replicas build the checkpoint of
+//! an op from the same blocks at the same addresses (I12, I34).
 //!
 //! ```text
-//!  op C(k) executed ─ due ─ op C(k)+1 about to be executed ─ freeze, begin ─ Working ─ all blocks written ─ Flushing
-//!                                                            (the next due one waits)       │
-//!                                          journal.base = C(k) ─ superblock durable ─ Naming ┘
+//!  op C(k) executed ─ due ─ op C(k)+1 about to execute ─ freeze, begin ─ Working ─ blocks written ─ Flushing
+//!                                                        (the next checkpoint waits)                   │
+//!                                                    journal.base = C(k) ─ superblock durable ─ Naming ┘
 //! ```
 //!
-//! What a replica knows beside the machine (header of the op, sessions, members) is the tail of the forest's manifest:
-//! `docs/formats.md`, "Tail of a checkpoint".
+//! The replica's own state (the op's header, sessions and membership) is stored as the tail of the forest's
+//! manifest. See `docs/reference/grid-format.md`.
 
 pub(crate) mod block_io;
 pub(crate) mod divergence;
@@ -49,32 +49,32 @@ use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
 
 #[derive(Debug, Default)]
 pub(super) struct Checkpointing {
-    /// The state as it is now must be frozen before anything else is executed.
+    /// The state must be frozen before another entry is executed.
     due: bool,
     stage: Stage,
     interval: Interval,
-    /// Offline nothing is made: the disk takes no writes. What follows from a checkpoint for the ops behind it is decided.
+    /// Set offline, where nothing is written. A checkpoint's effects on later ops are still computed.
     suspended: Option<Offline>,
-    /// Nobody has a block without which the work can't go on: peers are further.
+    /// The work needs a block that no peer has any more, because the peers are ahead.
     stuck: bool,
-    /// See [`Replica::cleared`]: of the grid, as of the checkpoint that is named.
+    /// The grid's part of [`Replica::cleared`], as of the durable checkpoint.
     cleared: u64,
     tail: Vec<u8>,
     pace: Pace,
     pub(super) freeing: Freeing,
     pub(super) wiping: Wiping,
     pub(super) discarding: Discarding,
-    /// Blocks that the forest wants, while they are looked for.
+    /// Reusable list of the blocks that the forest needs.
     wanted: Vec<BlockRef>,
 }
 
-/// How far a file that is only read got.
+/// Checkpoint progress of a read-only data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Offline {
     /// No checkpoint was due yet.
     Begins,
-    /// What follows from the next checkpoint was decided. What follows from the one after it can't be: it asks for the
-    /// blocks of this one.
+    /// The effects of the next checkpoint are computed. Those of the one after it cannot be, since they
+    /// depend on blocks that were not written.
     Decided,
 }
 
@@ -82,16 +82,16 @@ enum Offline {
 enum Stage {
     #[default]
     Idle,
-    /// Blocks of the checkpoint of this entry are made and written.
+    /// The blocks of the checkpoint at this entry are being built and written.
     Working { header: EntryHeader },
-    /// All are written: they become durable.
+    /// All blocks are written and are being flushed.
     Flushing { checkpoint: CheckpointRef },
-    /// All are durable, and a superblock that names the checkpoint was asked for.
+    /// All blocks are durable, and the superblock that references them is being written.
     Naming { checkpoint: CheckpointRef },
 }
 
 impl Stage {
-    /// In the order of the picture above; what is being made may be given up before it is flushed.
+    /// The transitions of the module's diagram. A checkpoint may be abandoned only before it is flushed.
     fn leads_to(&self, next: &Self) -> bool {
         match self {
             Self::Idle => matches!(next, Self::Idle | Self::Working { .. }),
@@ -111,27 +111,28 @@ impl Checkpointing {
 }
 
 impl<M: Machine> Replica<M> {
-    /// The newest entry was executed: an interval may end with it.
+    /// Counts the entry just executed, which may end an interval.
     pub(super) fn checkpoint_due(&mut self) {
         let Checkpointing { due, interval, pace, .. } = &mut self.checkpointing;
         *due |= interval.ends_with(&self.executed, &self.config.layout);
         pace.earn(interval, &self.config.layout, self.now.mono);
     }
 
-    /// The state is that of a checkpoint: an interval begins.
+    /// Starts an interval after a checkpoint was loaded.
     pub(super) fn interval_begins(&mut self) {
         self.checkpointing.interval = Interval::default();
     }
 
-    /// The op with which a point is expected to be reached. Given the length of an interval, `point` says how far it lies
-    /// behind the checkpoint that is worked at, or else behind the last end.
+    /// Estimates the op at which a point is reached. `point` maps the length of an interval to the point's
+    /// distance from the checkpoint in progress, or else from the last interval end.
     pub(super) fn op_expected_at(&self, point: impl Fn(u64) -> u64) -> u64 {
         let is_late = self.checkpointing.due && self.is_making_blocks();
         let since_end = |whole| point(whole).saturating_sub(if is_late { whole } else { 0 });
         self.commit_min() + self.checkpointing.interval.ops_until(&self.config.layout, since_end)
     }
 
-    /// Freezes the state that is due, unless the one before is still being written; says whether execution may go on.
+    /// Starts a due checkpoint, unless the previous one is still in progress. Returns whether execution may
+    /// continue.
     pub(super) fn checkpoint_allows(&mut self) -> bool {
         if self.state_lost {
             return false;
@@ -154,7 +155,7 @@ impl<M: Machine> Replica<M> {
         forest.freeze(self.executed.op.get(), &tail);
         self.checkpointing.tail = tail;
         self.scrub.work_begins(forest.free_set());
-        // The op that is executed next is committed: so what the checkpoint before released is nobody's any more.
+        // The next op is committed, so the blocks that the previous checkpoint released can be reused.
         forest.begin();
         let is_full = forest.is_full();
         if let Some(offline) = &mut self.checkpointing.suspended {
@@ -170,9 +171,9 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Whatever was erased by ops up to this one is nowhere in this replica's file any more: in no block, free or not,
-    /// and in no slot of the log. Zero as long as it does not know: since it began, or took over a checkpoint, neither a wipe
-    /// of the shard ended here nor its own (`wiping.rs`).
+    /// The op up to which erased data is gone from this replica's file: from all blocks, free or in use,
+    /// and from all log slots. Zero while unknown: after a restart or state transfer, until a shard-wide
+    /// wipe or the replica's own wipe (`maintenance/wipe.rs`) completes.
     #[must_use]
     pub fn cleared(&self) -> u64 {
         self.checkpointing.cleared.max(self.checkpointing.wiping.cleared).min(self.journal.cleared())
@@ -182,18 +183,18 @@ impl<M: Machine> Replica<M> {
         self.checkpointing.suspended = Some(Offline::Begins);
     }
 
-    /// Whether the work of another checkpoint is to begin now: one is due, and the op behind it is committed.
+    /// Whether a checkpoint should start now: one is due and the op after it is committed.
     pub(super) fn checkpoint_is_next(&self) -> bool {
         self.checkpointing.due && self.commit_max > self.commit_min()
     }
 
-    /// Whether a checkpoint is being made, written or named.
+    /// Whether a checkpoint is in progress, up to the superblock write that records it.
     #[must_use]
     pub fn is_checkpointing(&self) -> bool {
         self.checkpointing.stage != Stage::Idle
     }
 
-    /// Where it stands, in words.
+    /// Describes the progress of the checkpoint.
     pub(super) fn checkpoint_stage(&self) -> String {
         let stage = match self.checkpointing.stage {
             Stage::Idle => "idle",
@@ -206,12 +207,12 @@ impl<M: Machine> Replica<M> {
         format!("{stage}, {} writes, {fetching} blocks fetched, {wants} wanted", self.blocks.writing)
     }
 
-    /// Whether blocks of it may still be written.
+    /// Whether the checkpoint may still write blocks.
     pub(super) fn is_making_blocks(&self) -> bool {
         matches!(self.checkpointing.stage, Stage::Working { .. })
     }
 
-    /// What was being made is of no use any more: the state it is of was given up. Nothing of it is on its way.
+    /// Abandons the checkpoint in progress together with its state. None of its writes may be in flight.
     pub(super) fn forget_checkpoint(&mut self) {
         self.checkpointing.enter(Stage::Idle);
         self.checkpointing.due = false;
@@ -220,8 +221,9 @@ impl<M: Machine> Replica<M> {
         self.begin_wiping();
     }
 
-    /// From which op on a peer's checkpoint is of use: of what is executed here only while ours is not begun; if ours can't
-    /// go on, one in its place, though more was executed since.
+    /// The lowest op of a useful peer checkpoint. One at the last executed op helps only if ours is due and
+    /// not started. If ours is stuck, one at the same op can replace it, although more has been executed
+    /// since.
     pub(super) fn checkpoint_wanted_from(&self) -> u64 {
         match self.checkpointing.stage {
             Stage::Working { header } if self.checkpointing.stuck => header.op.get(),
@@ -229,10 +231,10 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Goes on with the work, a little.
+    /// Does a bounded amount of checkpoint work.
     pub(super) fn checkpoint_turn(&mut self, effects: &mut Effects) {
-        // Who may not execute the next op may know that it is committed all the same: and whose log is full needs the room
-        // that the checkpoint makes. (Found by the simulator: seed 22595.)
+        // Start even if the next op is committed but cannot be executed yet: a full log needs the space
+        // that this checkpoint frees.
         if self.checkpoint_is_next() && self.recovery.is_none() {
             self.checkpoint_allows();
         }
@@ -242,7 +244,8 @@ impl<M: Machine> Replica<M> {
         }
         let gait = self.gait();
         let mut steps = gait.steps();
-        // When nothing of it is on its way, no completion would bring the next turn; and ops may wait for it (`room.rs`).
+        // With no IO in flight, no completion would trigger another turn, and ops may be waiting
+        // (backpressure).
         while steps > 0 || self.blocks.is_idle() {
             self.give_wanted(gait, effects);
             if !self.checkpointing.pace.allows(gait) {
@@ -260,28 +263,29 @@ impl<M: Machine> Replica<M> {
             }
             let made = self.machine.forest_mut().writer().made() - before;
             self.checkpointing.pace.spend(made, 0, self.now.mono);
-            // What makes no block costs next to nothing, and brings no completion either.
+            // A step that builds no block costs almost nothing and triggers no completion.
             steps = steps.saturating_sub(u32::from(made > 0));
             self.write_blocks(effects);
         }
         self.write_blocks(effects);
     }
 
-    /// How the work of a checkpoint gets on, if there is one.
+    /// The progress of the checkpoint work, if any.
     pub(super) fn work_under_way(&self) -> Option<&Pace> {
         self.is_making_blocks().then_some(&self.checkpointing.pace)
     }
 
     fn gait(&self) -> Gait {
-        // A backup has the last entry of an interval before it hears that it is committed, and the next may be what tells it.
+        // A backup holds the last entry of an interval before it learns of the commit, possibly from the
+        // next entry.
         if self.checkpointing.due || !self.journal.has_room(self.journal.head + 1) {
             return Gait::Awaited;
         }
         self.checkpointing.pace.gait(self.journal.head > self.commit_min(), self.now.mono)
     }
 
-    /// Hands the work the blocks that it waits for and will wait for, from wherever they are; starts reading what is
-    /// nowhere in memory, as far as the pace allows.
+    /// Gives the forest the blocks that it needs now or soon. Starts reading those that are not in memory,
+    /// as far as the pace allows.
     fn give_wanted(&mut self, gait: Gait, effects: &mut Effects) {
         let mut wanted = core::mem::take(&mut self.checkpointing.wanted);
         wanted.clear();
@@ -294,7 +298,7 @@ impl<M: Machine> Replica<M> {
                 continue;
             }
             if is_lost && self.is_alone() {
-                // Better an end that says why than a log that fills up and stands still.
+                // Exit with a clear error rather than let the log fill up and stall.
                 return effects.push(Effect::Stop(Fatal::CheckpointLost));
             }
             if is_lost {
@@ -317,7 +321,7 @@ impl<M: Machine> Replica<M> {
         self.checkpointing.wanted = wanted;
     }
 
-    /// A block from memory; or it is read, if the pace allows.
+    /// Takes a block from memory, or starts reading it if the pace allows.
     fn take_paced(&mut self, reference: &BlockRef, gait: Gait, effects: &mut Effects) -> Option<Vec<u8>> {
         let is_new = !self.blocks.is_fetched(reference);
         if is_new && !self.checkpointing.pace.allows(gait) {
@@ -329,7 +333,7 @@ impl<M: Machine> Replica<M> {
         payload
     }
 
-    /// Blocks that were made go to the disk.
+    /// Submits the writes of finished blocks.
     fn write_blocks(&mut self, effects: &mut Effects) {
         let place = self.config.place(Zone::Grid).under(self.sealing.as_deref());
         let grid = self.config.layout.grid();
@@ -339,13 +343,13 @@ impl<M: Machine> Replica<M> {
             let address = u32::try_from(reference.address).expect("a grid has fewer blocks");
             let discarding = &mut self.checkpointing.discarding;
             if block::is_wiped(payload) && discarding.has(&grid, reference.address) {
-                // Nothing is left there to write over, and zeros would take room.
+                // The block is already discarded, and writing zeros would allocate space again.
                 self.machine.forest_mut().writer().written(reference.address);
                 continue;
             }
             discarding.taken(&grid, reference.address);
             if !may_write(&mut self.rotation, Part::Block(address)) {
-                // What is being written there ends, and brings the next turn.
+                // Key rotation is writing there. Its completion triggers the next turn.
                 return self.machine.forest_mut().writer().refused(reference.address);
             }
             draft.resize_to_overwrite(grid.block_bytes());
@@ -367,7 +371,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// After a while: what the disk refused is written again.
+    /// Retries the block writes that failed.
     pub(super) fn retry_blocks(&mut self) {
         for address in core::mem::take(&mut self.blocks.refused) {
             self.mark(Mark::CheckpointRefused);
@@ -375,16 +379,16 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// All blocks are written.
+    /// Flushes the checkpoint once all its blocks are written.
     fn flush_checkpoint(&mut self, header: EntryHeader, effects: &mut Effects) {
         let newest = self.machine.forest().newest().expect("it was just completed");
-        assert_eq!(newest.op, header.op.get(), "the work is that of the entry that was frozen");
+        assert_eq!(newest.op, header.op.get(), "the checkpoint must be that of the frozen entry");
         let checkpoint = CheckpointRef { header, number: newest.number, root: newest.root };
         self.checkpointing.enter(Stage::Flushing { checkpoint });
         Self::submit(effects, DiskOp::Sync { token: Waits::CheckpointFlushed.token() });
     }
 
-    /// All blocks are durable: the superblock may name them.
+    /// All blocks are durable, so the superblock may reference them.
     pub(super) fn on_checkpoint_flushed(&mut self) {
         let Stage::Flushing { checkpoint } = self.checkpointing.stage else { return };
         self.checkpointing.enter(Stage::Naming { checkpoint });
@@ -393,7 +397,7 @@ impl<M: Machine> Replica<M> {
 
     pub(super) fn name_checkpoint(&mut self, checkpoint: CheckpointRef) {
         let commit = self.commit_max;
-        // While a view changes, the log that the superblock speaks of is not the one in memory.
+        // During a view change, the log in memory is not the one that the superblock describes.
         let witness = if self.status == Status::Normal { self.durable_op } else { 0 };
         self.superblock.change(|superblock| {
             superblock.checkpoint = checkpoint;
@@ -407,7 +411,7 @@ impl<M: Machine> Replica<M> {
         });
     }
 
-    /// The superblock is durable: if it names our checkpoint, the log below may go.
+    /// Releases the log below our checkpoint once the durable superblock references it.
     pub(super) fn checkpoint_settled(&mut self) {
         let durable = self.superblock.durable().checkpoint;
         if self.checkpointing.stage == (Stage::Naming { checkpoint: durable }) {
@@ -437,7 +441,7 @@ impl<M: Machine> Replica<M> {
         tail[at - 4..at].copy_from_slice(&members.to_le_bytes());
     }
 
-    /// Takes over what a forest that was opened holds: sessions, members, and the machine's state.
+    /// Loads the sessions, the membership and the machine's state from an opened forest.
     pub(super) fn load_forest(&mut self, forest: Forest) -> Result<EntryHeader, Malformed> {
         let (header, rest) = EntryHeader::read_from_prefix(forest.tail()).map_err(|_| Malformed)?;
         let mut reader = Reader::new(rest);

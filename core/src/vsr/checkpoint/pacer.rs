@@ -1,11 +1,12 @@
-//! The pace of a checkpoint's work: how much of it a turn may do. It changes nothing but time (I34).
+//! The checkpoint pacer: how much checkpoint work a turn may do. It affects only timing (I34).
 //!
-//! The one law: **an entry brings its own share of the work**: as much as it takes of seven eighths of the interval. So no
-//! commit waits for much, and when the next checkpoint is due nothing is left for which all would wait.
+//! Invariant: each entry pays for its share of the work, in proportion to its share of 7/8 of the interval.
+//! No commit then waits long, and no work is left when the next checkpoint is due.
 //!
-//! Entries grow when commits are late, and work would make them later still. So what has passed of the interval counts, never a
-//! forecast of its length; and the share of a crowded entry is *put off* until usual ones come, each of which makes up for as much
-//! as it brings (`docs/performance.md`, "Commits beside checkpoints").
+//! Entries grow when commits are slow, and more work would slow them further. The pacer therefore uses the
+//! elapsed part of the interval, never a forecast of its length. It also defers the share of an unusually
+//! large (*crowded*) entry. Each later entry of normal size repays as much as its own share. See
+//! `docs/internals/storage/checkpoints.md`.
 
 use core::time::Duration;
 
@@ -13,32 +14,33 @@ use super::interval::Interval;
 use crate::store::layout::Layout;
 use crate::types::Instant;
 
-/// Of an interval. The rest is for work beyond what was expected, for the superblock, and for what is done between checkpoints.
+/// Eighths of an interval in which the work should finish. The rest is for unexpected work, the superblock,
+/// and maintenance between checkpoints.
 const EIGHTHS: u64 = 7;
-/// At most this part of the work is put off, so that it still ends within the interval.
+/// At most 1/16 of the work is deferred, so that it still finishes within the interval.
 const PUT_OFF_SHARE: u64 = 16;
-/// Shares are counted in so many parts of a block: that of a small entry is less than one.
+/// Units of effort per block. A small entry's share is less than one block.
 const PARTS: u64 = 16;
-/// A block that is read takes about half as long as one that is made.
+/// Effort of reading a block: about half that of building one.
 const READ: u64 = PARTS / 2;
-/// Nothing was executed for so long, and nothing is about to be: the work need not make room for it.
+/// After this long without execution, and with no op pending, the work no longer yields to commits.
 const QUIET: Duration = Duration::from_millis(20);
-/// Nothing was executed for so long, whatever is about to be; or the work did nothing.
+/// The same with an op pending. Also the time without progress after which the work counts as stalled.
 pub(in crate::vsr) const STILL: Duration = Duration::from_millis(250);
 
-/// What a turn may do.
+/// How fast the work may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::vsr) enum Gait {
-    /// Ops go on, and the work with them.
+    /// Ops are executing, and the work keeps pace with them.
     Paced,
-    /// Nothing else is to be done.
+    /// The replica is otherwise idle.
     Quiet,
-    /// Commits wait for the work in any case.
+    /// Commits are waiting for the work.
     Awaited,
 }
 
 impl Gait {
-    /// Steps in one turn that make a block or two: what the next event may have to wait for.
+    /// Maximum steps per turn, each building a block or two. This bounds the delay of the next event.
     pub(in crate::vsr) fn steps(self) -> u32 {
         match self {
             Self::Paced => 8,
@@ -48,30 +50,30 @@ impl Gait {
     }
 }
 
-/// Of the work of one checkpoint. Its *effort* is the blocks that it makes and those that it reads, in [`PARTS`]: a merge,
-/// which does both, gets on more slowly than the rest, and is as much in the way.
+/// The progress of one checkpoint. Its *effort* counts blocks built and blocks read, in [`PARTS`].
+/// Compaction does both, so it advances more slowly than other work and causes the same delay.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::vsr) struct Pace {
-    /// The effort that it is expected to take.
+    /// The expected total effort.
     expected: u64,
-    /// What the entries so far have brought of that, and when the last of them was executed.
+    /// The effort that executed entries have paid for, and when the last one was executed.
     earned: u64,
     earned_at: Instant,
-    /// Of these parts, those that wait for a better moment.
+    /// The part of `earned` that is deferred.
     put_off: u64,
-    /// What it has taken, and when the last of that.
+    /// The effort spent, and when it last rose.
     spent: u64,
     spent_at: Instant,
 }
 
 impl Pace {
-    /// So many blocks are expected to be made, and to be read.
+    /// Starts a checkpoint that is expected to build `made` blocks and read `read`.
     pub(in crate::vsr) fn begin(made: u64, read: u64, now: Instant) -> Self {
         let expected = made * PARTS + read * READ;
         Self { expected, earned: 0, earned_at: now, put_off: 0, spent: 0, spent_at: now }
     }
 
-    /// An entry was executed, and `interval` has counted it.
+    /// Credits an executed entry, which `interval` has already counted.
     pub(in crate::vsr) fn earn(&mut self, interval: &Interval, layout: &Layout, now: Instant) {
         let share = (interval.passed(layout, self.expected * 8) / EIGHTHS).saturating_sub(self.earned);
         self.put_off = if interval.is_crowded() {
@@ -82,21 +84,21 @@ impl Pace {
         (self.earned, self.earned_at) = (self.earned + share, now);
     }
 
-    /// So many blocks were made, and asked for.
+    /// Records blocks built and reads started.
     pub(in crate::vsr) fn spend(&mut self, made: u64, read: u64, now: Instant) {
         if made + read > 0 {
             (self.spent, self.spent_at) = (self.spent + made * PARTS + read * READ, now);
         }
     }
 
-    /// As long as no other checkpoint is due. On a machine that is busy an op takes longer than a moment: while one is
-    /// under way nothing is quiet.
+    /// The speed while no other checkpoint is due. An op can take long on a busy machine, so the idle
+    /// threshold is higher while one is pending.
     pub(in crate::vsr) fn gait(&self, is_op_under_way: bool, now: Instant) -> Gait {
         let quiet = if is_op_under_way { STILL } else { QUIET };
         if now.since(self.earned_at) >= quiet { Gait::Quiet } else { Gait::Paced }
     }
 
-    /// Whether another block may be made or asked for.
+    /// Whether another block may be built or read.
     pub(in crate::vsr) fn allows(&self, gait: Gait) -> bool {
         gait != Gait::Paced || self.spent + self.put_off <= self.earned
     }
@@ -105,12 +107,13 @@ impl Pace {
         now.since(self.spent_at) > STILL
     }
 
-    /// As much of `whole` as is done of the work, or put off: no entry is to wait for what waits for entries (`room.rs`).
+    /// `whole` times the fraction of the work that is done or deferred. Deferred work waits for entries, so
+    /// backpressure must not make entries wait for it.
     pub(in crate::vsr) fn done(&self, whole: u64) -> u64 {
         whole * (self.spent + self.put_off).min(self.expected) / self.expected.max(1)
     }
 
-    /// The effort that it is expected to take, in blocks that are made.
+    /// The expected effort, in blocks built.
     #[cfg(test)]
     pub(in crate::vsr) fn expected(&self) -> u64 {
         self.expected / PARTS
@@ -126,13 +129,13 @@ mod tests {
     use super::*;
     use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
 
-    /// 4,096 ops or 32 MiB, as in production: in small files no entry takes more of an interval than two ops do.
+    /// Intervals of 4,096 ops or 32 MiB, as in production. In small files no entry outweighs two ops.
     const LAYOUT: Layout =
         Layout { wal_slots: 8192, slot_sectors: 32, block_sectors: 16, blocks_max: 1 << 16, grid_step: 64 };
-    /// A block for each op, or for 8 KiB.
+    /// One block per op, or per 8 KiB.
     const EXPECTED: u64 = 3_584;
 
-    /// The blocks that each of so many entries of so many bytes brings.
+    /// The blocks of work that each entry pays for, given runs of `(count, size)`.
     fn shares(entries: &[(usize, u32)]) -> Vec<u64> {
         let now = Instant::default();
         let (mut pace, mut interval) = (Pace::begin(EXPECTED, 0, now), Interval::default());
@@ -169,7 +172,7 @@ mod tests {
         assert_eq!([done(60, 0), done(0, 80), done(10, 2), done(60, 80)], [60, 40, 11, 100]);
     }
 
-    /// Commits were late, and requests have gathered.
+    /// Slow commits have produced large batches.
     #[test]
     fn the_shares_of_crowded_entries_are_made_up_for_by_those_that_follow() {
         let shares = shares(&[(500, 3_000), (20, 100_000), (100, 3_000)]);
@@ -182,7 +185,7 @@ mod tests {
         assert_eq!([last(6_000), last(6_100)], [1, 0]);
     }
 
-    /// Each entry is crowded here, by those before it.
+    /// Entry sizes keep growing, so every entry counts as crowded.
     #[test]
     fn no_more_than_a_sixteenth_is_put_off() {
         let growing: Vec<_> = (0..300).map(|nth| (1, (100.0 * 1.02_f64.powi(nth)) as u32)).collect();

@@ -1,28 +1,32 @@
-//! State transfer: a replica that fell behind what its peers' logs hold takes over a peer's checkpoint, block by block.
+//! State transfer: a replica that has fallen behind its peers' logs copies a peer's checkpoint, block by
+//! block.
 //!
-//! A replica whose own checkpoint is damaged takes one the same way. Until it has one it votes (its log is whole), and
-//! acknowledges, executes and leads nothing; nor does it answer, unless it still has its state, as at op 0.
+//! A replica whose own checkpoint is corrupt does the same. Until it has a state it still votes, since its
+//! log is intact, but it does not acknowledge, execute or lead. It answers reads only if it still has its
+//! state, as at op 0.
 //!
-//! The one law: **from the moment on that a block of our own checkpoint may be overwritten, the durable superblock says
-//! that it is worth nothing** (`transferring`; H13, H37), until the one that was taken over is durable here as a whole
-//! and named. Addresses are the same on all replicas, so there is no room for both.
+//! Invariant: before any block of our checkpoint may be overwritten, the durable superblock marks that
+//! checkpoint invalid (`transferring`; H13, H37), until the new one is fully durable and recorded. Block
+//! addresses are the same on all replicas, so the two cannot coexist.
 //!
 //! ```text
-//!  Asking ─ offer ─ Quiescing ─ nothing of ours on its way ─ Entrusting ─ superblock durable ─ Opening ─ Copying
-//!     ▲                                                                                           │        │
-//!     └── the peer has a newer one, or nobody has a block any more ◀──────────────────────────────┴────────┤
-//!                                            install ─ superblock durable ─ Naming ─ Flushing ◀─ all here ─┘
+//!  Asking ─ offer ─ Quiescing ─ no writes in flight ─ Entrusting ─ superblock durable ─ Opening ─ Copying
+//!     ▲                                                                                    │         │
+//!     └── the peer has a newer checkpoint, or no peer has a block ◀────────────────────────┴─────────┤
+//!                                   install ─ superblock durable ─ Naming ─ Flushing ◀─ all copied ──┘
 //! ```
 //!
-//! Each block is taken from our own disk when it is there under its digest: most are, because runs do not change. So a
-//! transfer that a crash ended goes on where it was, and the repair of a damaged checkpoint costs what is damaged.
+//! A block that is already on our disk with the right digest is reused. Most are, because LSM runs are
+//! immutable. So a transfer resumes after a crash, and repairing a checkpoint fetches only its corrupt
+//! blocks.
 //!
-//! Whoever still has a state of its own does not wait for a checkpoint that nobody offers: who had it may be gone, and the
-//! others may need us to make another. It turns to the log again.
+//! A replica that still has its state returns to log repair if no peer offers a checkpoint. The peer that
+//! had one may be gone, and the others may need this replica to make another.
 //!
-//! A peer keeps a checkpoint for one to two intervals, which under load is less than a large one takes, and its log reaches
-//! no further back. What is here by then is [`held`](super::verified_blocks), and not even looked at again for the next one: so that
-//! costs what has changed since, and each round is shorter than the one before, until the replica follows.
+//! A peer keeps a checkpoint, and the log after it, for one to two intervals. Under load a large transfer
+//! takes longer. Blocks already copied are [remembered](super::verified_blocks) and skipped for the next
+//! checkpoint, so each round costs only what changed and is shorter than the last, until the replica
+//! catches up.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -46,52 +50,53 @@ use crate::wire::codec::Reader;
 use crate::wire::entry::EntryHeader;
 use crate::wire::frame::{Command, Frame};
 
-/// Questions without an answer, after which a checkpoint is given up: perhaps nobody has all of it any more.
+/// Unanswered requests after which a checkpoint is abandoned. No peer may have all of it any more.
 const IN_VAIN_MAX: u32 = 8;
 
-/// A state transfer under way.
+/// A state transfer in progress.
 #[derive(Debug)]
 pub(in crate::vsr) struct Sync {
     from: ReplicaId,
     stage: Stage,
     target: Option<CheckpointRef>,
-    /// Of whoever offered it, as it did: the checkpoint is of that view's log.
+    /// The offering peer's view at the time. The checkpoint belongs to that view's log.
     view: u64,
     opening: Option<Opening>,
-    /// It is opened: what is left is to have all its blocks.
+    /// The opened forest. Its remaining blocks still have to be copied.
     forest: Option<Forest>,
-    /// All of them, and how many were begun; refused ones are begun again.
+    /// The blocks to copy, and how many were started. A block whose write failed is appended again.
     blocks: Vec<BlockRef>,
     begun: usize,
     parts: VecDeque<Part>,
-    /// Blocks on their way to the disk.
+    /// Blocks being written.
     writing: Vec<BlockRef>,
     refused: Vec<BlockRef>,
-    /// Questions in a row that brought nothing.
+    /// Consecutive unanswered requests.
     in_vain: u32,
 }
 
 stages! {
-    /// Whoever takes blocks may begin anew. From the last one a replica goes on with the state that it took over.
+    /// The stage of a transfer. It may restart while fetching blocks. After `Naming` the state is
+    /// installed.
     pub(in crate::vsr) enum Stage {
         /// Asking a peer which checkpoint it has.
         Asking => [Quiescing],
-        /// Something of ours is still on its way to the disk.
+        /// Waiting for our own writes to complete.
         Quiescing => [Entrusting, Opening],
-        /// Waits until the superblock says that our own checkpoint is worth nothing.
+        /// Waiting until the superblock marks our own checkpoint invalid.
         Entrusting => [Opening],
-        /// Taking the blocks that make a forest.
+        /// Fetching the blocks needed to open the forest.
         Opening => [Copying, Asking],
-        /// Taking all others.
+        /// Fetching all other blocks.
         Copying => [Flushing, Asking],
-        /// All are written: they become durable.
+        /// Flushing the written blocks.
         Flushing => [Naming],
-        /// Waits until the superblock names it.
+        /// Waiting until the superblock references the new checkpoint.
         Naming => [],
     }
 }
 
-/// A block of the checkpoint, on its way.
+/// A checkpoint block in flight.
 #[derive(Debug)]
 struct Part {
     reference: BlockRef,
@@ -131,19 +136,19 @@ impl Sync {
         self.stage.enter(next);
     }
 
-    /// Begins anew, with whatever the next answer offers. Writes that are on their way end before.
+    /// Restarts with the next offer. Writes in flight must still complete first.
     fn restart(&mut self) {
         self.enter(Stage::Asking);
         let writing = core::mem::take(&mut self.writing);
         *self = Self { writing, ..Self::new(self.from) };
     }
 
-    /// Whether our own checkpoint is not to be worked at.
+    /// Whether work on our own checkpoint must pause.
     pub(in crate::vsr) fn stops_work(&self) -> bool {
         self.stage != Stage::Asking
     }
 
-    /// The next block to begin, in the order in which they are needed.
+    /// The next block to fetch, in the order of need.
     fn next(&self) -> Option<BlockRef> {
         match self.stage {
             Stage::Opening => self.opening.as_ref()?.wanted().get(self.parts.len()).copied(),
@@ -153,25 +158,25 @@ impl Sync {
     }
 }
 
-/// For operators: how far it is.
+/// Progress, for operators.
 impl fmt::Display for Sync {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let from = self.from.0;
-        let Some(target) = self.target else { return write!(f, "asks replica {from} for its checkpoint") };
+        let Some(target) = self.target else { return write!(f, "asking replica {from} for its checkpoint") };
         let (op, begun, all) = (target.op(), self.begun, self.blocks.len());
         match self.stage {
             Stage::Copying => write!(f, "op {op} from replica {from}: block {begun} of {all}"),
-            Stage::Opening => write!(f, "op {op} from replica {from}: reads what belongs to it"),
-            Stage::Flushing | Stage::Naming => write!(f, "op {op} from replica {from}: becomes durable"),
+            Stage::Opening => write!(f, "op {op} from replica {from}: opening the checkpoint"),
+            Stage::Flushing | Stage::Naming => write!(f, "op {op} from replica {from}: flushing to disk"),
             Stage::Asking | Stage::Quiescing | Stage::Entrusting => {
-                write!(f, "op {op} from replica {from}: waits for our own disk")
+                write!(f, "op {op} from replica {from}: waiting for the local disk")
             }
         }
     }
 }
 
 impl<M: Machine> Replica<M> {
-    /// The state transfer under way, in words.
+    /// Describes the state transfer in progress, if any.
     #[must_use]
     pub fn transfer(&self) -> Option<impl fmt::Display> {
         self.sync.as_ref()
@@ -194,9 +199,10 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Repair, self.in_a(after));
     }
 
-    /// The peer did not answer: whoever is there may serve another checkpoint. If nobody gives the next block of this
-    /// one, any other will do, an older one too. (Found by the simulator: the only replica with a checkpoint had a
-    /// damaged part in it, and waited for a newer one, which no quorum could make while a third waited for that part.)
+    /// Tries another peer after a timeout. If no peer supplies the next block, any other checkpoint will
+    /// do, even an older one. Otherwise the shard can deadlock: the only holder of a checkpoint has a
+    /// corrupt block and waits for a newer one, which no quorum can make while a third replica waits for
+    /// that block.
     pub(in crate::vsr) fn sync_timed_out(&mut self, effects: &mut Effects) {
         let from = self.random_peer();
         let Some(sync) = &mut self.sync else { return };
@@ -226,7 +232,7 @@ impl<M: Machine> Replica<M> {
         self.ask_for_parts(effects);
     }
 
-    /// Nobody offers a checkpoint: perhaps nobody needs one any more.
+    /// Returns to log repair because no peer offers a checkpoint. The log may suffice by now.
     fn turn_to_the_log(&mut self, effects: &mut Effects) {
         self.mark(Mark::TransferForLog);
         self.sync = None;
@@ -244,7 +250,7 @@ impl<M: Machine> Replica<M> {
         if flags & GONE != 0 {
             return self.on_gone(from, frame, effects);
         }
-        // What a frame's payload is was checked: its digest is the block's.
+        // The payload was verified against the frame's digest, which is also the block's digest.
         let reference =
             BlockRef { address: frame.header.block_address(), digest: frame.header.payload_digest };
         let payload = frame.body();
@@ -262,7 +268,7 @@ impl<M: Machine> Replica<M> {
         part.stage = PartStage::Here(payload.to_vec());
         sync.in_vain = 0;
         if !self.write_block(&reference, payload, |address| Waits::BlockTransferred { address }, effects) {
-            // Once more, when there is a buffer.
+            // Retry when a buffer is free.
             return self.on_part_written(reference.address, false);
         }
         if let Some(sync) = &mut self.sync {
@@ -271,8 +277,8 @@ impl<M: Machine> Replica<M> {
     }
 
     fn on_offer(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
-        // A lost state may be had again as it was; and a peer's checkpoint of what is executed here makes room in the log
-        // too. (Found by the simulator: seed 23839.)
+        // A lost state may be replaced by one at the same op. A peer's checkpoint of an op that we have
+        // executed also helps, since it frees log space.
         let least = if self.state_lost { self.commit_min() } else { self.checkpoint_wanted_from() };
         let mut reader = Reader::new(frame.body());
         let Ok(offer) = CheckpointRef::decode(&mut reader, &self.config.layout) else {
@@ -287,11 +293,11 @@ impl<M: Machine> Replica<M> {
                 self.sync = None;
             }
             self.mark(Mark::TransferOlder);
-            // Else whoever is asked next, when the timer ends, may be further.
+            // With a lost state, keep trying: the peer asked after the timeout may be further ahead.
             return self.ignore(Ignored::NotNow);
         }
         if offer.header.release.get() > self.release.binary.newest {
-            // Of a state that this binary can't run.
+            // This binary cannot run that state's release.
             return self.end_for(&offer.header);
         }
         sync.enter(Stage::Quiescing);
@@ -299,12 +305,13 @@ impl<M: Machine> Replica<M> {
         self.sync_turn(effects);
     }
 
-    /// The peer does not have a block: a newer checkpoint took its place, or it is damaged there.
+    /// Handles a peer's report that it lacks a block, because it is corrupt or a newer checkpoint replaced
+    /// it.
     fn on_gone(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let Some(sync) = self.sync.as_mut().filter(|sync| sync.from == from) else {
             return self.ignore(Ignored::NotNow);
         };
-        // What is here as a whole is named, however old. (Found by the simulator: seed 70477.)
+        // A fully copied checkpoint is installed however old it is.
         let taking = matches!(sync.stage, Stage::Opening | Stage::Copying);
         if taking && sync.target.is_some_and(|target| target.op() < frame.header.op.get()) {
             sync.restart();
@@ -313,7 +320,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Goes on as far as nothing has to be waited for.
+    /// Advances the transfer as far as possible without waiting.
     pub(in crate::vsr) fn sync_turn(&mut self, effects: &mut Effects) {
         let Some(sync) = &mut self.sync else { return };
         match sync.stage {
@@ -334,21 +341,21 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Whether our state is all in memory: nothing of it could be overwritten.
+    /// Whether our state is entirely in memory, so that the transfer cannot overwrite any of it.
     fn has_no_block(&self) -> bool {
         self.superblock.durable().checkpoint.number == 0 && !self.is_checkpointing()
     }
 
-    /// Our own checkpoint is given up, durably, and with it the state that refers to its blocks. From here on this replica
-    /// stands where a start would find it, at the op of its own checkpoint: one as old as that will do, and what was
-    /// executed since is executed again. Otherwise it waited for a newer one, which the others may not be able to make
-    /// without it.
+    /// Drops our state, whose checkpoint is now durably invalid. The replica goes back to the op of that
+    /// checkpoint, as a restart would, so a peer's checkpoint of the same op suffices and later entries are
+    /// executed again. Otherwise it would need a newer one, which the others may be unable to make without
+    /// it.
     fn begin_opening(&mut self, effects: &mut Effects) {
         if self.state_lost || !self.has_no_block() {
             self.state_lost = true;
             self.forget_checkpoint();
             self.adopt(self.superblock.durable().checkpoint.header);
-            // Whoever leads admits requests when it knows again which are new.
+            // A primary admits requests only once it can detect duplicates again.
             self.view_start = self.view_start.max(self.commit_max);
         }
         self.blocks.forget();
@@ -381,7 +388,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Blocks that are here are taken, in order.
+    /// Consumes the blocks that have arrived, in order.
     fn take_front(&mut self) -> Result<(), crate::wire::codec::Malformed> {
         let Some(sync) = &mut self.sync else { return Ok(()) };
         if sync.stage == Stage::Copying {
@@ -407,7 +414,7 @@ impl<M: Machine> Replica<M> {
         Ok(())
     }
 
-    /// Begins to read the next block from our own disk; false when there is none, or no room.
+    /// Starts reading the next block from our disk. Returns false if there is none, or no capacity.
     fn begin_part(&mut self, effects: &mut Effects) -> bool {
         let Some(sync) = &self.sync else { return false };
         let Some(reference) = sync.next().filter(|_| sync.parts.len() < PARTS_MAX) else { return false };
@@ -422,7 +429,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// What our own disk has in the place of a block.
+    /// Checks whether our disk already has a block of the checkpoint.
     pub(in crate::vsr) fn on_part_read(
         &mut self,
         address: u32,
@@ -483,21 +490,21 @@ impl<M: Machine> Replica<M> {
         self.on_part_written(address, written);
     }
 
-    /// A block that could not be written is begun again, after a while.
+    /// Queues a block for a later retry if its write failed.
     fn on_part_written(&mut self, address: u64, written: bool) {
         if let Some(sync) = self.sync.as_mut().filter(|_| !written) {
             sync.refused.extend(sync.blocks.iter().find(|block| block.address == address));
         }
     }
 
-    /// After a while: what the disk refused is looked for once more.
+    /// Retries the blocks whose write failed.
     pub(in crate::vsr) fn retry_parts(&mut self) {
         if let Some(sync) = &mut self.sync {
             sync.blocks.append(&mut sync.refused);
         }
     }
 
-    /// A block is not what it must be: its referrer is none of ours. Once more, from whoever is asked next.
+    /// Restarts the transfer after a block matched its digest but did not form a valid checkpoint.
     fn transfer_was_wrong(&mut self) {
         self.ignore(Ignored::Mismatch);
         self.mark(Mark::TransferWrong);
@@ -508,8 +515,8 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Repair, self.in_a(again));
     }
 
-    /// All blocks are durable here: the superblock may name them, once it says that their view has begun: what is committed
-    /// there is not to be said in an older one (H07).
+    /// Records the checkpoint in the superblock once all blocks are durable. The replica first moves to the
+    /// checkpoint's view, because that view's commits must not be reported in an older one (H07).
     pub(in crate::vsr) fn on_transfer_flushed(&mut self) {
         let Some(sync) = self.sync.as_mut().filter(|sync| sync.stage == Stage::Flushing) else { return };
         sync.enter(Stage::Naming);
@@ -518,7 +525,7 @@ impl<M: Machine> Replica<M> {
         self.name_checkpoint(target);
     }
 
-    /// The superblock is durable.
+    /// Continues the transfer after the superblock became durable.
     pub(in crate::vsr) fn sync_settled(&mut self, effects: &mut Effects) {
         let durable = self.superblock.durable();
         let (transferring, checkpoint) = (durable.transferring, durable.checkpoint);
@@ -530,14 +537,14 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The peer's checkpoint is ours now.
+    /// Installs the transferred checkpoint as our state.
     fn install(&mut self, effects: &mut Effects) {
         let Some(forest) = self.sync.take().and_then(|sync| sync.forest) else { return };
         self.mark(Mark::TransferDone);
         let Ok(header) = self.load_forest(forest) else {
             return effects.push(Effect::Stop(Fatal::CheckpointLost));
         };
-        // One that was due was of the state before. (Found by the simulator: seed 5638.)
+        // A checkpoint that was due belonged to the old state.
         self.forget_checkpoint();
         self.state_lost = false;
         self.look_again_for_old_key();

@@ -1,7 +1,7 @@
-//! Replaces the superblock on disk: one replacement at a time, in two pairs of copies, each flushed.
+//! The superblock writer: one update at a time, written as two pairs of copies, each pair flushed.
 //!
-//! The one law: **what is wanted and what is durable are two things**, and no message that claims something from
-//! the superblock leaves before it is in [`Writer::durable`] (H03, H10, I07).
+//! Invariant: the wanted and the durable superblock are kept apart. No message that relies on a superblock
+//! field is sent before that value is in [`Writer::durable`] (H03, H10, I07).
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -16,33 +16,33 @@ use crate::vsr::disk_token::Waits;
 pub(in crate::vsr) struct Writer {
     durable: Superblock,
     wanted: Superblock,
-    /// They may differ. Spares every turn the comparison of two superblocks.
+    /// `wanted` may differ from `durable`. This avoids comparing them in every turn.
     changed: bool,
-    /// A copy of what is durable has rotted.
+    /// A copy on disk is corrupt and must be rewritten.
     rotten: bool,
     under_way: Option<UnderWay>,
-    /// The first copy (0 or 2) of the pair that the next replacement begins with.
+    /// The first copy (0 or 2) of the pair that the next update writes first.
     first_pair: usize,
 }
 
 #[derive(Debug)]
 struct UnderWay {
     next: Superblock,
-    /// What its copies hold.
+    /// The encoded superblock.
     payload: Vec<u8>,
     /// The first copy of the pair that is being written.
     pair: usize,
-    /// It is the replacement's second pair.
+    /// This is the update's second pair.
     second: bool,
     /// Copies of the pair that are not durable yet.
     missing: usize,
-    /// The disk refused one of them: the pair is written again by [`Writer::retry`].
+    /// A write of this pair failed. [`Writer::retry`] lets it be written again.
     failed: bool,
-    /// How often it did, though there was room.
+    /// Number of failed writes, other than for a full disk.
     refusals: u32,
 }
 
-/// So often copies are refused before the disk is given up: at the pace of pings, for five to ten seconds.
+/// Failed writes after which the disk counts as broken: five to ten seconds at the ping interval.
 const TRIES: u32 = 100;
 
 impl Writer {
@@ -58,29 +58,29 @@ impl Writer {
         &self.wanted
     }
 
-    /// Changes what is wanted; [`Self::pump`] gets it going.
+    /// Changes the wanted superblock. [`Self::pump`] starts the write.
     pub(in crate::vsr) fn change(&mut self, change: impl FnOnce(&mut Superblock)) {
         change(&mut self.wanted);
         self.changed = true;
         assert!(
             self.wanted.view >= self.durable.view && self.wanted.log_view >= self.durable.log_view,
-            "I07"
+            "view and log_view must not decrease (I07)"
         );
     }
 
-    /// Whether a copy on the disk is what is durable, or is about to be written in any case.
+    /// Whether a copy read from disk matches the durable superblock, or is about to be rewritten anyway.
     pub(in crate::vsr) fn holds(&self, copy: usize, read: Option<&[u8]>) -> bool {
         let mut whole = vec![0; Superblock::COPY];
         self.durable.write_copy_of(&self.durable.payload(), copy, &mut whole);
         !self.is_settled() || read == Some(&whole[..])
     }
 
-    /// Writes what is durable once more, beginning with the first or the second pair of copies.
+    /// Rewrites the durable superblock, starting with the first or the second pair of copies.
     pub(in crate::vsr) fn renew(&mut self, second: bool) {
         (self.first_pair, self.rotten) = (if second { 2 } else { 0 }, true);
     }
 
-    /// Starts or continues a replacement. An empty pool delays it to the next turn.
+    /// Starts or continues an update. An empty pool delays it to the next turn.
     pub(in crate::vsr) fn pump(&mut self, pool: &Pool, effects: &mut Effects) {
         if self.under_way.is_none() && (core::mem::take(&mut self.rotten) | self.differ()) {
             self.wanted.parent = self.durable.digest();
@@ -110,7 +110,7 @@ impl Writer {
         }
     }
 
-    /// After a while: writes again what the disk refused. Says whether there is hope.
+    /// Allows a failed write to be retried. Returns false once the disk counts as broken.
     pub(in crate::vsr) fn retry(&mut self) -> bool {
         if let Some(under_way) = self.under_way.as_mut().filter(|one| one.missing == 0 && one.failed) {
             under_way.failed = false;
@@ -119,7 +119,8 @@ impl Writer {
         true
     }
 
-    /// A copy became durable, or the disk refused it. Returns whether this made a new superblock durable.
+    /// Handles the completion or failure of one copy's write. Returns whether a new superblock is now
+    /// durable.
     pub(in crate::vsr) fn written(
         &mut self,
         refused: Option<DiskError>,
@@ -139,7 +140,7 @@ impl Writer {
             return false;
         }
         let done = self.under_way.take().expect("checked above").next;
-        // What was wanted meanwhile is compared with what is durable now.
+        // Changes made during the write are compared with the new durable superblock.
         let unchanged = self.wanted == self.durable || self.wanted.sequence == done.sequence;
         assert!(unchanged, "only a replacement changes the sequence");
         self.durable = done;
@@ -149,12 +150,12 @@ impl Writer {
         true
     }
 
-    /// Whether everything that is wanted is durable.
+    /// Whether all changes are durable.
     pub(in crate::vsr) fn is_settled(&self) -> bool {
         self.under_way.is_none() && !(self.changed && self.wanted != self.durable)
     }
 
-    /// Whether something is wanted that is not durable.
+    /// Whether some change is not durable yet.
     fn differ(&mut self) -> bool {
         self.changed = self.changed && self.wanted != self.durable;
         self.changed
@@ -180,7 +181,7 @@ mod tests {
         Writer::new(Superblock::born(config, Members::first(3, 2).unwrap()), 0)
     }
 
-    /// The copies that are on their way to the disk.
+    /// The copies being written.
     fn copies(effects: &mut Effects) -> Vec<u64> {
         let copy = |effect| match effect {
             Effect::Disk(DiskOp::Write { token, durable: true, .. }) => match Waits::of(token) {
@@ -196,7 +197,7 @@ mod tests {
         Pool::new(&[Class { size: Superblock::COPY, count }])
     }
 
-    /// While one pair is written the other one is whole, and nothing is durable before both are.
+    /// One pair stays intact while the other is written. The update is durable only after both.
     #[test]
     fn h26_copies_are_replaced_in_pairs_one_after_the_other() {
         let (mut writer, pool, mut effects) = (writer(), pool(2), Effects::new());
@@ -210,7 +211,7 @@ mod tests {
         assert_eq!((copies(&mut effects), writer.durable().view), (vec![], 0));
         assert!(!writer.written(None, &pool, &mut effects));
         assert_eq!((copies(&mut effects), writer.durable().view), (vec![2, 3], 0));
-        // What is wanted meanwhile is the next one.
+        // A change during the write goes into the next update.
         writer.change(|superblock| superblock.view = 6);
         assert!(!writer.written(None, &pool, &mut effects));
         assert!(writer.written(None, &pool, &mut effects));
@@ -218,7 +219,7 @@ mod tests {
         assert_eq!(copies(&mut effects), [0, 1]);
     }
 
-    /// The pair that has rotted first: the other one is whole meanwhile.
+    /// The corrupt pair is written first, while the other stays intact.
     #[test]
     fn h30_what_has_rotted_is_written_anew_as_it_was() {
         for second in [false, true] {
@@ -229,7 +230,7 @@ mod tests {
         }
     }
 
-    /// A pair has buffers for both, or waits for the next turn.
+    /// A pair waits until there are buffers for both copies.
     #[test]
     fn a_pair_is_written_as_soon_as_there_is_room_for_both() {
         let (mut writer, mut effects) = (writer(), Effects::new());
@@ -240,7 +241,7 @@ mod tests {
         assert_eq!(copies(&mut effects), [0, 1]);
     }
 
-    /// At the pace of `retry`; a full disk is no broken one.
+    /// Retries wait for `retry`. A full disk does not count as broken.
     #[test]
     fn h35_what_the_disk_refuses_is_written_again_and_given_up_only_if_there_was_room() {
         for (error, ends) in [(DiskError::Write, true), (DiskError::Full, false)] {

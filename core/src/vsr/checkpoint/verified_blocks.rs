@@ -1,21 +1,21 @@
-//! What this disk is known to hold of the grid, since it took over a peer's checkpoint: so that taking over the next one
-//! costs what has changed, and not a look at every block.
+//! The blocks verified on this disk during state transfers. The next transfer then costs only what changed,
+//! instead of a read of every block.
 //!
-//! The one law: **what is held was seen here under its digest, and neither written over nor found rotten since.** Whoever
-//! relies on it takes no greater risk than with any other block of its checkpoint: what rots later is found by whoever
-//! reads it, and by scrubbing.
+//! Invariant: a listed block was seen here with its digest, and has been neither overwritten nor found
+//! corrupt since. Trusting it is no riskier than trusting any other block of a checkpoint: later corruption
+//! is found by reads and by scrubbing.
 //!
-//! A replica that has just taken over a checkpoint may be behind its peers' logs again already: under load these reach one
-//! to two intervals back, and it was one to two intervals old when it was offered. So this outlives the transfer, until
-//! the replica follows. (Measured before: with 10 million messages each transfer looked at all blocks of the one before,
-//! which took 10 s where peers' logs held 10 s, and a new replica got there when the load ended.)
+//! Under load a replica may be behind its peers' logs again as soon as a transfer ends: they reach back one
+//! to two intervals, and the checkpoint was about that old when it was offered. The list therefore outlives
+//! the transfer, until the replica has caught up. Without it, a large shard's new replica would catch up
+//! only after the load ends.
 
 use alloc::collections::BTreeMap;
 
 use crate::store::grid::block::BlockRef;
 use crate::wire::entry::Digest;
 
-/// See the module. At most as many as the grid has blocks.
+/// Digests of verified blocks by address. Bounded by the size of the grid.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Held {
     digests: BTreeMap<u64, Digest>,
@@ -26,17 +26,17 @@ impl Held {
         self.digests.get(&block.address) == Some(&block.digest)
     }
 
-    /// It was read here and is whole, or was written.
+    /// Records a block that was read intact or written.
     pub(in crate::vsr) fn seen(&mut self, block: &BlockRef) {
         self.digests.insert(block.address, block.digest);
     }
 
-    /// It is written over, or was found rotten.
+    /// Removes a block that is being overwritten or was found corrupt.
     pub(in crate::vsr) fn lost(&mut self, address: u64) {
         self.digests.remove(&address);
     }
 
-    /// The replica follows: if it falls behind again, it looks again.
+    /// Clears the list once the replica has caught up.
     pub(in crate::vsr) fn forget(&mut self) {
         self.digests = BTreeMap::new();
     }

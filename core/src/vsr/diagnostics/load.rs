@@ -1,5 +1,6 @@
-//! How full the queues and tables of a replica are, for whoever watches: each has a limit with a name, and overload is
-//! an error, never growth (I21).
+//! The fill levels of a replica's queues and tables, for monitoring.
+//!
+//! Invariant: each has a named limit, and overload causes an error, never growth (I21).
 
 use crate::machine::Machine;
 use crate::vsr::PIPELINE_MAX;
@@ -9,7 +10,7 @@ use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
 use crate::vsr::log::repair::{BUDGET, READS};
 use crate::vsr::replica::Replica;
 
-/// How full one of them is.
+/// The fill level of one queue or table: its name, number of items and limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
     pub what: &'static str,
@@ -17,24 +18,24 @@ pub struct Load {
     pub limit: usize,
 }
 
-/// How many there are.
+/// The number of entries in [`Replica::loads`].
 pub const LOADS: usize = 16;
 
 impl<M: Machine> Replica<M> {
-    /// Buffers that it may keep while it has nothing to do: the newest entries, which peers may ask for, what the feed
-    /// remembers for followers, and what it said last for a new view.
+    /// The maximum number of buffers that an idle replica keeps: the newest entries, which peers may
+    /// request, the feed's frames and its last `do_view_change`.
     #[must_use]
     pub fn keeps_at_rest(&self) -> usize {
         let (_, pieces) = self.feed.holds();
         2 * usize::from(self.config.pipeline) + 1 + pieces + 1
     }
 
-    /// Requests that may wait and be in flight, together: the windows of all sessions.
+    /// The maximum number of queued and in-flight requests together: the windows of all sessions.
     pub(in crate::vsr) fn requests_max(&self) -> usize {
         usize::from(self.config.sessions) * usize::from(self.config.window)
     }
 
-    /// All queues and tables that grow with what comes in, always in the same order.
+    /// All queues and tables that grow with input, always in the same order.
     #[must_use]
     pub fn loads(&self) -> [Load; LOADS] {
         let sessions = usize::from(self.config.sessions);

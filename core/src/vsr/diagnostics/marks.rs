@@ -1,13 +1,13 @@
-//! Marks at the rare branches of replication, for the swarm: which of them did a run reach?
+//! Coverage marks: which rare branches of replication a simulation run reached.
 //!
-//! A mark is one bit of a replica, set and never read here: it costs an instruction, decides nothing, and is in every
-//! build, so that what the swarm tests is what production runs. (A feature or a type parameter would make two builds
-//! of one replica; a static would be shared by all replicas of a process.) An observer takes the bits after each
-//! turn; what a restart begins is a new replica without marks, so whoever wants to know all of a run adds them up.
+//! A mark is one bit in a replica, which sets it and never reads it. It costs one instruction and is in
+//! every build, so the simulator tests the code that production runs. (A feature or type parameter would
+//! create two builds, and a static would be shared by all replicas in a process.) A restarted replica has
+//! no marks, so an observer collects them after each turn and merges them over the run.
 
 macro_rules! marks {
     ($($name:ident = $told:literal,)*) => {
-        /// A branch that only trouble reaches.
+        /// A rare branch, usually reached only under faults.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         #[repr(u8)]
         pub enum Mark {
@@ -15,10 +15,10 @@ macro_rules! marks {
         }
 
         impl Mark {
-            /// All of them, in the order of their bits.
+            /// All marks, in the order of their bits.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// Where it is, and what happened there.
+            /// A description of the form `area: event`.
             #[must_use]
             pub fn told(self) -> &'static str {
                 match self {
@@ -174,12 +174,12 @@ impl Marks {
         self.0[mark as usize / 128] |= 1 << (mark as u8 % 128);
     }
 
-    /// Adds those of another.
+    /// Adds the marks of `other`.
     pub fn add(&mut self, other: Self) {
         self.0.iter_mut().zip(other.0).for_each(|(ours, theirs)| *ours |= theirs);
     }
 
-    /// Those that the other lacks.
+    /// The marks that `other` lacks.
     #[must_use]
     pub fn beyond(self, other: Self) -> Self {
         Self([self.0[0] & !other.0[0], self.0[1] & !other.0[1]])

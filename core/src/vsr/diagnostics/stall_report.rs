@@ -1,4 +1,4 @@
-//! What a replica is waiting for, in words: for whoever looks at a shard that stands still.
+//! A text report of what a replica is waiting for, to diagnose a stalled shard.
 
 use alloc::format;
 use alloc::string::String;
@@ -18,7 +18,7 @@ impl<M: Machine> Replica<M> {
         )
     }
 
-    /// Where this replica stands, and everything that it waits for.
+    /// Describes this replica's position and everything that it is waiting for.
     #[must_use]
     pub fn waits_for(&self) -> String {
         let now = self.observe();
@@ -27,12 +27,12 @@ impl<M: Machine> Replica<M> {
         let missing = self.waits_to_begin_for();
         if !missing.is_empty() {
             waits.push(format!(
-                "for replicas {missing:?}: a new shard begins when all its voters have been there"
+                "for replicas {missing:?}: a new shard starts only after all its voters have been up"
             ));
         }
         let answers = self.recall_waits_for();
         if answers > 0 {
-            waits.push(format!("for {answers} more of the other voters to say what they heard of it"));
+            waits.push(format!("for {answers} more of the other voters to answer its rollback check"));
         }
         if now.commit < now.commit_max.min(now.op) {
             waits.push(format!("to execute op {next} ({:?}; {})", self.commit.stage, self.slot_of(next)));
@@ -44,17 +44,17 @@ impl<M: Machine> Replica<M> {
             waits.push(format!("for a quorum of op {} (acknowledged {:?})", now.commit_max + 1, self.acked));
         }
         if now.is_primary && !self.queue.is_empty() && !self.journal.has_room(now.op + 1) {
-            waits.push(format!("for room in the log (requests wait; acknowledged {:?})", self.acked));
+            waits.push(format!("for space in the log (requests queued; acknowledged {:?})", self.acked));
         }
         if self.waits_for_space() {
-            waits.push("for room on the disks of a quorum (edges refuse what is new)".into());
+            waits.push("for disk space on a quorum (edges reject new writes)".into());
         }
         let forest = self.machine.forest();
         if forest.is_full() {
             let (free, wanted, used) =
                 (forest.free_set().free(), forest.blocks_wanted(0), forest.free_set().used());
             waits.push(format!(
-                "for room in its grid ({used} blocks in use, {free} free, {wanted} have to be)"
+                "for space in its grid ({used} blocks in use, {free} free, {wanted} must be free)"
             ));
         }
         if self.durable_op < now.op {
@@ -62,13 +62,13 @@ impl<M: Machine> Replica<M> {
             waits.push(format!("for op {op} to be durable here ({})", self.slot_of(op)));
         }
         if !self.superblock.is_settled() {
-            waits.push("for its superblock".into());
+            waits.push("for its superblock to be written".into());
         }
         if self.is_checkpointing() {
             waits.push(format!("for its checkpoint to be written ({})", self.checkpoint_stage()));
         }
         if self.state_lost {
-            waits.push("for a peer's checkpoint in place of its own damaged one".into());
+            waits.push("for a peer's checkpoint to replace its corrupt one".into());
         }
         if let Some(sync) = &self.sync {
             waits.push(format!("for a state transfer ({sync})"));

@@ -1,7 +1,7 @@
-//! What edges follow: the committed stream.
+//! The feed: the stream of committed events that edges follow.
 //!
-//! The one law: **the feed is a cursor over the committed log** (H51), never fire and forget: frames may be lost,
-//! and a follower that lacks one asks from there, or is told where the feed begins now.
+//! Invariant: the feed is a cursor over the committed log, never fire-and-forget (H51). Frames may be lost.
+//! A follower with a gap resubscribes from there, or is told where the feed now starts.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,9 +13,9 @@ use crate::types::{Address, EdgeId, Instant};
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::frame::{Command, Frame};
 
-/// Frames that the feed remembers.
+/// Number of recent frames kept for replay.
 pub(in crate::vsr) const RING: usize = 48;
-/// Followers of one replica.
+/// Maximum number of followers of one replica.
 pub(in crate::vsr) const FOLLOWERS: usize = 64;
 
 const RESET: u16 = 1;
@@ -40,7 +40,8 @@ struct Follower {
 pub(in crate::vsr) struct Feed {
     ring: VecDeque<Piece>,
     followers: Vec<Follower>,
-    /// Erasures of which the ring shows nothing any more.
+    /// The erasure count when the ring was last cleared. The ring holds no data that those erasures
+    /// removed.
     erasures: u64,
 }
 
@@ -49,18 +50,18 @@ impl Feed {
         Self { ring: VecDeque::with_capacity(RING), followers: Vec::with_capacity(FOLLOWERS), erasures: 0 }
     }
 
-    /// Followers, and frames that are remembered.
+    /// Numbers of followers and of kept frames.
     pub(in crate::vsr) fn holds(&self) -> (usize, usize) {
         (self.followers.len(), self.ring.len())
     }
 
-    /// What came before is not to be had any more.
+    /// Drops all kept frames.
     pub(in crate::vsr) fn reset(&mut self) {
         self.ring.clear();
     }
 
-    /// Cuts the events of an op into pieces of at most `max` bytes. Without buffers the op is skipped, and
-    /// followers find the gap.
+    /// Splits an op's events into pieces of at most `max` bytes, and returns their number. Without buffers
+    /// the op is skipped, and followers detect the gap.
     fn push(&mut self, op: u64, events: &[u8], max: usize, pool: &Pool) -> usize {
         let first = self.ring.len();
         let mut rest = events;
@@ -91,7 +92,7 @@ impl Feed {
     }
 }
 
-/// Bytes of as many whole events from the front as fit `max`; at least one.
+/// Size in bytes of the leading events that fit in `max`, but of at least one event.
 fn whole_events(events: &[u8], max: usize) -> usize {
     let mut end = 0;
     while let Some(len) = events.get(end..end + 4) {
@@ -105,7 +106,7 @@ fn whole_events(events: &[u8], max: usize) -> usize {
 }
 
 impl<M: Machine> Replica<M> {
-    /// An op was executed: its events go to all followers.
+    /// Sends the events of an executed op to all followers.
     pub(in crate::vsr) fn publish(&mut self, op: u64, effects: &mut Effects) {
         let now = self.now.mono;
         self.feed
@@ -114,7 +115,7 @@ impl<M: Machine> Replica<M> {
         let max = self.config.layout.entry_max();
         let erasures = self.machine.forest().erasures_seen();
         if self.feed.erasures != erasures {
-            // Older events may show what was erased: who lacks them reads history, where it is gone.
+            // Older events may contain erased data. A follower that lacks them reads history instead.
             self.feed.reset();
             self.feed.erasures = erasures;
         }
@@ -146,7 +147,7 @@ impl<M: Machine> Replica<M> {
         let (from, nonce, heard) = (frame.header.op.get(), frame.header.follow_id(), self.now.mono);
         let known = |follower: &&mut Follower| follower.edge == edge && follower.nonce == nonce;
         if let Some(follower) = self.feed.followers.iter_mut().find(known) {
-            // What it lacks is on its way, or it would follow anew.
+            // Only a renewal: a follower with a gap would subscribe with a new nonce.
             follower.heard = heard;
             return;
         }
@@ -179,7 +180,7 @@ mod tests {
     use super::*;
     use crate::pool::Class;
 
-    /// Events of so many bytes each, with their lengths before them.
+    /// Length-prefixed events of the given sizes.
     fn events(sizes: &[usize]) -> Vec<u8> {
         let one = |size: &usize| {
             [&u32::try_from(*size).expect("small").to_le_bytes()[..], &alloc::vec![7; *size]].concat()
@@ -212,7 +213,7 @@ mod tests {
         let many = alloc::vec![30; RING + 5];
         assert_eq!(feed.push(99, &events(&many), 40, &pool), RING + 5);
         assert_eq!((feed.ring.len(), told(&feed)[0]), (RING + 5, (99, 0, false, 34)));
-        // Without a buffer there is a gap, and nothing before it either.
+        // Without a buffer the op is skipped, and earlier pieces are dropped too.
         assert_eq!(feed.push(100, &events(&[10]), 40, &Pool::new(&[Class { size: 128, count: 0 }])), 0);
         assert_eq!(feed.ring.len(), 0);
     }

@@ -1,7 +1,7 @@
-//! For how long an edge that is not heard keeps its session, and who makes room for a newcomer.
+//! Session leases: how long a silent edge keeps its session, and which session is evicted for a new one.
 //!
-//! The one law: **a session ends by an op, and none ends whose edge is heard.** When an edge was last heard only the
-//! primary knows, so it proposes; what is executed is the same everywhere.
+//! Invariant: a session ends only through an op, and not while its edge is in contact. Only the primary
+//! knows when an edge was last seen, so it proposes the expiry, and all replicas execute it alike.
 
 use super::sessions::{NO_ROOM, Session};
 use crate::io::Effects;
@@ -13,8 +13,8 @@ use crate::vsr::replica::{Replica, Timer};
 use crate::wire::frame::Frame;
 
 impl<M: Machine> Replica<M> {
-    /// The session that may go for a new one. None whose edge is heard: it would register again and evict the next, and
-    /// that one the next, without end.
+    /// The session to evict for a new one. An active edge is never evicted: it would register again and
+    /// evict another, without end.
     pub(in crate::vsr) fn silent_session(&self) -> Option<(u64, u64)> {
         let (now, patience) = (self.now.mono, self.timeouts.session_lease / 2);
         let is_silent = |one: &&Session| {
@@ -27,7 +27,7 @@ impl<M: Machine> Replica<M> {
         silent.map(|one| (one.client, one.session))
     }
 
-    /// There are as many sessions as may be, and all are in use.
+    /// Refuses a registration because all sessions are in use.
     pub(in crate::vsr) fn refuse_session(
         &mut self,
         edge: EdgeId,
@@ -38,7 +38,7 @@ impl<M: Machine> Replica<M> {
         self.send_eviction(edge, (0, NO_ROOM), asked, effects);
     }
 
-    /// An edge's process is gone, or its connection was: half of its lease is left to be heard again.
+    /// Handles the loss of an edge's connection. The edge has at most half a lease to reconnect.
     pub(in crate::vsr) fn on_edge_reset(&mut self, edge: EdgeId) {
         let (now, half) = (self.now.mono, self.timeouts.session_lease / 2);
         if let Some(heard) = self.edges.heard.iter_mut().find(|(client, _)| *client == edge.0) {
@@ -46,7 +46,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Leases are renewed by pings; a new primary starts all of them anew.
+    /// Restarts all leases on a new primary. Pings renew them afterwards.
     pub(in crate::vsr) fn restart_leases(&mut self) {
         self.edges.heard.clear();
         let now = self.now.mono;
@@ -59,7 +59,7 @@ impl<M: Machine> Replica<M> {
             return;
         }
         let (now, lease) = (self.now.mono, self.timeouts.session_lease);
-        // A primary that had to take over a peer's state has sessions that it never registered, and lacks some that it did.
+        // After a state transfer, the primary's sessions may differ from those for which it has leases.
         let sessions = &self.sessions;
         self.edges.heard.retain(|(client, _)| sessions.of_client(*client).is_some());
         for session in self.sessions.iter() {

@@ -1,7 +1,7 @@
-//! What edges are told: replies, evictions, who leads.
+//! The replica's side of the edge protocol: replies, evictions and announcing the primary.
 //!
-//! The one law: **an answer goes back the way its question came.** That is the edge's own link, or a backup that passes on
-//! what the edge asks of the primary (`relay`).
+//! Invariant: an answer returns by the path of its request. That is the edge's own link, or a backup that
+//! forwards the edge's requests to the primary (`relay`).
 
 pub(crate) mod feed;
 pub(crate) mod leases;
@@ -19,14 +19,14 @@ use crate::types::{Address, EdgeId, Instant};
 use crate::wire::entry::{ENTRY_HEADER, RequestHeader};
 use crate::wire::frame::{Command, Frame};
 
-/// What is known of edges beside their sessions.
+/// Local state about edges, in addition to their replicated sessions.
 #[derive(Debug, Default)]
 pub(super) struct Edges {
-    /// Primary: when each session's edge was last heard.
+    /// Primary: when each session's edge was last seen.
     pub(super) heard: Vec<(u64, Instant)>,
-    /// Primary: they were told that this view is ours.
+    /// Primary: this view has been announced to the edges.
     pub(super) announced: bool,
-    /// Backup: those whose requests it passes on.
+    /// Backup: the edges whose requests it forwards.
     pub(super) relay: Relay,
 }
 
@@ -55,7 +55,7 @@ impl<M: Machine> Replica<M> {
         effects.push(Effect::Send { to: Address::Edge(EdgeId(client)), frame });
     }
 
-    /// The answer to a registration: the session, and what its requests may be.
+    /// Replies to a registration with the session, the maximum request size and the window.
     pub(super) fn send_registered(&self, client: u64, session: u64, effects: &mut Effects) {
         let request = self.config.layout.entry_max() - ENTRY_HEADER;
         let request = u32::try_from(request).expect("an entry is smaller").to_le_bytes();
@@ -64,7 +64,7 @@ impl<M: Machine> Replica<M> {
         self.send_reply(client, session, 0, session, digest, &sizes, effects);
     }
 
-    /// `asked`: what it is the answer to; nothing, where an op has ended the session.
+    /// `asked` is the frame being answered, or `None` if an op ended the session.
     pub(super) fn send_eviction(
         &self,
         edge: EdgeId,
@@ -86,7 +86,7 @@ impl<M: Machine> Replica<M> {
             }
             let session = frame.header.session();
             let known = self.sessions.of_client(edge.0).is_some_and(|one| one.session == session);
-            // Who answered it through a backup may have executed its registration before us.
+            // A relaying backup may have executed the registration, and answered it, before we did.
             let is_decided = self.commit_min() >= self.view_start && self.admitted(edge.0).is_none();
             if session != 0 && !known && is_decided {
                 self.send_eviction(edge, (session, 1), Some(frame), effects);
@@ -101,7 +101,7 @@ impl<M: Machine> Replica<M> {
         self.send_pong_client(edge, frame, effects);
     }
 
-    /// A new primary that has executed what earlier views left tells the edges, which need not search for it.
+    /// Announces a new primary to the edges, once it has executed the entries of earlier views.
     pub(super) fn announce(&mut self, effects: &mut Effects) {
         if self.edges.announced || self.commit_min() < self.view_start {
             return;

@@ -1,18 +1,18 @@
 //! Reads of committed state.
 //!
-//! *Local*: any replica answers from what it has executed, never below the caller's floor (a client that moves
-//! between edges never goes back). *Linearizable*: a read index. The primary notes the commit number, asks the others
-//! whether this is still their view, and answers once enough have said so and that op is executed here. No leases,
-//! no clocks.
+//! A *local* read is answered by any replica from its executed state, but never below the caller's floor,
+//! so a client that changes edges never goes back in time. A *linearizable* read uses a read index: the
+//! primary notes its commit number, has enough peers confirm its view, and answers once that op is
+//! executed. It needs no leases or clocks.
 //!
-//! The one law: **whoever confirms was in our view after the read came**, and no view change can do without one of
-//! the confirming replicas; so no newer view had committed anything when the read came (H48). Which those are, the
-//! members say: **while there may be others that somebody acts by already, nothing is answered**, and then those are
-//! asked.
+//! Invariant: each confirming replica was in our view after the read arrived, and every view change quorum
+//! includes one of them. So no newer view had committed anything when the read arrived (H48). Quorums
+//! depend on the membership: while peers may already use a newer one, no read is answered, and afterwards
+//! the new members are asked.
 //!
 //! ```text
 //! edge ─ query(linearizable) → primary ─ ping(nonce of the round) → all
-//!                              primary ← pong(the same nonce, our view, normal) ─ enough of them
+//!                              primary ← pong(same nonce, our view, normal) ─ from enough voters
 //!                              executed through the read's op ─ answer → edge
 //! ```
 
@@ -31,48 +31,49 @@ use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::chat::AnswerHead;
 use crate::wire::frame::{Command, Frame};
 
-/// Linearizable reads that wait at a time; more are for the edge to ask again.
+/// Maximum number of waiting linearizable reads. Further ones are dropped, and the edge retries.
 pub(in crate::vsr) const READS_MAX: usize = 32;
-/// Bytes of an answer, however large entries are: an edge keeps all pages that a client has asked for until it reads them.
+/// Maximum size of an answer in bytes, whatever the entry size. An edge buffers each page until its client
+/// reads it.
 const ANSWER_MAX: usize = 128 * 1024;
-/// Queries that wait for blocks at a time; more are for the edge to ask again.
+/// Maximum number of queries that wait for blocks. Further ones are dropped, and the edge retries.
 pub(in crate::vsr) const QUERIES_MAX: usize = 32;
-/// Of these so many read at a time: they hold the blocks that they have.
+/// How many of those queries fetch blocks at a time. Each holds on to the blocks that it has.
 const QUERIES_READING: usize = 8;
-/// Blocks that a query waits for at a time.
+/// Maximum number of blocks that one query waits for.
 const WANTED_MAX: usize = 24;
-/// The flag of a query whose answer is to show all that anybody had seen.
+/// Flag of a linearizable query: the answer reflects everything that any client saw before it.
 pub const LINEARIZABLE: u16 = 1;
-/// Tells the nonce of a round from that of a ping.
+/// Distinguishes the nonce of a confirmation round from that of an ordinary ping.
 const ROUND: u128 = 1 << 127;
 
-/// Linearizable reads under way.
+/// Linearizable reads in progress.
 #[derive(Debug)]
 pub(in crate::vsr) struct ReadIndex {
-    /// Counts rounds of asking; the current one's number.
+    /// The number of the current confirmation round.
     round: u64,
     /// The last round that each voter confirmed.
     confirmed: ByMember<u64>,
-    /// When the round was last asked for; `None`: nothing is being asked.
+    /// When the round's pings were last sent; `None` if no round is in progress.
     asked: Option<Instant>,
     waiting: Vec<Waiting>,
 }
 
-/// A read whose answer needs blocks that are not in memory. What it got so far is its own, so that others can't drive it
-/// out of the cache before the last one is here.
+/// A read that needs blocks from disk. It keeps its own copies, so that they cannot be evicted from the
+/// cache before the last one arrives.
 #[derive(Debug)]
 pub(in crate::vsr) struct WaitingQuery {
     edge: EdgeId,
     query: Frame,
     blocks: Vec<(BlockRef, Vec<u8>)>,
-    /// What it needs next, and that among others which it is known to need then.
+    /// The block that it needs next. `wants` holds that one and those it is known to need later.
     needs: BlockRef,
     wants: Vec<BlockRef>,
-    /// They were referred to as the forest was at this [generation](Forest::generation).
+    /// The [generation](Forest::generation) of the forest in which those references were valid.
     generation: u64,
 }
 
-/// What a query finds: its own blocks, those on their way to the disk. It names those that it wants beside them.
+/// The blocks available to a query: its own and those being written. Collects the others that it needs.
 struct Found<'a> {
     own: &'a [(BlockRef, Vec<u8>)],
     forest: &'a Forest,
@@ -99,9 +100,10 @@ impl GridBlocks for Found<'_> {
 struct Waiting {
     edge: EdgeId,
     query: Frame,
-    /// The commit number as it came.
+    /// The commit number when the read arrived.
     op: u64,
-    /// The first round that began after it came: once that is confirmed, we were primary then.
+    /// The first round that starts after the read arrived. Its confirmation proves that we were primary
+    /// then.
     round: u64,
 }
 
@@ -111,7 +113,7 @@ impl ReadIndex {
         Self { round: 0, confirmed, asked: None, waiting: Vec::new() }
     }
 
-    /// There are other members: whoever waits has a round of its own among them.
+    /// Adopts a new membership. Waiting reads need a new round among the new voters.
     pub(in crate::vsr) fn reshape(&mut self, members: &Members) {
         self.confirmed.reshape(members.voters());
         self.asked = None;
@@ -119,12 +121,12 @@ impl ReadIndex {
         self.waiting.iter_mut().for_each(|read| read.round = next);
     }
 
-    /// Reads that wait.
+    /// Number of waiting reads.
     pub(in crate::vsr) fn holds(&self) -> usize {
         self.waiting.len()
     }
 
-    /// The view is over: whoever waits asks the next primary.
+    /// Drops all waiting reads when the view ends. Edges retry with the next primary.
     pub(in crate::vsr) fn clear(&mut self) {
         self.waiting.clear();
         self.asked = None;
@@ -146,7 +148,7 @@ impl<M: Machine> Replica<M> {
             return;
         }
         if self.commit_min() < self.view_start {
-            // What earlier views left is executed first; the edge asks again.
+            // The entries of earlier views must be executed first. The edge retries.
             return self.ignore(Ignored::NotNow);
         }
         let id = frame.header.question_id();
@@ -161,12 +163,12 @@ impl<M: Machine> Replica<M> {
         self.reads.waiting.push(Waiting { edge, query: frame.clone(), op: self.commit_max, round });
     }
 
-    /// Begins a round for the reads that came since the last one began, and answers those that are confirmed.
+    /// Answers confirmed reads, and starts a round for those that arrived since the last one started.
     pub(in crate::vsr) fn reads_turn(&mut self, effects: &mut Effects) {
         if self.reads.waiting.is_empty() || !self.is_primary() {
             return;
         }
-        // Before the next round begins: where reads come all the time there always is a next one to begin.
+        // Answer before starting the next round: under constant load there is always a next round.
         self.answer_confirmed(effects);
         let under_way = self.reads.asked.is_some() && !self.round_is_confirmed();
         let wanted = self.reads.waiting.iter().any(|read| read.round > self.reads.round);
@@ -177,7 +179,7 @@ impl<M: Machine> Replica<M> {
         self.answer_confirmed(effects);
     }
 
-    /// Another process of this replica counted its rounds from 1 on too.
+    /// Includes the incarnation, because every process numbers its rounds from 1.
     fn round_nonce(&self) -> u128 {
         ROUND | u128::from(self.incarnation()) << 64 | u128::from(self.reads.round)
     }
@@ -189,7 +191,7 @@ impl<M: Machine> Replica<M> {
         self.broadcast(&frame, effects);
     }
 
-    /// With the heartbeat: a round whose pings were lost is asked for again.
+    /// Resends the pings of an unconfirmed round. Runs with each heartbeat.
     pub(in crate::vsr) fn ask_round_again(&mut self, effects: &mut Effects) {
         let late =
             self.reads.asked.is_some_and(|asked| self.now.mono.since(asked) >= self.timeouts.heartbeat);
@@ -207,7 +209,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// So many, ourselves among them, that every view-change quorum has one of them.
+    /// Whether the confirming voters, including us, intersect every view change quorum.
     fn round_is_confirmed(&self) -> bool {
         let quorums = self.members.quorums();
         let needed = usize::from(quorums.replicas - quorums.view_change + 1);
@@ -216,8 +218,8 @@ impl<M: Machine> Replica<M> {
     }
 
     fn answer_confirmed(&mut self, effects: &mut Effects) {
-        // The others may act by members that our disk does not have yet, and elect among them without asking any of those
-        // who confirmed: from two voters to three, ourselves alone.
+        // Peers may already use a membership that is not durable here, and elect a primary without any of
+        // the confirming voters. From two voters to three, for example, we alone would confirm.
         if self.is_between_members() || !self.round_is_confirmed() {
             return;
         }
@@ -250,7 +252,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Answers, unless a block is missing: then `wants` are that one and others that will be.
+    /// Answers the query, unless a block is missing. `wants` then lists it and the blocks needed after it.
     fn try_answer(
         &mut self,
         edge: EdgeId,
@@ -259,7 +261,7 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) -> Result<(), Unanswered> {
         wants.clear();
-        // Buffers hold a slot with its trailers, which is more than a frame may carry.
+        // A buffer holds a slot including its trailers, which is more than a frame may carry.
         let most = self.config.layout.entry_max().min(ANSWER_MAX);
         let Some(mut draft) = self.pool.draft(most).map(|draft| draft.limited(most)) else {
             self.ignore(Ignored::NoRoom);
@@ -287,8 +289,8 @@ impl<M: Machine> Replica<M> {
         Ok(())
     }
 
-    /// Goes on with the reads that wait for blocks, the oldest first. Without a state there is no answer: the edge asks
-    /// somebody else.
+    /// Advances the reads that wait for blocks, oldest first. If the state is lost they are dropped, and
+    /// the edge asks another replica.
     pub(in crate::vsr) fn queries_turn(&mut self, effects: &mut Effects) {
         if self.state_lost {
             return self.queries.clear();
@@ -303,8 +305,8 @@ impl<M: Machine> Replica<M> {
     }
 
     fn goes_on_waiting(&mut self, query: &mut WaitingQuery, effects: &mut Effects) -> bool {
-        // Checkpoints go by while a query waits for its turn: what it was told to read may have another name by now, and the
-        // address be another block's, over which nothing may be written (H34).
+        // Checkpoints may pass while a query waits. Its references may then be stale, and a repair must not
+        // overwrite the block that now has the address (H34).
         if query.generation != self.machine.forest().generation() && !self.still_needs(query, effects) {
             return false;
         }
@@ -315,12 +317,12 @@ impl<M: Machine> Replica<M> {
                     query.blocks.push((*reference, payload));
                     false
                 }
-                // Without one that it may turn out not to need, it is asked first.
+                // Drop a lost read-ahead block: the query may turn out not to need it.
                 None => *reference == query.needs || !self.blocks.is_lost(reference),
             });
             query.wants = wants;
             if self.blocks.is_lost(&query.needs) {
-                // Nobody has it: the edge asks again, and then the block may have another name.
+                // No replica has the block. The edge retries, and may then get a newer reference.
                 return false;
             }
             if !query.wants.is_empty() {
@@ -332,7 +334,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Answers, unless a block is missing: then the query names what it needs as it is called now.
+    /// Tries to answer. Returns true if a block is missing, after refreshing the query's references.
     fn still_needs(&mut self, query: &mut WaitingQuery, effects: &mut Effects) -> bool {
         query.generation = self.machine.forest().generation();
         match self.try_answer(query.edge, &query.query, (&query.blocks, &mut query.wants), effects) {

@@ -1,12 +1,12 @@
-//! Edges that can't reach the primary, or that it can't reach: a backup passes on what they ask of it (H18).
+//! Relaying: a backup forwards the frames of an edge whose link to the primary is down (H18).
 //!
-//! The one law: **what was passed on is never passed on again.** A backup passes on what an edge itself says to it, and
-//! only to the primary of its view; and to an edge only what that primary itself says. Who gets a question from a replica
-//! and does not lead drops it.
+//! Invariant: a frame is forwarded at most once. A backup forwards only frames that come directly from an
+//! edge, and only to the primary of its view. It forwards to an edge only frames that come directly from
+//! that primary. A replica that is not primary drops forwarded requests.
 //!
-//! Replies do not come back that way: every replica executes the requests and keeps their replies, so the backup answers
-//! by itself, as soon as it has executed them. What only the primary knows (pongs, evictions, linearizable reads) it tells
-//! the backup, in a frame that names the edge, and forgets it.
+//! Replies are not relayed: every replica executes requests and stores their replies, so the backup replies
+//! itself. What only the primary knows (pongs, evictions, linearizable reads) goes to the backup in a frame
+//! that names the edge. The primary keeps no relay state.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -20,11 +20,11 @@ use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::entry::RequestKind;
 use crate::wire::frame::{Command, Frame, NUMBER_MAX};
 
-/// In the flags of what an edge asks: a backup is to pass it on to its primary. In those of a pong_client: so it came to
-/// the primary whose answer this is.
+/// Flag of an edge's frame: a backup should forward it to the primary. In a `pong_client` it means that the
+/// primary received the ping that way.
 pub(crate) const PASSED_ON: u16 = 4;
 
-/// The edges whose requests this backup passes on, and when the last one came.
+/// The edges whose requests this backup forwards, and when each sent its last one.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Relay(Vec<(EdgeId, Instant)>);
 
@@ -33,7 +33,7 @@ impl Relay {
         self.0.len()
     }
 
-    /// Of more edges than there are sessions, the one that has sent nothing for longest is forgotten: it sends again.
+    /// Records a request. When the list is full, the least recently active edge is dropped; it will retry.
     fn serve(&mut self, edge: EdgeId, now: Instant, lease: Duration, most: usize) {
         self.0.retain(|(other, sent)| *other != edge && now.since(*sent) < lease);
         if self.0.len() >= most {
@@ -44,15 +44,15 @@ impl Relay {
 }
 
 impl<M: Machine> Replica<M> {
-    /// Whether an edge hears from us what became of its requests.
+    /// Whether this replica sends replies to the edge.
     pub(in crate::vsr) fn answers(&self, client: u64) -> bool {
         let lease = self.protocol_timeouts.relay_lease;
         let asks = |(edge, at): &(EdgeId, Instant)| edge.0 == client && self.now.mono.since(*at) < lease;
         self.is_primary() || self.edges.relay.0.iter().any(asks)
     }
 
-    /// Backup: does for an edge what can be done without its reaching the primary. False: it did not ask for that, or we
-    /// would not learn what comes of it.
+    /// Backup: answers or forwards an edge's frame. Returns false if the edge did not ask for relaying, or
+    /// this replica is not executing and so would not learn the result.
     pub(in crate::vsr) fn pass_on(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
         let is_asked = frame.header.flags.get() & PASSED_ON != 0;
         let learns = !self.state_lost && self.sync.is_none() && !self.execution_stands_still();
@@ -68,7 +68,7 @@ impl<M: Machine> Replica<M> {
             self.mark(Mark::PassedOn);
         }
         let mut passed = self.copied(frame);
-        // The floor of a read may be any number that a client made up, and a replica that says one is not listened to.
+        // A client may choose any floor for a read, and peers reject frames with out-of-range numbers.
         passed.header.op = frame.header.op.get().min(NUMBER_MAX).into();
         passed.header.flags = (frame.header.flags.get() & !PASSED_ON).into();
         passed.header.set_relayed_edge(edge);
@@ -76,7 +76,7 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// What is no request, and what was executed here already, is nothing for the primary.
+    /// Handles malformed and already executed requests without the primary. Returns whether it did.
     fn answers_itself(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
         let Some((request, _)) = frame.payload.as_ref().and_then(|payload| well_formed(payload, edge)) else {
             self.ignore(Ignored::Malformed);
@@ -89,7 +89,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Primary: a backup passes on what an edge said to it.
+    /// Primary: handles an edge's frame that a backup forwarded.
     pub(in crate::vsr) fn on_passed_on(&mut self, frame: &Frame, effects: &mut Effects) {
         if !self.is_primary() {
             return self.ignore(Ignored::NotNow);
@@ -97,7 +97,7 @@ impl<M: Machine> Replica<M> {
         self.on_edge_frame(frame.header.relayed_edge(), frame, effects);
     }
 
-    /// Answers an edge the way its question came.
+    /// Sends an answer by the path of its request.
     pub(in crate::vsr) fn send_back(
         &self,
         edge: EdgeId,
@@ -116,19 +116,19 @@ impl<M: Machine> Replica<M> {
         effects.push(Effect::Send { to, frame: answer });
     }
 
-    /// Backup: the primary answers an edge through us.
+    /// Backup: forwards the primary's answer to an edge.
     pub(in crate::vsr) fn pass_back(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let is_ours = frame.header.view.get() == self.view && from == self.primary_of(self.view);
         if !self.is_backup() || !is_ours {
             return self.ignore(Ignored::NotNow);
         }
         let mut passed = self.copied(frame);
-        // Up to where the answer shows the log: that is for whoever gave it to say.
+        // Keep the primary's commit number, which tells how much of the log the answer reflects.
         passed.header.commit = frame.header.commit;
         effects.push(Effect::Send { to: Address::Edge(frame.header.relayed_edge()), frame: passed });
     }
 
-    /// What another one said, in a frame of ours.
+    /// Copies another node's frame into one with our own header.
     fn copied(&self, frame: &Frame) -> Frame {
         let mut copy = self.frame(frame.header.command());
         let (to, of) = (&mut copy.header, &frame.header);

@@ -1,25 +1,25 @@
-//! Replication sessions of edges: at most once between edge and shard, in order, with the last replies.
+//! Edge sessions: in-order, at-most-once execution of an edge's requests, with a cache of recent replies.
 //!
-//! Replicated state: it changes only by executed ops and is part of every checkpoint (H44). Bounded: there are so many,
-//! and a newcomer is refused while all of them are in use. Whose edge is silent goes by an op when its lease has run out,
-//! or sooner if somebody needs the room (H45: what makes that safe is the key of each message, which lives in the chat
-//! state).
+//! Sessions are replicated state: they change only through executed ops and are part of every checkpoint
+//! (H44). Their number is bounded, and a new edge is refused while all are in use. An op ends a silent
+//! edge's session when its lease expires, or sooner if a new edge needs the slot. That is safe because each
+//! message has an idempotency key, which the chat state keeps (H45).
 
 use alloc::vec;
 use alloc::vec::Vec;
 
 use crate::wire::codec::{Malformed, Reader};
 
-/// Why an edge that registers gets no session, as an eviction says it: all are in use.
+/// Eviction reason: the registration was refused because all sessions are in use.
 pub const NO_ROOM: u16 = 3;
 
-/// A reply that may be asked for again.
+/// A reply, kept in case its request is retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredReply {
-    /// Zero: none yet.
+    /// The request number; zero if the slot is unused.
     pub number: u64,
     pub op: u64,
-    /// Of the request that it answers (H46).
+    /// Digest of the request that it answers (H46).
     pub digest: u128,
     pub outcomes: Vec<u8>,
 }
@@ -30,9 +30,10 @@ pub struct Session {
     pub client: u64,
     /// The op that registered it.
     pub session: u64,
-    /// The last executed request.
+    /// Number of the last executed request.
     pub number: u64,
-    /// The op of its last executed request: of those whose edges are silent, the one used longest ago goes first.
+    /// The op of the last executed request. Among silent sessions, the least recently used is evicted
+    /// first.
     pub used: u64,
     replies: Vec<StoredReply>,
 }
@@ -45,7 +46,7 @@ impl Session {
         self.replies.get(at).filter(|reply| reply.number == number && number > 0)
     }
 
-    /// Notes that the next request was executed. `outcomes` is copied into a buffer that is reused.
+    /// Records the execution of the next request. `outcomes` is copied into a reused buffer.
     pub(in crate::vsr) fn executed(&mut self, number: u64, op: u64, digest: u128, outcomes: &[u8]) {
         assert_eq!(number, self.number + 1, "requests are executed in order");
         (self.number, self.used) = (number, op);
@@ -89,7 +90,7 @@ impl Sessions {
         self.list.iter_mut().find(|session| session.client == client)
     }
 
-    /// Whether one must go before another one can come.
+    /// Whether a session must end before another can be registered.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.list.len() >= self.max
@@ -101,7 +102,7 @@ impl Sessions {
         self.list.push(Session { client, session: op, number: 0, used: op, replies });
     }
 
-    /// Ends a session; false when there is none such.
+    /// Ends a session. Returns false if it does not exist.
     pub(in crate::vsr) fn remove(&mut self, client: u64, session: u64) -> bool {
         let before = self.list.len();
         self.list.retain(|one| (one.client, one.session) != (client, session));
@@ -126,7 +127,7 @@ impl Sessions {
         }
     }
 
-    /// Replaces everything by what [`Self::encode`] wrote under the same limits.
+    /// Replaces all sessions with the output of [`Self::encode`], which must have had the same limits.
     pub(in crate::vsr) fn decode(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let count = reader.u32()? as usize;
         if count > self.max {

@@ -1,30 +1,33 @@
-//! Opening a replica: what a crash left becomes a log again.
+//! Crash recovery: rebuilding the log from the data file at startup.
 //!
-//! Read the checkpoint, read the first sector of every slot, and the whole of those that hold something newer than the
-//! checkpoint. Blank slots are read in full only where that can matter (`blank_slots`).
-//! What is older is only served to peers, and looked at then: so a start reads a part of a large
-//! log. That a slot seems never written is seen in both reads: a read that went astray (H29) shows where it came from by the
-//! address in every seal, but blank sectors have none, and a blank slot is what may be nacked. Flush (what was read may still have been on its way to the disk), make a new incarnation durable; then
-//! decide. There is no recovery protocol that could brick a cluster which lost power
-//! as a whole (H22): `view` and `log_view` are durable, and so is every entry that was acknowledged.
+//! Recovery reads the checkpoint, then the first sector of every slot, then the rest of the slots that are
+//! newer than the checkpoint. Blank slots are read in full only where that can matter (`blank_slots`).
+//! Older entries are checked only when a peer asks for them, so startup reads only part of a large log. A
+//! blank slot may be nacked, so it must look blank in two reads: a misdirected read (H29) is detected by
+//! the address that each sector's trailer covers, and blank sectors have no trailer.
 //!
-//! What a slot is worth ([`crate::store::slot`]), with `C` the checkpoint, `H` the head as `log_view` began here:
+//! Recovery then flushes, because what it read may not be durable yet, makes a new incarnation durable, and
+//! decides. There is no recovery protocol among peers that could block a cluster after a total power loss
+//! (H22): `view`, `log_view` and every acknowledged entry are durable.
 //!
-//! | slot holds | and | then |
+//! Slots ([`crate::store::slot`]) are classified as follows. `C` is the checkpoint, and `H` is the head at
+//! the time when `log_view` started on this replica.
+//!
+//! | slot holds | condition | result |
 //! |---|---|---|
-//! | an entry of op <= C (its beginning) | | old: the checkpoint has what it did |
-//! | an entry of C < op <= H | its digest is in the superblock's suffix, or linked from there | clean |
-//! | an entry of op > H | its view is `log_view`, it links to the entry before | clean |
-//! | any other entry | | of a log that a view change truncated: never comes back (H25) |
-//! | nothing, a torn write or another entry | the op is known; a witness saw it durable | faulty: the disk lost it (H32) |
-//! | the same | the op is known; no witness | dirty: fetched from a peer |
-//! | something corrupt | the op is known from the suffix or a link | faulty: fetched, never nacked (H27) |
-//! | something corrupt | it may be the op after the head | the head is uncertain: `RecoveringHead` (H24) |
-//! | anything | a witness saw an op past the head | the same |
-//! | an entry of a view after `log_view`, or a part of one | | that log was on its way in: of ours, nothing from here on counts |
+//! | the start of an entry with op <= C | | old: the checkpoint covers it |
+//! | an entry with C < op <= H | its digest is in the superblock's suffix, or linked from there | clean |
+//! | an entry with op > H | its view is `log_view` and it links to the previous entry | clean |
+//! | any other entry | | truncated by a view change; never restored (H25) |
+//! | nothing, a torn write or another entry | op known; a witness saw it durable | faulty: lost write (H32) |
+//! | the same | op known; no witness | dirty: fetched from a peer |
+//! | corrupt data | op known from the suffix or a link | faulty: fetched, never nacked (H27) |
+//! | corrupt data | it may be the op after the head | uncertain head: `RecoveringHead` (H24) |
+//! | anything | a witness saw an op beyond the head | the same |
+//! | all or part of an entry of a view after `log_view` | | a newer log was being installed; ours ends here |
 //!
-//! A witness is the superblock, or an entry that is surely of our log: each carries up to where the log was durable
-//! here when it was written (`docs/decisions/0006-witnesses.md`).
+//! A witness is the superblock, or an entry that certainly belongs to our log. Each records how far the log
+//! was durable here when it was written (`docs/internals/decisions/0006-witnesses.md`).
 
 mod blank_slots;
 
@@ -60,27 +63,27 @@ use crate::vsr::log::journal::{Journal, SlotState, Traces};
 use crate::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Status, Timer};
 use crate::wire::entry::{Digest, EntryHeader};
 
-/// Reads at a time.
+/// Maximum number of concurrent reads.
 const IN_FLIGHT: u32 = 8;
 
 #[derive(Debug)]
 pub(in crate::vsr) struct Recovery {
     stage: Stage,
-    /// Where the file lies: noted with the new incarnation.
+    /// The identity of the data file, recorded with the new incarnation.
     home: Option<Home>,
     submitted: u32,
     in_flight: u32,
-    /// The checkpoint, as far as its blocks are here. None: there is none to open, or it is damaged.
+    /// The checkpoint being opened. `None` if there is none or it is corrupt.
     opening: Option<Opening>,
-    /// Blocks that are being read, in the order in which they are needed, and what came.
+    /// Checkpoint blocks being read, in the order in which they are needed.
     blocks: VecDeque<Awaited>,
     found: Vec<SlotFound>,
-    /// Slots of which the first sector does not say enough.
+    /// Slots that must be read beyond their first sector.
     whole: Vec<u32>,
     blank: BlankSlots,
-    /// What lies in each slot.
+    /// The data that may remain in each slot.
     traces: Vec<Traces>,
-    /// All was read, and its shard has not begun yet, as far as it knows.
+    /// Set when all reads are done and bootstrap is not yet complete.
     pub(in crate::vsr) roll_call: Option<RollCall>,
 }
 
@@ -99,18 +102,18 @@ type Look = fn(Place<'_>, &Layout, u64, &[u8], &mut Vec<u8>) -> SlotFound;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Checkpoint,
-    /// The first sector of each.
+    /// Reading the first sector of each slot.
     Slots,
-    /// All of some.
+    /// Reading selected slots in full.
     Wholes,
-    /// The first sector of blank ones, for the second time.
+    /// Reading the first sector of blank slots a second time.
     Blanks,
     Flush,
     Done,
 }
 
 impl Recovery {
-    /// Whether all of the stage was asked for.
+    /// Whether all operations of the stage have been submitted.
     fn is_through(&self) -> bool {
         match self.stage {
             Stage::Checkpoint => self.opening.as_ref().is_none_or(|opening| opening.wanted().is_empty()),
@@ -131,20 +134,20 @@ impl Recovery {
     }
 }
 
-/// What a start takes for its log. It follows from what the slots hold and the superblock says, and from nothing else.
+/// The recovered log. It depends only on the slots and the superblock.
 #[derive(Debug)]
 struct Reopened {
     journal: Journal,
-    /// Where the entry after the head would lie, something is damaged.
+    /// The slot of the op after the head is corrupt.
     next_is_damaged: bool,
     /// A witness saw more than the log that was found.
     seen_past_head: bool,
-    /// Beyond that the log of a newer view was on its way in.
+    /// Beyond this op, the log of a newer view was being installed.
     ours_through: u64,
 }
 
 impl Reopened {
-    /// See the table of the module.
+    /// Applies the table in the module documentation.
     fn decide(superblock: &Superblock, found: &[SlotFound]) -> Self {
         let journal = Journal::new(superblock.config.layout, &superblock.checkpoint.header);
         let (next_is_damaged, seen_past_head, ours_through) = (false, false, u64::MAX);
@@ -178,9 +181,9 @@ impl Reopened {
         !self.next_is_damaged && !self.seen_past_head
     }
 
-    /// What was durable here once and is not found was lost by the disk: faulty, not missing (H32). Witnesses are
-    /// the superblock and every entry that is surely of our log: linked to it, or made in `log_view`. False when
-    /// they saw more than the log that was found.
+    /// Marks entries that were once durable and are now absent as faulty, not merely missing (H32).
+    /// Witnesses are the superblock and every entry that certainly belongs to our log: linked to it, or
+    /// created in `log_view`. Returns false if a witness saw more than the recovered log.
     fn find_lost_writes(&mut self, superblock: &Superblock, found: &[SlotFound]) -> bool {
         let suffix_head = superblock.suffix_head();
         let journal = &mut self.journal;
@@ -194,17 +197,17 @@ impl Reopened {
                 seen = seen.max(*witness);
             }
         }
-        // An entry of a later view than the log's, or a part of one: that view's log was on its way in as the process ended. A quorum had
-        // chosen it, so what it was written over was never committed, nor what came after that; no disk lost them, and
-        // nothing about the head is uncertain. (Found by the simulator: a power cut left two of three replicas waiting for
-        // each other for ever.)
+        // All or part of an entry from a later view means that the process stopped while installing that
+        // view's log. A quorum had chosen that log, so the entries that it overwrote, and all later ones,
+        // were never committed. They are not lost writes and do not make the head uncertain. Otherwise a
+        // power loss could leave two of three replicas waiting for each other forever.
         let written = found.iter().filter_map(|found| match found {
             SlotFound::Entry { header, .. } => Some((header.op.get(), header.view.get())),
             SlotFound::Torn { op, view } => Some((*op, *view)),
             SlotFound::Blank | SlotFound::Faulty(_) => None,
         });
         let later = written.filter(|(op, view)| *op > journal.base && *view > superblock.log_view);
-        // The same of a checkpoint that was taken over from a later view: our log does not go on from there.
+        // Likewise, our log does not continue from a checkpoint that was transferred from a later view.
         let is_of_later_view = superblock.checkpoint.header.view.get() > superblock.log_view;
         let given_up = if is_of_later_view { Some(journal.base + 1) } else { later.map(|(op, _)| op).min() };
         self.ours_through = given_up.map_or(u64::MAX, |op| op - 1);
@@ -213,12 +216,12 @@ impl Reopened {
             let slot = journal.place_mut(op);
             slot.faulty |= slot.digest.is_none() || slot.durable != slot.digest;
         }
-        // Past an uncertain head too: what the primary will say was there is not to be nacked then. (Found by the
-        // simulator: seed 51274.)
+        // Also mark slots beyond an uncertain head, so that they are not nacked once the primary names
+        // their ops.
         for op in journal.head + 1..=seen.min(journal.base + journal.slots()) {
             let number = journal.slot_of(op);
             let here = &found[number as usize];
-            // One of another view was cut off, and lay below what was lost. (Found by enumeration.)
+            // An entry of another view was truncated earlier. The lost write should have replaced it.
             let kept = matches!(here, SlotFound::Entry { header, .. }
                 if header.op.get() == op && header.view.get() == superblock.log_view);
             journal.at_mut(number).faulty |= !kept;
@@ -226,8 +229,8 @@ impl Reopened {
         seen <= journal.head
     }
 
-    /// Entries above the suffix's head, made in `log_view`. A damaged slot where the next one would lie leaves the
-    /// head uncertain.
+    /// Appends the entries of `log_view` above the suffix. Returns false if the next slot is corrupt, which
+    /// leaves the head uncertain.
     fn extend_up(&mut self, at: &dyn Fn(&Journal, u64) -> Option<EntryHeader>, log_view: u64) -> bool {
         let journal = &mut self.journal;
         loop {
@@ -247,7 +250,7 @@ impl Reopened {
         }
     }
 
-    /// Entries below the linked part, as far as the chain reaches.
+    /// Links entries below the linked part, as far as the chain reaches.
     fn extend_down(&mut self, at: &dyn Fn(&Journal, u64) -> Option<EntryHeader>) {
         while self.journal.low > self.journal.base + 1 {
             let below = self.journal.low - 1;
@@ -259,7 +262,7 @@ impl Reopened {
     }
 }
 
-/// Bytes of a slot that its entry takes, if there is one: a start does not read what lies behind it.
+/// The bytes that a slot's entry occupies, if it has one. Recovery does not read beyond them.
 fn extent_of(found: &SlotFound) -> Option<usize> {
     match found {
         SlotFound::Entry { header, .. } => Some(sectors_for(header.size.get() as usize) * SECTOR),
@@ -268,8 +271,11 @@ fn extent_of(found: &SlotFound) -> Option<usize> {
 }
 
 impl<M: Machine> Replica<M> {
-    /// Opens a replica on the bytes of its superblock zone; everything else it reads by effects.
-    /// Errors name what is wrong with the file.
+    /// Opens a replica from the bytes of its superblock zone. The rest of the file is read through effects.
+    ///
+    /// # Errors
+    /// The superblock is invalid, this binary cannot run the file's release, the file key does not match,
+    /// or the file is a copy.
     pub fn open(
         superblock_zone: &[u8],
         machine: M,
@@ -293,7 +299,7 @@ impl<M: Machine> Replica<M> {
     ) -> Result<Self, OpenError> {
         let superblock = Superblock::open(superblock_zone)?;
         let Releases { oldest, newest, .. } = start.binary;
-        // Its state is of the checkpoint's release, and the newest entry that it names may be of a later one.
+        // The state has the checkpoint's release, and the superblock's newest entry may have a later one.
         let wrong = [superblock.checkpoint.header.release.get(), superblock.release()]
             .into_iter()
             .find(|needed| !start.binary.runs(*needed));
@@ -302,7 +308,7 @@ impl<M: Machine> Replica<M> {
         }
         let sealing = start.sealing.as_deref();
         sealing::must_fit(superblock.envelope.as_ref(), sealing).map_err(OpenError::Key)?;
-        // Before anything else is read: nothing of a copy is worth it (H23).
+        // Reject a copied file before reading anything else from it (H23).
         let home = start.home;
         if superblock.home.zip(home).is_some_and(|(noted, here)| !noted.is(&here)) {
             return Err(OpenError::Copied);
@@ -354,7 +360,8 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn recovery_turn(&mut self, effects: &mut Effects) {
         match self.recovery.as_ref().map(|recovery| &recovery.stage) {
             Some(Stage::Checkpoint) => return self.opening_turn(effects),
-            // Not before, though the checkpoint may have told of members: see `next_stage`.
+            // The superblock is not written earlier, even if the checkpoint changed the members: see
+            // `next_stage`.
             Some(Stage::Done) => self.superblock.pump(&self.pool, effects),
             _ => {}
         }
@@ -403,7 +410,8 @@ impl<M: Machine> Replica<M> {
         self.recovery = Some(recovery);
     }
 
-    /// A block of the checkpoint; without it the state is lost. A read may fail or go astray: then there is a second one.
+    /// Handles the read of a checkpoint block. A failed or misdirected read is retried once. If that fails
+    /// too, the state is lost.
     fn take_recovered(
         &mut self,
         recovery: &mut Recovery,
@@ -432,7 +440,7 @@ impl<M: Machine> Replica<M> {
             given.into_iter().for_each(|payload| self.blocks.recycle(payload));
         }
         if !whole {
-            // What comes after it is of no use.
+            // Later blocks are useless without this one.
             recovery.opening = None;
             recovery.blocks.clear();
         }
@@ -460,11 +468,11 @@ impl<M: Machine> Replica<M> {
             Waits::SlotRecovered { slot } => {
                 let mut found = self.look_at(slot, read.as_deref(), slot::examine);
                 let before = recovery.found[slot as usize];
-                // Of its extent alone was read, and that is not what the first sector promised.
+                // Only the entry's extent was read, and it does not match the first sector.
                 let is_other = extent_of(&before).is_some() && !matches!(found, SlotFound::Entry { .. });
                 if read.is_none() || is_other || found == SlotFound::Blank && before != SlotFound::Blank {
-                    // The disk refused, or there was something, and one of the two reads went astray. Once more, and all of it;
-                    // if nothing is there then, nobody knows what was. (Found by the simulator: seeds 2016862 and 21016778.)
+                    // The read failed, or one of the two reads was misdirected. Read the full slot once
+                    // more. If it is blank then, its contents are unknown.
                     found = SlotFound::Faulty(None);
                     if before != found {
                         recovery.whole.push(slot);
@@ -506,8 +514,8 @@ impl<M: Machine> Replica<M> {
             }
             Stage::Blanks => recovery.after_slot_reads(self.superblock.durable()),
             Stage::Flush => {
-                // Not before: of the copies that were read, the newest pair may have been in the page cache
-                // alone, and then the first write would go over the only pair that is durable.
+                // Write the superblock only after the flush. Its newest pair of copies may have been only
+                // in the page cache, and the first write would then overwrite the only durable pair.
                 let home = recovery.home;
                 let disk = self.members.is_unknown().then(|| DiskId::MIN | self.random.next_u64());
                 self.superblock.change(|superblock| {
@@ -521,14 +529,15 @@ impl<M: Machine> Replica<M> {
         };
     }
 
-    /// The state that the superblock names; without it we know where the log goes on, and wait for a peer's.
+    /// Loads the superblock's checkpoint. If that fails, the replica keeps its log and waits for a state
+    /// transfer.
     fn load_own_checkpoint(&mut self, opening: Option<Opening>) {
         let durable = self.superblock.durable();
         let checkpoint = durable.checkpoint;
         let opened = opening
             .and_then(Opening::done)
             .is_some_and(|forest| self.load_forest(forest).is_ok_and(|header| header == checkpoint.header));
-        // The state at op 0 has no blocks that a transfer could have overwritten. Nobody could give it to us either.
+        // The state at op 0 has no blocks, so it cannot be lost, and no peer could send it.
         let is_first = checkpoint.number == 0;
         self.state_lost = !opened && !is_first;
         if self.state_lost {
@@ -537,7 +546,7 @@ impl<M: Machine> Replica<M> {
         self.adopt(checkpoint.header);
     }
 
-    /// Whatever is not blank may be something.
+    /// Determines which sectors of a slot may hold data.
     pub(in crate::vsr) fn traces_of(&self, slot: u32, read: Option<&[u8]>, found: &SlotFound) -> Traces {
         let all = self.config.layout.slot_sectors;
         if read.is_some_and(|bytes| bytes.len() < all as usize * SECTOR) {
@@ -546,7 +555,7 @@ impl<M: Machine> Replica<M> {
         let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
         let offset = self.config.layout.slot_offset(slot);
         let mut payload = Vec::new();
-        // Zeros were written behind an entry, under seals of their own.
+        // The padding after an entry is zeros, encoded like any other sector.
         let mut is_empty = |number: usize, sector: &[u8]| {
             payload.clear();
             let at = offset + (number * SECTOR) as u64;
@@ -560,7 +569,7 @@ impl<M: Machine> Replica<M> {
             SlotFound::Entry { header, .. } => header.op.get(),
             _ => 0,
         };
-        // Behind an entry something of an older one may lie.
+        // Data beyond the entry may belong to an older op.
         let whole = match found {
             SlotFound::Entry { header, .. } => sectors_for(header.size.get() as usize) as u32,
             _ => 0,
@@ -569,8 +578,8 @@ impl<M: Machine> Replica<M> {
         Traces::seen(sectors, if sectors > whole { 0 } else { op })
     }
 
-    /// Whether all of a slot must be read whose first sector is this: an entry of the log that goes on, or a torn write.
-    /// Blank slots are decided later, by [`Recovery::after_slot_reads`].
+    /// Whether a slot with this first sector must be read in full: it holds an entry above the checkpoint,
+    /// or a torn write. Blank slots are decided later, by [`Recovery::after_slot_reads`].
     fn is_of_interest(&self, first: &SlotFound) -> bool {
         match first {
             SlotFound::Entry { header, .. } => header.op.get() > self.commit_min(),
@@ -594,13 +603,13 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Read and durable, but not told yet who the shard is.
+    /// Whether the disk is recovered but this joining replica does not know the membership yet.
     pub(in crate::vsr) fn waits_for_members(&self) -> bool {
         let read = self.recovery.as_ref().is_some_and(|recovery| recovery.stage == Stage::Done);
         read && self.superblock.is_settled() && self.members.is_unknown()
     }
 
-    /// All was read and is durable, and so is the new incarnation: decide.
+    /// Completes recovery once all reads are done and the new incarnation is durable.
     pub(in crate::vsr) fn finish_recovery(&mut self, effects: &mut Effects) {
         let ready = self.recovery.as_ref().is_some_and(|recovery| recovery.stage == Stage::Done);
         if !ready || !self.superblock.is_settled() || self.members.is_unknown() {
@@ -618,15 +627,14 @@ impl<M: Machine> Replica<M> {
         for (slot, traces) in (0..).zip(traces) {
             self.journal.at_mut(slot).traces = traces;
         }
-        // It may have acknowledged this as a newer binary: it can't act as if it had not.
+        // A newer binary may have acknowledged this entry, so it cannot be ignored.
         if let Some(head) = self.journal.header(self.journal.head).filter(|head| !self.can_run(head)) {
             let head = *head;
             return self.end_for(&head);
         }
         self.commit_max = self.superblock.durable().commit.max(self.commit_min()).min(self.journal.head);
         self.durable_op = self.journal.base;
-        // Also where the head is uncertain: such a replica takes part again without [`Self::begin`]. (Found by the simulator:
-        // seed 78.)
+        // Also with an uncertain head, since such a replica rejoins without calling `begin`.
         self.set_scrub_timer();
         if !newborn {
             self.begin_recall(ours_through);
@@ -640,7 +648,7 @@ impl<M: Machine> Replica<M> {
             if self.is_only_voter() {
                 return effects.push(Effect::Stop(Fatal::LogLost));
             }
-            // Who left the shard is told by nobody where its log ends. (Found by the simulator: seed 5511.)
+            // No primary tells a removed replica where its log ends.
             if self.members.get(self.me).is_none() {
                 return self.take_leave();
             }
@@ -650,7 +658,8 @@ impl<M: Machine> Replica<M> {
         self.begin(newborn, effects);
     }
 
-    /// Builds the journal from what the slots hold. Says whether the head is certain, and up to where the slots are our log's.
+    /// Builds the journal from the slots. Returns whether the head is certain, and the last op whose slot
+    /// may belong to our log.
     fn rebuild_log(&mut self, found: &[SlotFound]) -> (bool, u64) {
         let superblock = self.superblock.durable();
         let suffix_head = superblock.suffix_head();
@@ -668,7 +677,7 @@ impl<M: Machine> Replica<M> {
         (certain, ours_through)
     }
 
-    /// Which rows of the table above the slots came under.
+    /// Sets the coverage marks for the rows of the module's table that applied.
     fn mark_rows(&mut self, found: &[SlotFound], suffix_head: u64) {
         for (number, found) in (0_u32..).zip(found) {
             let slot = self.journal.at(number);
@@ -692,13 +701,13 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Takes part again, as what the superblock says; never as the primary that it was (H05), unless nobody else can
-    /// have what it had sent and not written. (Found by the simulator: standbys can.)
+    /// Rejoins in the role that the superblock gives. A former primary does not resume its view (H05),
+    /// unless no other replica, not even a standby, can hold entries that it sent but did not write.
     pub(in crate::vsr) fn begin(&mut self, newborn: bool, effects: &mut Effects) {
         if self.members.get(self.me).is_none() {
             return self.take_leave();
         }
-        // With a log (of a restore) it would prepare before it has heard of anybody who takes part.
+        // With a restored log, it would prepare entries before it has seen any peer finish bootstrap.
         let first_start = newborn && self.members.number == 0 && self.journal.head == 0;
         let was_primary = self.primary_of(self.view) == self.me;
         let alone = self.is_alone();
@@ -717,11 +726,11 @@ impl<M: Machine> Replica<M> {
             self.ask_view_change(self.view + 1, effects);
             self.look_for_primary(effects);
         }
-        // Where everybody stands and what time it is, as early as can be.
+        // Learn the peers' positions and clocks as early as possible.
         self.on_ping_timer(effects);
     }
 
-    /// Offline: executes the log to an op, or to its head, whether or not all of it is known to be committed.
+    /// Offline: executes the log up to `op` or its head, even where entries are not known to be committed.
     pub(crate) fn execute_to(&mut self, op: u64) -> Effects {
         let mut effects = Effects::new();
         self.enter_offline();
@@ -731,7 +740,7 @@ impl<M: Machine> Replica<M> {
         effects
     }
 
-    /// Offline: the log above an op, ascending, and whether each entry is whole here.
+    /// Offline: the entries above `base`, ascending, and whether each is intact on this disk.
     pub(crate) fn log_above(&self, base: u64) -> impl Iterator<Item = (EntryHeader, Digest, bool)> + '_ {
         (base + 1..=self.journal.head).filter_map(|op| {
             let slot = self.journal.get(op)?;
@@ -739,8 +748,8 @@ impl<M: Machine> Replica<M> {
         })
     }
 
-    /// Offline: those of these ops whose entries can't be had from this disk, each with what its entry must be, if that is
-    /// known, and whether the disk had one there and has damaged or lost it.
+    /// Offline: the ops in `ops` whose entries this disk cannot supply. Each comes with its expected
+    /// digest, if known, and whether the disk corrupted or lost it.
     pub(crate) fn lacking(
         &self,
         ops: RangeInclusive<u64>,

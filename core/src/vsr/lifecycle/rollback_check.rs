@@ -1,20 +1,22 @@
-//! Recall: a replica that starts asks the others what they heard of it.
+//! The rollback check (`Recall` in the code): a restarted replica asks its peers what they remember of it.
 //!
-//! Nothing in a data file says whether there is a newer state of it: a snapshot of its volume that was put back looks like
-//! the disk after a restart, and lacks what its replica has acknowledged since. Who heard that, knows. The one law: **until a
-//! replica is told, it binds itself to nothing** (H23): it acknowledges nothing, votes for no log, takes over none, and confirms
-//! no read.
+//! A data file cannot show that a newer version of it existed. A restored volume snapshot looks like a
+//! normal restart, but lacks what the replica acknowledged since. Only its peers know.
 //!
-//! | the others heard | then |
+//! Invariant: until its peers have answered, a replica does not acknowledge, vote on a log, adopt a log or
+//! confirm reads (H23).
+//!
+//! | peers remember | the replica |
 //! |---|---|
-//! | of a later process, a newer view or log view, a newer checkpoint | it ends, with a number: no disk within the fault model loses a superblock |
-//! | of more of its log than its disk has | it goes on, and never says that it did not have that |
-//! | nothing more | it goes on |
+//! | a later incarnation, view, log view or checkpoint | exits with an error: the fault model loses no superblock |
+//! | a longer log than its disk has | continues, and never nacks those ops |
+//! | nothing newer | continues |
 //!
-//! What is remembered was durable at its sender as it was said, so no crash looks like an older file. It is remembered in
-//! memory, and of voters alone: others count for nothing, and may begin anew. So who gets a vote asks once more: as a standby its
-//! disk may be an older state of one that had this vote already. Questions are the pings of a replica that recalls, and
-//! answers their pongs. Why so, and what is not caught: `docs/decisions/0014-copies.md`.
+//! Peers remember only facts that were durable at the sender, so a crash never looks like a rollback. They
+//! keep them in memory, and only for voters: a standby counts towards no quorum and may start afresh. A
+//! promoted standby therefore repeats the check, since its disk may be an old snapshot of one that already
+//! had this vote. The check travels in pings and pongs. For the rationale and the cases it misses, see
+//! `docs/internals/decisions/0014-copies.md`.
 
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
@@ -30,43 +32,44 @@ use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::EntryHeader;
 use crate::wire::frame::{Command, Frame, FrameHeader, NUMBER_MAX};
 
-/// In the flags of a ping and a pong: its sender does not know yet what the others heard of it. With a ping it asks.
+/// Flag of a ping or pong: the sender's rollback check is pending. In a ping it requests an answer.
 pub(in crate::vsr) const RECALLS: u16 = 16;
-/// In the same: its sender is normal in its view, and bound by what it says.
+/// Flag of a ping or pong: the sender is normal in its view, and its report is binding.
 const NORMAL: u16 = 1;
 
 stages! {
-    /// Whose answers a replica that starts waits for.
+    /// The answers that the rollback check waits for.
     pub(in crate::vsr) enum Stage {
-        /// Those of all other voters: one may have been told what another was not.
+        /// All other voters, since each may remember something different.
         Everybody => [Quorum, Refused],
-        /// As many as make a quorum with it: without these it could neither acknowledge nor elect.
+        /// Enough voters to form a quorum with this replica. It could not commit or elect without them
+        /// anyway.
         Quorum => [Anybody, Refused],
         Anybody => [Refused],
-        /// Its file is an older state of itself: it ends.
+        /// The data file was rolled back, and the replica exits.
         Refused => [],
     }
 }
 
-/// What a replica said of itself, all of it durable there as it said so.
+/// What a replica reported about itself. All of it was durable at the time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Said {
     incarnation: u64,
     view: u64,
-    /// Whose log it has, and up to which op it had all of that.
+    /// Its log view, and the op up to which it had that log.
     log: (u64, u64),
     checkpoint: u64,
 }
 
-/// What this replica heard of the others, and what it wants to know of itself.
+/// What this replica remembers of its peers, and the state of its own rollback check.
 #[derive(Debug)]
 pub(in crate::vsr) struct Recall {
-    /// What each voter said last, for its next start.
+    /// The newest report of each voter, kept for that voter's next restart.
     said: ByMember<Said>,
     question: Option<Question>,
-    /// Of the log of which view this replica once had all up to which op, as far as others said so. Its disk may have less.
+    /// The log view and op up to which peers say this replica once had the log. Its disk may have less.
     had: (u64, u64),
-    /// Beyond this op that log was given up, for that of a newer view.
+    /// Beyond this op, that log was replaced by the log of a newer view.
     ours_through: u64,
 }
 
@@ -74,21 +77,21 @@ pub(in crate::vsr) struct Recall {
 struct Question {
     stage: Stage,
     since: Instant,
-    /// Whether it is asked because this process starts, or because it has a vote from now on.
+    /// True for the check at startup, false for the check after a promotion.
     starts: bool,
-    /// What the superblock said then.
+    /// The superblock's values when the check began.
     found: Said,
-    /// Which of the other voters said what they heard of us.
+    /// Which other voters have answered.
     answered: ByMember<bool>,
-    /// Which process of each made us ask it once more.
+    /// The incarnation of each voter that last triggered an extra ping from us.
     asked_back: ByMember<u64>,
 }
 
 impl Said {
-    /// Its fields, as a pong has them.
+    /// Encoded size in a pong.
     const BYTES: usize = 5 * 8;
 
-    /// What a frame says of its sender; none where that binds it to nothing.
+    /// What a frame reports about its sender. `None` if the frame is not binding.
     fn of(header: &FrameHeader) -> Option<Self> {
         let (view, op) = (header.view.get(), header.op.get());
         let flags = header.flags.get();
@@ -110,7 +113,7 @@ impl Said {
         Self { incarnation: *incarnation, view: *view, log, checkpoint }
     }
 
-    /// The most of both.
+    /// Takes the maximum of each field.
     fn add(&mut self, other: &Self) {
         self.incarnation = self.incarnation.max(other.incarnation);
         self.view = self.view.max(other.view);
@@ -118,7 +121,7 @@ impl Said {
         self.checkpoint = self.checkpoint.max(other.checkpoint);
     }
 
-    /// Whether it had a later superblock than the other, whichever their processes.
+    /// Whether this shows a later superblock than `other`, ignoring incarnations.
     fn is_beyond(&self, other: &Self) -> bool {
         self.view > other.view || self.log.0 > other.log.0 || self.checkpoint > other.checkpoint
     }
@@ -155,25 +158,25 @@ impl Recall {
         }
     }
 
-    /// Up to which op this replica once had the log of that view, but for what was given up of it.
+    /// The op up to which this replica once had the log of `log_view`, excluding what was replaced.
     pub(in crate::vsr) fn had(&self, log_view: u64) -> u64 {
         if self.had.0 == log_view { self.had.1.min(self.ours_through) } else { 0 }
     }
 }
 
 impl<M: Machine> Replica<M> {
-    /// Whether this replica does not know yet what the others heard of it.
+    /// Whether this replica's rollback check is pending.
     pub(in crate::vsr) fn recalls(&self) -> bool {
         self.recall.question.is_some()
     }
 
-    /// Its disk is read, and it is not new. Its pings ask from now on; the first ones leave with the turn. Beyond `ours_through`
-    /// the log of a newer view was on its way in.
+    /// Starts the check after recovery of an existing replica. Every ping carries the request from now on.
+    /// Beyond `ours_through`, the log of a newer view was being installed.
     pub(in crate::vsr) fn begin_recall(&mut self, ours_through: u64) {
         self.ask_all(true, ours_through);
     }
 
-    /// This replica has a vote from now on, and its disk may be a snapshot of the time before it first had it.
+    /// Starts the check after a promotion. The disk may be a snapshot from before an earlier promotion.
     pub(in crate::vsr) fn recall_as_voter(&mut self) {
         if self.recovery.is_none() && !self.recalls() {
             self.mark(Mark::RecallAsVoter);
@@ -194,7 +197,7 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Recall, self.in_a(self.timeouts.heartbeat));
     }
 
-    /// How many more of the other voters have to answer.
+    /// How many more voters must answer before the rollback check completes. Zero if none is pending.
     #[must_use]
     pub fn recall_waits_for(&self) -> usize {
         let Some(question) = &self.recall.question else { return 0 };
@@ -209,7 +212,7 @@ impl<M: Machine> Replica<M> {
         needed.min(all).saturating_sub(question.answered.values().filter(|answered| **answered).count())
     }
 
-    /// Somebody does not answer: fewer have to do, and they are asked once more.
+    /// Lowers the number of required answers after a timeout, and asks again.
     pub(in crate::vsr) fn on_recall_timer(&mut self, effects: &mut Effects) {
         let Some(question) = &mut self.recall.question else { return };
         // A quorum may never answer: of five replicas, two may be down and the link to a third cut.
@@ -225,7 +228,7 @@ impl<M: Machine> Replica<M> {
         self.perhaps_end_recall(effects);
     }
 
-    /// Asks those who have not answered.
+    /// Pings the voters that have not answered.
     pub(in crate::vsr) fn ask_for_recall(&self, effects: &mut Effects) {
         let Some(question) = &self.recall.question else { return };
         for (id, _) in question.answered.iter().filter(|(_, answered)| !**answered) {
@@ -241,7 +244,7 @@ impl<M: Machine> Replica<M> {
             return;
         }
         self.timers.clear(Timer::Recall);
-        // What waited for this: an acknowledgement, or what it has for a new view.
+        // Send what the check held back: an acknowledgement or a `do_view_change`.
         self.ok_due = true;
         self.view_change_settled(effects);
         if self.status != Status::Normal {
@@ -249,7 +252,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// A frame of a voter says where it stands.
+    /// Records what a voter's frame reports about its sender.
     pub(in crate::vsr) fn remember(&mut self, from: ReplicaId, header: &FrameHeader) {
         if let Some(said) = Said::of(header)
             && let Some(known) = self.recall.said.get_mut(from)
@@ -258,20 +261,21 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Whether more was heard of a replica than this superblock has, whichever its process.
+    /// Whether this replica remembers a later view, log view or checkpoint of `of` than `superblock` has.
     #[must_use]
     pub fn heard_beyond(&self, of: ReplicaId, superblock: &Superblock) -> bool {
         self.recall.said.get(of).is_some_and(|said| said.is_beyond(&Said::of_superblock(superblock)))
     }
 
-    /// Whether the sender of a ping is to be told what was heard of it: it asks, or there is a later process under its id.
-    /// (Or that ping is a late one of a process that is gone. Who gets the answer then hears nothing new.)
+    /// Whether the pong must carry what we remember of the sender: it asks, or we know a later incarnation
+    /// of it. If the ping is merely a delayed one from a dead process, the answer tells the current process
+    /// nothing new.
     pub(in crate::vsr) fn is_to_be_told(&self, from: ReplicaId, ping: &FrameHeader) -> bool {
         let later = |said: &Said| said.incarnation > ping.incarnation.get();
         ping.flags.get() & RECALLS != 0 || self.recall.said.get(from).is_some_and(later)
     }
 
-    /// What was heard of a replica, for a pong. None: there is no buffer, and it has to ask again.
+    /// Encodes what we remember of a replica, for a pong. `None` without a buffer; the peer asks again.
     pub(in crate::vsr) fn what_was_heard(&self, of: ReplicaId) -> Option<SharedBuffer> {
         let said = self.recall.said.get(of).copied().unwrap_or_default();
         let mut draft = self.pool.draft(Said::BYTES)?;
@@ -279,7 +283,7 @@ impl<M: Machine> Replica<M> {
         Some(draft.seal())
     }
 
-    /// Somebody who recalls has just come: its answer is what we may be waiting for. Once for each of its processes.
+    /// Pings a peer that has just started and whose answer we need, once per incarnation of that peer.
     pub(in crate::vsr) fn ask_back(&mut self, from: ReplicaId, ping: &FrameHeader, effects: &mut Effects) {
         let (incarnation, comes) = (ping.incarnation.get(), ping.flags.get() & RECALLS != 0);
         let Some(question) = self.recall.question.as_mut().filter(|_| comes) else { return };
@@ -290,8 +294,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// A pong, and when its ping was sent if that is one of ours. It may say what its sender heard of us. Returns false if our
-    /// file is an older state.
+    /// Checks what a pong's sender remembers of us. `asked` is the send time of the ping, if it was ours.
+    /// Returns false if our data file was rolled back.
     pub(in crate::vsr) fn hear_of_us(
         &mut self,
         from: ReplicaId,
@@ -313,8 +317,8 @@ impl<M: Machine> Replica<M> {
             }
             None => (now, false, false),
         };
-        // As long as it recalls, a process says nothing that is remembered: who heard of its number heard another one. But who is
-        // promoted has spoken before.
+        // Peers remember nothing that a process sends during its startup check, so a record of our
+        // incarnation came from another process. That does not hold after a promotion.
         let is_other = starts && answers && said.incarnation == now.incarnation;
         let is_later = said.incarnation > now.incarnation || is_other;
         if is_later || said.is_beyond(&found) {
@@ -329,8 +333,8 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// Somebody heard that this replica had so much of the log of that view. It stays true: who is heard when nobody waits for
-    /// its answer any more may be the only one who knows.
+    /// Records that this replica once had the log of `log_view` up to `op`. Answers that arrive after the
+    /// check count too, since that peer may be the only one that knows.
     fn note_had(&mut self, (log_view, op): (u64, u64)) {
         if log_view != self.recall.had.0 {
             return;
@@ -341,9 +345,9 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// The log (descending) of this view is chosen, and takes the place of ours before our superblock says so. If ours is that of an
-    /// older view, what we had beyond the part that both may share was never committed, and nobody is to wait for it: not even if
-    /// the view that it is chosen for never begins.
+    /// Records that `chosen` (descending) replaces our log, before the superblock says so. If ours is from
+    /// an older view, whatever we had beyond the common prefix was never committed. No view change may wait
+    /// for it, even if the view that `chosen` is meant for never starts.
     pub(in crate::vsr) fn give_up_for(&mut self, log_view: u64, chosen: &[EntryHeader]) {
         if log_view <= self.recall.had.0 {
             return;
@@ -357,7 +361,7 @@ impl<M: Machine> Replica<M> {
         self.recall.ours_through = self.recall.ours_through.min(shared);
     }
 
-    /// The others heard what this file never had.
+    /// Exits, because peers remember state that this file does not have.
     fn refuse_older_file(&mut self, effects: &mut Effects) {
         self.mark(Mark::RecallRefused);
         if let Some(question) = &mut self.recall.question
@@ -369,14 +373,14 @@ impl<M: Machine> Replica<M> {
         effects.push(Effect::Stop(if starts { Fatal::FileOlder } else { Fatal::FormattedAnew }));
     }
 
-    /// Whether the log once went on beyond the best that is shown for a new view: somebody had more of it, and too few others
-    /// never did for the next op to be surely uncommitted.
+    /// Whether the best log of a view change may lack committed ops: a replica once had more of it, and too
+    /// few others never did to prove that the next op is uncommitted.
     pub(in crate::vsr) fn lacks_what_was_had(&self, best: &DoViewChange, shown: &[&DoViewChange]) -> bool {
         let had_next = |log: &&&DoViewChange| log.log_view == best.log_view && log.had > best.head();
         let witnesses = shown.iter().filter(had_next).count();
         let others = shown.len() - witnesses;
-        // We act by members whose change that log may lack. Then those of before had what is missing, of whom it takes more to
-        // say that it never was (H57).
+        // That log may lack the change to our membership. The missing entries were then held by the old
+        // members, and a nack quorum of the new ones proves nothing (H57).
         let logged = self.reconfiguration.logged_number();
         let is_of_older = best.headers[0].config.get() < self.members.number && logged < self.members.number;
         witnesses > 0 && (is_of_older || others < usize::from(self.members.quorums().nack))

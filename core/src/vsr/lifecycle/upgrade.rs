@@ -1,10 +1,10 @@
-//! Releases: by which rules an op is executed, and how a shard moves on to the next ones.
+//! Releases: the versioned rules by which ops execute, and the upgrade from one release to the next.
 //!
-//! The one law: **an op is executed under the release that its entry carries, never under the binary's own** (I26,
-//! H60). A binary knows a range of releases; an entry beyond it never enters its log.
+//! Invariant: an op executes under the release in its entry, never under the binary's own (I26, H60). A
+//! binary supports a range of releases, and an entry beyond that range never enters its log.
 //!
-//! The release in force is that of the newest entry, so it is wherever entries are named: in logs, suffixes,
-//! superblocks and checkpoints. The primary raises it by an op once every member runs the next one.
+//! The active release is that of the newest entry, so logs, suffixes, superblocks and checkpoints all carry
+//! it. The primary raises it with an op once every member supports the next one.
 
 use core::fmt;
 use core::time::Duration;
@@ -20,17 +20,17 @@ use crate::vsr::replica::{Replica, Status};
 use crate::wire::entry::{EntryHeader, RequestHeader, RequestKind, Requests};
 use crate::wire::frame::{Command, FrameHeader};
 
-/// What a binary can run. Told at the start of a process, kept nowhere.
+/// The range of releases that a binary supports, inclusive. It is set at startup and never stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Releases {
     pub oldest: u32,
     pub newest: u32,
-    /// Says that it runs the release in force and no more, so that the shard does not move on.
+    /// Advertise only the active release, so that the shard does not upgrade.
     pub hold: bool,
 }
 
 impl Releases {
-    /// Those of this build.
+    /// The releases that this build supports.
     pub const OURS: Self = Self { oldest: FIRST_RELEASE, newest: RELEASE, hold: false };
 
     #[must_use]
@@ -39,7 +39,7 @@ impl Releases {
     }
 }
 
-/// A binary and what it was given to run do not go together.
+/// The binary does not support the release that the log or data file needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WrongRelease {
     pub needed: u32,
@@ -59,7 +59,8 @@ impl fmt::Display for WrongRelease {
     }
 }
 
-/// What the newest process of a member said of its binary, and what it acknowledged: the view, and the op.
+/// What a member's newest process reported: the release that it supports, and the view and op it
+/// acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
 struct Said {
     incarnation: u64,
@@ -68,14 +69,14 @@ struct Said {
     acknowledged: (u64, u64),
 }
 
-/// What an operator is told of a member.
+/// A member's status, as shown to an operator.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::vsr) struct Known {
-    /// By its process that runs now, to us who lead. What one before it acknowledged says nothing of how far this one is.
+    /// The op that its current process acknowledged to us as primary. Earlier processes do not count.
     pub(in crate::vsr) acknowledged: u64,
-    /// The newest release that it said it runs; zero when it was not heard.
+    /// The newest release that it supports; zero if it has not reported.
     pub(in crate::vsr) runs: u32,
-    /// How long ago it was heard; none when it was not.
+    /// Time since its last frame; `None` if there was none.
     pub(in crate::vsr) silent: Option<Duration>,
 }
 
@@ -83,9 +84,9 @@ pub(in crate::vsr) struct Known {
 pub(in crate::vsr) struct Release {
     pub(in crate::vsr) binary: Releases,
     said: ByMember<Said>,
-    /// An entry of this view that was not let in.
+    /// Op and release of the first entry in this view that was rejected as too new.
     beyond: Option<(u64, u32)>,
-    /// This replica can't go on: the release that it would have to run.
+    /// The release that this replica would need to continue. Once set, the replica exits.
     needed: Option<u32>,
 }
 
@@ -98,42 +99,43 @@ impl Release {
         self.said.reshape(members);
     }
 
-    /// The view is over: what was not let in may be gone in the next.
+    /// Forgets the rejected entry, which the next view may drop.
     pub(in crate::vsr) fn leave_view(&mut self) {
         self.beyond = None;
     }
 
-    /// The newest release that a member said it runs; zero when it was not heard.
+    /// The newest release that a member supports; zero if it has not reported.
     pub(in crate::vsr) fn said_by(&self, member: ReplicaId) -> u32 {
         self.said.get(member).map_or(0, |said| said.newest)
     }
 }
 
-/// By how much the release rises from an entry to the one after it: by none or one. None: these are no neighbours.
+/// The rise in release between consecutive entries, 0 or 1. `None` if they cannot be consecutive.
 pub(in crate::vsr) fn step(lower: &EntryHeader, upper: &EntryHeader) -> Option<u32> {
     upper.release.get().checked_sub(lower.release.get()).filter(|step| *step <= 1)
 }
 
 impl<M: Machine> Replica<M> {
-    /// The release in force: that of the last executed op.
+    /// The active release: that of the last executed op.
     #[must_use]
     pub fn release(&self) -> u32 {
         self.executed.release.get()
     }
 
-    /// That of the newest entry, executed or not.
+    /// The release of the newest entry, executed or not.
     fn release_of_head(&self) -> u32 {
         self.journal.header(self.journal.head).map_or(self.release(), |head| head.release.get())
     }
 
-    /// What our frames say that this binary runs.
+    /// The release that our frames advertise.
     pub(in crate::vsr) fn release_to_say(&self) -> u32 {
         let binary = self.release.binary;
         if binary.hold { self.release_of_head().min(binary.newest) } else { binary.newest }
     }
 
-    /// Of two processes of a member one counts, whatever overtook what: the one that [`Windows`](crate::replay::Windows) lets
-    /// through (a disk that was formatted anew begins with low incarnations), or the newer one where these are not kept.
+    /// Records a member's release. Frames of two of its processes may interleave. The one that
+    /// [`Windows`](crate::replay::Windows) accepts counts, since a reformatted disk restarts with low
+    /// incarnations. Without replay protection, the higher incarnation counts.
     pub(in crate::vsr) fn note_release(&mut self, from: ReplicaId, header: &FrameHeader) {
         let (incarnation, newest, at) = (header.incarnation.get(), header.release.get(), self.now.mono);
         let one_counts = self.windows.holds().1 > 0;
@@ -159,19 +161,19 @@ impl<M: Machine> Replica<M> {
         Known { acknowledged, runs: said.newest, silent: Some(self.now.mono.since(said.at)) }
     }
 
-    /// Whether a member's binary runs a release, as far as this replica heard.
+    /// Whether a member has advertised support for a release.
     pub(in crate::vsr) fn runs_release(&self, member: ReplicaId, release: u32) -> bool {
         let said = if member == self.me { self.release_to_say() } else { self.release.said_by(member) };
         said >= release
     }
 
-    /// An upgrade waits for its entry or is in the log and not executed.
+    /// Whether an upgrade is queued, or is in the log and not executed.
     pub(in crate::vsr) fn is_upgrading(&self) -> bool {
         let waits = self.queue.iter().any(|pending| matches!(pending, Pending::Upgrade));
         waits || self.release_of_head() > self.release()
     }
 
-    /// Every member runs the release after that of the head, as its running process said just now.
+    /// Whether every member recently advertised the release after that of the head.
     fn all_run_next(&self) -> bool {
         let next = self.release_of_head() + 1;
         let (now, patience) = (self.now.mono, self.peer_patience());
@@ -181,7 +183,7 @@ impl<M: Machine> Replica<M> {
         self.members.ids().all(|id| self.runs_release(id, next) && recent(id))
     }
 
-    /// With each round of pings: perhaps the shard can move on.
+    /// Proposes an upgrade if all members support it. Runs with each round of pings.
     pub(in crate::vsr) fn consider_upgrade(&mut self) {
         let next = self.release_of_head() + 1;
         if !self.is_primary() || self.release_to_say() < next {
@@ -196,7 +198,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Before an entry is made: some member may have gone back meanwhile.
+    /// Drops a queued upgrade if a member was downgraded in the meantime.
     pub(in crate::vsr) fn reconsider_upgrade(&mut self) {
         let waits = self.queue.iter().any(|pending| matches!(pending, Pending::Upgrade));
         if waits && !self.all_run_next() {
@@ -209,8 +211,8 @@ impl<M: Machine> Replica<M> {
         header.release.get() <= self.release.binary.newest
     }
 
-    /// Whether an entry may come after `before` by its release: of the same one, or the next one with an upgrade among
-    /// its requests. A primary that skips one, or moves on and does not say so, is broken.
+    /// Whether an entry's release may follow that of `before`: the same, or the next with an upgrade
+    /// request in the entry. Anything else comes from a faulty primary.
     pub(in crate::vsr) fn follows_release(before: &EntryHeader, header: &EntryHeader, body: &[u8]) -> bool {
         let upgrades = |(request, _): (RequestHeader, _)| request.kind.get() == RequestKind::Upgrade as u32;
         match step(before, header) {
@@ -220,8 +222,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// An entry of our view that this binary can't run. Others may decide that it was never there; once it is
-    /// committed, this replica is of no use any more.
+    /// Rejects an entry of our view that this binary cannot run. A view change may still drop it. If it
+    /// commits, this replica must exit.
     pub(in crate::vsr) fn refuse_release(&mut self, header: &EntryHeader) {
         self.mark(Mark::ReleaseBeyond);
         let (op, release) = (header.op.get(), header.release.get());
@@ -230,12 +232,12 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// This replica would have to have an entry in its log that it can't run: it ends, as this turn does.
+    /// Exits at the end of this turn, because the log would need an entry that this binary cannot run.
     pub(in crate::vsr) fn end_for(&mut self, header: &EntryHeader) {
         self.release.needed = Some(header.release.get());
     }
 
-    /// Says whether this replica ends because its binary is too old.
+    /// Stops the replica if its binary is too old. Returns whether it did.
     pub(in crate::vsr) fn ends_for_release(&mut self, effects: &mut Effects) -> bool {
         if let Some((op, release)) = self.release.beyond
             && self.status == Status::Normal

@@ -1,11 +1,13 @@
-//! Room that history no longer needs goes back to the file system.
+//! Discarding: returning the space of free blocks to the file system.
 //!
-//! Free blocks are used again from the lowest on. Where a shard becomes smaller, by retention or because its tables were
-//! emptied, those behind them lie free for long. They are *discarded*, some at a time: they read as zeros from then on, and
-//! take room again when somebody writes there. Free blocks are no part of a checkpoint, so each replica does so by itself.
+//! Free blocks are reused lowest first. When a shard shrinks, through retention or because its tables were
+//! emptied, the higher blocks stay free for a long time. They are *discarded* in chunks: they then read as
+//! zeros, and take space again only when written. Free blocks are not part of a checkpoint, so each replica
+//! does this on its own.
 //!
-//! The one law is that of [`super::wipe`]: **only while nobody can be about to use them**, between two checkpoints, one
-//! operation at a time. It counts as a repair, so neither a checkpoint nor a transfer begins before it has ended.
+//! Invariant, as in [`super::wipe`]: blocks are discarded only while nothing can allocate them: between
+//! checkpoints, one operation at a time. A discard counts as a repair, so checkpoints and state transfers
+//! wait for it.
 
 use alloc::vec::Vec;
 
@@ -16,33 +18,33 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::replica::Replica;
 
-/// Blocks are discarded in chunks: so many are a step by which the file grows. A hole for each block would cost the file system
-/// more than it is worth.
+/// Number of chunks in one growth step of the file. A hole per block would cost the file system too much.
 const CHUNKS_OF_STEP: u64 = 64;
-/// This part of what is in use stays with the file though it is free, and a step of it at the least: the next merges take it.
+/// Free blocks equal to 1/4 of those in use, and at least one growth step, are kept for upcoming
+/// compactions.
 const KEPT_SHARE: u64 = 4;
-/// Chunks that are looked at in one turn.
+/// Maximum number of chunks examined per turn.
 const LOOKED_MAX: u32 = 4096;
 
-/// Goes through the grid again and again, at most once for each checkpoint.
+/// A repeated scan of the grid, at most once per checkpoint.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Discarding {
-    /// Of each chunk whether it was discarded, and nobody wrote there since. Those behind the last one were not.
+    /// For each chunk, whether it was discarded and not written since. Chunks beyond the end were not.
     chunks: Vec<bool>,
-    /// The chunk that is looked at next, and the free blocks that were passed before it.
+    /// The next chunk to examine, and the number of free blocks before it.
     next: u64,
     passed: u64,
-    /// The number of the checkpoint at which the end was reached.
+    /// The number of the checkpoint at which the last scan finished.
     ended: Option<u64>,
 }
 
 impl Discarding {
-    /// Whether nothing is left of what lay in a block.
+    /// Whether a block is discarded.
     pub(in crate::vsr) fn has(&self, grid: &GridShape, address: u64) -> bool {
         self.chunks.get(chunk_of(grid, address)).is_some_and(|discarded| *discarded)
     }
 
-    /// A block is about to be written.
+    /// Records that a block is about to be written.
     pub(in crate::vsr) fn taken(&mut self, grid: &GridShape, address: u64) {
         if let Some(discarded) = self.chunks.get_mut(chunk_of(grid, address)) {
             *discarded = false;
@@ -65,16 +67,17 @@ fn blocks_of(grid: &GridShape, chunk: u64) -> (u64, u64) {
 }
 
 impl<M: Machine> Replica<M> {
-    /// Whether free blocks stay free for now: no checkpoint is being made, none is about to be, and none is taken over.
+    /// Whether free blocks stay free for now: no checkpoint is running or about to start, and no state
+    /// transfer.
     pub(in crate::vsr) fn is_between_checkpoints(&self) -> bool {
         let is_made = self.machine.forest().is_complete() && !self.is_checkpointing();
         is_made && !self.checkpoint_is_next() && self.sync.is_none() && !self.state_lost
     }
 
-    /// With each round of pings, and as one ends: discards the next chunk, if there is one.
+    /// Discards the next chunk, if any. Runs with each round of pings and after each discard.
     pub(in crate::vsr) fn discard_next(&mut self, effects: &mut Effects) {
         let is_due = self.checkpointing.discarding.ended != Some(self.machine.forest().number());
-        // Whoever seals the file anew reads and writes all of it.
+        // Key rotation reads and rewrites the entire file.
         let is_free = self.is_between_checkpoints() && !self.blocks.is_repairing() && self.rotation.is_none();
         if !is_due || !is_free {
             return;
@@ -84,19 +87,19 @@ impl<M: Machine> Replica<M> {
         let (first, end) = blocks_of(&grid, chunk);
         let (offset, len) = (grid.offset_of(first), (end + 1 - first) * grid.block_bytes() as u64);
         let token = Waits::ChunkDiscarded { chunk: u32::try_from(chunk).expect("fewer than blocks") }.token();
-        // A transfer that comes back for one of them has to look again.
+        // A later state transfer must not assume that these blocks are still here.
         (first..=end).for_each(|address| self.blocks.held.lost(address));
         Self::submit(effects, DiskOp::Discard { token, offset, len });
         self.blocks.repairs += 1;
     }
 
-    /// The next chunk of which all blocks are free, beyond those that are kept; none if there is none, or it has to be looked
-    /// for again.
+    /// The next entirely free chunk beyond the reserve. `None` if there is none, or the scan continues
+    /// later.
     fn idle_chunk(&mut self) -> Option<u64> {
         let (forest, grid) = (self.machine.forest(), self.config.layout.grid());
         let free = forest.free_set();
         let kept = (free.used() / KEPT_SHARE).max(u64::from(grid.step));
-        // Once: it is looked for in all that a grid may ever have. (Found by `cargo xtask growth`: turns of seconds.)
+        // Outside the loop: computing it scans the grid's maximum size, and turns would take seconds.
         let high_water = forest.high_water();
         let discarding = &mut self.checkpointing.discarding;
         for _ in 0..LOOKED_MAX {
@@ -118,7 +121,8 @@ impl<M: Machine> Replica<M> {
         None
     }
 
-    /// What could not be discarded is tried again behind the next checkpoint: not every file system can.
+    /// Not every file system supports discards. After a failure, the next attempt follows the next
+    /// checkpoint.
     pub(in crate::vsr) fn on_discarded(&mut self, chunk: u32, done: bool, effects: &mut Effects) {
         self.blocks.repairs -= 1;
         let discarding = &mut self.checkpointing.discarding;
@@ -140,7 +144,7 @@ impl<M: Machine> Replica<M> {
 mod tests {
     use super::*;
 
-    /// With steps as in production, and as in small files.
+    /// With the growth steps of production and of small files.
     #[test]
     fn each_block_is_of_one_chunk_and_lies_where_that_is_discarded() {
         for (step, blocks) in [(16, 1), (64, 1), (256, 4)] {
@@ -156,7 +160,7 @@ mod tests {
         }
     }
 
-    /// What is taken for gone is neither wiped nor written over.
+    /// A block that counts as discarded is skipped by wipes, so a write must clear that state.
     #[test]
     fn h41_where_somebody_wrote_again_something_is_left() {
         let grid = GridShape { offset: 0, block_sectors: 1, blocks_max: 102, step: 256 };

@@ -1,11 +1,11 @@
-//! Disks without room, for the shard (H35).
+//! Handling of full disks across the shard (H35).
 //!
-//! A replica whose disk refuses writes for want of room says so with its pings, as long as it does: what was refused is
-//! tried again with each, so that is known anew each time. Where fewer voters have room than a quorum needs, and what
-//! waits gets no further, the primary tells the edges, and they refuse by number what would have to wait too.
+//! A replica whose disk is full reports that in its pings. Failed writes are retried with each ping, so the
+//! report stays current. If fewer than a quorum of voters have space and requests make no progress, the
+//! primary notifies the edges, which then reject new writes with an error.
 //!
-//! The one law: **nothing follows from it but refusals of what has not begun.** What an edge has sent stays under way and
-//! is committed as soon as there is room; the log, views and reads know nothing of it.
+//! Invariant: the only effect is the rejection of writes that have not started. What an edge has already
+//! sent stays in flight and commits once there is space. The log, views and reads are unaffected.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,23 +17,23 @@ use crate::vsr::log::normal::Pending;
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::frame::FrameHeader;
 
-/// In the flags of a ping and a pong: the disk of its sender has no room.
+/// Flag of a ping or pong: the sender's disk is full.
 pub(in crate::vsr) const NO_ROOM: u16 = 8;
-/// In the flags of a pong_client: no quorum has room on its disks, new publishes are to be refused.
+/// Flag of a `pong_client`: no quorum has disk space, so the edge should reject new publishes.
 pub(crate) const SHARD_FULL: u16 = 2;
-/// In the flags of a pong_client: the primary has no quorum, and nobody else takes over.
+/// Flag of a `pong_client`: the primary has no quorum, and no other replica has taken over.
 pub(crate) const NO_QUORUM: u16 = 8;
-/// Pings that a refusal counts for: the next one brings another, if nothing has changed.
+/// Ping intervals for which a disk-full error counts. The retry renews it if the disk is still full.
 const COUNTS_FOR: u32 = 3;
-/// Nothing was committed for so long: what waits gets no further.
+/// Waiting requests count as stalled after this long without a commit.
 const STANDS_STILL: Duration = Duration::from_millis(250);
 
-/// Whose disks have no room.
+/// Which replicas' disks are full.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Space {
-    /// When our own refused a write for it.
+    /// When our disk last reported that it is full.
     refused: Option<Instant>,
-    /// Peers that lately said so of theirs, and when.
+    /// Peers that recently reported a full disk, and when.
     said: Vec<(ReplicaId, Instant)>,
 }
 
@@ -42,7 +42,7 @@ impl<M: Machine> Replica<M> {
         self.fitness.space.refused = Some(self.now.mono);
     }
 
-    /// Whether our disk has refused writes for want of room, a moment ago.
+    /// Whether our disk recently reported that it is full.
     pub(in crate::vsr) fn has_no_room(&self) -> bool {
         self.fitness.space.refused.is_some_and(|at| self.is_recent(at))
     }
@@ -55,7 +55,7 @@ impl<M: Machine> Replica<M> {
         self.now.mono.since(at) <= self.timeouts.ping * COUNTS_FOR
     }
 
-    /// A ping or a pong says how the disk of its sender is.
+    /// Records the disk-full flag of a ping or pong.
     pub(in crate::vsr) fn note_room(&mut self, from: ReplicaId, header: &FrameHeader) {
         let mut said = core::mem::take(&mut self.fitness.space.said);
         said.retain(|(id, at)| *id != from && self.is_recent(*at));
@@ -78,8 +78,8 @@ impl<M: Machine> Replica<M> {
         is_normal | SHARD_FULL
     }
 
-    /// Primary: whether requests wait for room on the disks of a quorum. Who is away has none to give; and where too few
-    /// are there, it is not for want of room that they wait.
+    /// Primary: whether requests wait for disk space on a quorum. Only reachable voters count. If they are
+    /// no quorum, space is not the cause.
     pub(in crate::vsr) fn waits_for_space(&self) -> bool {
         let stands_still = |since| self.now.mono.since(since) >= STANDS_STILL;
         if !self.is_primary() || !self.waits_since().is_some_and(stands_still) {
@@ -97,14 +97,15 @@ impl<M: Machine> Replica<M> {
         there >= quorum && with_room < quorum
     }
 
-    /// Primary: whether another one might find a quorum that has room: one without us, or with us and somebody whom we hear.
+    /// Primary: whether another primary might find a quorum with disk space: one without us, or one with us
+    /// and a reachable peer.
     pub(in crate::vsr) fn others_have_room(&self) -> bool {
         let with_room = || self.members.voters().filter(|id| *id != self.me && !self.said_no_room(*id));
         let is_heard = with_room().any(|id| self.hears(id, self.timeouts.ping * COUNTS_FOR));
         with_room().count() + usize::from(is_heard) >= usize::from(self.members.quorums().replication)
     }
 
-    /// Since when nothing gets on: an entry waits to be committed, or a request for an entry.
+    /// Since when an entry has waited for its commit, or a request for its entry.
     fn waits_since(&self) -> Option<Instant> {
         if self.journal.head > self.commit_max {
             return Some(self.progress);

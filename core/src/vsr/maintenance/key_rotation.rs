@@ -1,20 +1,22 @@
-//! Another node key for the data file of a replica that runs: what lies under the key before is sealed anew, a little at a
-//! time, and then that key goes (`docs/storage.md`, "Rotation").
+//! Online rotation of the file key: sectors under the old key are re-encrypted gradually, and then that key
+//! is removed (`docs/internals/storage/encryption.md`).
 //!
-//! The one law: **what is written is what was read, in the same place, and nobody wrote there in between.** A sector is the
-//! old one or the new one, whatever a crash tears, and both open. So nothing of this is ordered against the log, a
-//! checkpoint or a transfer: it does not matter what a part of the file holds, nor whether anybody needs it.
+//! Invariant: rotation writes back the data that it read, to the same place, with no other write in
+//! between. After a crash each sector has the old or the new encryption, and both can be decrypted.
+//! Rotation therefore needs no ordering against the log, checkpoints or state transfer, and ignores what a
+//! sector holds.
 //!
 //! ```text
-//!            ┌────────────── the next part ──────────────┐
-//!  Waiting ──┴─▶ Reading ─ under the key before ─▶ Writing ┴─ all were looked at ─▶ Flushing ─ none was ─▶ Naming ─▶ gone
-//!     ▲                                                                                │
-//!     └────────────────────────────────── some were ───────────────────────────────────┘
+//!            ┌─────────── next part ───────────┐
+//!  Waiting ──┴─▶ Reading ─ old key ─▶ Writing ─┴─ pass complete ─▶ Flushing ─ none found ─▶ Naming ─▶ done
+//!     ▲                                                               │
+//!     └────────────────── the pass found old sectors ─────────────────┘
 //! ```
 //!
-//! The key before goes when a whole look found nothing under it, and a flush has ended since: as on a stopped replica. A look
-//! takes three quarters of [`crate::vsr::replica::Timeouts::scrub_cycle`] at most. Where it begins is drawn: replicas that were
-//! started together do not write the same block at the same time, and who is stopped often comes by everywhere all the same.
+//! The old key is removed after a full pass finds nothing under it and a flush follows, as in offline
+//! rotation. A pass takes at most 3/4 of [`crate::vsr::replica::Timeouts::scrub_cycle`]. It starts at a
+//! random part, so that replicas started together do not write the same block at once, and one that
+//! restarts often still covers the file.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,32 +36,32 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::replica::{Replica, Timer};
 
-/// Sectors that are looked at together: what a turn may be held up for.
+/// Sectors processed at a time. This bounds the delay of a turn.
 const CHUNK: u32 = 16;
 
-/// A part of the file that others write as one.
+/// A part of the file that other code writes as a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::vsr) enum Part {
     Slot(u32),
     Block(u32),
 }
 
-/// See the module. There is one as long as the superblock names two keys.
+/// A key rotation in progress. It exists while the superblock holds two keys.
 #[derive(Debug)]
 pub(in crate::vsr) struct Rotation {
     layout: Layout,
     stage: Stage,
-    /// The parts of this look, slots and then blocks. It begins with the first of them that was drawn, and goes round.
+    /// Number of parts in this pass: slots, then blocks. The pass starts at `first` and wraps around.
     parts: u64,
     first: u64,
     looked: u64,
-    /// Of the next part so many sectors were looked at.
+    /// Sectors already processed in the current part.
     sectors: u32,
-    /// This look does not show that nothing is left.
+    /// This pass cannot prove that no old sector remains, so another is needed.
     found: bool,
-    /// Sectors that were sealed anew since the process began.
+    /// Sectors re-encrypted since the process started.
     anew: u64,
-    /// Writes of others that are on their way to the disk.
+    /// Other writes in flight.
     writes: Vec<Part>,
     image: Vec<u8>,
     payload: Vec<u8>,
@@ -68,22 +70,23 @@ pub(in crate::vsr) struct Rotation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Waiting,
-    /// `again`: what it found the first time was not to be believed at once. `overtaken`: somebody writes there.
+    /// `again`: this read confirms a doubtful first one. `overtaken`: another write to the part has
+    /// started.
     Reading {
         again: bool,
         overtaken: bool,
     },
-    /// `through`: then nothing is left there under the key before.
+    /// `through`: after this write, the chunk has no sector under the old key.
     Writing {
         through: bool,
     },
     Flushing,
-    /// Waits until the superblock names one key.
+    /// Waiting until the superblock holds only the new key.
     Naming,
 }
 
 impl Rotation {
-    /// Of a file with two keys.
+    /// Starts a rotation if the file has two keys.
     pub(in crate::vsr) fn of(sealing: &Sealer, layout: Layout) -> Option<Self> {
         sealing.as_ref()?.before()?;
         Some(Self::new(layout))
@@ -114,7 +117,7 @@ impl Rotation {
         }
     }
 
-    /// What is looked at next: offset and sectors.
+    /// The next chunk: its byte offset and number of sectors.
     fn next(&self) -> (u64, u32) {
         let layout = &self.layout;
         let (from, sectors) = match self.part() {
@@ -124,7 +127,7 @@ impl Rotation {
         (from + u64::from(self.sectors) * SECTOR as u64, (sectors - self.sectors).min(CHUNK))
     }
 
-    /// What was looked at is done. Says whether that was all.
+    /// Moves past the current chunk. Returns whether the pass is complete.
     fn go_on(&mut self) -> bool {
         let (_, looked) = self.next();
         self.sectors += looked;
@@ -138,8 +141,8 @@ impl Rotation {
         self.looked == self.parts
     }
 
-    /// Seals anew what was read, as far as it is under the key before: the first sectors of which that is so, one after the
-    /// other. Says which, and whether all that was read is under the newest key now.
+    /// Re-encrypts the first contiguous run of old-key sectors in the chunk. Returns their range, and
+    /// whether the entire chunk is now under the new key.
     fn reseal(&mut self, place: Place<'_>, offset: u64) -> (Range<usize>, bool) {
         let (mut anew, mut all) = (0..0, !self.image.is_empty());
         let sectors = self.image.chunks_exact_mut(SECTOR).enumerate();
@@ -150,7 +153,7 @@ impl Rotation {
                 found => {
                     all &= found == Resealed::Whole;
                     if !anew.is_empty() {
-                        // What lies behind it is looked at once this is written.
+                        // The rest is examined after this write.
                         return (anew, false);
                     }
                 }
@@ -160,8 +163,8 @@ impl Rotation {
     }
 }
 
-/// Whether somebody else may write to a part of the file now, which is told when that has ended. What was read there is of no
-/// use then.
+/// Whether other code may write to a part now. If so, a concurrent rotation read of that part is
+/// invalidated, and the write's completion must be reported to `write_ended`.
 pub(in crate::vsr) fn may_write(rotation: &mut Option<Rotation>, part: Part) -> bool {
     let Some(rotation) = rotation else { return true };
     if rotation.parts > 0 && rotation.part() == part {
@@ -175,22 +178,22 @@ pub(in crate::vsr) fn may_write(rotation: &mut Option<Rotation>, part: Part) -> 
     true
 }
 
-/// For operators: how far it is.
+/// Progress, for operators.
 impl fmt::Display for Rotation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = self.looked * 100 / self.parts.max(1);
-        write!(f, "{percent} % looked at, {} sectors sealed anew", self.anew)
+        write!(f, "{percent} % scanned, {} sectors re-encrypted", self.anew)
     }
 }
 
 impl<M: Machine> Replica<M> {
-    /// The change of the data file's key under way, in words.
+    /// Describes the rotation of the file key in progress, if any.
     #[must_use]
     pub fn rotation(&self) -> Option<impl fmt::Display> {
         self.rotation.as_ref()
     }
 
-    /// Something has ended, however it did: perhaps somebody's write to a part of the file.
+    /// Records the end of a disk operation, successful or not, in case it wrote to a part.
     pub(in crate::vsr) fn write_ended(&mut self, waits: Waits) {
         let part = match waits {
             Waits::SlotWritten { slot } => Part::Slot(slot),
@@ -207,7 +210,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// Begins a look at all of the file.
+    /// Starts a pass over the file.
     pub(in crate::vsr) fn look_for_old_key(&mut self) {
         let blocks = self.last_block();
         let Some(rotation) = &mut self.rotation else { return };
@@ -218,7 +221,7 @@ impl<M: Machine> Replica<M> {
         self.set_rotation_timer();
     }
 
-    /// A peer's state took the place of ours: this file may reach further than what was to be looked at.
+    /// Forces another pass after a state transfer, which may have extended the file.
     pub(in crate::vsr) fn look_again_for_old_key(&mut self) {
         if let Some(rotation) = &mut self.rotation {
             rotation.found = true;
@@ -234,8 +237,8 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Rotation, self.in_a(pace_of(self.timeouts.scrub_cycle, looks)));
     }
 
-    /// The next part, unless the last one is still awaited, or somebody writes there. Whose state is lost or being replaced
-    /// does not know how far its file reaches.
+    /// Reads the next chunk, unless one is in progress or its part is being written. Pauses while the state
+    /// is lost or being replaced, because the file's extent is then unknown.
     pub(in crate::vsr) fn on_rotation_timer(&mut self, effects: &mut Effects) {
         self.set_rotation_timer();
         let Some(rotation) = &self.rotation else { return };
@@ -249,7 +252,7 @@ impl<M: Machine> Replica<M> {
         let Some(rotation) = &mut self.rotation else { return };
         rotation.stage = Stage::Waiting;
         let (offset, sectors) = rotation.next();
-        // No buffer for it: the next time.
+        // Without a buffer, retry at the next timer.
         let Some(mut into) = self.pool.draft(sectors as usize * SECTOR) else { return };
         into.resize_to_overwrite(sectors as usize * SECTOR);
         rotation.stage = Stage::Reading { again, overtaken: false };
@@ -273,7 +276,7 @@ impl<M: Machine> Replica<M> {
             return self.looked_at(effects);
         }
         if anew.is_empty() {
-            // A read may be refused or go astray: what is under no key, or is not there, is believed the second time.
+            // A read may fail or be misdirected, so unreadable or absent sectors are read a second time.
             return self.read_to_reseal(true, effects);
         }
         let Some(mut data) = self.pool.draft(anew.len() * SECTOR) else { return };
@@ -285,7 +288,7 @@ impl<M: Machine> Replica<M> {
         Self::submit(effects, DiskOp::Write { token, offset: at, data: data.seal(), durable: false });
     }
 
-    /// What the disk refused is read again when it is time.
+    /// After a failed write, the chunk is read again at the next timer.
     pub(in crate::vsr) fn on_resealed(&mut self, written: bool, effects: &mut Effects) {
         let Some(rotation) = &mut self.rotation else { return };
         let Stage::Writing { through } = rotation.stage else { return };
@@ -307,7 +310,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// What this look found under the newest key is durable under it.
+    /// Ends a pass. The sectors that it saw under the new key are now durable.
     pub(in crate::vsr) fn on_resealed_flushed(&mut self) {
         let Some(rotation) = self.rotation.as_mut().filter(|rotation| rotation.stage == Stage::Flushing)
         else {
@@ -322,7 +325,7 @@ impl<M: Machine> Replica<M> {
         });
     }
 
-    /// The superblock is durable: if it names one key, the one before it is forgotten here too.
+    /// Drops the old key from memory once the durable superblock no longer holds it.
     pub(in crate::vsr) fn rotation_settled(&mut self) {
         let names_one = self.superblock.durable().envelope.is_some_and(|envelope| envelope.before.is_none());
         if names_one && self.rotation.take().is_some() {
@@ -343,7 +346,7 @@ mod tests {
         Rotation { parts: 5, first: 2, ..Rotation::new(layout) }
     }
 
-    /// Slots and blocks of more sectors than are looked at together, as in production.
+    /// Slots and blocks are larger than a chunk, as in production.
     #[test]
     fn h41_a_look_comes_by_each_sector_once() {
         let mut rotation = rotation();

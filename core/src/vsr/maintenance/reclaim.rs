@@ -1,11 +1,12 @@
-//! A full shard of which nobody asks anything gets free by itself.
+//! Reclaiming space on an idle shard whose grid is full.
 //!
-//! What retention removed makes room once it is swept and two checkpoints have gone by, and there is a checkpoint only where
-//! the log goes on. So an operator made room, and on a quiet shard hundreds of messages were refused all the same.
+//! Data that retention removed frees space only after it is swept and two checkpoints have passed, and
+//! checkpoints need log entries. Without this module, a quiet shard would reject hundreds of messages after
+//! an operator made space.
 //!
-//! The one law: **an entry that nobody asked for is made only where it leads to room.** Whether it does is looked at once for
-//! each checkpoint; then the primary makes entries that change nothing, one at a time, until the next one has begun. When
-//! there is no more to be had, or messages are taken again, it makes none.
+//! Invariant: the primary generates entries of its own only if they will free space. It checks that once
+//! per checkpoint, then prepares no-op entries, one at a time, until the next checkpoint starts. It stops
+//! when nothing more can be freed or messages are accepted again.
 
 use core::time::Duration;
 
@@ -14,20 +15,20 @@ use crate::types::Instant;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Replica, Timer};
 
-/// Between two of these entries: an interval of the standard size takes two seconds.
+/// Time between no-op entries. An interval of the standard size takes two seconds.
 const PACE: Duration = Duration::from_millis(2);
-/// Between two looks that find nothing: each goes through all rooms.
+/// Time between checks that find nothing to free. Each check scans all rooms.
 const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Freeing {
-    /// The number of the checkpoint behind which entries were found to lead to room.
+    /// The number of the checkpoint after which no-op entries were found to free space.
     found: Option<u64>,
     looked: Instant,
 }
 
 impl<M: Machine> Replica<M> {
-    /// Primary, with each heartbeat and after each of these entries.
+    /// Primary: queues a no-op entry if that helps. Runs with each heartbeat and after each such entry.
     pub(in crate::vsr) fn make_room(&mut self) {
         if !self.is_primary() || !self.machine.forest().is_full() || !self.leads_to_room() {
             return;
@@ -44,10 +45,10 @@ impl<M: Machine> Replica<M> {
         if now.since(self.checkpointing.freeing.looked) < LOOK {
             return false;
         }
-        // The time of the log, as it goes on: a clock that is wrong must not keep it going.
+        // Extrapolate the log's time, so that a wrong wall clock cannot keep this running.
         let passed = u64::try_from(now.since(self.fitness.executed).as_nanos()).unwrap_or(u64::MAX);
         let leads = self.machine.makes_room(self.executed.timestamp.get().saturating_add(passed));
-        // Of what was found for one checkpoint the next look need not wait.
+        // After a positive result, the check for the next checkpoint need not wait.
         let looked = if leads { Instant::default() } else { now };
         self.checkpointing.freeing = Freeing { found: leads.then_some(number), looked };
         if leads {
@@ -56,7 +57,7 @@ impl<M: Machine> Replica<M> {
         leads
     }
 
-    /// An entry that changes nothing: but time goes on with it, and in a full grid that may be all that is needed.
+    /// Executes a no-op entry. It advances time, which may be all that retention needs to free a full grid.
     pub(in crate::vsr) fn execute_nothing(&mut self, at: At) {
         self.scratch.reply.clear();
         self.machine.apply(at, 0, &[], &mut self.scratch.reply, &mut self.scratch.feed);

@@ -1,14 +1,16 @@
-//! Scrubbing: all blocks of the checkpoint, all entries of the log and the copies of the superblock are read again and
-//! again, so that what rots is repaired before a second copy has rotted too (H30, H34).
+//! Scrubbing: all checkpoint blocks, log entries and superblock copies are read periodically, so that
+//! corruption is repaired before a second replica's copy is corrupt too (H30, H34).
 //!
-//! The one law: **what is repaired is still referred to**: between the read and the peer's answer a merge may have given
-//! the address to another block. An address is given away only as a work begins, and only if it was released before: so that
-//! is when names that are of no use any more are dropped, and the others stay right however many checkpoints go by.
+//! Invariant: only a block that is still referenced is repaired. Between the read and the peer's answer,
+//! compaction may have reused the address. Addresses are reused only when checkpoint work begins, and only
+//! if they were released earlier. Stale references are dropped at that moment, so the rest stay valid
+//! across any number of checkpoints.
 //!
-//! One block at a time, in order of their addresses; every fourth time a slot of the log instead, and after all slots the
-//! superblock. All of it comes by in [`crate::vsr::replica::Timeouts::scrub_cycle`]: the more there is, the sooner the next is
-//! read. Of the log a start looks only at what is newer than the checkpoint, so this is where the rest of it is verified:
-//! at once after a start, because a slot of which nothing is known is written whole, however little goes into it.
+//! The scrubber reads one block at a time in address order. Every fourth read is a log slot, and the
+//! superblock follows the last slot. The pace adapts so that a cycle fits in
+//! [`crate::vsr::replica::Timeouts::scrub_cycle`]. Recovery reads only the slots newer than the checkpoint,
+//! so the scrubber verifies the rest of the log right after startup: until a slot has been read, erasing
+//! its old data takes a write of the full slot.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -28,63 +30,63 @@ use crate::vsr::log::journal::SlotState;
 use crate::vsr::replica::{Replica, Status, Timer};
 use crate::wire::entry::Digest;
 
-/// Names of blocks are looked up so many at a time, or that part of all, if it is more: looking up goes through all
-/// references, so a cycle does it so often at most, however large the grid is.
+/// References are looked up in batches of `AHEAD`, or of `1 / LOOKUPS` of all blocks if that is more. Each
+/// lookup scans all references, so this bounds the scans per cycle for any grid size.
 const AHEAD: u64 = 64;
 const LOOKUPS: u64 = 64;
-/// Of so many times one is for the log.
+/// One read in this many goes to the log.
 const SHARE: u32 = 4;
-/// However little there is to read, the next is read after so long; and after so long however much: 64 MiB a second, in
-/// blocks of 64 KiB.
+/// Minimum and maximum time between reads. The minimum allows 64 MiB/s with blocks of 64 KiB.
 const PACE: [Duration; 2] = [Duration::from_millis(1), Duration::from_secs(1)];
-/// The next slot, as long as the log was not read since the process began.
+/// Maximum time between slot reads during the first pass over the log.
 const FIRST: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(in crate::vsr) struct Scrub {
-    /// The next ones, the next of all last. Those that were not released are referred to.
+    /// The upcoming blocks, in reverse order. Each reference is valid unless its block was released.
     ahead: Vec<BlockRef>,
-    /// All before this address were read in this cycle.
+    /// All blocks below this address were read in this cycle.
     next: u64,
     reading: Option<BlockRef>,
-    /// It was released, and its address may be another block's by now.
+    /// The block being read was released, and its address may have been reused.
     is_gone: bool,
-    /// How often it was time.
+    /// Timer ticks, modulo [`SHARE`].
     times: u32,
-    /// The slot that is looked at next.
+    /// The next slot to read.
     slot: u32,
-    /// What the slot that is being read is to hold.
+    /// The expected contents of the slot being read.
     reading_slot: Option<Expected>,
-    /// This slot was not what it must be when it was read: once more, before that is believed.
+    /// A slot that failed verification once. It is read again before it counts as corrupt.
     doubted: Option<u32>,
-    /// Copies of the superblock that are being read, how many of either pair are rotten, and which superblock it was then.
+    /// Superblock copies being read, corrupt copies in each pair, and the superblock's sequence at the
+    /// start.
     reading_copies: usize,
     rotten_copies: [u32; 2],
     sequence: u64,
     counts: Scrubbed,
 }
 
-/// What a slot of the log is to hold.
+/// The expected contents of a log slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expected {
     Entry(Digest),
-    /// An entry that nobody needs any more, or a blank slot, of which a start looked at the beginning alone.
+    /// An obsolete entry or a blank slot, of which recovery read only the start.
     Anything,
 }
 
-/// What scrubbing did since the process began.
+/// Scrubbing counters since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scrubbed {
     pub blocks: u64,
-    /// Entries of the log that were read and are whole.
+    /// Log entries that were read and found intact.
     pub entries: u64,
-    /// Times that the names of the next ones were looked up.
+    /// Batches of block references that were looked up.
     pub lookups: u64,
-    /// Times that all blocks were read.
+    /// Completed passes over all blocks.
     pub cycles: u64,
-    /// Times that all of the log and the superblock were.
+    /// Completed passes over the log and the superblock.
     pub logs: u64,
-    /// Blocks, entries and copies of the superblock that were not what they must be, whoever wanted to read them.
+    /// Corrupt blocks, entries and superblock copies that the scrubber or another read found.
     pub rotten: u64,
 }
 
@@ -108,13 +110,13 @@ impl Scrub {
 }
 
 impl Scrub {
-    /// Another forest took the place of the one whose blocks these are.
+    /// Drops all references, because the forest was replaced.
     pub(in crate::vsr) fn forget(&mut self) {
         (self.next, self.reading) = (1, None);
         self.ahead.clear();
     }
 
-    /// The work of a checkpoint is about to begin: what was released before is free then.
+    /// Drops references to released blocks, which the checkpoint that is about to start may reuse.
     pub(in crate::vsr) fn work_begins(&mut self, free: &FreeSet) {
         self.ahead.retain(|reference| free.is_referenced(reference.address));
         self.is_gone |= self.reading.is_some_and(|reference| !free.is_referenced(reference.address));
@@ -132,7 +134,7 @@ impl<M: Machine> Replica<M> {
         self.scrub.counts.rotten += 1;
     }
 
-    /// Begins, or goes on when it is time.
+    /// Schedules the next read.
     pub(in crate::vsr) fn set_scrub_timer(&mut self) {
         let blocks = self.machine.forest().free_set().used();
         let mut pace = pace(self.timeouts.scrub_cycle, blocks, self.config.layout.wal_slots);
@@ -142,10 +144,10 @@ impl<M: Machine> Replica<M> {
         self.timers.set(Timer::Scrub, self.in_a(pace));
     }
 
-    /// The next block, unless the last one is still awaited.
+    /// Starts the next read, unless the last one is still pending.
     pub(in crate::vsr) fn on_scrub_timer(&mut self, effects: &mut Effects) {
         self.set_scrub_timer();
-        // Of a log whose head is uncertain not much is known: later.
+        // Pause while the state is lost or the head is uncertain.
         if self.state_lost || self.status == Status::RecoveringHead || self.scrub.reading.is_some() {
             return;
         }
@@ -158,7 +160,7 @@ impl<M: Machine> Replica<M> {
         if self.blocks.is_fetched(&reference) {
             (self.scrub.reading, self.scrub.is_gone) = (Some(reference), false);
         } else {
-            // No room for it: the next time.
+            // No capacity for the fetch. Retry at the next timer.
             self.scrub.next = reference.address;
             self.scrub.ahead.push(reference);
         }
@@ -178,7 +180,7 @@ impl<M: Machine> Replica<M> {
         }
         while let Some(reference) = self.scrub.ahead.pop() {
             self.scrub.next = reference.address + 1;
-            // What is on its way to the disk has nothing to be read yet.
+            // A block that is still being written cannot be read yet.
             if free.is_referenced(reference.address) && forest.under_way(&reference).is_none() {
                 return Some(reference);
             }
@@ -186,8 +188,8 @@ impl<M: Machine> Replica<M> {
         None
     }
 
-    /// The next slot whose entry is of our log: it is read if it is whole here, as far as is known; asked for if it is not.
-    /// Or one of which nothing is known.
+    /// Scrubs the next slot. An executed entry of our log is read if it is clean and repaired if it is
+    /// faulty. Any other slot is read only if its contents are unknown.
     fn scrub_log(&mut self, effects: &mut Effects) {
         if self.scrub.reading_slot.is_some() || self.scrub.reading_copies > 0 {
             return;
@@ -228,8 +230,8 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// A copy that is not what it is to be is written anew, and with it all of them: the worse pair first, so that the
-    /// other one is there meanwhile.
+    /// If a copy is corrupt, rewrites all copies. The worse pair goes first, so that the better one stays
+    /// intact.
     pub(in crate::vsr) fn on_superblock_scrubbed(&mut self, copy: u32, read: Option<&SharedBuffer>) {
         self.scrub.reading_copies -= 1;
         let is_same = self.scrub.sequence == self.superblock.durable().sequence;
@@ -246,7 +248,7 @@ impl<M: Machine> Replica<M> {
     fn read_to_scrub(&mut self, slot: u32, expected: Expected, effects: &mut Effects) {
         let bytes = self.config.layout.slot_sectors as usize * SECTOR;
         let Some(mut into) = self.pool.draft(bytes) else {
-            // No buffer for it: the next time.
+            // Without a buffer, retry at the next timer.
             self.scrub.slot = slot;
             return;
         };
@@ -277,27 +279,27 @@ impl<M: Machine> Replica<M> {
         let found = self.look_at(number, bytes, slot::examine);
         let is_here = match (&found, expected) {
             (SlotFound::Entry { header, .. }, Expected::Entry(digest)) => header.digest() == digest,
-            // A whole entry says by the address in its seals that the read did not go astray.
+            // An intact entry proves by its sectors' addresses that the read was not misdirected.
             (SlotFound::Entry { .. }, Expected::Anything) => true,
             // The read agrees with recovery's two reads of the first sector.
             (SlotFound::Blank | SlotFound::Torn { .. }, Expected::Anything) if starts_blank => {
                 self.journal.at_mut(number).traces = self.traces_of(number, bytes, &found);
                 return;
             }
-            // Nobody needs it.
+            // The contents are not needed.
             (_, Expected::Anything) => return,
             _ => false,
         };
         if is_here {
             self.scrub.counts.entries += 1;
-            // Who wrote the slot since it began knows better; a start did not look.
+            // A write since startup has recorded exact traces. Otherwise take them from this read.
             if self.journal.at(number).traces.op == 0 {
                 self.journal.at_mut(number).traces = self.traces_of(number, bytes, &found);
             }
             return;
         }
         if !is_second {
-            // A read may be refused or go astray.
+            // A read may fail or be misdirected.
             self.scrub.doubted = Some(number);
             return self.read_to_scrub(number, expected, effects);
         }
@@ -308,7 +310,7 @@ impl<M: Machine> Replica<M> {
         self.mend_entry(op, effects);
     }
 
-    /// The block came, from whom ever, or nobody has it.
+    /// Finishes the current block once it has arrived, from disk or a peer, or is lost.
     pub(in crate::vsr) fn scrub_turn(&mut self, effects: &mut Effects) {
         let Some(reference) = self.scrub.reading else { return };
         if self.blocks.is_here(&reference) {
@@ -327,21 +329,21 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-/// Names to look up at a time, of so many blocks.
+/// The lookup batch size for a grid with this many blocks in use.
 fn ahead(blocks: u64) -> usize {
     usize::try_from(blocks.div_ceil(LOOKUPS).max(AHEAD)).unwrap_or(usize::MAX)
 }
 
-/// The time between two looks, so that blocks and log are all read within a cycle, with a quarter of it to spare: what is
-/// made meanwhile is read too, and some looks come while the last one is still awaited.
+/// The time between reads that covers blocks and log in 3/4 of a cycle. The slack is for blocks created in
+/// the meantime, and for ticks that find a read still pending.
 fn pace(cycle: Duration, blocks: u64, slots: u32) -> Duration {
     let share = u64::from(SHARE);
-    // The superblock is one look, and so is the end of each list.
+    // The superblock takes one tick, and so does the end of each list.
     let looks = ((blocks + 1) * share / (share - 1)).max((u64::from(slots) + 2) * share);
     pace_of(cycle, looks)
 }
 
-/// The time between so many looks, of which there is at least one.
+/// The time between `looks` reads (at least one) that fill 3/4 of a cycle, within [`PACE`].
 pub(in crate::vsr) fn pace_of(cycle: Duration, looks: u64) -> Duration {
     let looks = u32::try_from(looks).unwrap_or(u32::MAX);
     (cycle / looks * 3 / 4).clamp(PACE[0], PACE[1])
@@ -351,7 +353,8 @@ pub(in crate::vsr) fn pace_of(cycle: Duration, looks: u64) -> Duration {
 mod tests {
     use super::*;
 
-    /// A name of the state before may be that of another block by now: what came for it would be written over that.
+    /// The address in a reference of the old state may have been reused. A repair would overwrite the new
+    /// block.
     #[test]
     fn h34_with_its_state_a_replica_forgets_the_names_of_its_blocks() {
         let reference = BlockRef { address: 7, digest: Digest([1; 32]) };
@@ -361,7 +364,7 @@ mod tests {
         assert_eq!((scrub.ahead.len(), scrub.next, scrub.reading), (0, 1, None));
     }
 
-    /// Each lookup goes through all references: twice as many blocks may cost twice as much, and no more.
+    /// Each lookup scans all references, so the cost of a cycle must grow only linearly with the blocks.
     #[test]
     fn h30_a_cycle_looks_up_names_as_often_however_many_blocks_there_are() {
         for blocks in [0_u64, 5, 64, 4_000, 5_000, 80_000, 4_000_000, 30_000_000] {

@@ -1,18 +1,18 @@
-//! What this replica alone has in free blocks: copies of what was erased while it was away.
+//! Wiping this replica's free blocks, which may hold copies of data that was erased while it was down.
 //!
-//! After an erasure all replicas write zeros over free blocks, by the same checkpoints (`store/forest/erasure.rs`). Who was
-//! away then comes back with blocks that the others wiped, and nobody knows which. Free blocks are no part of a checkpoint,
-//! so each replica may do with its own as it likes: after it took over a checkpoint, and after each start, because a start
-//! does not know how far the one before it came, it writes zeros over all of them once, within
-//! [`crate::vsr::replica::Timeouts::scrub_cycle`].
+//! After an erasure, all replicas overwrite free blocks with zeros in the same checkpoints
+//! (`store/forest/erasure.rs`). A replica that missed those checkpoints keeps the data, in unknown blocks.
+//! Free blocks are not part of a checkpoint, so each replica may overwrite its own. It zeroes all of them
+//! once, within [`crate::vsr::replica::Timeouts::scrub_cycle`], after a state transfer and after every
+//! restart, since the previous process's progress is not recorded.
 //!
-//! The one law: **a block is wiped only while nobody can be about to use it**: between two checkpoints, one block at a time.
-//! It counts as a repair, so neither a checkpoint nor a transfer begins before its write has ended.
+//! Invariant: a block is wiped only while nothing can allocate it: between checkpoints, one block at a
+//! time. The write counts as a repair, so checkpoints and state transfers wait for it.
 //!
 //! ```text
-//!  start, transfer ─▶ Waiting ─ a checkpoint was made here ─▶ Writing ─▶ Waiting ─ none is left ─▶ Flushing ─▶ Done
-//!                                                               ▲          │
-//!                                                               └──────────┘ when it is time for the next
+//!  start, transfer ─▶ Waiting ─ local checkpoint done ─▶ Writing ─▶ Waiting ─ none left ─▶ Flushing ─▶ Done
+//!                                                           ▲          │
+//!                                                           └──────────┘ next timer
 //! ```
 
 use super::scrub::pace_of;
@@ -23,18 +23,18 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::replica::{Replica, Timer};
 
-/// While a checkpoint is made nothing is wiped: so many blocks are caught up with between it and the next.
+/// Wiping pauses during a checkpoint. It catches up on at most this many blocks before the next one.
 const OWED_MAX: u32 = 64;
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Wiping {
     stage: Stage,
-    /// All free blocks before this one are wiped; zero: it has not begun.
+    /// All free blocks below this address are wiped. Zero before the pass starts.
     next: u64,
     owed: u32,
-    /// What was erased up to this op is in no block, once all are.
+    /// When the pass completes, data erased up to this op is in no block.
     covers: u64,
-    /// The same, and they are.
+    /// The value of `covers` once the pass is complete.
     pub(in crate::vsr) cleared: u64,
 }
 
@@ -48,7 +48,7 @@ enum Stage {
 }
 
 impl<M: Machine> Replica<M> {
-    /// The state is one that was made elsewhere, or by a process before this one. Nothing of ours is on its way to the disk.
+    /// Starts a pass after a restart or state transfer. No wipe may be in flight.
     pub(in crate::vsr) fn begin_wiping(&mut self) {
         self.checkpointing.wiping = Wiping::default();
         self.timers.set(Timer::Wiping, self.in_a(self.wiping_pace()));
@@ -68,7 +68,7 @@ impl<M: Machine> Replica<M> {
         self.wipe_what_is_owed(effects);
     }
 
-    /// The next free block, if it is time for it and nobody could take it.
+    /// Wipes the next free block, if one is due and nothing can allocate it.
     fn wipe_what_is_owed(&mut self, effects: &mut Effects) {
         let (forest, wiping) = (self.machine.forest(), &self.checkpointing.wiping);
         let has_begun = wiping.next > 0 || forest.erased_through() > 0;
@@ -101,7 +101,7 @@ impl<M: Machine> Replica<M> {
         self.blocks.recycle(payload);
     }
 
-    /// What the disk refused is written when it is time for the next one.
+    /// A failed write is retried at the next timer.
     pub(in crate::vsr) fn on_block_wiped(&mut self, written: bool, effects: &mut Effects) {
         self.blocks.repairs -= 1;
         let wiping = &mut self.checkpointing.wiping;
@@ -112,7 +112,7 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    /// All are durable.
+    /// Completes the pass once all wipes are durable.
     pub(in crate::vsr) fn on_wiped_flushed(&mut self) {
         let wiping = &mut self.checkpointing.wiping;
         if wiping.stage == Stage::Flushing {

@@ -1,4 +1,4 @@
-//! How much of a log with blank slots a start reads, and what it still finds there.
+//! How much of a log with blank slots recovery reads, and what it still detects.
 
 use super::*;
 use crate::store::sector::{self, Stamp, Zone};

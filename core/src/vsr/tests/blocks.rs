@@ -1,10 +1,10 @@
-//! Blocks on their way: from the disk, from peers, to peers.
+//! Block IO: reading from disk, fetching from peers and serving to peers.
 
 use super::*;
 use crate::store::grid::block::BLOCK_REF;
 use crate::vsr::checkpoint::block_io::{ASKED_MAX, FETCHES_MAX, OFFER, Purpose};
 
-/// One that no disk has.
+/// A block that no disk has.
 fn block(address: u64) -> BlockRef {
     BlockRef { address, digest: Digest([1; 32]) }
 }
@@ -68,7 +68,7 @@ fn h34_a_block_of_a_peer_is_written_unless_a_checkpoint_would_wait_for_that() {
         stored.one.commit_max = commit;
         stored.act(|one, effects| assert!(one.take_block(&block, effects).is_some()));
         assert_eq!(stored.asked.len(), writes);
-        assert!(peer.one.blocks.buffer().capacity() > 0, "who served it keeps the buffer");
+        assert!(peer.one.blocks.buffer().capacity() > 0, "the serving peer keeps the buffer");
     }
 }
 
@@ -81,7 +81,7 @@ fn buffers_are_used_again_and_no_more_are_kept_than_blocks_are_fetched() {
     assert_eq!(spare(&mut stored.one), FETCHES_MAX);
     stored.act(|one, effects| one.fetch(block, Purpose::Page, effects));
     stored.settle();
-    assert_eq!(spare(&mut stored.one), 1, "of what nobody took");
+    assert_eq!(spare(&mut stored.one), 1, "the buffer of the block that was not taken");
 }
 
 #[test]

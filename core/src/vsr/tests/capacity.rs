@@ -1,4 +1,4 @@
-//! Room: in the log, on the disks, in the pool.
+//! Capacity of the log, the disks and the buffer pool.
 
 use super::*;
 use crate::vsr::maintenance::disk_full::NO_ROOM;
@@ -31,7 +31,7 @@ fn the_room_of_the_shard_is_that_of_its_best_quorum() {
 #[test]
 fn room_grows_with_the_work_and_reaches_the_wall_when_that_stands_still() {
     let mut stored = Stored::working_at(16);
-    assert_eq!(stored.one.room(), 21, "a quarter of an interval, and the sixteenth that is put off");
+    assert_eq!(stored.one.room(), 21, "a quarter of an interval, and the deferred sixteenth");
     stored.settle();
     let expected = stored.one.work_under_way().unwrap().expected();
     let made = stored.one.machine.forest_mut().writer().made();
@@ -85,7 +85,8 @@ fn h35_a_full_disk_counts_for_three_pings() {
 
 #[test]
 fn h35_requests_wait_for_room_when_a_quorum_is_there_and_none_has_any() {
-    // What peers said 200 ms ago; whether requests wait for room; whether another primary might find some.
+    // Peers' flags from 200 ms ago; whether requests wait for space; whether another primary might find
+    // some.
     for (said, expected) in [
         (&[][..], (false, true)),
         (&[(1, 0)], (false, true)),
@@ -103,7 +104,7 @@ fn h35_requests_wait_for_room_when_a_quorum_is_there_and_none_has_any() {
     }
 }
 
-/// The sum is written out, holder by holder: whoever adds one, or lets one hold more, is sent here.
+/// The sum is spelled out holder by holder, so that adding a holder or raising a limit fails this test.
 #[test]
 fn the_pool_has_a_buffer_for_all_that_may_hold_one() {
     let mut config = config(0);
@@ -119,7 +120,7 @@ fn the_pool_has_a_buffer_for_all_that_may_hold_one() {
     ];
     let (entries, spare, frames) = (6 * 4, 17, 5);
     let large = queues.map(limit).iter().sum::<usize>() + entries + spare + frames;
-    // What is fetched or transferred is written too.
+    // Fetched and transferred blocks also need a buffer to be written.
     let blocks = 2 * (limit("blocks being fetched") + crate::vsr::checkpoint::block_io::PARTS_MAX);
     let small = large + blocks + limit("blocks being read for peers");
     let classes = pool_classes(&config, frames).into_iter().map(|class| (class.size, class.count));
@@ -130,7 +131,7 @@ fn the_pool_has_a_buffer_for_all_that_may_hold_one() {
     assert_eq!(pool_classes(&super::config(0), frames).len(), 2, "one class for each size");
 }
 
-/// The simulator judges by these: one that is too high hides a leak.
+/// The simulator checks against these limits, so one that is too high would hide a leak.
 #[test]
 fn limits_are_no_higher_than_what_may_be_held() {
     let one = serving();

@@ -1,4 +1,4 @@
-//! The work of a checkpoint, turn by turn, and what the superblock says of it.
+//! Checkpoint work, turn by turn, and its record in the superblock.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn is_read(waits: Waits) -> bool {
     matches!(waits, Waits::BlockRead { .. })
 }
 
-/// Its work is not held back for ops.
+/// An idle replica with a checkpoint in progress, whose work is not paced.
 fn quiet_at(op: u64) -> Stored {
     let mut stored = Stored::working_at(op);
     stored.settle();
@@ -34,7 +34,8 @@ fn blocks_are_made_in_the_measure_of_ops_so_that_seven_eighths_of_the_interval_a
     let expected = stored.one.work_under_way().unwrap().expected();
     for ops in 1..=6 {
         stored.settle();
-        // These entries are crowded by the small ones that the story begins with: a sixteenth is put off. A step may make two.
+        // After the scenario's small first entries these count as crowded, so 1/16 is deferred. A step may
+        // build two blocks.
         let share = (expected * 16 * ops / 14 - expected) / 16 + 1;
         assert!((share..=share + 1).contains(&made(&mut stored)), "{share} of {expected}");
         stored.execute_next();
@@ -50,7 +51,8 @@ fn when_it_is_quiet_a_turn_makes_two_blocks() {
     assert_eq!((made(&mut stored) - before, stored.one.blocks.writing), (2, 2));
 }
 
-/// It has entries that it does not know to be committed: they bring no share, and the one that would tell has no room.
+/// Entries not known to be committed earn no work, and the entry that would report their commit does not
+/// fit.
 #[test]
 fn before_the_wall_the_work_is_not_held_back() {
     for (head, is_named) in [(31, false), (32, true)] {
@@ -178,7 +180,7 @@ fn h26_a_pair_of_which_one_copy_was_refused_is_not_durable_by_the_other() {
     assert_eq!(stored.one.superblock.durable().view, 0);
 }
 
-/// A primary whose grid was found full, by blocks that nothing refers to.
+/// A primary whose grid is full of blocks that nothing references.
 fn full() -> One {
     let mut stored = Stored::at(16);
     let free = &mut stored.one.machine.forest_mut().writer().free;
@@ -201,8 +203,8 @@ fn h35_whether_entries_lead_to_room_is_looked_at_once_a_second_until_they_do() {
     assert_eq!((makes_entry(&mut one), timer(&one, Timer::Freeing)), (true, Some(ms(2))));
 }
 
-/// Executes six intervals of 128 ops, each op with so many long messages. Of those beside a checkpoint: the blocks that were
-/// read and written with it, and the effort that was expected of all the work.
+/// Executes six intervals of 128 ops, with `messages` long messages per op. For each op during a
+/// checkpoint, returns the blocks read, the blocks written and the checkpoint's expected effort.
 fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
     let mut config = config(1);
     (config.layout.wal_slots, config.layout.blocks_max, config.limits.fan_out) = (256, 4_096, 4);
@@ -233,18 +235,18 @@ fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
 
 #[test]
 fn while_ops_go_on_a_merge_reads_its_share_with_each() {
-    // Messages in the first ops of each interval alone: there is less work than there are ops.
+    // Only the first ops of each interval have messages, so there is less work than ops.
     let efforts = efforts(|op| u8::from(op < 24));
     let reads: Vec<_> = efforts.iter().filter(|(read, ..)| *read > 0).collect();
     assert!(reads.len() > 3, "{reads:?}");
     assert!(reads.iter().all(|(read, written, _)| (*read, *written) == (1, 0)), "{reads:?}");
 }
 
-/// As when commits were late, and requests have gathered.
+/// As when slow commits produce large batches.
 #[test]
 fn entries_that_grow_in_the_midst_of_an_interval_bring_no_more_than_their_share() {
     for (read, written, expected) in efforts(|op| if (40..56).contains(&op) { 6 } else { 0 }) {
-        // The step that gets there may make two more.
+        // The last step may build two more blocks.
         assert!(read + written <= expected.div_ceil(112) + 2, "{read} and {written} of {expected}");
     }
 }

@@ -1,4 +1,4 @@
-//! A replica with a disk, which does what it is asked for when a test says so.
+//! A test replica with an in-memory disk that completes operations only when the test says so.
 
 use super::*;
 use crate::store::layout::SUPERBLOCK_ZONE;
@@ -8,9 +8,9 @@ use crate::wire::chat::{Command as ChatCommand, Key, Publish};
 pub(super) struct Stored {
     pub(super) one: One,
     pub(super) file: Vec<u8>,
-    /// What the disk was asked for and has not done.
+    /// Disk operations that are submitted and not completed.
     pub(super) asked: Vec<DiskOp>,
-    /// What it has.
+    /// Completed disk operations.
     pub(super) done: Vec<Waits>,
     /// All other effects.
     pub(super) said: Effects,
@@ -24,7 +24,7 @@ pub(super) fn waits(op: &DiskOp) -> Waits {
     Waits::of(*token)
 }
 
-/// A message of so many bytes for the room `general`, with a key of its own for each op and number.
+/// A publish of `bytes` bytes to the room `general`, with a distinct idempotency key per op and number.
 pub(super) fn publish(op: u64, number: u8, bytes: usize) -> Vec<u8> {
     let mut command = Vec::new();
     let publish = Publish {
@@ -43,7 +43,7 @@ pub(super) fn publish(op: u64, number: u8, bytes: usize) -> Vec<u8> {
     command
 }
 
-/// The requests of an op in the story that all tests tell: a session, a room, and then three long messages in each.
+/// The requests of an op in the shared scenario: a session, a room, and then three long messages per op.
 pub(super) fn story(op: u64) -> Vec<u8> {
     let mut commands = Vec::new();
     let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
@@ -61,7 +61,7 @@ impl Stored {
         Self { one, file, asked: Vec::new(), done: Vec::new(), said: Vec::new() }
     }
 
-    /// Replica 1, when it has executed the story up to an op, and has made all checkpoints before that one.
+    /// Replica 1 after executing the scenario up to `op`, with all earlier checkpoints complete.
     pub(super) fn at(op: u64) -> Self {
         let mut stored = Self::new(replica(1));
         stored.go_to(op);
@@ -69,14 +69,14 @@ impl Stored {
         stored
     }
 
-    /// The same, and the work of the checkpoint of that op has just begun.
+    /// Like [`Self::at`], with the checkpoint of `op` just started.
     pub(super) fn working_at(op: u64) -> Self {
         let mut stored = Self::at(op);
         stored.execute_next();
         stored
     }
 
-    /// A process begins to read this file.
+    /// Starts recovery from this file.
     pub(super) fn open(file: Vec<u8>) -> Result<Self, OpenError> {
         let (config, mut effects) = (config(0), Effects::new());
         let (chat, pool) = (Chat::new(config.limits, &config.layout), Pool::lazy(&pool_classes(&config, 8)));
@@ -107,7 +107,7 @@ impl Stored {
         self.act(|one, effects| one.write_entry(op, effects));
     }
 
-    /// No op comes for so long that all work is done.
+    /// Stays idle until all checkpoint work is done.
     pub(super) fn rest(&mut self) {
         self.settle();
         pass(&mut self.one, ms(20));
@@ -141,14 +141,14 @@ impl Stored {
         self.rot(self.one.config.layout.grid().offset_of(address));
     }
 
-    /// The blocks of its checkpoint, by their addresses.
+    /// The blocks of its checkpoint, in address order.
     pub(super) fn blocks(&self) -> Vec<BlockRef> {
         let mut blocks: Vec<BlockRef> = self.one.machine.forest().references().copied().collect();
         blocks.sort_unstable();
         blocks
     }
 
-    /// The disk does what it was asked for first. No turn ends.
+    /// Completes the oldest disk operation, without ending the turn.
     pub(super) fn complete(&mut self) {
         let op = self.asked.remove(0);
         let (waits, mut read) = (waits(&op), None);
@@ -166,7 +166,7 @@ impl Stored {
         self.tell(waits, Ok(read));
     }
 
-    /// It refuses that.
+    /// Fails the oldest disk operation.
     pub(super) fn refuse(&mut self, why: DiskError) {
         let waits = waits(&self.asked.remove(0));
         self.tell(waits, Err(why));
@@ -178,7 +178,7 @@ impl Stored {
         });
     }
 
-    /// It does all, and what follows from that. No turn ends.
+    /// Completes all disk operations and those they trigger, without ending the turn.
     pub(super) fn complete_all(&mut self) {
         while !self.asked.is_empty() {
             self.complete();
@@ -190,7 +190,8 @@ impl Stored {
         self.act(One::work);
     }
 
-    /// One operation in each turn, until there is none, or the next is such a one. Says whether it is.
+    /// Completes one operation per turn until none is left or the next matches `stops`. Returns whether it
+    /// matched.
     pub(super) fn run_until(&mut self, stops: impl Fn(Waits) -> bool) -> bool {
         for _ in 0..10_000 {
             self.turn();
@@ -199,14 +200,14 @@ impl Stored {
                 next => return next.is_some(),
             }
         }
-        panic!("the disk never rests");
+        panic!("disk operations never stop");
     }
 
     pub(super) fn settle(&mut self) {
         self.run_until(|_| false);
     }
 
-    /// A peer answers what this one has asked of anybody's blocks. Says whether there was a question.
+    /// Lets `peer` answer all pending block requests. Returns whether there were any.
     pub(super) fn be_served_by(&mut self, peer: &mut Self) -> bool {
         let frames = |of: &mut Self, command| {
             let all = frames_of(|effects| effects.append(&mut of.said));

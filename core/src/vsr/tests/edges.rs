@@ -1,4 +1,4 @@
-//! What is done for edges: the feed, leases, requests that are passed on.
+//! Services for edges: the feed, leases and relaying.
 
 use super::*;
 use crate::store::superblock::{CHECKPOINT_REF, CheckpointRef};
@@ -35,7 +35,8 @@ fn h48_no_read_waits_for_a_state_that_is_given_up() {
     assert_eq!(one.reads.holds(), 0);
 }
 
-/// As when a primary takes over a peer's state: one session is gone from it, and another one is there that it never registered.
+/// As after a state transfer to a primary: one session is gone, and one that it never registered has
+/// appeared.
 #[test]
 fn leases_follow_the_sessions_of_the_state() {
     let mut one = replica(0);

@@ -1,4 +1,4 @@
-//! Who leads: abdication and hand-over.
+//! Leadership: abdication and leader transfer.
 
 use super::*;
 use crate::vsr::view::abdication::Abdication;
@@ -9,7 +9,7 @@ fn gives_up(one: &mut One) -> bool {
     one.view_change.asked() > one.view
 }
 
-/// Both backups have op 1, and its own disk has not.
+/// Both backups have op 1 durable, and the primary does not.
 fn primary_with_a_slow_disk() -> One {
     let mut one = replica(0);
     know_log(&mut one, 1);
@@ -81,7 +81,7 @@ fn h35_nobody_is_refused_for_full_disks_before_a_request_has_waited() {
     }
 }
 
-/// What replica 1 says when it is offered the lead of a view.
+/// The frames that a replica sends when it is offered leadership of a view.
 fn offered(mut one: One, from: usize, view: u64) -> Vec<(u16, Command)> {
     let mut offer = one.frame(Command::HandOver);
     (offer.header.op, offer.header.nonce) = (view.into(), one.executed_digest.half().into());
@@ -143,7 +143,7 @@ fn h18_who_hears_no_quorum_asks_for_the_next_view_and_tells_edges_for_as_long() 
     pass(&mut one, MOMENT);
     assert_eq!((gives_up(&mut one), one.said_to_edges()), (false, 1));
     lose_state(&mut one);
-    assert_eq!(one.said_to_edges(), 0, "it serves nobody");
+    assert_eq!(one.said_to_edges(), 0, "it cannot serve without a state");
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn h18_a_primary_that_is_too_busy_for_heartbeats_looks_at_itself_with_its_pings(
     one.on_ping_timer(&mut vec![]);
     assert!(one.lacks_quorum());
     one.become_primary(&mut vec![]);
-    assert!(!one.lacks_quorum(), "that was of the view before");
+    assert!(!one.lacks_quorum(), "that belonged to the previous view");
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn h57_who_stays_between_members_gives_up_only_if_somebody_waits() {
     }
 }
 
-/// So long a replica has taken to make entries durable.
+/// Records that a replica takes `time` to make entries durable.
 fn flushes_in(one: &mut One, id: ReplicaId, time: Duration) {
     one.detector.note_prepared(9, one.now.mono);
     (0..4).for_each(|_| one.detector.note_acked(id, 9, one.now.mono.after(time)));

@@ -1,4 +1,4 @@
-//! The log and the disk: what is taken in, written, read and asked for.
+//! The log and the disk: accepting, writing, reading and requesting entries.
 
 use super::*;
 use crate::store::grid::block::BLOCK_HEADER;
@@ -47,7 +47,7 @@ fn an_entry_that_replaces_one_on_its_way_to_the_disk_is_written_after_it() {
     );
 }
 
-/// What comes back names the address and nothing else.
+/// A read's completion carries only the address.
 #[test]
 fn one_address_is_read_once_at_a_time() {
     let mut one = replica(1);
@@ -104,7 +104,7 @@ fn of_entries_that_come_early_the_next_ones_stay_and_the_gap_is_asked_for() {
     assert_eq!(one.journal.head, 5);
     one.early.push(message(&one, &log[5]));
     one.accept_early(&mut vec![]);
-    assert!(one.early.is_empty(), "what the log has passed holds no buffer");
+    assert!(one.early.is_empty(), "entries at or below the head hold no buffer");
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn entries_are_filled_in_up_to_two_pipelines_ahead_of_what_is_done() {
     }
 }
 
-/// What the disk refused stays until a checkpoint holds what it did.
+/// An entry whose write failed stays cached until a checkpoint covers it.
 #[test]
 fn after_its_write_an_entry_stays_in_memory_if_it_is_near_the_commit_number() {
     for (written, base, kept) in [(true, 0, 5..=20), (false, 2, 3..=24), (false, 10, 5..=24)] {
@@ -134,7 +134,7 @@ fn after_its_write_an_entry_stays_in_memory_if_it_is_near_the_commit_number() {
             one.on_slot_written(op as u32, written);
         }
         assert_eq!(cached(&one), Vec::from_iter(kept));
-        assert_eq!(one.journal.at(1).traces.sectors, 1, "something of it may lie there in any case");
+        assert_eq!(one.journal.at(1).traces.sectors, 1, "even a failed write may leave data");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a replica does for its file by itself: scrubbing, wiping, giving room back, sealing anew.
+//! Maintenance of the data file: scrubbing, wiping, discarding and key rotation.
 
 use alloc::string::ToString as _;
 use alloc::sync::Arc;
@@ -12,7 +12,7 @@ use crate::vsr::log::journal::Traces;
 use crate::vsr::maintenance::key_rotation::{Part, may_write};
 use crate::vsr::maintenance::scrub::Scrubbed;
 
-/// It is time for something, and the disk does all that follows.
+/// Fires a timer, and completes and returns the disk operations that follow.
 fn fire(stored: &mut Stored, timer: fn(&mut One, &mut Effects)) -> Vec<Waits> {
     stored.done.clear();
     stored.act(timer);
@@ -61,7 +61,7 @@ fn h30_a_block_that_finds_no_buffer_is_the_next_again_and_one_that_nobody_has_is
     assert!(looks(&mut stored).contains(&Waits::BlockRead { address: 2 }));
 }
 
-/// The first two blocks are released, and other ones take their addresses.
+/// Releases the first two blocks and reuses their addresses.
 fn give_away(one: &mut One) {
     let free = &mut one.machine.forest_mut().writer().free;
     (1..=2).for_each(|address| free.release(address));
@@ -164,13 +164,13 @@ fn h41_scrubbing_finds_out_what_lies_in_slots_that_a_start_did_not_read() {
     let mut stored = Stored { file: before.file, ..Stored::at(0) };
     (1..=4).for_each(|slot| stored.one.journal.at_mut(slot).traces = Traces::unknown(2));
     scrub_until(&mut stored, |counts| counts.logs > 0);
-    // An entry; something behind it; sealed zeros behind it; no entry.
+    // The slots hold: an entry; an entry and other data; an entry and zero padding; no entry.
     let found =
         [1, 2, 3, 4].map(|slot| stored.one.journal.at(slot).traces).map(|traces| (traces.sectors, traces.op));
     assert_eq!((found, stored.one.scrubbed().rotten), ([(1, 1), (2, 0), (1, 3), (2, 0)], 0));
 }
 
-/// No checkpoint yet, and these blocks are in use.
+/// A replica without a checkpoint, with these blocks in use.
 fn with_holes(used: impl IntoIterator<Item = u64>) -> Stored {
     let mut stored = Stored::at(0);
     let free = &mut stored.one.machine.forest_mut().writer().free;
@@ -260,7 +260,7 @@ fn h41_each_free_block_is_wiped_once_one_for_each_time_and_then_they_are_flushed
         stored.one.begin_wiping();
         stored.act(One::on_wiping_timer);
         stored.refuse(DiskError::Write);
-        // While somebody repairs, what is owed adds up.
+        // While a repair is in flight, due wipes accumulate.
         stored.one.blocks.repairs = 1;
         assert_eq!(fire(&mut stored, One::on_wiping_timer), []);
         stored.one.blocks.repairs = 0;
@@ -283,10 +283,11 @@ fn h41_each_free_block_is_wiped_once_one_for_each_time_and_then_they_are_flushed
     let wiped = stored.part(config(0).layout.grid().offset_of(address.into()), 2 * SECTOR);
     assert!(sector::payloads(wiped).flatten().skip(block::BLOCK_HEADER).all(|byte| *byte == 0));
     stored.one.forget_checkpoint();
-    assert_eq!(stored.one.cleared(), 0, "of another state nothing is known");
+    assert_eq!(stored.one.cleared(), 0, "nothing is known about a new state");
 }
 
-/// Its file has two keys and eight blocks, and it has begun to look for the older key. Slots and blocks have so many sectors.
+/// A replica that has started a rotation pass over a file with two keys and eight blocks. Slots and blocks
+/// have `sectors` sectors.
 fn rotating(sectors: u32) -> Stored {
     let mut config = config(1);
     (config.layout.slot_sectors, config.layout.block_sectors) = (sectors, sectors);
@@ -303,7 +304,7 @@ fn rotating(sectors: u32) -> Stored {
     Stored::new(one)
 }
 
-/// It is time to read the next part. What the read will find is under these keys, sector by sector; 0: blank.
+/// Starts the next rotation read, and encrypts its sectors with `keys` (0: blank). Returns its offset.
 fn read_under(stored: &mut Stored, keys: [u64; 2]) -> u64 {
     stored.act(One::on_rotation_timer);
     let DiskOp::Read { offset, .. } = stored.asked[0] else { panic!("{:?}", stored.waits()) };
@@ -337,7 +338,7 @@ fn h41_what_is_under_the_old_key_is_written_and_what_is_under_none_is_read_twice
         assert_eq!((&stored.done[..], stored.one.unwritten), (done, anew > 0), "an entry may have waited");
         assert_eq!(
             stored.one.rotation().unwrap().to_string(),
-            alloc::format!("2 % looked at, {anew} sectors sealed anew")
+            alloc::format!("2 % scanned, {anew} sectors re-encrypted")
         );
     }
 }
@@ -362,7 +363,7 @@ fn h41_a_part_is_read_by_who_has_its_state_when_nobody_reads_or_writes_there() {
 #[test]
 fn h41_a_look_begins_anywhere_and_takes_three_quarters_of_a_cycle() {
     let mut stored = rotating(32);
-    // 40 parts, each in two pieces.
+    // 40 parts of two chunks each.
     stored.one.timeouts.scrub_cycle = ms(80 * 40);
     let firsts = [(); 5].map(|()| {
         stored.asked.clear();

@@ -1,4 +1,4 @@
-//! Changes of members: who may be proposed, who counts meanwhile, and what follows.
+//! Reconfiguration: which changes are accepted, which voters count meanwhile, and what follows.
 
 use super::*;
 use crate::shard::membership::{ADDRESS_MAX, MEMBERS_MAX};
@@ -16,7 +16,7 @@ fn ask(one: &mut One, change: &Change) -> Option<ErrorCode> {
     ErrorCode::from_code(answer.a.get() as u32)
 }
 
-/// Replica 0 tells of members, and who leads.
+/// Replica 0 sends a membership and names the primary.
 pub(super) fn tell(one: &mut One, members: &Members, primary: u64) -> Option<Fatal> {
     let frame = carrying(one, &encoded(members), frame!(one, Members, b = primary));
     ends(&effects_of(|effects| one.on_members(&frame, effects)))
@@ -187,7 +187,7 @@ fn h57_who_gets_a_vote_between_views_does_not_wait_for_ever() {
     one.timers.clear(Timer::ViewChange);
     act_by(&mut one, with_fourth_voter());
     assert_eq!((one.view, timer(&one, Timer::ViewChange).is_some()), (1, true));
-    assert_eq!(one.members_frame(false).unwrap().header.b.get(), 1, "it says who is to lead");
+    assert_eq!(one.members_frame(false).unwrap().header.b.get(), 1, "it names the next primary");
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Rules of one replica, each by itself: it is put into a state, told one thing, and looked at.
+//! Unit tests of a single replica's rules: put it into a state, give it one input, and inspect it.
 //!
-//! In a cluster (`core/tests`) a rule that is broken is often made up for by another, or by the next timer, and some states take a
-//! long story to reach. Here no peer answers and no timer fires; a disk is there only for who asks for one ([`disk`]).
+//! In a cluster (`core/tests`) another rule or the next timer often masks a broken rule, and some states
+//! take a long scenario to reach. Here no peer answers and no timer fires. Tests that need a disk use
+//! [`disk`].
 
-/// A frame as that replica would make it, but for these fields.
+/// A frame as the replica would build it, with these fields overridden.
 macro_rules! frame {
     ($one:expr, $command:ident $(, $field:ident = $value:expr)+) => {{
         let mut frame = $one.frame(Command::$command);
@@ -104,20 +105,20 @@ fn normal_on(superblock: Superblock, start: StartOptions) -> One {
     one
 }
 
-/// Time passes, in which nobody is heard.
+/// Advances time without contact from any peer.
 fn wait(one: &mut One, time: Duration) {
     one.now =
         Now { mono: one.now.mono.after(time), wall: UnixNanos(one.now.wall.0 + time.as_nanos() as u64) };
 }
 
-/// Time passes, in which both peers are heard and answer.
+/// Advances time, with both peers in contact and answering.
 fn pass(one: &mut One, time: Duration) {
     wait(one, time);
     one.peer_heard.fill(&one.now.mono);
     IDS.into_iter().for_each(|id| one.detector.note_answered(id, one.now.mono));
 }
 
-/// Something holds when that time has [passed](pass), and not a moment before.
+/// Asserts that a condition becomes true exactly when `time` has [passed](pass).
 #[track_caller]
 fn holds_after(one: &mut One, time: Duration, mut holds: impl FnMut(&mut One) -> bool) {
     assert!(!holds(one), "at once");
@@ -127,7 +128,7 @@ fn holds_after(one: &mut One, time: Duration, mut holds: impl FnMut(&mut One) ->
     assert!(holds(one), "too late");
 }
 
-/// Something holds of what is made, and each of the flaws by itself is enough for it not to.
+/// Asserts that a condition holds for a fresh value, and that each flaw alone makes it false.
 #[track_caller]
 fn holds_unless<T>(make: impl Fn() -> T, holds: impl Fn(&mut T) -> bool, flaws: &[fn(&mut T)]) {
     assert!(holds(&mut make()), "without a flaw");
@@ -154,17 +155,17 @@ fn leave_buffers(one: &mut One, count: usize) {
     one.pool = Pool::lazy(&[Class { size: 2 * SECTOR, count }]);
 }
 
-/// Something waits for an entry.
+/// Queues a request.
 fn want_entry(one: &mut One) {
     one.enqueue(Pending::Expire { client: 1, session: 1 });
 }
 
-/// A linearizable read comes.
+/// Submits a linearizable read.
 fn want_read(one: &mut One) {
     one.on_query(EDGE, &frame!(one, Query, flags = LINEARIZABLE), &mut vec![]);
 }
 
-/// In how long a timer fires.
+/// Time until a timer fires.
 fn timer(one: &One, which: Timer) -> Option<Duration> {
     let mut timers = one.timers.clone();
     loop {
@@ -186,7 +187,7 @@ fn effects_of(act: impl FnOnce(&mut Effects)) -> Effects {
     effects
 }
 
-/// The frames to peers that something brings, and to whom each goes.
+/// The frames that `act` sends to peers, with their receivers.
 fn frames_of(act: impl FnOnce(&mut Effects)) -> Vec<(u16, Frame)> {
     let frame = |effect| match effect {
         Effect::Send { to: Address::Replica { replica, .. }, frame } => Some((replica.0, frame)),
@@ -199,7 +200,7 @@ fn said_by(act: impl FnOnce(&mut Effects)) -> Vec<(u16, Command)> {
     frames_of(act).iter().map(|(to, frame)| (*to, frame.header.command())).collect()
 }
 
-/// The headers of all frames that something brings, to whomever.
+/// The headers of all frames that `act` sends.
 fn sent_by(act: impl FnOnce(&mut Effects)) -> Vec<FrameHeader> {
     sent(&effects_of(act))
 }
@@ -220,7 +221,7 @@ fn ends(effects: &Effects) -> Option<Fatal> {
     effects.iter().find_map(|effect| if let Effect::Stop(why) = effect { Some(*why) } else { None })
 }
 
-/// What the disk is asked for.
+/// The submitted disk operations.
 fn submitted(effects: &Effects) -> Vec<Waits> {
     let waits = |effect: &Effect| if let Effect::Disk(op) = effect { Some(disk::waits(op)) } else { None };
     effects.iter().filter_map(waits).collect()
@@ -234,7 +235,7 @@ fn turn(one: &mut One) -> Effects {
     effects_of(|effects| one.turn_ended(one.now, effects))
 }
 
-/// A frame of a peer's first process comes the whole way. `counter` tells it from others.
+/// Delivers a frame from a peer's first incarnation through dispatch. `counter` is its replay counter.
 fn receive(one: &mut One, from: ReplicaId, counter: u64, mut frame: Frame) -> Effects {
     frame.seal(one.peer(from), one.address(), 1, counter);
     effects_of(|effects| one.on_frame(one.peer(from), frame, effects))
@@ -254,7 +255,7 @@ fn headers(one: &One, head: u64) -> Vec<EntryHeader> {
     core::iter::successors(Some(one.config.root()), next).take(head as usize + 1).collect()
 }
 
-/// The log goes on to `head`: known, and neither durable nor in memory.
+/// Extends the log to `head` with entries that are known, but neither durable nor cached.
 fn know_log(one: &mut One, head: u64) {
     headers(one, head)[1..].iter().for_each(|header| one.journal.append(*header, header.digest()));
 }
@@ -265,7 +266,7 @@ fn message(one: &One, bytes: &(impl IntoBytes + zerocopy::Immutable + ?Sized)) -
     draft.seal()
 }
 
-/// Whatever was asked of the superblock becomes durable.
+/// Makes the wanted superblock durable.
 fn flush_superblock(one: &mut One) {
     let mut effects = effects_of(|effects| one.superblock.pump(&one.pool, effects));
     while effects.pop().is_some() {
@@ -273,7 +274,7 @@ fn flush_superblock(one: &mut One) {
     }
 }
 
-/// The log goes on to `head`: durable, and not in memory.
+/// Extends the log to `head` with entries that are durable but not cached.
 fn have_log(one: &mut One, head: u64) {
     know_log(one, head);
     (1..=head).for_each(|op| make_durable(one, op));
@@ -285,7 +286,7 @@ fn make_durable(one: &mut One, op: u64) {
     slot.durable = slot.digest;
 }
 
-/// An entry of [`headers`] is in memory.
+/// Caches an entry of [`headers`].
 fn cache(one: &mut One, op: u64) {
     one.journal.get_mut(op).unwrap().entry = Some(message(one, &one.header(op).unwrap()));
 }
@@ -297,7 +298,7 @@ fn cached(one: &One) -> Vec<u64> {
         .collect()
 }
 
-/// The state is that after an op of the log.
+/// Marks the log as executed up to `op`, without executing it.
 fn skip_to(one: &mut One, op: u64) {
     one.adopt(one.header(op).unwrap());
 }
@@ -315,7 +316,7 @@ fn request(kind: RequestKind, session: u64, number: u64, commands: &[u8]) -> Vec
     [header.as_bytes(), commands].concat()
 }
 
-/// The log goes on with an entry of these requests, which is in memory. Its time is a millisecond for each op after [`NOW`].
+/// Appends and caches an entry with these requests. Its timestamp is [`NOW`] plus a millisecond per op.
 fn append(one: &mut One, requests: &[u8]) {
     let (op, before) = (one.journal.head + 1, one.header(one.journal.head).unwrap());
     let header = EntryHeader {
@@ -331,14 +332,14 @@ fn append(one: &mut One, requests: &[u8]) {
     one.journal.get_mut(op).unwrap().entry = Some(message(one, &[header.as_bytes(), requests].concat()[..]));
 }
 
-/// The same, and it is committed.
+/// Like [`append`], and also commits and executes the entry.
 fn execute(one: &mut One, requests: &[u8]) -> Effects {
     append(one, requests);
     one.commit_max = one.journal.head;
     effects_of(|effects| one.commit_what_can(effects))
 }
 
-/// Replica 0 of three, with the session 1 of [`EDGE`] as op 1, which all have.
+/// The primary of three replicas. Op 1, which all have, registered session 1 of [`EDGE`].
 fn serving() -> One {
     let mut one = replica(0);
     execute(&mut one, &request(RequestKind::Register, 0, 0, &[]));
@@ -361,7 +362,7 @@ fn prepare(one: &mut One, header: &EntryHeader) -> Effects {
     effects_of(|effects| one.on_prepare(IDS[0], &frame, effects))
 }
 
-/// A peer answers at once what time it is: so far ahead of our clock.
+/// Records an instant clock sample from a peer whose clock is `ahead` of ours.
 fn hear_clock(one: &mut One, from: ReplicaId, ahead: Duration) {
     let wall = u128::from(one.now.wall.0) + ahead.as_nanos();
     one.note_answer(from, &frame!(one, Pong, nonce = wall << 64 | one.time_question()));
@@ -376,7 +377,7 @@ fn with_fourth_voter() -> Members {
     with_standby().after(&Change::Promote { id: NEWCOMER }, IDS[0], 0).unwrap()
 }
 
-/// Other members are on their way into the superblock.
+/// Starts writing a new membership to the superblock.
 fn learn_of_standby(one: &mut One) {
     one.superblock.change(|superblock| superblock.members = with_standby());
 }

@@ -1,10 +1,10 @@
-//! What peers are told and asked: what counts, recall, releases, checkpoints.
+//! Exchanges with peers: replay protection, the rollback check, releases and checkpoint comparison.
 
 use super::*;
 use crate::vsr::lifecycle::rollback_check::RECALLS;
 use crate::vsr::view::do_view_change::decode_suffix;
 
-/// Starts, and both peers say that it once had the log of view 0 up to this op.
+/// A restarted replica whose peers both report that it once had the log of view 0 up to op `had`.
 fn recalled(had: u64) -> One {
     let mut one = replica(2);
     one.superblock.change(|superblock| superblock.incarnation += 1);
@@ -116,7 +116,7 @@ fn h23_what_is_remembered_is_the_most_that_was_said_and_no_more() {
     }
 }
 
-/// A peer says which process of ours it heard, in answer to our question or unasked.
+/// A peer reports the incarnation of ours that it remembers, as an answer or unasked.
 fn hear(one: &mut One, from: ReplicaId, incarnation: u64, answers: bool) -> bool {
     let pong =
         carrying(one, [incarnation, 0, 0, 0, 0].map(u64::to_le_bytes).as_bytes(), one.frame(Command::Pong));
@@ -227,7 +227,7 @@ fn an_earlier_process_counts_again_only_by_answering_a_later_question() {
     }
 }
 
-/// A primary whose binary runs one more release, and so do those of its backups.
+/// A primary that supports the next release, as do its backups.
 fn about_to_upgrade() -> One {
     let mut one = serving();
     one.release.binary.newest = one.release() + 1;

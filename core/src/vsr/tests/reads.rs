@@ -4,7 +4,7 @@ use super::*;
 use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
 use crate::wire::chat::Query;
 
-/// The nonce of the round that is begun now, if one is.
+/// The nonce of the confirmation round that starts now, if any.
 fn round(one: &mut One) -> Option<u128> {
     frames_of(|effects| one.reads_turn(effects)).first().map(|(_, ping)| ping.header.nonce.get())
 }

@@ -1,8 +1,8 @@
-//! What is missing of the log is asked for, and what others miss is served.
+//! Log repair: requesting missing entries and serving those of peers.
 
 use super::*;
 
-/// The ops whose entries are asked for, or from which on headers are.
+/// The ops named in requests for entries or headers.
 fn ops_of(act: impl FnOnce(&mut Effects)) -> Vec<u64> {
     sent_by(act).iter().map(|header| header.op.get()).collect()
 }
@@ -123,7 +123,7 @@ fn while_committed_entries_are_being_read_a_turn_executes_two() {
             (submitted_by(|effects| one.commit_what_can(effects)).len(), one.commit_min()),
             (reads, executed)
         );
-        assert!(!one.read_ahead(5, &mut vec![]), "nothing behind it is being read");
+        assert!(!one.read_ahead(5, &mut vec![]), "no later entry is being read");
     }
 }
 
@@ -167,7 +167,7 @@ fn what_is_missing_first_is_neither_in_memory_nor_on_the_disk() {
     assert_eq!(one.first_missing(), 3);
 }
 
-/// A peer says from where to where its log reaches, and which checkpoint it has.
+/// A peer reports the range of its log and its checkpoint.
 fn hear(one: &mut One, from: usize, (low, durable): (u64, u64), checkpoint: u64) {
     one.on_ping(IDS[from], &frame!(one, Ping, b = low, op = durable, a = checkpoint, flags = 1), &mut vec![]);
 }

@@ -14,13 +14,13 @@ fn ask(one: &mut One, request: &[u8]) -> Effects {
     effects_of(|effects| one.on_request(EDGE, &frame, effects))
 }
 
-/// A request of so many bytes waits.
+/// Queues a request of `bytes` bytes.
 fn enqueue(one: &mut One, bytes: usize) {
     let payload = message(one, &request(RequestKind::Commands, 9, 1, &vec![0; bytes - REQUEST_HEADER])[..]);
     one.enqueue(Pending::Request { client: 1, number: 1, payload, came: one.now.mono });
 }
 
-/// The sizes of the entries that are made now.
+/// Builds entries from the queue and returns their sizes.
 fn build(one: &mut One) -> Vec<usize> {
     let first = one.journal.head + 1;
     one.build_entries(&mut vec![]);
@@ -64,7 +64,7 @@ fn a_request_has_no_more_commands_than_a_reply_has_room_for() {
     ChatCommand::Leave { tenant: TenantId(1), room: "a", user: "b" }.encode(&mut command).unwrap();
     for (more, admitted) in [(0, 1), (1, 0)] {
         let mut one = serving();
-        // Outcomes fill such a slot to the byte.
+        // Outcomes fill a slot of this size exactly.
         one.config.layout.slot_sectors = 5;
         let many = one.config.layout.entry_max() / OUTCOME + more;
         ask(&mut one, &request(RequestKind::Commands, 1, 1, &command.repeat(many)));
@@ -144,7 +144,7 @@ fn h60_an_entry_has_the_view_and_the_release_of_its_making_and_own_requests_are_
     let (header, prepare) = (one.header(2).unwrap(), one.prepare_frame(2, false).unwrap());
     assert_eq!((header.view.get(), header.release.get()), (3, one.release() + 1));
     assert!(one.is_upgrading());
-    assert_eq!(prepare.header.payload_digest, header.digest(), "it is not worked out for each peer");
+    assert_eq!(prepare.header.payload_digest, header.digest(), "computed once for all peers");
     let whose = Requests::new(&prepare.body()[ENTRY_HEADER..])
         .map(|(request, _)| [request.client, request.session, request.number].map(|field| field.get()));
     assert_eq!(whose.collect::<Vec<_>>(), [[0; 3]; 2]);
@@ -162,7 +162,7 @@ fn the_time_of_a_request_is_told_stage_by_stage() {
     acknowledge(&mut one, IDS[1], 2);
     one.commit_what_can(&mut vec![]);
     assert_eq!(one.stages(), Stages { entries: 1, requests: 2, batch_wait: 10, quorum: 30, commit: 7 });
-    assert_eq!(one.now.mono.since(one.progress), MOMENT * 7, "what is said again is no progress");
+    assert_eq!(one.now.mono.since(one.progress), MOMENT * 7, "a repeated acknowledgement is no progress");
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn h45_who_loses_its_session_is_told_once_and_others_keep_their_leases() {
     let mut one = serving();
     one.edges.heard.push((8, NOW.mono));
     execute(&mut one, &disk::story(1));
-    assert_eq!(one.edges.heard.len(), 2, "who registers again has one lease");
+    assert_eq!(one.edges.heard.len(), 2, "a repeated registration keeps one lease");
     for told in [true, false] {
         let effects = execute(&mut one, &request(RequestKind::Expire, 1, 0, &[]));
         assert_eq!((says(&effects, Command::Eviction), &one.edges.heard[..]), (told, &[(8, NOW.mono)][..]));

@@ -1,4 +1,4 @@
-//! A start: what is read, what is refused, how a shard is born. What a start takes for its log is in `recovery/tests.rs`.
+//! Startup: what is read, what is rejected, and bootstrap. Log recovery is tested in `recovery/tests.rs`.
 
 use super::*;
 use crate::offline::{Missing, Stopped};
@@ -71,7 +71,7 @@ fn h37_a_start_in_the_midst_of_a_transfer_has_no_state_and_knows_where_its_log_g
     assert!(stopped(&mut stored).0.is_state_lost());
 }
 
-/// The second read of the slot finds zeros so many times.
+/// After the first read, the next `times` reads of the slot return zeros.
 #[test]
 fn h29_an_entry_that_is_gone_at_the_second_look_is_looked_for_again_and_never_taken_for_blank() {
     for (times, head, status) in [(1, 1, Status::Normal), (2, 0, Status::RecoveringHead)] {
@@ -117,7 +117,7 @@ fn stopped(stored: &mut Stored) -> (Stopped, Vec<Missing>) {
 
 #[test]
 fn offline_an_entry_is_damaged_only_if_it_was_here_and_is_not() {
-    // The superblock names op 4 alone. Where its entry is not, nothing tells that op 2 is the one.
+    // The superblock references only op 4. Without that entry, nothing proves that op 2 belongs to the log.
     for (witness, damaged) in [(4, true), (0, false)] {
         let mut stored = Stored::at(2);
         (0..2).for_each(|_| append(&mut stored.one, &[]));
@@ -139,7 +139,7 @@ fn unborn(birth: Birth) -> Stored {
     Stored::started(Superblock { birth, ..used_before(1) }.zone())
 }
 
-/// Says whether the peer is asked in return.
+/// Delivers a bootstrap ping or pong. Returns whether the peer is pinged in return.
 fn hear(stored: &mut Stored, from: usize, command: Command, birth: Birth, nonce: u128) -> bool {
     let one = &mut stored.one;
     let mut frame = frame!(

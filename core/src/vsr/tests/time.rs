@@ -1,4 +1,4 @@
-//! What time it is, and how long is too long.
+//! Cluster time and adaptive timeouts.
 
 use super::*;
 
@@ -96,7 +96,7 @@ fn the_clock_of_a_new_voter_counts() {
     assert!(one.clocks_agree());
 }
 
-/// Half a second apart, and a millisecond for each second that has begun since.
+/// The limit is half a second, plus a millisecond per started second of the sample's age.
 #[test]
 fn clocks_agree_within_the_tolerance_and_what_they_may_have_drifted() {
     for (age, apart) in [(ms(0), ms(501)), (ms(10_000), ms(511))] {
@@ -138,7 +138,7 @@ fn only_a_question_for_the_time_is_answered_with_it() {
     }
 }
 
-/// Also after more days than a question has bits for.
+/// Also after the monotonic clock has outgrown the nonce's 48 bits.
 #[test]
 fn only_the_answer_to_a_question_of_this_process_tells_the_time() {
     let mut one = replica(1);

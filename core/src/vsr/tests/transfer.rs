@@ -9,13 +9,13 @@ pub(super) fn take_offer(stored: &mut Stored, peer: &mut Stored) {
     stored.be_served_by(peer);
 }
 
-/// Goes on until all is done, or the disk is asked for such a thing.
+/// Runs the transfer until it completes or the next disk operation matches `stops`.
 pub(super) fn take_until(stored: &mut Stored, peer: &mut Stored, stops: fn(Waits) -> bool) {
     let ends = (0..1_000).any(|_| stored.run_until(stops) || !stored.be_served_by(peer));
-    assert!(ends, "it asks for blocks for ever");
+    assert!(ends, "the transfer never stops requesting blocks");
 }
 
-/// One with nothing, which has asked its peer for the first block of the checkpoint of op 32.
+/// An empty replica that has asked its peer for the first block of the checkpoint at op 32.
 fn opening() -> (Stored, Stored) {
     let (mut stored, mut peer) = (Stored::at(0), Stored::at(33));
     take_offer(&mut stored, &mut peer);
@@ -25,7 +25,7 @@ fn opening() -> (Stored, Stored) {
     (stored, peer)
 }
 
-/// None: there is no transfer.
+/// Whether the transfer has accepted an offer. `None` without a transfer.
 fn has_offer(one: &One) -> Option<bool> {
     one.sync.as_ref().map(Sync::stops_work)
 }
@@ -150,7 +150,7 @@ fn h40_nothing_is_written_but_the_block_that_is_missing() {
     assert_eq!(stored.one.last_block(), 0);
     stored.be_served_by(&mut peer);
     assert_eq!(stored.waits(), [Waits::BlockTransferred { address: root.address as u32 }]);
-    assert_eq!(stored.one.last_block(), root.address, "so far the file is wiped, whatever becomes of this");
+    assert_eq!(stored.one.last_block(), root.address, "wiping covers this block even if the transfer fails");
 }
 
 #[test]

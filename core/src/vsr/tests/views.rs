@@ -1,4 +1,4 @@
-//! From one view to the next: votes, the choice of a log, its beginning.
+//! View changes: voting, choosing a log and starting the view.
 
 use super::*;
 use crate::vsr::view::do_view_change::{DoViewChange, decode_suffix};
@@ -12,7 +12,7 @@ fn doubt_head(one: &mut One) {
     one.status = Status::RecoveringHead;
 }
 
-/// The superblock becomes durable, and what waited for it goes on.
+/// Makes the superblock durable and continues the view change.
 fn settle(one: &mut One) -> Effects {
     flush_superblock(one);
     effects_of(|effects| one.view_change_settled(effects))
@@ -26,7 +26,7 @@ fn showing(one: &One, log: &[EntryHeader], present: bool, mut frame: Frame) -> F
     carrying(one, &[bits.as_bytes(), descending.as_bytes()].concat(), frame)
 }
 
-/// Replica 1 is to lead view 4, and has said what it has.
+/// Replica 1 as the primary-elect of view 4, after it has reported its own log.
 fn choosing(durable: u64) -> One {
     let mut one = replica(1);
     have_log(&mut one, durable);
@@ -35,7 +35,7 @@ fn choosing(durable: u64) -> One {
     one
 }
 
-/// Replica 2 shows the last headers of a log of view 1.
+/// Replica 2 sends a `do_view_change` with the last headers of a log of view 1.
 fn hear_log(one: &mut One, head: u64, commit: u64, present: bool) {
     let log = &headers(one, head)[(head as usize).saturating_sub(4)..];
     let frame = showing(one, log, present, frame!(one, DoViewChange, a = 1, commit = commit));
@@ -253,7 +253,7 @@ fn h09_a_log_counts_for_the_view_that_it_is_shown_for_if_we_are_to_lead_it() {
     }
 }
 
-/// A swarm fails if one of the marks is never reached: so they have to be true.
+/// The simulator's coverage check relies on these marks, so they must be accurate.
 #[test]
 fn h01_the_log_of_the_newest_view_is_chosen_and_loses_only_what_is_neither_committed_nor_anywhere() {
     use Mark::{ChoseHigherLogView, ChoseOther, KeptUncommitted, Truncated};
@@ -318,10 +318,10 @@ fn h10_a_view_begins_when_its_log_is_durable_and_the_superblock_names_it() {
     let mut one = choosing(0);
     one.acked.get_mut(IDS[0]).unwrap().op = 4;
     hear_log(&mut one, 4, 1, true);
-    assert!(one.unwritten, "what is in memory of it is written");
+    assert!(one.unwritten, "its cached entries are written");
     one.journal.low = 1;
     let asked = said_by(|effects| one.continue_view_change(effects));
-    assert_eq!(asked, [(2, Command::RequestPrepare); 4], "of who has shown its log");
+    assert_eq!(asked, [(2, Command::RequestPrepare); 4], "from the replica that sent its log");
     (1..=4).for_each(|op| make_durable(&mut one, op));
     one.continue_view_change(&mut vec![]);
     assert!(says(&settle(&mut one), Command::StartView));
@@ -406,7 +406,7 @@ fn h24_where_an_uncertain_log_ends_only_the_answer_of_its_primary_says() {
     assert_eq!(told(&mut one, 0, 0), Status::RecoveringHead);
     let nonce = sent_by(|effects| one.look_for_primary(effects))[0].nonce.get();
     assert_eq!([told(&mut one, 0, nonce + 1), told(&mut one, 2, nonce)], [Status::RecoveringHead; 2]);
-    assert_eq!(told(&mut one, 0, nonce), Status::Normal, "at once: its superblock says the same");
+    assert_eq!(told(&mut one, 0, nonce), Status::Normal, "at once: the superblock already matches");
     assert!(one.marks().has(Mark::HeadTold));
 }
 
@@ -418,7 +418,8 @@ fn h24_the_state_of_a_newer_view_does_not_make_a_head_certain() {
     assert_eq!((one.status, one.view, one.superblock.wanted().view), (Status::RecoveringHead, 3, 3));
 }
 
-/// Who is uncertain of its head believes a start_view with the nonce that it drew, and any but zero may be drawn.
+/// A replica with an uncertain head trusts a `start_view` that carries its nonce, which may be any nonzero
+/// value.
 #[test]
 fn h24_a_start_view_that_nobody_asked_for_has_no_nonce() {
     let mut one = replica(0);

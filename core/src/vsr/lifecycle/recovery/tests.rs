@@ -1,6 +1,6 @@
-//! Everything that a log of three slots may hold after a crash, with everything that the superblock may say of it, against
-//! what must hold of any start, said in the words of `docs/protocol.md` ("Opening") and of decision 6. Here it is known by
-//! construction which entry is the log's; the code under test has digests and links to tell.
+//! Exhaustive tests of recovery: every possible content of a three-slot log after a crash, with every
+//! possible superblock, against the rules of `docs/internals/vsr/startup.md` and decision 6. The tests know
+//! by construction which entries belong to the log. The code under test has only digests and links.
 
 use alloc::vec;
 use core::fmt;
@@ -12,44 +12,45 @@ use crate::store::superblock::ShardConfig;
 use crate::types::{ClusterId, ReplicaId, ShardId};
 
 const SLOTS: u64 = 3;
-/// The checkpoint; what the slots are for lies behind it.
+/// The checkpoint. The slots hold the ops after it.
 const BASE: u64 = 3;
 const OPS: RangeInclusive<u64> = BASE + 1..=BASE + SLOTS;
 const LOG_VIEW: u64 = 4;
 
-/// What lies in the slot of an op.
+/// The contents of an op's slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Holds {
     Blank,
     Torn,
     Corrupt,
-    /// The entry that the log has there, written when it was durable up to so far.
+    /// The log's entry for this op, written when the log was durable up to `witness`.
     TheEntry {
         witness: u64,
     },
-    /// One of an older view that a view change cut off. It goes on from the log's entry before it, or from another.
+    /// An older view's entry that a view change truncated. `linked`: its parent is the log's previous
+    /// entry.
     CutOff {
         linked: bool,
     },
-    /// One of the log of a newer view, which was on its way in.
+    /// An entry of a newer view's log that was being installed.
     Newer,
-    /// A part of one such.
+    /// A torn write of such an entry.
     TornByNewer,
-    /// The one that lay there a wrap before.
+    /// The entry from one wrap of the log earlier.
     Old,
 }
 
-/// What a start finds.
+/// The disk state that recovery finds.
 struct Case {
-    /// The log as it is, from the checkpoint on: what a primary would tell.
+    /// The true log from the checkpoint on, as a primary would report it.
     log: Vec<EntryHeader>,
-    /// With these the log of `LOG_VIEW` began, as far as the superblock has them.
+    /// The ops in the superblock's suffix, with which `LOG_VIEW` started.
     suffix: RangeInclusive<u64>,
     witness: u64,
     holds: [Holds; SLOTS as usize],
 }
 
-/// All that tells one from another.
+/// Prints only what distinguishes cases.
 impl fmt::Debug for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { log, suffix, witness, holds } = self;
@@ -77,7 +78,7 @@ fn config() -> ShardConfig {
     }
 }
 
-/// The log, of which what the view began with was made in this one, and all else in `LOG_VIEW`.
+/// A log whose ops up to `began_with` were created in view `made_in`, and the rest in `LOG_VIEW`.
 fn log(began_with: u64, made_in: u64) -> Vec<EntryHeader> {
     let mut log = vec![entry(BASE, 1, Digest::ZERO)];
     for op in OPS {
@@ -106,7 +107,7 @@ impl Case {
                 Holds::TornByNewer => SlotFound::Torn { op, view: LOG_VIEW + 1 },
                 Holds::Corrupt => SlotFound::Faulty(None),
                 Holds::TheEntry { witness } => SlotFound::Entry { header: *self.entry(op), witness },
-                // Whatever it saw was durable of another log.
+                // Its witness refers to another log.
                 Holds::CutOff { linked } => {
                     let parent = if linked { before } else { Digest::of(b"another") };
                     SlotFound::Entry { header: entry(op, 1, parent), witness: BASE + SLOTS }
@@ -135,21 +136,21 @@ impl Case {
         matches!(self.holds(op), Holds::TheEntry { .. })
     }
 
-    /// Where the log ends that can be shown: what the view began with, and what of the view is here without a gap.
+    /// The provable head: the suffix, plus the view's entries that are present without a gap.
     fn end(&self) -> u64 {
         let began_with = *self.suffix.end();
         (began_with + 1..=*OPS.end()).take_while(|op| self.is_here(*op)).last().unwrap_or(began_with)
     }
 
-    /// Whether an entry that is here is surely the log's: made in its view after it began, or named by the superblock, or
-    /// by the one above.
+    /// Whether a present entry certainly belongs to the log: it was created after the view started, or the
+    /// superblock or the next entry references it.
     fn is_surely_ours(&self, op: u64) -> bool {
         let (lowest, highest) = (*self.suffix.start(), *self.suffix.end());
         op > highest || (op + 1..lowest).all(|above| self.is_here(above))
     }
 
-    /// Whether this op was durable here once, as a witness says. From where the log of a newer view was on its way in,
-    /// nothing of ours counts: a quorum had given it up.
+    /// Whether a witness shows that this op was once durable here. Ops from the first entry of a newer view
+    /// on do not count, because a quorum had dropped them.
     fn was_seen(&self, op: u64) -> bool {
         let is_newer = |op| matches!(self.holds(op), Holds::Newer | Holds::TornByNewer);
         let given_up = OPS.clone().any(|newer| newer <= op && is_newer(newer));
@@ -160,13 +161,14 @@ impl Case {
         !given_up && (self.witness >= op || by_an_entry)
     }
 
-    /// Whether this replica may have acknowledged an op: then all up to it was durable here.
+    /// Whether this replica may have acknowledged an op, which requires all ops up to it to have been
+    /// durable.
     fn may_be_acknowledged(&self, op: u64) -> bool {
         (BASE + 1..=op).all(|op| self.is_here(op) || self.holds(op) == Holds::Corrupt || self.was_seen(op))
     }
 }
 
-/// Runs a check over every start that there can be.
+/// Runs a check on every possible case.
 fn for_every_start(check: impl Fn(&Case, &Reopened)) {
     let mut holds = vec![Holds::Blank, Holds::Torn, Holds::Corrupt, Holds::Old];
     holds.extend([Holds::Newer, Holds::TornByNewer]);
@@ -188,8 +190,8 @@ fn for_every_start(check: impl Fn(&Case, &Reopened)) {
     assert_eq!(starts, 2 * 10 * 4 * 12_usize.pow(3));
 }
 
-/// Damage where the next entry would lie is enough, also above an op that was never here, though nothing past that can have
-/// been acknowledged: what is damaged may have been the only witness of a write that was lost.
+/// A corrupt next slot suffices, even above an op that was never here and beyond which nothing was
+/// acknowledged. The slot may have held the only witness of a lost write.
 #[test]
 fn h24_the_head_is_uncertain_when_something_may_be_lost_past_it_and_only_then() {
     for_every_start(|case, reopened| {
@@ -197,20 +199,20 @@ fn h24_the_head_is_uncertain_when_something_may_be_lost_past_it_and_only_then() 
         let damaged = OPS.contains(&next) && case.holds(next) == Holds::Corrupt;
         let lost = (next..=*OPS.end()).any(|op| case.was_seen(op));
         assert_eq!(reopened.is_certain(), !damaged && !lost, "{case:?}");
-        // Otherwise it says by its head that it never had what comes next.
+        // A certain head claims that the replica never had the next op.
         let silent = !reopened.is_certain() || !OPS.contains(&next) || !case.may_be_acknowledged(next);
         assert!(silent, "{case:?}");
     });
 }
 
-/// A checkpoint was taken over from a later view, and the power went before that view was in the superblock. What lies behind
-/// it is of the log that was given up: nothing was lost.
+/// Power failed after a transfer from a later view, before that view reached the superblock. The entries
+/// after the checkpoint belong to the abandoned log, so nothing was lost.
 #[test]
 fn h24_the_log_of_an_older_view_leaves_nobody_uncertain_behind_a_checkpoint_of_a_later_one() {
     let mut case = Case { log: log(BASE, 2), suffix: BASE..=BASE, witness: BASE, holds: [Holds::Blank; 3] };
     let seen = *OPS.end();
     case.holds = [Holds::TheEntry { witness: BASE }, Holds::TheEntry { witness: seen }, Holds::Blank];
-    assert!(!Reopened::decide(&case.superblock(), &case.found()).is_certain(), "of one log it is lost");
+    assert!(!Reopened::decide(&case.superblock(), &case.found()).is_certain(), "within one log, this is a lost write");
     let mut superblock = case.superblock();
     superblock.checkpoint.header.view = (LOG_VIEW + 1).into();
     superblock.suffix = vec![superblock.checkpoint.header];
@@ -230,7 +232,7 @@ fn h25_a_start_takes_the_log_of_its_view_and_nothing_that_was_cut_off() {
     });
 }
 
-/// What it will say of each op once it knows the whole log, be it told by a primary or by the headers that it lacks.
+/// What the replica reports for each op once it knows all headers, from a primary or from repair.
 #[test]
 fn h27_what_may_have_been_here_is_never_reported_as_absent_and_what_never_was_always_is() {
     for_every_start(|case, reopened| {
