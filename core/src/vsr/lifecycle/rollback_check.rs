@@ -8,7 +8,7 @@
 //!
 //! | peers remember | the replica |
 //! |---|---|
-//! | a later incarnation, view, log view or checkpoint | exits with an error: the fault model loses no superblock |
+//! | a later incarnation, view, log view or checkpoint | exits: no modeled fault loses a superblock |
 //! | a longer log than its disk has | continues, and never nacks those ops |
 //! | nothing newer | continues |
 //!

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! backup: primary timeout ─ start_view_change(v) to all; stays normal in its view (H18)
-//!   quorum asks for v     ─ status view_change, superblock(view = v) durable ─ do_view_change(v) to its primary
+//!   quorum asks for v     ─ status view_change, superblock(view = v) durable ─ do_view_change to its primary
 //! primary of v: quorum of do_view_change ─ choose log ─ repair it ─ superblock(log_view = v, suffix) durable
 //!                         ─ normal; start_view(v) to all
 //! backup: start_view(v)   ─ install the suffix, superblock(view = log_view = v, suffix) durable ─ normal

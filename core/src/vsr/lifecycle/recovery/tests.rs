@@ -212,7 +212,7 @@ fn h24_the_log_of_an_older_view_leaves_nobody_uncertain_behind_a_checkpoint_of_a
     let mut case = Case { log: log(BASE, 2), suffix: BASE..=BASE, witness: BASE, holds: [Holds::Blank; 3] };
     let seen = *OPS.end();
     case.holds = [Holds::TheEntry { witness: BASE }, Holds::TheEntry { witness: seen }, Holds::Blank];
-    assert!(!Reopened::decide(&case.superblock(), &case.found()).is_certain(), "within one log, this is a lost write");
+    assert!(!Reopened::decide(&case.superblock(), &case.found()).is_certain(), "this is a lost write");
     let mut superblock = case.superblock();
     superblock.checkpoint.header.view = (LOG_VIEW + 1).into();
     superblock.suffix = vec![superblock.checkpoint.header];
