@@ -44,7 +44,7 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
     if links::draw(&world.drawn, recipe.seed) {
         world.sign_links(recipe.dice);
     }
-    world.only_troubles.clone_from(&recipe.troubles);
+    world.scheduler.restrict_to(recipe.troubles.clone());
     if let Some(tell) = tell {
         world.show(tell);
     }
@@ -79,7 +79,7 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
     RunReport {
         operations: world.users.operations,
         crashes: world.crashes,
-        troubles: world.troubles.into(),
+        troubles: world.scheduler.count().into(),
         story: world.drill.told(),
         view_changes: world.views.iter().filter(|view| **view > 0).count() as u64,
         frames: world.network.counts().clone(),
@@ -87,8 +87,8 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
         marks: world.marks,
         disks: world.disk_counts(),
         rotated: world.rotated(),
-        intrusions: world.outsider.intrusions,
-        harm: world.outsider.harm.take(),
+        intrusions: world.outsider.intrusions(),
+        harm: world.outsider.take_violation(),
         starved: world.starved(),
         virtual_time,
         events: world.events,

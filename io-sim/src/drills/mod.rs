@@ -498,8 +498,7 @@ impl World<'_> {
     /// An operator puts a new disk in the place of a lost one, under the same id.
     fn replace_disk(&mut self, place: Place) {
         self.crash(place, true);
-        self.lost.insert(place);
-        self.anew = Some(place);
+        self.lost.reformat(place);
         self.format_anew(place);
         self.observe(What::Replaced { replica: id_of(place) });
     }

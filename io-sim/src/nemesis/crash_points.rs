@@ -206,6 +206,31 @@ const STEP: u64 = 101;
 /// How often each pair happened in a run.
 pub type Struck = BTreeMap<Pair, u64>;
 
+/// The targeted faults of a run that have not been injected yet.
+#[derive(Debug, Default)]
+pub(crate) struct CrashPoints {
+    aims: Vec<Aim>,
+}
+
+impl CrashPoints {
+    pub(super) fn arm(&mut self, aims: &[Aim]) {
+        self.aims = aims.to_vec();
+    }
+
+    /// Counts a pass of a point. Returns the fault that is due there, if any.
+    fn pass(&mut self, point: Point, side: Side) -> Option<Pair> {
+        let hit = self.aims.iter_mut().position(|aim| {
+            let (wanted, at, _) = aim.pair;
+            if wanted != point || at != side {
+                return false;
+            }
+            aim.left -= 1;
+            aim.left == 0
+        })?;
+        Some(self.aims.swap_remove(hit).pair)
+    }
+}
+
 impl World<'_> {
     /// A process is about to pass a point in its turn, or has passed it: it may be struck, and ends then as its trap
     /// says.
@@ -219,7 +244,7 @@ impl World<'_> {
 
     /// Something comes to a process between its turns. Says whether nobody is there any more to hear it.
     pub(crate) fn arrives_at(&mut self, place: Place, point: Point) -> bool {
-        if self.aims.is_empty() {
+        if self.crash_points.aims.is_empty() {
             return false;
         }
         match self.pass(point, Side::Before) {
@@ -251,15 +276,7 @@ impl World<'_> {
         if self.healed {
             return None;
         }
-        let hit = self.aims.iter_mut().position(|aim| {
-            let (wanted, at, _) = aim.pair;
-            if wanted != point || at != side {
-                return false;
-            }
-            aim.left -= 1;
-            aim.left == 0
-        })?;
-        let pair = self.aims.swap_remove(hit).pair;
+        let pair = self.crash_points.pass(point, side)?;
         *self.struck.entry(pair).or_default() += 1;
         Some(pair.2)
     }

@@ -44,8 +44,7 @@ impl World<'_> {
         }
         let place = snapshot.place;
         self.crash(place, true);
-        self.lost.insert(place);
-        (self.anew, self.put_back) = (Some(place), true);
+        self.lost.roll_back(place);
         self.processes[place].disk.as_mut().expect("a replica's").put_back(snapshot.image);
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);
@@ -80,7 +79,7 @@ impl World<'_> {
 
     /// A process has fallen, and maybe what it remembered: a disk that was put back and is not refused yet is taken away.
     pub(crate) fn take_older_disk_away(&mut self) {
-        if let Some(place) = self.anew.take_if(|_| self.put_back) {
+        if let Some(place) = self.lost.remove_rolled_back() {
             self.crash(place, true);
         }
     }

@@ -86,12 +86,29 @@ pub(crate) struct Outsider {
     refrain: Option<Refrain>,
     /// Present in runs with signed links.
     pub(super) attacker: Option<Attacker>,
-    pub(crate) intrusions: u64,
+    intrusions: u64,
     /// Something that a forged frame changed, or a wrong verdict of a signed link: an error.
-    pub(crate) harm: Option<String>,
+    violation: Option<String>,
 }
 
 impl Outsider {
+    pub(crate) fn intrusions(&self) -> u64 {
+        self.intrusions
+    }
+
+    pub(super) fn count_intrusion(&mut self) {
+        self.intrusions += 1;
+    }
+
+    /// Records a violation. Only the first one of a run is kept.
+    pub(crate) fn report(&mut self, violation: String) {
+        self.violation.get_or_insert(violation);
+    }
+
+    pub(crate) fn take_violation(&mut self) -> Option<String> {
+        self.violation.take()
+    }
+
     pub(crate) fn attack_links(&mut self, seed: u64) {
         self.attacker = Some(Attacker::new(seed));
     }
@@ -204,14 +221,14 @@ impl World<'_> {
         let after = stands(self);
         if wants || (before != after && !(goes_on && before.0 == after.0)) {
             let what = format!("{trick:?} at process {place}: {acts:?}, {before:?} became {after:?}");
-            self.outsider.harm.get_or_insert(what);
+            self.outsider.report(what);
         }
         if goes_on {
             self.after_turn(place, acts);
         } else {
             self.processes[place].recycle(acts);
         }
-        self.outsider.intrusions += 1;
+        self.outsider.count_intrusion();
     }
 }
 

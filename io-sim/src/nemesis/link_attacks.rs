@@ -162,8 +162,10 @@ impl World<'_> {
         self.links = Some(links);
         let Some(outcome) = outcome else { return };
         self.network.count_attack(attack);
-        self.outsider.intrusions += 1;
-        self.outsider.harm = self.outsider.harm.take().or_else(|| outcome.violation(attack));
+        self.outsider.count_intrusion();
+        if let Some(violation) = outcome.violation(attack) {
+            self.outsider.report(violation);
+        }
     }
 
     fn is_running(&self, node: NodeId) -> bool {
@@ -383,7 +385,7 @@ mod tests {
         wait(&mut world, 2_000);
         let primary = world.primary().expect("the shard has a primary");
         test(&mut world, primary);
-        assert_eq!(world.outsider.harm, None);
+        assert_eq!(world.outsider.take_violation(), None);
     }
 
     fn wait(world: &mut World<'_>, ms: u64) {

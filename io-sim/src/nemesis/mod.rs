@@ -9,9 +9,11 @@ pub mod edge_partition;
 pub mod fault_atlas;
 pub(crate) mod frame_injection;
 pub mod link_attacks;
+pub(crate) mod lost_disks;
 pub(crate) mod partition;
 pub mod rare_branches;
 pub(crate) mod reformat;
+pub(crate) mod scheduler;
 pub(crate) mod staged;
 
 use std::collections::BTreeSet;
@@ -129,7 +131,7 @@ const AT_VICTIMS: Ppm = 600_000;
 impl World<'_> {
     /// The first trouble of each kind that was drawn.
     pub(crate) fn begin_trouble(&mut self) {
-        self.aims.clone_from(&self.drawn.aims);
+        self.crash_points.arm(&self.drawn.aims);
         for (mean, trouble) in self.kinds_of_trouble() {
             if let Some(mean) = mean {
                 self.trouble_after(mean, trouble);
@@ -176,12 +178,10 @@ impl World<'_> {
     /// Numbers trouble that comes by itself. Where a recipe leaves it out, the next of its kind comes in its time.
     fn is_left_out(&mut self, trouble: &Trouble) -> bool {
         let Some(mean) = self.comes_every(trouble) else { return false };
-        let number = self.troubles;
-        self.troubles += 1;
-        if self.only_troubles.as_ref().is_some_and(|only| !only.contains(&number)) {
+        let Some(number) = self.scheduler.admit() else {
             self.trouble_after(mean, trouble.clone());
             return true;
-        }
+        };
         self.see(|| Sight::Trouble { number, kind: format!("{trouble:?}") });
         false
     }
@@ -191,12 +191,11 @@ impl World<'_> {
         if !self.drawn.timing.patient || self.comes_every(trouble).is_none() {
             return false;
         }
-        let (executed, until) = self.calm;
-        if self.executed() > executed || self.now >= until {
+        if self.scheduler.is_ready(self.executed(), self.now) {
             let more = self.random.index(self.drawn.timing.progress);
             let is_overtime = self.is_young() && self.now > Instant(0).after(self.drawn.faulty_for);
             let patience = if is_overtime { OVERTIME_PATIENCE } else { PATIENCE };
-            self.calm = (self.executed() + more, self.now.after(patience));
+            self.scheduler.hold(self.executed() + more, self.now.after(patience));
             return false;
         }
         let later = self.soon(PATIENCE / 30);
@@ -417,7 +416,7 @@ impl World<'_> {
         self.healed = true;
         let replicas = self.replicas();
         let quorum = usize::from(self.drawn.shape.replicas - self.drawn.shape.quorums().tolerated());
-        let is_gone = |place: &Place| self.lost.contains(place) || self.drill.keeps_away(*place);
+        let is_gone = |place: &Place| self.lost.contains(*place) || self.drill.keeps_away(*place);
         let mut healthy: Vec<Place> = (0..replicas).filter(|place| !is_gone(place)).collect();
         // Whole in everything, but that their files can't grow any more.
         let mut cramped = Vec::new();

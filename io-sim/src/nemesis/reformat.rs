@@ -33,8 +33,7 @@ impl World<'_> {
         }
         let place = *self.random.pick(&among);
         self.crash(place, true);
-        self.lost.insert(place);
-        self.anew = Some(place);
+        self.lost.reformat(place);
         self.format_anew(place);
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);

@@ -122,7 +122,7 @@ impl World<'_> {
     /// After a turn of a replica: notes what it has. Of a disk that is lost only what it had counts.
     pub(crate) fn note_what_it_has(&mut self, place: Place) {
         let Some(ReplicaInfo { op, state_lost, .. }) = self.view_of(place) else { return };
-        if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(&place)) {
+        if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(place)) {
             self.evidence.had[place].look(disk.wrongs(), op, state_lost);
         }
     }
@@ -168,7 +168,7 @@ impl World<'_> {
 
     /// What a loss of power would leave of an entry on a replica's disk: in its log, or as a part of its checkpoint.
     fn left_of(&self, place: Place, trace: &Trace, covered: &Covered) -> Left {
-        let is_gone = self.lost.contains(&place) && self.anew != Some(place);
+        let is_gone = self.lost.has_no_disk(place);
         let disk = self.processes[place].disk.as_ref().filter(|_| !is_gone);
         match disk.map_or(Left::Nothing, |disk| self.left_on(disk, place, trace, covered)) {
             Left::Whole => Left::Whole,
@@ -193,7 +193,7 @@ impl World<'_> {
     fn may_miss(&self, place: Place) -> u64 {
         let had = &self.evidence.had[place];
         match &self.processes[place].disk {
-            _ if self.lost.contains(&place) => had.head,
+            _ if self.lost.contains(place) => had.head,
             Some(disk) if self.is_victim(place) => had.may_miss(disk.wrongs()),
             _ => 0,
         }
@@ -285,7 +285,7 @@ impl World<'_> {
     fn denied(&self, place: Place, header: &FrameHeader, payload: &[u8], read: &Read) -> Option<u64> {
         let (log_view, acknowledged) = self.evidence.bound[place];
         let head = header.op.get();
-        if log_view != header.log_view() || self.lost.contains(&place) {
+        if log_view != header.log_view() || self.lost.contains(place) {
             return None;
         }
         if self.superblock(place, read)?.checkpoint.header.view.get() > log_view {
@@ -573,7 +573,10 @@ mod tests {
 
     #[test]
     fn a_disk_that_is_lost_counts_for_nothing_that_came_later() {
-        others_go_on_after(|world| assert!(world.lost.insert(2)));
+        others_go_on_after(|world| {
+            assert!(!world.lost.contains(2));
+            world.lost.lose(2);
+        });
     }
 
     /// What is never looked at breaks no promise.

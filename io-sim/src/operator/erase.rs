@@ -47,7 +47,7 @@ const BEGINS: &[u8] = b"{\"text\":\"user";
 pub(crate) struct Clearing {
     /// What he wants executed, until it is: an erasure with its command, or nothing, which moves the log on.
     wanted: Option<(Option<Erasure>, Vec<u8>)>,
-    pub(crate) errand: Errand,
+    errand: Errand,
     /// The op of his last erasure.
     erased: u64,
 }
@@ -55,6 +55,13 @@ pub(crate) struct Clearing {
 impl Default for Clearing {
     fn default() -> Self {
         Self { wanted: None, errand: Errand::of(CLIENT), erased: 0 }
+    }
+}
+
+impl Clearing {
+    /// Uses the id that belongs to the operator's node key, in runs with signed links.
+    pub(crate) fn use_id(&mut self, client: EdgeId) {
+        self.errand = Errand::of(client);
     }
 }
 

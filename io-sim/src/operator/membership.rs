@@ -85,7 +85,7 @@ impl World<'_> {
         };
         members.quorums().tolerated() > 0
             && members.voters().all(settled)
-            && self.lost.iter().all(|place| members.get(id_of(*place)).is_none())
+            && self.lost.iter().all(|place| members.get(id_of(place)).is_none())
     }
 
     /// Any voter's, also that of whoever leads.
@@ -93,7 +93,7 @@ impl World<'_> {
         let voters: Vec<Place> = members.voters().map(|id| usize::from(id.0)).collect();
         let place = *self.random.pick(&voters);
         self.crash(place, true);
-        self.lost.insert(place);
+        self.lost.lose(place);
     }
 
     /// Who was never a member.
@@ -105,7 +105,7 @@ impl World<'_> {
     fn some_change(&mut self, members: &Members, least_voters: usize) -> Option<Change> {
         let spare = self.spare(members);
         let address = Vec::new();
-        let lost = self.lost.iter().map(|place| id_of(*place)).find(|id| members.is_voter(*id));
+        let lost = self.lost.iter().map(id_of).find(|id| members.is_voter(*id));
         if let Some(lost) = lost {
             return Some(match spare {
                 Some(id) => Change::Replace { lost, id, address },

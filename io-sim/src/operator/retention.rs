@@ -79,7 +79,7 @@ pub(crate) fn small_grid(limits: &Limits, layout: Layout, spare: u32) -> u32 {
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Keeper {
-    pub(crate) errand: Errand,
+    errand: Errand,
     random: Random,
     /// The change that he wants executed, until it is.
     wanted: Option<Vec<u8>>,
@@ -90,6 +90,11 @@ pub(crate) struct Keeper {
 impl Keeper {
     pub(crate) fn new(seed: u64) -> Self {
         Self { errand: Errand::of(CLIENT), random: Random::new(seed, "keeper", 0), wanted: None, next: 0 }
+    }
+
+    /// Uses the id that belongs to the operator's node key, in runs with signed links.
+    pub(crate) fn use_id(&mut self, client: EdgeId) {
+        self.errand = Errand::of(client);
     }
 }
 

@@ -60,6 +60,13 @@ impl Rolling {
     }
 }
 
+/// The progress of the upgrade, as the operator sees it.
+#[derive(Debug, Default)]
+pub(crate) struct UpgradeWatch {
+    /// Some log has held an entry of the new release.
+    has_begun: bool,
+}
+
 impl World<'_> {
     /// What a replica's process runs as the world begins.
     pub(crate) fn first_binary(rolling: Option<&Rolling>) -> Releases {
@@ -102,14 +109,14 @@ impl World<'_> {
 
     /// The first entry of the new release is in a log, and nowhere else: some of the others go back just then.
     pub(crate) fn meet_upgrade(&mut self, place: Place) {
-        if self.drawn.rolling.is_none() || self.upgrade_met || self.healed {
+        if self.drawn.rolling.is_none() || self.upgrade.has_begun || self.healed {
             return;
         }
         let head = self.replica(place).and_then(|replica| replica.header(replica.observe().op));
         if head.is_none_or(|head| head.release.get() < NEW.newest) {
             return;
         }
-        self.upgrade_met = true;
+        self.upgrade.has_begun = true;
         if !self.random.chance(TAKEN_BACK) {
             return;
         }

@@ -23,7 +23,7 @@ const AGAIN: Duration = Duration::from_millis(5);
 impl World<'_> {
     /// Starts a process that is down.
     pub fn start(&mut self, place: Place) {
-        if self.lost.contains(&place) && self.anew != Some(place) {
+        if self.lost.has_no_disk(place) {
             return;
         }
         let now = self.processes[place].skew.read(self.now);
@@ -110,7 +110,7 @@ impl World<'_> {
         }
         let failed = self.processes[place].disk.as_ref().is_some_and(Disk::flush_failed);
         let refused = matches!(why, Fatal::FormattedAnew | Fatal::FileOlder);
-        let anew = refused && self.anew.take_if(|anew| *anew == place).is_some();
+        let anew = refused && self.lost.remove_rejected(place);
         let expected = anew || why == Fatal::Removed || (why == Fatal::FsyncFailed && failed);
         assert!(expected, "replica {place} stopped: {why:?}");
         if failed && self.healed && self.core.contains(&place) {

@@ -19,7 +19,6 @@ use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
 use zerocopy::FromBytes;
 
 use crate::faults::Drawn;
-use crate::operator::session::Errand;
 use crate::world::network::Place;
 use crate::world::process::{Act, Bytes, Role, checked};
 use crate::world::random::{Ppm, Random};
@@ -304,8 +303,8 @@ impl World<'_> {
     pub(crate) fn sign_links(&mut self, seed: u64) {
         let roles = self.processes.iter().map(|process| process.role);
         let links = Links::new(roles, self.layout().entry_max(), Random::new(seed, "link keys", 0));
-        self.clearing.errand = Errand::of(links.operator_id(Operator::Erasure));
-        self.keeper.errand = Errand::of(links.operator_id(Operator::Retention));
+        self.clearing.use_id(links.operator_id(Operator::Erasure));
+        self.keeper.use_id(links.operator_id(Operator::Retention));
         self.links = Some(links);
         self.outsider.attack_links(seed);
     }
@@ -343,7 +342,7 @@ impl World<'_> {
         if !is_correct(sent, arrived, freshness, verdict) {
             let (command, state) =
                 (sent.frame_header().command(), if is_intact { "intact" } else { "damaged" });
-            self.outsider.harm.get_or_insert(format!(
+            self.outsider.report(format!(
                 "the link from node {} to node {} returned {verdict:?} for a {command:?} frame ({state}, {freshness:?})",
                 sent.from, sent.to
             ));

@@ -6,6 +6,7 @@
 pub mod cipher;
 pub mod clock;
 pub mod connections;
+mod digest;
 pub(crate) mod lifecycle;
 pub mod links;
 pub mod network;
@@ -13,6 +14,7 @@ pub mod process;
 pub(crate) mod queue;
 pub mod random;
 pub(crate) mod setup;
+mod turn;
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
@@ -24,19 +26,22 @@ use tigerchat_core::pool::Pool;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::types::{Address, ClusterId, EdgeId, Instant, ShardId};
 use tigerchat_core::vsr::diagnostics::marks::Marks;
-use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, ShardConfig, Status};
+use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, ShardConfig};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER};
 
 use crate::Observer;
-use crate::disk::{Disk, DiskCounts, Done, Step, Ticket};
+use crate::disk::{DiskCounts, Done, Step, Ticket};
 use crate::drills::Drill;
 use crate::faults::Drawn;
 use crate::nemesis::Trouble;
-use crate::nemesis::crash_points::{Aim, Point, Side, Struck, Zone};
+use crate::nemesis::crash_points::{CrashPoints, Point, Struck, Zone};
 use crate::nemesis::disk_rollback::Snapshot;
 use crate::nemesis::frame_injection::Outsider;
+use crate::nemesis::lost_disks::LostDisks;
+use crate::nemesis::scheduler::FaultScheduler;
 use crate::nemesis::staged::abandoned_view::Heirs;
+use crate::nemesis::staged::quorum_crash::NewViews;
 use crate::nemesis::staged::stale_ack::Echo;
 use crate::nemesis::staged::stale_primary::Deposed;
 use crate::observe::durability::Evidence;
@@ -45,14 +50,16 @@ use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
 use crate::observe::trace::{Sight, Spectator, Tell};
 use crate::operator::erase::Clearing;
 use crate::operator::retention::Keeper;
+use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
 use crate::workload::users::Users;
 use crate::world::cipher::Ledger;
 use crate::world::clock::{Skew, wall};
 use crate::world::connections::{Connections, Crossing};
+use crate::world::digest::TraceDigest;
 use crate::world::links::{Links, SignedFrame};
 use crate::world::network::{Arriving, Network, Place};
-use crate::world::process::{Act, Bytes, Inbound, Process, Role, TrapAt};
+use crate::world::process::{Bytes, Inbound, Process, Role};
 use crate::world::queue::Queue;
 use crate::world::random::Random;
 use crate::world::setup::{edge_classes, replica_process, shard_config};
@@ -129,21 +136,15 @@ pub struct World<'a> {
     /// Faults have ended for these processes, for good.
     pub(crate) core: BTreeSet<Place>,
     pub(crate) healed: bool,
-    /// Replicas whose disks are gone.
-    pub(crate) lost: BTreeSet<Place>,
-    /// Of those the one that got a new disk under its old id, or an older one, until it is refused.
-    pub(crate) anew: Option<Place>,
+    pub(crate) scheduler: FaultScheduler,
+    pub(crate) lost: LostDisks,
     pub(crate) snapshot: Option<Snapshot>,
-    /// That one's disk is the older one.
-    pub(crate) put_back: bool,
     pub crashes: u64,
     /// Operations that disks were given, but for those of replicas that start: each of these looks at its log once, however often
     /// something ends it (seed 21012645).
     disk_work: u64,
-    /// Aims that have not struck, and how often each did.
-    pub(crate) aims: Vec<Aim>,
-    /// Ops that were executed when trouble last came, and until when the next waits for more.
-    pub(crate) calm: (usize, Instant),
+    pub(crate) crash_points: CrashPoints,
+    /// How often each targeted fault was injected.
     pub struck: Struck,
     /// What all replicas reached, in all their lives.
     pub marks: Marks,
@@ -156,16 +157,13 @@ pub struct World<'a> {
     pub(crate) keeper: Keeper,
     /// Views in which some replica was normal.
     pub views: BTreeSet<u64>,
-    /// How many of them there were when last looked at.
-    pub(crate) views_seen: usize,
-    /// Some log has an entry of the next release.
-    pub(crate) upgrade_met: bool,
+    pub(crate) new_views: NewViews,
+    pub(crate) upgrade: UpgradeWatch,
     pub leak: Option<String>,
     /// The observer had enough.
     pub stopped: bool,
     pub events: u64,
-    /// Chained over all events; made a digest at the end.
-    trace: u64,
+    trace: TraceDigest,
     pub(crate) config: ShardConfig,
     pub(crate) watches: Vec<Watch>,
     pub(crate) evidence: Evidence,
@@ -173,9 +171,6 @@ pub struct World<'a> {
     pub(crate) queue: Queue,
     arrivals: Vec<Arriving>,
     pub(crate) spectator: Option<Spectator<'a>>,
-    /// Troubles that came by themselves, and those of them that happen; `None`: all.
-    pub(crate) troubles: u32,
-    pub(crate) only_troubles: Option<BTreeSet<u32>>,
     observer: &'a mut Observer<'a>,
 }
 
@@ -207,8 +202,7 @@ impl<'a> World<'a> {
         let mut world = Self {
             now: Instant(0),
             users: Users::new(&drawn, seed),
-            aims: Vec::new(),
-            calm: (0, Instant(0)),
+            crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
             drawn,
             processes,
@@ -217,10 +211,9 @@ impl<'a> World<'a> {
             random,
             core: BTreeSet::new(),
             healed: false,
-            lost: BTreeSet::new(),
-            anew: None,
+            scheduler: FaultScheduler::default(),
+            lost: LostDisks::default(),
             snapshot: None,
-            put_back: false,
             crashes: 0,
             disk_work: 0,
             struck: Struck::default(),
@@ -233,12 +226,12 @@ impl<'a> World<'a> {
             clearing: Clearing::default(),
             keeper: Keeper::new(seed),
             views: BTreeSet::new(),
-            views_seen: 1,
-            upgrade_met: false,
+            new_views: NewViews::default(),
+            upgrade: UpgradeWatch::default(),
             leak: None,
             stopped: false,
             events: 0,
-            trace: seed,
+            trace: TraceDigest::new(seed),
             config,
             watches: std::iter::repeat_with(Watch::default).take(replicas).collect(),
             evidence: Evidence::new(replicas),
@@ -246,8 +239,6 @@ impl<'a> World<'a> {
             queue: Queue::new(places),
             arrivals: Vec::new(),
             spectator: None,
-            troubles: 0,
-            only_troubles: None,
             observer,
         };
         let binary = Self::first_binary(world.drawn.rolling.as_ref());
@@ -393,11 +384,7 @@ impl<'a> World<'a> {
     /// A digest over all events so far.
     #[must_use]
     pub fn digest(&self) -> Digest {
-        let mut bytes = [0; 24];
-        bytes[..8].copy_from_slice(&self.trace.to_le_bytes());
-        bytes[8..16].copy_from_slice(&self.events.to_le_bytes());
-        bytes[16..].copy_from_slice(&self.now.0.to_le_bytes());
-        Digest::of(&bytes)
+        self.trace.finish(self.events, self.now)
     }
 
     /// Frames that found no buffer at their receiver.
@@ -469,13 +456,7 @@ impl<'a> World<'a> {
     /// Chains an event into the trace.
     fn count(&mut self, kind: u64, one: u64, two: u64) {
         self.events += 1;
-        for word in [self.now.0, kind, one, two] {
-            // The finisher of SplitMix64 over the chain and the next word.
-            let mut mixed = (self.trace ^ word).wrapping_add(0x9E37_79B9_7F4A_7C15);
-            mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-            mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-            self.trace = mixed ^ (mixed >> 31);
-        }
+        self.trace.add(self.now, kind, one, two);
     }
 
     fn on_disk(&mut self, place: Place, ticket: Ticket, write: Option<Zone>) {
@@ -496,175 +477,6 @@ impl<'a> World<'a> {
                 }
             }
             None => {}
-        }
-    }
-
-    /// Puts something into a process's inbox. Things that come close together share a turn.
-    pub(crate) fn inform(&mut self, place: Place, inbound: Inbound) {
-        if self.processes[place].is_up() {
-            self.processes[place].inbox.push(inbound);
-            let at = self.soon(self.drawn.turn);
-            self.plan_turn(place, at);
-        }
-    }
-
-    pub(crate) fn plan_turn(&mut self, place: Place, at: Instant) {
-        self.queue.plan_turn(place, at.max(self.processes[place].paused_until).max(self.now));
-    }
-
-    /// Runs a turn that is not due, if the process is up and does not stand still. Says whether it did anything.
-    pub(crate) fn turn_now(&mut self, place: Place) -> bool {
-        let awake = self.processes[place].is_up() && self.processes[place].paused_until <= self.now;
-        awake && self.turn(place)
-    }
-
-    fn turn(&mut self, place: Place) -> bool {
-        let process = &mut self.processes[place];
-        if process.paused_until > self.now {
-            self.plan_turn(place, self.now);
-            return false;
-        }
-        let acts = process.turn(self.now);
-        let acted = acts.iter().any(|act| !matches!(act, Act::Flush));
-        for from in std::mem::take(&mut self.processes[place].refused) {
-            self.network.reset(from, place);
-        }
-        self.after_turn(place, acts);
-        acted
-    }
-
-    pub(crate) fn after_turn(&mut self, place: Place, acts: Vec<Act>) {
-        let became = self.watch(place);
-        became.iter().for_each(|point| self.meet(place, *point, Side::Before));
-        self.carry_out(place, acts);
-        became.iter().for_each(|point| self.meet(place, *point, Side::After));
-        self.turn_is_over(place);
-        if let Some(deadline) = self.processes[place].deadline() {
-            // A deadline that stays in the past must not stop time.
-            self.plan_turn(place, deadline.max(Instant(self.now.0 + 1_000)));
-        }
-    }
-
-    /// Looks at what a turn did to a replica. Returns what it became by it.
-    fn watch(&mut self, place: Place) -> Vec<Point> {
-        let Role::Replica(id) = self.processes[place].role else {
-            self.watch_edge(place);
-            return Vec::new();
-        };
-        let (mut seen, mut reached) = (Vec::new(), Marks::default());
-        let before = self.watches[place].stance();
-        let sound = self.processes[place].disk.as_ref().is_some_and(Disk::is_sound);
-        if let Some(replica) =
-            self.processes[place].node.as_ref().and_then(|node| node.replica(process::FILE))
-        {
-            self.marks.add(replica.marks());
-            reached = self.watches[place].reached(replica.marks());
-            // Until it was told what others heard, the replica of a disk that was put back stands for nothing.
-            if self.anew != Some(place) || replica.recall_waits_for() == 0 {
-                self.watches[place].look(id, replica, sound, &mut self.views, |what| seen.push(what));
-            }
-        }
-        seen.into_iter().for_each(|what| self.observe(what));
-        self.note_what_it_has(place);
-        self.look_for_executed(place);
-        self.perhaps_ambush_new_view();
-        self.meet_upgrade(place);
-        self.meet_branches(place, reached);
-        became(before, self.watches[place].stance())
-    }
-
-    fn watch_edge(&mut self, place: Place) {
-        let process = &self.processes[place];
-        let edge = process.node.as_ref().and_then(|node| node.edge());
-        let (Some(edge), Some(Address::Edge(id))) = (edge, process.address) else { return };
-        let mut seen = Vec::new();
-        let at = place - self.watches.len();
-        self.edge_watches[at].look(id, edge, |what| seen.push(what));
-        seen.into_iter().for_each(|what| self.observe(what));
-    }
-
-    /// Carries out what a turn wanted, until the process crashes.
-    fn carry_out(&mut self, place: Place, mut acts: Vec<Act>) {
-        let mut batches = self.sign_turn(place, &acts).into_iter();
-        for act in acts.drain(..) {
-            if let Some(trap) = self.processes[place].trap
-                && trap.at == TrapAt::Effects(0)
-            {
-                // What is left of the turn never happens; it goes before the process does, with its buffers.
-                break;
-            }
-            let point = self.point_of(&act);
-            if point.is_some_and(|point| self.springs_at(place, point, Side::Before)) {
-                break;
-            }
-            let sprung = self.spring(place, &act);
-            self.carry_out_one(place, act, batches.next().flatten());
-            if sprung || point.is_some_and(|point| self.springs_at(place, point, Side::After)) {
-                break;
-            }
-        }
-        self.processes[place].recycle(acts);
-    }
-
-    /// Whether the process ends at this point.
-    fn springs_at(&mut self, place: Place, point: Point, side: Side) -> bool {
-        self.meet(place, point, side);
-        self.processes[place].trap.is_some_and(|trap| trap.at == TrapAt::Effects(0))
-    }
-
-    /// A process whose trap went off ends; the others have handled what came in.
-    fn turn_is_over(&mut self, place: Place) {
-        for point in std::mem::take(&mut self.processes[place].handled) {
-            self.meet(place, point, Side::After);
-        }
-        if let Some(trap) = self.processes[place].trap.filter(|trap| trap.at == TrapAt::Effects(0)) {
-            self.fall(place, trap.power);
-        }
-    }
-
-    /// Moves a trap on; says whether it goes off after this effect.
-    fn spring(&mut self, place: Place, act: &Act) -> bool {
-        let Some(trap) = &mut self.processes[place].trap else { return false };
-        let is_write = matches!(act, Act::Submit(DiskOp::Write { .. }));
-        let left = match &mut trap.at {
-            TrapAt::Effects(left) => left,
-            TrapAt::Sent(wanted, left) if matches!(act, Act::Send { command, .. } if command == wanted) => {
-                left
-            }
-            TrapAt::Written(left) if is_write => left,
-            TrapAt::Sent(..) | TrapAt::Written(_) => return false,
-        };
-        *left = left.saturating_sub(1);
-        if *left > 0 {
-            return false;
-        }
-        trap.at = TrapAt::Effects(0);
-        true
-    }
-
-    fn carry_out_one(&mut self, place: Place, act: Act, signed: Option<SignedFrame>) {
-        match act {
-            Act::Send { to, command, bytes } => {
-                self.hear_claim(place, to, command, &bytes);
-                self.transmit(place, to, command, bytes, signed);
-                if command == Command::Reply {
-                    self.answered(place);
-                }
-            }
-            Act::Submit(op) => {
-                let write = zone_of(&self.config.layout, &op);
-                self.processes[place].must_seal(&op, write);
-                self.look_for_blocks(place, &op);
-                let disk = self.processes[place].disk.as_mut().expect("only replicas have disks");
-                let (ticket, at) = disk.submit(self.now, op);
-                self.disk_work += u64::from(self.watches[place].stance().is_some());
-                self.schedule(at, Event::Disk { place, ticket, write });
-            }
-            // Flushes begin as their writes are through.
-            Act::Flush => {}
-            Act::Client { to, bytes } => self.say_to_user(place, to, bytes),
-            Act::Close { to } => self.close_from_edge(place, to),
-            Act::Stop(why) => self.stop(place, why),
         }
     }
 
@@ -774,14 +586,6 @@ pub(crate) fn zone_of(layout: &Layout, op: &DiskOp) -> Option<Zone> {
         DiskOp::Write { offset, .. } => Some(Zone::of(layout, *offset)),
         DiskOp::Read { .. } | DiskOp::Sync { .. } | DiskOp::Discard { .. } => None,
     }
-}
-
-/// What a replica is now, and was not before.
-fn became(before: Option<(Status, bool)>, now: Option<(Status, bool)>) -> Vec<Point> {
-    let Some((status, leads)) = now.filter(|now| Some(*now) != before) else { return Vec::new() };
-    let new = before.is_none_or(|(before, _)| before != status);
-    let status = new.then_some(Point::Become(status));
-    status.into_iter().chain(leads.then_some(Point::Lead)).collect()
 }
 
 /// The first bytes of a frame: of its digest, unless there is less.

@@ -17,6 +17,19 @@ const AT_NEW_VIEW: Ppm = 400_000;
 /// Disks that are harmed where it hurts most, if they may be.
 const AT_THE_NEWEST: Ppm = 500_000;
 
+/// Detects that a view after the first has reached normal status.
+#[derive(Debug, Default)]
+pub(crate) struct NewViews {
+    seen: usize,
+}
+
+impl NewViews {
+    /// Takes the number of views so far, which never decreases.
+    fn has_grown(&mut self, views: usize) -> bool {
+        views > std::mem::replace(&mut self.seen, views).max(1)
+    }
+}
+
 impl World<'_> {
     /// The primary, a victim of damage if there is one, and as many more as make a replication quorum are cut off from
     /// the other replicas.
@@ -29,10 +42,9 @@ impl World<'_> {
 
     /// A view that has just begun: what its log begins with is not committed yet, and known to few.
     pub(crate) fn perhaps_ambush_new_view(&mut self) {
-        if self.views.len() <= self.views_seen {
+        if !self.new_views.has_grown(self.views.len()) {
             return;
         }
-        self.views_seen = self.views.len();
         if self.drawn.ambushes.is_some() && !self.healed && self.random.chance(AT_NEW_VIEW) {
             let lasting = Duration::from_micros(self.random.within(500..=40_000));
             self.ambush(lasting);

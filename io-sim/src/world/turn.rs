@@ -1,0 +1,195 @@
+//! A process's turn: it handles its inbox, the simulator observes the result, and its effects are carried out.
+//!
+//! Invariant: effects are carried out one at a time, so a crash can fall between any two of them.
+
+use tigerchat_core::io::DiskOp;
+use tigerchat_core::types::{Address, Instant};
+use tigerchat_core::vsr::diagnostics::marks::Marks;
+use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::frame::Command;
+
+use crate::disk::Disk;
+use crate::nemesis::crash_points::{Point, Side};
+use crate::world::links::SignedFrame;
+use crate::world::network::Place;
+use crate::world::process::{self, Act, Inbound, Role, TrapAt};
+use crate::world::{Event, World, zone_of};
+
+impl World<'_> {
+    /// Puts something into a process's inbox. Things that come close together share a turn.
+    pub(crate) fn inform(&mut self, place: Place, inbound: Inbound) {
+        if self.processes[place].is_up() {
+            self.processes[place].inbox.push(inbound);
+            let at = self.soon(self.drawn.turn);
+            self.plan_turn(place, at);
+        }
+    }
+
+    pub(crate) fn plan_turn(&mut self, place: Place, at: Instant) {
+        self.queue.plan_turn(place, at.max(self.processes[place].paused_until).max(self.now));
+    }
+
+    /// Runs a turn that is not due, if the process is up and does not stand still. Says whether it did anything.
+    pub(crate) fn turn_now(&mut self, place: Place) -> bool {
+        let awake = self.processes[place].is_up() && self.processes[place].paused_until <= self.now;
+        awake && self.turn(place)
+    }
+
+    pub(super) fn turn(&mut self, place: Place) -> bool {
+        let process = &mut self.processes[place];
+        if process.paused_until > self.now {
+            self.plan_turn(place, self.now);
+            return false;
+        }
+        let acts = process.turn(self.now);
+        let acted = acts.iter().any(|act| !matches!(act, Act::Flush));
+        for from in std::mem::take(&mut self.processes[place].refused) {
+            self.network.reset(from, place);
+        }
+        self.after_turn(place, acts);
+        acted
+    }
+
+    pub(crate) fn after_turn(&mut self, place: Place, acts: Vec<Act>) {
+        let became = self.watch(place);
+        became.iter().for_each(|point| self.meet(place, *point, Side::Before));
+        self.carry_out(place, acts);
+        became.iter().for_each(|point| self.meet(place, *point, Side::After));
+        self.turn_is_over(place);
+        if let Some(deadline) = self.processes[place].deadline() {
+            // A deadline that stays in the past must not stop time.
+            self.plan_turn(place, deadline.max(Instant(self.now.0 + 1_000)));
+        }
+    }
+
+    /// Looks at what a turn did to a replica. Returns what it became by it.
+    fn watch(&mut self, place: Place) -> Vec<Point> {
+        let Role::Replica(id) = self.processes[place].role else {
+            self.watch_edge(place);
+            return Vec::new();
+        };
+        let (mut seen, mut reached) = (Vec::new(), Marks::default());
+        let before = self.watches[place].stance();
+        let sound = self.processes[place].disk.as_ref().is_some_and(Disk::is_sound);
+        if let Some(replica) =
+            self.processes[place].node.as_ref().and_then(|node| node.replica(process::FILE))
+        {
+            self.marks.add(replica.marks());
+            reached = self.watches[place].reached(replica.marks());
+            // Until it was told what others heard, the replica of a disk that was put back stands for nothing.
+            if !self.lost.has_wrong_disk(place) || replica.recall_waits_for() == 0 {
+                self.watches[place].look(id, replica, sound, &mut self.views, |what| seen.push(what));
+            }
+        }
+        seen.into_iter().for_each(|what| self.observe(what));
+        self.note_what_it_has(place);
+        self.look_for_executed(place);
+        self.perhaps_ambush_new_view();
+        self.meet_upgrade(place);
+        self.meet_branches(place, reached);
+        became(before, self.watches[place].stance())
+    }
+
+    fn watch_edge(&mut self, place: Place) {
+        let process = &self.processes[place];
+        let edge = process.node.as_ref().and_then(|node| node.edge());
+        let (Some(edge), Some(Address::Edge(id))) = (edge, process.address) else { return };
+        let mut seen = Vec::new();
+        let at = place - self.watches.len();
+        self.edge_watches[at].look(id, edge, |what| seen.push(what));
+        seen.into_iter().for_each(|what| self.observe(what));
+    }
+
+    /// Carries out what a turn wanted, until the process crashes.
+    fn carry_out(&mut self, place: Place, mut acts: Vec<Act>) {
+        let mut batches = self.sign_turn(place, &acts).into_iter();
+        for act in acts.drain(..) {
+            if let Some(trap) = self.processes[place].trap
+                && trap.at == TrapAt::Effects(0)
+            {
+                // What is left of the turn never happens; it goes before the process does, with its buffers.
+                break;
+            }
+            let point = self.point_of(&act);
+            if point.is_some_and(|point| self.springs_at(place, point, Side::Before)) {
+                break;
+            }
+            let sprung = self.spring(place, &act);
+            self.carry_out_one(place, act, batches.next().flatten());
+            if sprung || point.is_some_and(|point| self.springs_at(place, point, Side::After)) {
+                break;
+            }
+        }
+        self.processes[place].recycle(acts);
+    }
+
+    /// Whether the process ends at this point.
+    fn springs_at(&mut self, place: Place, point: Point, side: Side) -> bool {
+        self.meet(place, point, side);
+        self.processes[place].trap.is_some_and(|trap| trap.at == TrapAt::Effects(0))
+    }
+
+    /// A process whose trap went off ends; the others have handled what came in.
+    fn turn_is_over(&mut self, place: Place) {
+        for point in std::mem::take(&mut self.processes[place].handled) {
+            self.meet(place, point, Side::After);
+        }
+        if let Some(trap) = self.processes[place].trap.filter(|trap| trap.at == TrapAt::Effects(0)) {
+            self.fall(place, trap.power);
+        }
+    }
+
+    /// Moves a trap on; says whether it goes off after this effect.
+    fn spring(&mut self, place: Place, act: &Act) -> bool {
+        let Some(trap) = &mut self.processes[place].trap else { return false };
+        let is_write = matches!(act, Act::Submit(DiskOp::Write { .. }));
+        let left = match &mut trap.at {
+            TrapAt::Effects(left) => left,
+            TrapAt::Sent(wanted, left) if matches!(act, Act::Send { command, .. } if command == wanted) => {
+                left
+            }
+            TrapAt::Written(left) if is_write => left,
+            TrapAt::Sent(..) | TrapAt::Written(_) => return false,
+        };
+        *left = left.saturating_sub(1);
+        if *left > 0 {
+            return false;
+        }
+        trap.at = TrapAt::Effects(0);
+        true
+    }
+
+    fn carry_out_one(&mut self, place: Place, act: Act, signed: Option<SignedFrame>) {
+        match act {
+            Act::Send { to, command, bytes } => {
+                self.hear_claim(place, to, command, &bytes);
+                self.transmit(place, to, command, bytes, signed);
+                if command == Command::Reply {
+                    self.answered(place);
+                }
+            }
+            Act::Submit(op) => {
+                let write = zone_of(&self.config.layout, &op);
+                self.processes[place].must_seal(&op, write);
+                self.look_for_blocks(place, &op);
+                let disk = self.processes[place].disk.as_mut().expect("only replicas have disks");
+                let (ticket, at) = disk.submit(self.now, op);
+                self.disk_work += u64::from(self.watches[place].stance().is_some());
+                self.schedule(at, Event::Disk { place, ticket, write });
+            }
+            // Flushes begin as their writes are through.
+            Act::Flush => {}
+            Act::Client { to, bytes } => self.say_to_user(place, to, bytes),
+            Act::Close { to } => self.close_from_edge(place, to),
+            Act::Stop(why) => self.stop(place, why),
+        }
+    }
+}
+
+/// What a replica is now, and was not before.
+fn became(before: Option<(Status, bool)>, now: Option<(Status, bool)>) -> Vec<Point> {
+    let Some((status, leads)) = now.filter(|now| Some(*now) != before) else { return Vec::new() };
+    let new = before.is_none_or(|(before, _)| before != status);
+    let status = new.then_some(Point::Become(status));
+    status.into_iter().chain(leads.then_some(Point::Lead)).collect()
+}
