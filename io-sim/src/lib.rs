@@ -1,11 +1,15 @@
-//! The simulated world: one seed, one history, bit for bit.
+//! The deterministic simulator of TigerChat.
 //!
-//! It runs the production [`tigerchat_core::node::Node`] unchanged: replicas and edges, each a process with a pool
-//! of its own. Only sockets, disks, clocks, randomness and threads are replaced. Everything that happens is an
-//! event in one queue, ordered by virtual time and then by the order in which it was caused.
+//! It runs the production [`tigerchat_core::node::Node`] unchanged: replicas and edges are processes, each with
+//! its own buffer pool. Only sockets, disks, clocks, randomness and threads are replaced. Everything that
+//! happens is an event in one queue, ordered by virtual time and then by the order of scheduling.
 //!
-//! The one law: **what a run does is a function of its plan and its seed.** No clock, no thread, no address, no
-//! table in random order; every random number comes from a stream that the seed and a purpose name.
+//! A run has a fault phase, after which a quorum of replicas is *healed* and all outstanding work must finish.
+//! [`faults`] configures the faults and [`nemesis`] injects them. [`workload`] and [`operator`] drive the
+//! cluster, and [`observe`] records what the checkers of `vopr` read.
+//!
+//! Invariant: a run is a function of its plan and its seed, bit for bit. It uses no real clock, thread, memory
+//! address or randomly ordered table, and every random number comes from a stream named by seed and purpose.
 #![forbid(unsafe_code)]
 
 pub mod disk;
@@ -45,8 +49,8 @@ pub use faults::recipe::Recipe;
 pub use report::{Fate, FrameCounts, RunReport};
 pub use run::{run, run_recipe};
 
-/// The tenant of all rooms of simulated worlds.
+/// The tenant of all rooms in simulation runs.
 pub const TENANT: TenantId = TenantId(1);
 
-/// Hears each observation as it is made; says when it has had enough.
+/// Receives each observation as it is made. Returning `Break` stops the run.
 pub type Observer<'a> = dyn FnMut(&history::Observation) -> ControlFlow<()> + 'a;

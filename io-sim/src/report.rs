@@ -1,4 +1,4 @@
-//! What a run came to: the part that is counted. What was seen is in [`crate::observe::history`].
+//! The counters and results of a run. Its observations are in [`crate::observe::history`].
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::nemesis::link_attacks::Attack;
 use crate::observe::history::Final;
 use crate::world::cipher::Rotated;
 
-/// What may happen to a frame on its way.
+/// What may happen to a frame in transit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     Sent,
@@ -26,7 +26,7 @@ pub enum Fate {
     Corrupted,
     /// The end was lost.
     Truncated,
-    /// Too much waited before a narrow link.
+    /// The send buffer of a bandwidth-limited link was full.
     Overflowed,
 }
 
@@ -43,7 +43,7 @@ impl Fate {
     ];
 }
 
-/// How often each fate met each command, and how often the outsider tried each attack on a signed link.
+/// The count of each fate for each command, and of each attack that the outsider tried on a signed link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrameCounts {
     fates: [[u64; Fate::ALL.len()]; Command::ALL.len()],
@@ -70,7 +70,7 @@ impl FrameCounts {
         self.attacks[attack as usize]
     }
 
-    /// How often a fate met any frame.
+    /// The count of a fate over all commands.
     #[must_use]
     pub fn total(&self, fate: Fate) -> u64 {
         self.fates.iter().map(|of_one| of_one[fate as usize]).sum()
@@ -83,41 +83,41 @@ impl FrameCounts {
     }
 }
 
-/// What one run came to.
+/// The result of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunReport {
     /// Calls of users that were answered.
     pub operations: u64,
     /// Processes that crashed, edges included.
     pub crashes: u64,
-    /// Troubles that came by themselves: crashes, partitions, pauses, slow links and disks, ...
+    /// Recurring faults that came due: crashes, partitions, pauses, slow links and so on.
     pub troubles: u64,
-    /// The hard story that it had, and whether that got to its end (`drills`).
+    /// The run's drill, and whether it completed ([`crate::drills`]).
     pub story: Option<(&'static str, bool)>,
     /// Views after the first in which some replica reached normal status.
     pub view_changes: u64,
     pub frames: FrameCounts,
-    /// Processes struck where they were aimed at.
+    /// The targeted faults that were injected.
     pub struck: Struck,
-    /// The rare branches that some replica reached, also in a life that ended.
+    /// The branches that any replica reached in any of its lives.
     pub marks: Marks,
     pub disks: DiskCounts,
-    /// Changes of keys of sealed disks.
+    /// Key rotations of encrypted disks.
     pub rotated: Rotated,
-    /// Frames that an outsider said, and what they changed: an error.
+    /// Frames that the outsider injected. `harm` describes the first that had an effect, which is an error.
     pub intrusions: u64,
     pub harm: Option<String>,
     /// Frames that a receiver had no buffer for.
     pub starved: u64,
     pub virtual_time: Duration,
-    /// Everything that happened in the world.
+    /// The number of events handled.
     pub events: u64,
     /// A digest over all events in their order: equal for equal plans and seeds, on every machine.
     pub digest: Digest,
-    /// A buffer that did not come home, in one sentence: an error.
+    /// The description of a buffer leak, which is an error.
     pub leak: Option<String>,
     /// What the healed replicas held when all was quiet; `None` when the run never became quiet, or was stopped.
     pub end: Option<Final>,
-    /// The observer had enough.
+    /// The observer stopped the run.
     pub stopped: bool,
 }

@@ -1,4 +1,4 @@
-//! One run: trouble, healing, quiet.
+//! The phases of a run: faults, healing, quiescence and final checks.
 
 use std::time::Duration;
 
@@ -11,21 +11,21 @@ use crate::report::RunReport;
 use crate::world::{World, links};
 use crate::{Observer, Recipe};
 
-/// How long after the healing all outstanding work may take.
+/// The time after healing within which all outstanding work must finish.
 const BOUND: Duration = Duration::from_secs(60);
-/// How long the last commits (of leases that ran out) may take to reach everybody.
+/// Time allowed for the last commits, of expired leases, to reach every replica.
 const LAST_COMMITS: Duration = Duration::from_secs(5);
 /// How long edges may take to learn that clients are gone.
 const LAST_NEWS: Duration = Duration::from_secs(5);
-/// How long nothing may be left to do before a run is over: longer than an edge waits before it sends again.
+/// How long a run must be idle before it ends: longer than an edge's retry timeout.
 const SETTLED: Duration = Duration::from_millis(600);
-/// How often the run looks whether its users are done.
+/// The polling interval for the end of a phase.
 const LOOK: Duration = Duration::from_millis(50);
-/// A world whose log has yet to wrap often enough is in trouble for so many times as long as was drawn, at most.
+/// The factor by which the fault phase may be extended while the log has not wrapped often enough.
 const OVERTIME: u32 = 10;
-/// Not if nothing was executed for so long: too many are gone, and only the healing brings them back.
+/// Overtime ends if nothing is executed for this long: too many replicas are down, and only healing helps.
 const STANDSTILL: Duration = Duration::from_secs(6);
-/// Calls that its users have left meanwhile, at each look.
+/// The number of remaining calls that users are topped up to meanwhile, at each poll.
 const CALLS_LEFT: u32 = 64;
 
 /// Runs one seed of a plan. A panic in the system under test unwinds through here; nothing is shared with other
@@ -34,11 +34,11 @@ pub fn run(plan: &Plan, seed: u64, observer: &mut Observer<'_>) -> RunReport {
     run_recipe(&Recipe::of(plan, seed), observer, None)
 }
 
-/// Runs the world of a recipe; perhaps somebody watches.
+/// Runs a recipe, and sends trace events to `tell` if it is given.
 pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Option<Tell<'a>>) -> RunReport {
     let drawn = recipe.drawn();
     let lease = drawn.shape.session_lease;
-    // A replayed ping of an edge that is gone renews its lease: the last of them must be through.
+    // A replayed ping renews the lease of a dead edge, so the grace period must outlast the last replay.
     let echo = drawn.frames.as_ref().map_or(Duration::ZERO, |frames| *frames.replay_after.end());
     let mut world = World::new(drawn, recipe.dice, observer);
     if links::draw(&world.drawn, recipe.seed) {
@@ -68,7 +68,7 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
         world.audit_disks();
         world.audit_keys();
         if !world.has_settled() {
-            // These take their time, and a view may have changed meanwhile (seed 20602822).
+            // The checks take time, and the view may have changed meanwhile.
             let begun = world.now;
             settle(&mut world, begun, grace);
         }
@@ -99,12 +99,12 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
     }
 }
 
-/// So long trouble waits for the birth. It takes a round of pings or two: 0.2 s in the median world where nothing goes wrong, 1 s
-/// where frames are lost. Then trouble meets the last of it.
+/// The longest time that faults wait for bootstrap, which takes one or two rounds of pings: a median of 0.2 s
+/// without faults, 1 s with frame loss. In the latter case, faults hit its last part.
 const BIRTH: Duration = Duration::from_millis(500);
 
 impl World<'_> {
-    /// Once something is committed, or at once.
+    /// Begins the faults after the first commit, or at once if they are to hit bootstrap.
     fn begin_trouble_in_time(&mut self) {
         while !self.drawn.timing.troubled_birth && self.executed() == 0 && self.now < Instant(0).after(BIRTH)
         {
@@ -113,7 +113,8 @@ impl World<'_> {
         self.begin_trouble();
     }
 
-    /// Until the time is over or users are done; but they go on, and trouble with them, until the log has wrapped as often as it is to.
+    /// Runs the fault phase until its time is up or users are done, and beyond that until the log has wrapped
+    /// enough.
     fn live_in_trouble(&mut self) {
         let faulty_for = self.drawn.faulty_for;
         let (end, latest) = (self.now.after(faulty_for), self.now.after(faulty_for * OVERTIME));
@@ -127,7 +128,7 @@ impl World<'_> {
                 self.users.left = left;
                 self.run_until(self.now.after(LOOK));
                 if self.now > end {
-                    // What was left when the time was over is for the healed shard, as in every other world.
+                    // As in any other run, the calls left when time ran out are kept for the healed shard.
                     self.users.left = left;
                 }
             } else if self.now < end && (!self.users.are_done() || self.is_drilling()) {
@@ -138,7 +139,7 @@ impl World<'_> {
         }
     }
 
-    /// Whether the log has yet to wrap as often as it is to before the healing.
+    /// Whether the log must wrap more often before healing.
     pub(crate) fn is_young(&self) -> bool {
         self.executed() < (self.drawn.timing.wraps * self.drawn.shape.wal_slots) as usize
     }
@@ -149,14 +150,15 @@ impl World<'_> {
         primary.map_or(Vec::new(), |one| one.sessions().iter().map(|one| (one.client, one.session)).collect())
     }
 
-    /// An edge waits for an answer. Who does not reach most replicas asks them in turn, and that takes a while; who never stops has
-    /// a buffer too many when buffers are counted.
+    /// Whether an edge is waiting for a query's answer. An edge cut off from most replicas tries them in
+    /// turn, which takes a while. One that never stops fails the buffer leak check.
     fn somebody_asks(&self) -> bool {
         let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
         edges.any(|edge| edge.questions() > 0)
     }
 
-    /// Where pings got lost, the lease of an edge may have run out: it has yet to hear of it, and to say again who is present.
+    /// Whether every edge has its current session. After lost pings, an edge may have yet to learn that its
+    /// lease expired, and to report presence again.
     pub(crate) fn edges_know_their_sessions(&self) -> bool {
         let primary = self.primary().and_then(|place| self.replica(place));
         let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
@@ -167,7 +169,8 @@ impl World<'_> {
     }
 }
 
-/// Leases of edges that died run out within `grace`, and the last commits reach everybody.
+/// Waits for the leases of dead edges to expire, within `grace`, and for the last commits to reach every
+/// replica.
 fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
     let patience = world.now.after(LAST_NEWS);
     while !world.stopped && world.now < patience && world.connections.has_ghosts() {
@@ -183,8 +186,8 @@ fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
         let is_served = world.has_sound_primary() && world.edges_know_their_sessions();
         let before = std::mem::replace(&mut sessions, world.sessions());
         if (!is_served || sessions != before) && world.now < healed.after(BOUND) {
-            // Leases begin anew with each primary, and with each session. Where there are more edges than sessions, one may still
-            // take the place of another, and its users with it. (Seed 17000973.)
+            // Leases restart with each primary and each session. With more edges than sessions, one edge may
+            // still evict another, and its users with it.
             (patience, settled) = (world.now.after(grace), world.now);
         }
     }
@@ -194,11 +197,11 @@ fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
     }
 }
 
-/// Whether everybody got everything within the bound.
+/// Whether all calls complete and the replicas converge within the bound.
 fn become_quiet(world: &mut World<'_>, healed: Instant) -> bool {
     while !world.stopped && world.now <= healed.after(BOUND) {
         if world.now == healed.after(BOUND) {
-            // Now: where the log still goes on, the next thing that is seen ends the run.
+            // Report now: if the log is still advancing, the next observation ends the run.
             world.tell_what_all_wait_for();
         }
         world.run_until(world.now.after(LOOK));

@@ -1,27 +1,30 @@
-//! Scripted worlds: a text of commands, and below each command what came of it.
+//! Scenarios: scripted runs, written as commands with their output below them.
 //!
-//! A scenario is a list of steps, divided by blank lines. A step is lines of commands, a line `----`, and the lines
-//! that they printed. Lines that begin with `#` are for people. Playing a scenario gives the same text again with
-//! what was really printed: a test compares, `UPDATE_SCENARIOS=1 cargo test -p io-sim` rewrites.
+//! A scenario is a list of steps, separated by blank lines. A step consists of commands, a line `----`, and
+//! their output. Lines that begin with `#` are comments. Playing a scenario returns the same text with the
+//! actual output. A test compares the two, and `UPDATE_SCENARIOS=1 cargo test -p io-sim` rewrites the files.
 //!
-//! The one law: **nothing happens but what the text says.** No fault is drawn; only `run` lets time pass.
+//! Invariant: only the script's commands happen. There are no random faults, and only `run` advances time.
 //!
-//! | command | |
+//! | command | meaning |
 //! |---|---|
-//! | `cluster replicas=3 edges=2` | first of all; `seed=7` for other draws |
-//! | `user alice edge=0` | a user who is served by that edge |
-//! | `alice open general`, `history`, `subscribe ROOM now\|since=3\|last=2`, `unsubscribe` | calls |
-//! | `alice publish general some text` | |
-//! | `alice retry`, `alice again`, `alice move edge=1` | asks again what is unanswered; sends her last answered message once more; goes to another edge |
-//! | `run 100ms` | lets time pass |
-//! | `crash r0`, `crash e1`, `power-cut r0`, `power-cut all` | now |
-//! | `crash r0 after=prepare count=2`, `crash r0 before-flush`, `power-cut r1 effects=5` | at a point of its coming turns |
-//! | `restart r0`, `restart all` | everything that is down |
-//! | `upgrade r0` | stops it in order and starts it as the binary of the next release |
-//! | `isolate r0`, `cut r0->r1`, `heal` | links |
-//! | `slow r0 50` | that disk takes 50 times as long |
-//! | `status`, `messages general`, `present general` | where replicas stand; what they hold |
-//! | `expect committed 3` | on every replica that is up, at least |
+//! | `cluster replicas=3 edges=2` | comes first; `seed=7` changes the random choices |
+//! | `user alice edge=0` | adds a user connected to that edge |
+//! | `alice open general`, `history`, `subscribe ROOM now\|since=3\|last=2`, `unsubscribe` | makes a call |
+//! | `alice publish general some text` | publishes a message |
+//! | `alice retry` | resends unanswered calls |
+//! | `alice again` | resends the last acknowledged message |
+//! | `alice move edge=1` | reconnects to another edge |
+//! | `run 100ms` | advances time |
+//! | `crash r0`, `crash e1`, `power-cut r0`, `power-cut all` | crashes now |
+//! | `crash r0 after=prepare count=2`, `crash r0 before-flush`, `power-cut r1 effects=5` | crashes at a point in the next turns |
+//! | `restart r0`, `restart all` | starts processes that are down |
+//! | `upgrade r0` | stops a replica gracefully and starts it with the next release |
+//! | `hand-over r1` | requests a leader transfer |
+//! | `isolate r0`, `cut r0->r1`, `heal` | cuts or restores links |
+//! | `slow r0 50` | multiplies that disk's latency by 50 |
+//! | `status`, `messages general`, `present general` | prints the replicas' state |
+//! | `expect committed 3` | fails unless every running replica has committed this op |
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -41,12 +44,15 @@ use crate::world::World;
 use crate::world::network::Place;
 use crate::world::process::TrapAt;
 
-/// Plays a scenario and returns its text with what was really printed. Errors name the line that can't be obeyed.
+/// Plays a scenario and returns its text with the actual output.
+///
+/// # Errors
+/// A message that names the invalid or failed command, or describes a buffer leak.
 pub fn play(text: &str, listener: &mut dyn FnMut(&Observation)) -> Result<String, String> {
     play_before(text, listener, None)
 }
 
-/// The same, perhaps with somebody who watches.
+/// Like [`play`], and sends trace events to `tell` if it is given.
 pub fn play_before(
     text: &str,
     listener: &mut dyn FnMut(&Observation),
@@ -95,13 +101,13 @@ pub fn play_before(
     Ok(played.trim_end().to_owned() + "\n")
 }
 
-/// The longest time that one command lets pass, virtual milliseconds: an hour.
+/// The longest `run` command, in virtual milliseconds: one hour.
 const RUN_MAX_MS: u64 = 3_600_000;
 
-/// Bytes of a command: whatever it says fits a client's frame.
+/// The longest command in bytes, so that any call fits a client frame.
 const COMMAND_MAX: usize = 500;
 
-/// Commands that print together.
+/// Commands whose output is printed together.
 #[derive(Debug, Default)]
 struct Step {
     comments: String,
@@ -182,7 +188,7 @@ fn cluster(command: &str) -> Option<Result<(Drawn, u64), String>> {
     })
 }
 
-/// A world in which nothing goes wrong by itself and everything takes its fixed time.
+/// A configuration without random faults and with fixed latencies.
 fn still(shape: Shape) -> Drawn {
     let us = |micros| Duration::from_micros(micros)..=Duration::from_micros(micros);
     let think = Duration::from_millis(1);
@@ -223,7 +229,7 @@ fn text_of(body: &[u8]) -> String {
 
 struct Stage<'a> {
     world: World<'a>,
-    /// Users in the order of their coming.
+    /// User names, in order of creation.
     names: Vec<String>,
 }
 
@@ -232,7 +238,7 @@ impl Stage<'_> {
         if command.len() > COMMAND_MAX {
             return Err(format!("a command has at most {COMMAND_MAX} bytes, this has {}", command.len()));
         }
-        // Names and texts become JSON as they are: what would have to be escaped there is not for scripts.
+        // Names and texts are inserted into JSON verbatim, so reject characters that need escaping.
         if let Some(bad) = command.chars().find(|char| char.is_control() || matches!(char, '"' | '\\')) {
             return Err(format!("no {bad:?} in a command"));
         }
@@ -455,7 +461,7 @@ impl Stage<'_> {
         Ok(String::new())
     }
 
-    /// What of an observation belongs into a transcript.
+    /// The transcript line for an observation, if it has one.
     fn tell(&self, what: &What) -> Option<String> {
         let name = |user: &crate::observe::history::UserId| &self.names[user.0 as usize];
         let line = match what {
@@ -487,7 +493,7 @@ impl Stage<'_> {
     }
 }
 
-/// A frame's command by its name in `docs/formats.md`.
+/// Looks up a command by its name in `docs/reference/wire-format.md`.
 fn named(name: &str) -> Result<Command, String> {
     let snake = |command: &Command| {
         let mut snake = String::new();

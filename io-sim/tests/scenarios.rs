@@ -1,4 +1,5 @@
-//! Every scenario prints what stands in it. `UPDATE_SCENARIOS=1 cargo test -p io-sim --test scenarios` rewrites.
+//! Checks each scenario's transcript. `UPDATE_SCENARIOS=1 cargo test -p io-sim --test scenarios` rewrites
+//! them.
 
 use std::path::Path;
 use std::{env, fs};
@@ -23,7 +24,7 @@ fn every_scenario_prints_what_stands_in_it() {
     }
 }
 
-/// Whatever stands in a script, it is refused with a reason or played, and then plays the same once more.
+/// Any script is either rejected with a reason or played, and replaying its transcript gives the same text.
 #[test]
 fn what_a_user_is_refused_is_told_and_what_can_not_be_said_is_refused() {
     let script =

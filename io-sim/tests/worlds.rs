@@ -1,4 +1,4 @@
-//! Whole runs: the same every time, busy enough to be worth something, and without a buffer lost.
+//! Tests of entire runs: they are deterministic, do enough work to be useful, and leak no buffers.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -31,7 +31,7 @@ fn every_plan_ends_in_quiet_and_with_all_buffers_home() {
             assert_eq!(report.leak, None, "plan {}, seed {seed}", plan.name);
             assert_eq!(report.harm, None, "plan {}, seed {seed}", plan.name);
             assert!(report.end.is_some(), "plan {}, seed {seed} never became quiet", plan.name);
-            // A hard story takes as long as it takes.
+            // A drill's workload ends soon after its script.
             let least = if plan.name == "drills" { 50 } else { 200 };
             assert!(report.operations >= least, "plan {}, seed {seed}: {}", plan.name, report.operations);
         }
@@ -55,7 +55,7 @@ fn h33_logs_of_long_worlds_wrap_dozens_of_times_before_the_healing() {
     assert!(wraps.iter().all(|wraps| *wraps >= 24), "{wraps:?}");
 }
 
-/// Views change when something is wrong, and nothing is (H17, H18, H19).
+/// Without faults there must be no view change (H17, H18, H19).
 #[test]
 fn calm_worlds_stay_in_their_first_view() {
     for seed in 0..30 {
@@ -97,7 +97,7 @@ fn an_observer_who_has_had_enough_ends_the_run() {
     assert!(report.stopped && report.end.is_none());
 }
 
-/// A world's report, and everything that there was to see.
+/// A run's report and its trace.
 fn watched(recipe: &Recipe) -> (RunReport, Vec<Sight>) {
     let sights = Rc::new(RefCell::new(Vec::new()));
     let noted = Rc::clone(&sights);
@@ -136,7 +136,8 @@ fn trouble_that_a_recipe_leaves_out_does_not_happen() {
     assert!(of(&watched(&recipe).1).is_empty());
 }
 
-/// What lies on the disks is no part of what happens: a sealed world is the same world, but for what rotations write anew.
+/// Disk contents do not affect events, so encryption changes nothing except through the writes of key
+/// rotation.
 #[test]
 fn sealing_changes_no_event_of_a_world() {
     let switch = |name| OFF.iter().position(|switch| switch.name == name).expect("a switch");

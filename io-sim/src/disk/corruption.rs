@@ -1,24 +1,24 @@
-//! What a disk does wrong to what it holds. When and where it may: `crate::nemesis::fault_atlas`.
+//! Disk corruption. [`crate::nemesis::fault_atlas`] decides when and where it is allowed.
 
 use std::ops::Range;
 
 use super::{Disk, Harm, Held, SECTOR, Sector};
 
-/// What becomes of one read, and not of the one after it.
+/// A fault that affects a single read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Once {
     Refused,
-    /// It lands where nothing was ever written.
+    /// The read is misdirected to a place that was never written.
     Astray,
 }
 
 impl Disk {
-    /// Of the next read that begins here.
+    /// Makes the next read that begins at this sector fail.
     pub fn fail_once(&mut self, sector: usize, how: Once) {
         self.once.insert(sector, how);
     }
 
-    /// Flips some bits of a sector, in whichever of its versions there are.
+    /// Flips bits in every version of a sector. Returns whether it has any version.
     pub fn rot(&mut self, sector: usize, pattern: u64) -> bool {
         let (held, cell) = (self.held(sector), &mut self.cells[sector]);
         let at = usize::try_from(pattern >> 8).unwrap_or(0) % SECTOR;
@@ -32,8 +32,8 @@ impl Disk {
         harmed && self.note_damage(sector, held)
     }
 
-    /// The last durable write to the sectors of `from` went to `to` and those behind it: what was there is gone, and where
-    /// it belongs lies what lay there before.
+    /// Moves the last durable write of `from` to the sectors starting at `to`, overwriting them. `from`
+    /// reverts to its previous contents. Returns whether that was possible.
     pub fn misdirect(&mut self, from: Range<usize>, to: usize) -> bool {
         let astray: Vec<Option<Sector>> = from.clone().map(|at| self.cells[at].durable.clone()).collect();
         if to + astray.len() > self.cells.len() || !self.lose_write(from) {
@@ -56,7 +56,7 @@ impl Disk {
         self.note_damage(sector, self.held(sector))
     }
 
-    /// The last durable write to these sectors never happened, although it was reported.
+    /// Undoes the last durable write to these sectors. Returns `false` if any has unflushed data.
     pub fn lose_write(&mut self, sectors: Range<usize>) -> bool {
         if sectors.clone().any(|at| !self.cells[at].cached.is_empty()) {
             return false;
@@ -65,8 +65,8 @@ impl Disk {
             let held = self.held(at);
             let cell = &mut self.cells[at];
             let was = std::mem::replace(&mut cell.durable, cell.before.take());
-            // What was written twice in a row, because the first had rotted, is there for the most part: whoever writes it once
-            // more mends it (seed 21110568).
+            // If the lost write was itself a repair of the same data, most of that data is still there, and
+            // another rewrite repairs it.
             if was.map(|sector| sector.stamp()) != cell.durable.as_ref().map(Sector::stamp) {
                 self.lost.insert(at);
             }
@@ -75,7 +75,7 @@ impl Disk {
         true
     }
 
-    /// What should be in a sector.
+    /// The stamp that a sector should have.
     fn held(&self, sector: usize) -> Option<Held> {
         let harm = self.damaged.get(&sector);
         harm.map_or_else(|| self.cells[sector].shown().map(Sector::stamp), |harm| harm.held)

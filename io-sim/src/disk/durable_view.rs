@@ -1,7 +1,7 @@
-//! What a loss of power at this moment would leave of a disk: what [`crate::observe::durability`] asks.
+//! What a power cut at this moment would leave on a disk, for [`crate::observe::durability`].
 //!
-//! The one law: **only what every loss of power leaves counts as left.** A write counts from when it is given to the disk, not
-//! from when it reaches the cache.
+//! Invariant: data counts as surviving only if it survives every possible power cut. A write counts from its
+//! submission, not from when it reaches the cache.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,29 +11,30 @@ use tigerchat_core::store::layout::SECTOR;
 use super::{Cell, Disk, Work, sector_at};
 use crate::disk::sector::Sector;
 
-/// What a loss of power would leave of something that was written.
+/// What a power cut would leave of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Left {
     Whole,
-    /// The disk did something to it on purpose.
+    /// An injected fault corrupted it.
     Harmed,
     Nothing,
 }
 
 impl Disk {
-    /// How often it did something wrong to what it holds. Who is refused a read, or reads elsewhere, loses nothing by it.
+    /// The number of faults that affected stored data. Failed and misdirected reads lose nothing and do not
+    /// count.
     #[must_use]
     pub fn wrongs(&self) -> u64 {
         self.harms
     }
 
-    /// What survives a power cut of a sector, unless something newer is on its way.
+    /// The durable contents of a sector, unless it has a newer unflushed version.
     #[must_use]
     pub fn durable(&self, sector: usize) -> Option<[u8; SECTOR]> {
         self.survivor(sector).map(Sector::whole)
     }
 
-    /// The same of sectors in a row; zeros, where nothing survives.
+    /// Like [`Self::durable`] for consecutive sectors, with zeros where nothing is sure to survive.
     pub(crate) fn read_durable(&self, first: usize, into: &mut [u8]) {
         for (at, bytes) in (first..).zip(into.chunks_exact_mut(SECTOR)) {
             match self.survivor(at) {
@@ -48,8 +49,8 @@ impl Disk {
         cell.durable.as_ref().filter(|_| cell.cached.is_empty())
     }
 
-    /// What a loss of power at this moment leaves for sure of a write of so many sectors, by its stamp. Versions that are
-    /// not durable yet may be there afterwards or not, so all of them have to be of such a write.
+    /// What is sure to survive of the write with this stamp. An unflushed version may or may not survive, so
+    /// every version of each sector must have the stamp.
     #[must_use]
     pub fn leaves(&self, first: usize, sectors: usize, (op, view): (u64, u64)) -> Left {
         let all = first..first + sectors;
@@ -64,7 +65,7 @@ impl Disk {
         if all.map(|at| &self.cells[at]).zip(0..).all(is_of_it) { Left::Whole } else { Left::Nothing }
     }
 
-    /// The op and view of the entry of which a read finds a part here.
+    /// The op and view in the stamp of this sector's newest version.
     #[must_use]
     pub fn entry_at(&self, first: usize) -> Option<(u64, u64)> {
         let cell = &self.cells[first];
@@ -72,8 +73,8 @@ impl Disk {
         newest.map(Sector::stamp).map(|(op, view, _)| (op, view))
     }
 
-    /// Sectors of a range that a loss of power could leave as they were before the last write to them, unless that wrote
-    /// what was there, or should have been.
+    /// The sectors in a range that a power cut could revert. Rewrites of the same data and repairs do not
+    /// count.
     #[must_use]
     pub fn volatile(&self, range: Range<usize>) -> BTreeSet<usize> {
         let changes = |at: usize, sector: &Sector| {

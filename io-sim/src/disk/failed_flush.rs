@@ -1,19 +1,19 @@
-//! What a flush that failed leaves behind: sectors that the cache shows and nobody will ever write.
+//! The effect of a failed flush: sectors that stay in the page cache but are never written.
 //!
-//! The one law: **no later flush makes up for one that failed.** A kernel that could not write a page calls it clean and keeps
-//! it all the same: the next flush has nothing to do and succeeds, a process that starts again reads what it wrote, and a
-//! power cut takes it (H31). So whoever opens a file is rid of such pages before he reads: [`Disk::open`].
+//! Invariant: no later flush makes up for a failed one. The kernel marks a page that it could not write as
+//! clean and keeps it. The next flush succeeds, a restarted process reads the page, and a power cut loses it
+//! (H31). So opening a file must evict such pages first: [`Disk::open`].
 
 use tigerchat_core::store::layout::{SECTOR, SUPERBLOCK_ZONE};
 
 use super::Disk;
 use crate::world::random::Ppm;
 
-/// Of the sectors that a failed flush covered; the others were written before it failed.
+/// The share of a failed flush's sectors that are not written.
 const FORSAKEN: Ppm = 500_000;
 
 impl Disk {
-    /// A flush of all writes up to this number has failed.
+    /// Fails the flush of all writes up to this number.
     pub(super) fn forsake(&mut self, up_to: u64) {
         let Self { cells, dirty, forsaken, random, .. } = self;
         dirty.retain(|at| {
@@ -28,7 +28,8 @@ impl Disk {
         self.settle(up_to);
     }
 
-    /// As `io-real` opens a file: from now on a read shows what is on the disk, or what the next flush will write.
+    /// Opens the file as `io-real` does. Afterwards reads return only durable data, or data that a flush will
+    /// write.
     pub fn open(&mut self) {
         self.drop_forsaken();
         let copies = self.damaged.range_mut(..SUPERBLOCK_ZONE / SECTOR);
@@ -51,7 +52,7 @@ mod tests {
     use super::super::{Done, Step};
     use crate::faults::DiskErrors;
 
-    /// Writes four sectors whose flush fails; what a process then reads that starts again.
+    /// Writes four sectors whose flush fails, and returns what a restarted process reads.
     fn after_a_failed_flush(bench: &mut Bench) -> Vec<u8> {
         let durable = bench.submit(4, 1, true);
         bench.finish(durable);

@@ -1,9 +1,9 @@
-//! How much a disk has to do.
+//! The load on a disk.
 
 use super::Disk;
 
 impl Disk {
-    /// Operations that were given to it and have not ended.
+    /// The number of operations in flight.
     pub(crate) fn under_way(&self) -> usize {
         self.in_flight.len()
     }

@@ -1,8 +1,8 @@
-//! A disk with a page cache in front of it.
+//! A simulated disk with a page cache.
 //!
-//! The one law: **what a completed flush covered survives everything; of what it did not, a power cut keeps any
-//! subset of the sectors**, old and new side by side, in whichever of their versions. Reads see the cache. The end
-//! of a process loses nothing that had reached the cache, and tears what was on its way into it.
+//! Invariant: data covered by a completed flush survives any crash. A power cut keeps an arbitrary subset of
+//! the other sectors, each in any of its versions. Reads see the cache. A process crash loses nothing in the
+//! cache, but tears the writes that have not reached it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -35,17 +35,17 @@ pub use snapshot::Image;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
-/// An operation ended.
+/// A completed operation.
 #[derive(Debug)]
 pub struct Done {
     pub token: Token,
     pub result: Result<Option<SharedBuffer>, DiskError>,
 }
 
-/// How an operation goes on.
+/// The result of advancing an operation.
 #[derive(Debug)]
 pub enum Step {
-    /// Come back then.
+    /// Call [`Disk::step`] again at this time.
     Wait(Instant),
     Done(Done),
 }
@@ -56,39 +56,39 @@ pub struct Disk {
     cells: Cells,
     /// Sectors with versions that are not durable.
     dirty: BTreeSet<usize>,
-    /// Sectors of which the cache shows what a failed flush left.
+    /// Sectors whose cached contents a failed flush left unwritten.
     forsaken: BTreeSet<usize>,
     in_flight: BTreeMap<Ticket, Work>,
     tickets: u64,
     /// Numbers writes as they reach the cache.
     writes: u64,
     speed: DiskSpeed,
-    /// Everything takes that many times as long.
+    /// The factor by which all latencies are multiplied.
     pub slowness: u32,
-    /// Until then it takes no writes.
+    /// Writes fail with a full disk until this time.
     pub full_until: Instant,
-    /// None behind this sector, if the file has its place up to there.
+    /// The first sector to which `full_until` applies.
     full_from: usize,
-    /// Until then it completes nothing; then everything.
+    /// No operation completes until this time.
     pub stalled_until: Instant,
-    /// What it answers wrongly or not at all.
+    /// The chances that operations fail.
     pub faults: Option<DiskErrors>,
-    /// Sectors that hold other than what was written last.
+    /// Sectors that differ from their last write.
     damaged: BTreeMap<usize, Harm>,
     unreadable: BTreeSet<usize>,
-    /// What becomes of the next read that begins there.
+    /// One-time faults, by the first sector of the read.
     once: BTreeMap<usize, Once>,
-    /// Where the last read went astray.
+    /// Offsets whose last read was misdirected.
     astray: BTreeSet<u64>,
-    /// How often something was done to what it holds.
+    /// The number of faults that affected stored data.
     harms: u64,
-    /// A read was refused or went astray since the process began: what it believes of the disk may be wrong.
+    /// A read has failed or been misdirected since the process started, so its view of the disk may be wrong.
     misled: bool,
-    /// A flush has failed since then.
+    /// A flush has failed since the process started.
     flush_failed: bool,
-    /// Of the damaged ones those of a write that never happened.
+    /// The damaged sectors whose last write was lost.
     lost: BTreeSet<usize>,
-    /// Of these the ones that were written since, and not flushed: a power cut brings back what was lost.
+    /// Sectors with a lost write that were rewritten but not flushed. A power cut restores the stale data.
     replaced: BTreeSet<usize>,
     /// Sectors written last, newest at the end.
     recent: VecDeque<usize>,
@@ -96,32 +96,33 @@ pub struct Disk {
     random: Random,
 }
 
-/// What was done to a sector.
+/// The record of a sector's corruption.
 #[derive(Clone, Copy, Debug)]
 struct Harm {
-    /// The last write before it: it is over when a later one is durable. (A power cut brings back what lies below.)
+    /// The last write before the corruption. Only a durable later write ends it, since a power cut may undo
+    /// others.
     write: u64,
-    /// The stamp of what should be there.
+    /// The stamp that the sector should have.
     held: Option<Held>,
-    /// Of a copy of the superblock: a process opened the file with it. What it writes then repairs it.
+    /// For a superblock copy: a process has opened the file since, so its next write there is a repair.
     met: bool,
 }
 
 /// Op, view and index of a sector.
 type Held = (u64, u64, u32);
 
-/// What became of a disk.
+/// A disk's fault counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskCounts {
-    /// Sectors damaged, and of those the ones that were repaired: they say again what they said, or are a copy of the
-    /// superblock that a process found like that. What is written over the others in the course of time is no repair.
+    /// Sectors corrupted. `repaired` counts those rewritten with their original data, and superblock copies
+    /// rewritten after a start found them corrupt. Routine overwrites are not repairs.
     pub damaged: u64,
     pub repaired: u64,
     /// Operations that failed.
     pub errors: u64,
 }
 
-/// How many sectors count as written lately.
+/// The number of sectors that count as recently written.
 const RECENT: usize = 128;
 
 #[derive(Debug)]
@@ -185,14 +186,14 @@ impl Disk {
         }
     }
 
-    /// Puts bytes where they are durable: formatting.
+    /// Stores bytes durably at the start of the file, as formatting does.
     pub fn format(&mut self, bytes: &[u8]) {
         for (at, bytes) in bytes.chunks(SECTOR).enumerate() {
             self.cells[at].durable = Some(Sector::of(bytes));
         }
     }
 
-    /// Another disk takes its place, formatted with these bytes. No process runs on it.
+    /// Replaces the disk with a new one, formatted with these bytes. Its process must be down.
     pub fn replace(&mut self, bytes: &[u8]) {
         self.cells = Cells::blank(self.cells.len());
         (self.dirty, self.damaged, self.unreadable) = Default::default();
@@ -208,12 +209,12 @@ impl Disk {
         read
     }
 
-    /// What a process would read, at any time.
+    /// Reads through the cache, without latency or faults.
     pub fn peek(&self, offset: u64, into: &mut [u8]) {
         self.read(offset, into);
     }
 
-    /// Takes an operation; [`Disk::step`] it at that time.
+    /// Submits an operation. Call [`Disk::step`] with the ticket at the returned time.
     pub fn submit(&mut self, now: Instant, op: DiskOp) -> (Ticket, Instant) {
         self.must_not_clash(&op);
         let (work, takes) = match op {
@@ -235,7 +236,7 @@ impl Disk {
         (ticket, now.after(takes * self.slowness))
     }
 
-    /// Moves an operation on. `None` when its process ended before.
+    /// Advances an operation. Returns `None` if its process has ended.
     pub fn step(&mut self, now: Instant, ticket: Ticket) -> Option<Step> {
         if now < self.stalled_until {
             return self.in_flight.contains_key(&ticket).then_some(Step::Wait(self.stalled_until));
@@ -295,7 +296,7 @@ impl Disk {
         Some(step)
     }
 
-    /// The process ended: what was on its way into the cache is there whole, in part or not at all.
+    /// Handles the end of the process: each write in flight reaches the cache fully, partly or not at all.
     pub fn process_ended(&mut self) {
         (self.misled, self.flush_failed) = (false, false);
         for work in std::mem::take(&mut self.in_flight).into_values() {
@@ -317,7 +318,7 @@ impl Disk {
 
     fn settle(&mut self, up_to: u64) {
         let Self { cells, damaged, counts, dirty, replaced, .. } = self;
-        // Made anew: taking one after the other out of a tree costs more.
+        // Rebuilding the set is cheaper than removing its items one by one.
         let is_left = |at: &usize| {
             let cell = &mut cells[*at];
             let covered = cell.cached.iter().take_while(|(write, _)| *write <= up_to).count();
@@ -332,7 +333,7 @@ impl Disk {
         *dirty = std::mem::take(dirty).into_iter().filter(is_left).collect();
     }
 
-    /// Writes those sectors of `data` that `reaches` names by their index in it.
+    /// Writes the sectors of `data` whose index satisfies `reaches`.
     fn write(&mut self, offset: u64, data: &[u8], reaches: impl Fn(usize) -> bool) {
         self.writes += 1;
         let first = sector_at(offset);
@@ -340,7 +341,7 @@ impl Disk {
             let (at, sector) = (first + index, Sector::of(bytes));
             let is_old = self.cells[at].cached.is_empty() && self.has_lost_write(at..=at);
             if (is_old || self.lost.contains(&at)) && self.cells[at].is_shown_as(&sector) {
-                // What lay below a lost write is written once more, under another key: it is no less lost.
+                // The stale data under a lost write is being re-encrypted. The write is still lost.
                 let held = self.damaged.get(&at).and_then(|harm| harm.held);
                 self.damaged.insert(at, Harm { write: self.writes, held, met: false });
                 self.lost.insert(at);
@@ -357,7 +358,7 @@ impl Disk {
         }
     }
 
-    /// Zeros, durable with the next flush.
+    /// Writes zeros, which become durable with the next flush.
     fn discard(&mut self, offset: u64, len: u64) {
         let len = usize::try_from(len).expect("simulated disks are small");
         self.write(offset, &vec![0; len], |_| true);
@@ -374,20 +375,23 @@ impl Disk {
     }
 }
 
-/// As a tool uses it while no process has it open.
+/// Synchronous access, for offline tools.
 impl Disk {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         (self.cells.len() * SECTOR) as u64
     }
 
-    /// Behind this nothing was ever written.
+    /// The offset after the last sector ever written.
     #[must_use]
     pub fn reach(&self) -> u64 {
         (self.cells.reach() * SECTOR) as u64
     }
 
-    /// Reads, unless there is a sector among them that can't be.
+    /// Reads at once.
+    ///
+    /// # Errors
+    /// [`DiskError::Read`] if any of the sectors is unreadable.
     pub fn read_now(&self, offset: u64, into: &mut [u8]) -> Result<(), DiskError> {
         if self.can_not_read(offset, into.len()) {
             return Err(DiskError::Read);
@@ -405,19 +409,20 @@ impl Disk {
     }
 }
 
-/// What is done to a disk from outside; [`crate::nemesis::fault_atlas`] decides.
+/// Fault injection and inspection. [`crate::nemesis::fault_atlas`] decides what is allowed.
 impl Disk {
     fn fails(&mut self, which: impl Fn(&DiskErrors) -> u32) -> bool {
         let Some(chance) = self.faults.as_ref().map(which) else { return false };
         self.random.chance(chance)
     }
 
-    /// Nothing more fits on it until then: it takes no write at all.
+    /// Rejects all writes until `until`.
     pub fn fill(&mut self, until: Instant) {
         (self.full_until, self.full_from) = (until, 0);
     }
 
-    /// The same, but the file has its place: the first `fixed` bytes, and up to where it was ever written. It can't grow.
+    /// Rejects growth until `until`. The first `fixed` bytes, and all up to the last written sector, stay
+    /// writable.
     pub fn fill_behind(&mut self, until: Instant, fixed: u64) {
         (self.full_until, self.full_from) = (until, self.cells.reach().max(sector_at(fixed)));
     }
@@ -434,8 +439,8 @@ impl Disk {
         self.unreadable.range(first..first + len.div_ceil(SECTOR)).next().is_some()
     }
 
-    /// Where a read that goes astray lands. The next one of the same place is right: two in a row that both land where
-    /// nothing was ever written can't be told from a place where nothing was.
+    /// The offset at which a misdirected read lands. The next read of the same offset is correct, because two
+    /// blank reads in a row are indistinguishable from a blank sector.
     fn misdirected_read(&mut self, offset: u64, len: usize) -> Option<u64> {
         if !self.fails(|faults| faults.misdirected_read) || !self.astray.insert(offset) {
             self.astray.remove(&offset);
@@ -447,14 +452,14 @@ impl Disk {
         Some(astray).filter(|astray| sector_at(*astray) <= last)
     }
 
-    /// Whether a sector holds other than what was written to it last.
+    /// Whether a sector differs from its last write.
     #[must_use]
     pub fn is_damaged(&self, sector: usize) -> bool {
         self.damaged.contains_key(&sector)
     }
 
-    /// Whether nothing on it was ever damaged, and it gives back what lies on it, and did since its process began. (Seed
-    /// 2021167 took a read that had gone astray for the fault of a replica, because the world was healed a moment later.)
+    /// Whether the disk was never corrupted and its reads are reliable, both now and since its process
+    /// started. A read that was misdirected just before healing must not be blamed on the replica.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let reads =
@@ -468,7 +473,7 @@ impl Disk {
         self.flush_failed
     }
 
-    /// All that lies on it, also below what is not durable yet.
+    /// Every version of every sector, durable or cached.
     pub fn versions(&self) -> impl Iterator<Item = [u8; SECTOR]> {
         self.cells
             .touched()
@@ -482,14 +487,14 @@ impl Disk {
         (range.start..range.end.min(self.cells.reach())).filter(|at| self.cells[*at].is_written()).collect()
     }
 
-    /// Sectors of a range that were written lately.
+    /// The recently written sectors of a range.
     #[must_use]
     pub fn recent(&self, range: Range<usize>) -> Vec<usize> {
         self.recent.iter().copied().filter(|at| range.contains(at)).collect()
     }
 }
 
-/// A write is durable: what was damaged before it is whole again. Says whether it repaired something.
+/// Clears any corruption that precedes a durable write. Returns whether the write was a repair.
 fn mend(damaged: &mut BTreeMap<usize, Harm>, at: usize, write: u64, now: Option<&Sector>) -> bool {
     let Some(harm) = damaged.get(&at).copied().filter(|harm| write > harm.write) else { return false };
     damaged.remove(&at);
@@ -530,7 +535,7 @@ pub(crate) mod tests {
             self.disk.submit(Instant(0), op).0
         }
 
-        /// Writes an entry of two sectors, of which only the stamps are told.
+        /// Writes an entry of two sectors that holds only its stamps.
         fn enter(&mut self, op: u64, durable: bool) -> Ticket {
             let mut data = self.pool.draft(2 * SECTOR).unwrap();
             data.resize(2 * SECTOR);

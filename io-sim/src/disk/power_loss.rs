@@ -1,4 +1,4 @@
-//! What a loss of power leaves.
+//! The effect of a power cut on a disk.
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;
@@ -6,20 +6,20 @@ use std::ops::RangeBounds;
 use super::{Disk, mend};
 
 impl Disk {
-    /// Whether something in a range is older than what was written there last.
+    /// Whether any sector in a range is stale because of a lost write, or would be after a power cut.
     #[must_use]
     pub fn has_lost_write(&self, range: impl RangeBounds<usize>) -> bool {
         let range = (range.start_bound().cloned(), range.end_bound().cloned());
         self.lost.range(range).next().or_else(|| self.replaced.range(range).next()).is_some()
     }
 
-    /// Whether some of a range is not durable yet.
+    /// Whether any sector in a range has unflushed data.
     #[must_use]
     pub fn is_being_written(&self, range: impl RangeBounds<usize>) -> bool {
         self.dirty.range(range).next().is_some()
     }
 
-    /// The power went: each sector comes back as it was when last flushed, or as any write since then left it.
+    /// Cuts the power. Each sector keeps its last flushed version or any later one.
     pub fn power_lost(&mut self) {
         self.process_ended();
         self.drop_forsaken();
@@ -31,7 +31,7 @@ impl Disk {
             let kept = match mode {
                 0 => 0,
                 1 => versions,
-                // What was written last is there, and what should have been before it is not: a flush was left out.
+                // Keep later writes and lose earlier ones, which exposes a missing flush.
                 2 => cell.cached.last().map_or(0, |(write, _)| if *write >= latest { versions } else { 0 }),
                 _ => self.random.index(versions + 1),
             };
@@ -43,7 +43,7 @@ impl Disk {
         }
     }
 
-    /// The number of some write of which sectors are not durable.
+    /// The number of a random write with unflushed sectors.
     fn some_write_not_durable(&mut self) -> u64 {
         let cells = &self.cells;
         let writes: BTreeSet<u64> =

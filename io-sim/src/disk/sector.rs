@@ -1,21 +1,21 @@
-//! A sector as a simulated disk keeps it: without the zeros between what it says and its trailer.
+//! A compact sector, stored without the zeros between its data and its trailer.
 //!
-//! The one law: **what is read is what was written**, every bit of it. Most sectors are mostly padding, a world has
-//! thousands of them in several versions, and what makes worlds slow is memory that no cache holds.
+//! Invariant: a read returns exactly what was written. Most sectors are mostly padding, a run has thousands
+//! of them in several versions, and CPU cache misses dominate the simulator's run time.
 
 use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::sector::filled;
 
-/// Kept whole at the end: more than a trailer.
+/// Bytes at the end that are always stored: more than a trailer.
 const TAIL: usize = 128;
-/// Bytes at the very end that say to which write a sector belongs.
+/// Bytes at the very end that identify the sector's write.
 const STAMP: usize = 32;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Sector(Box<[u8]>);
 
 impl Sector {
-    /// Of the bytes of a whole sector, or of its beginning: the rest is zero.
+    /// Takes a sector's bytes, or a prefix of them, which is padded with zeros.
     pub(crate) fn of(bytes: &[u8]) -> Self {
         match bytes.split_at_checked(SECTOR - TAIL) {
             Some((head, tail)) if bytes.len() == SECTOR => {
@@ -29,7 +29,7 @@ impl Sector {
         }
     }
 
-    /// Its beginning, as much as there is room for.
+    /// Copies as many leading bytes as fit.
     pub(crate) fn read(&self, into: &mut [u8]) {
         let (head, tail) = self.0.split_at(self.0.len() - TAIL);
         let (first, last) = into.split_at_mut(into.len().min(SECTOR - TAIL));
@@ -45,14 +45,15 @@ impl Sector {
         whole
     }
 
-    /// Op, view and index of the write that it belongs to, which its trailer says in the clear (`docs/formats.md`).
+    /// The op, view and index of its write, which the trailer holds unencrypted
+    /// (`docs/reference/data-file.md`).
     pub(crate) fn stamp(&self) -> (u64, u64, u32) {
         let stamp = self.0.last_chunk::<STAMP>().expect("the tail is longer");
         let number = |at: usize| u64::from_le_bytes(*stamp[at..].first_chunk().expect("8 bytes"));
         (number(0), number(8), u32::from_le_bytes(*stamp[16..].first_chunk().expect("4 bytes")))
     }
 
-    /// Changes bits of a byte.
+    /// Flips bits of one byte.
     pub(crate) fn flip(&mut self, at: usize, bits: u8) {
         let mut whole = self.whole();
         whole[at] ^= bits;

@@ -1,5 +1,5 @@
-//! The sectors of a disk, each in all its versions. A world writes a small part of what its files may grow to: the rest takes
-//! no memory.
+//! The sectors of a disk with all their versions. A run writes a small part of a file's maximum size, and the
+//! rest takes no memory.
 
 use std::ops::{Index, IndexMut};
 
@@ -8,9 +8,9 @@ use crate::disk::sector::Sector;
 #[derive(Debug, Default)]
 pub(super) struct Cell {
     pub(super) durable: Option<Sector>,
-    /// What was durable before that.
+    /// The previous durable version.
     pub(super) before: Option<Sector>,
-    /// What reads see instead, and no flush writes.
+    /// A version left by a failed flush: reads see it, but no flush writes it.
     pub(super) forsaken: Option<Sector>,
     /// Newer versions by the number of their write, ascending.
     pub(super) cached: Vec<(u64, Sector)>,
@@ -21,7 +21,7 @@ impl Cell {
         self.durable.is_some() || !self.cached.is_empty()
     }
 
-    /// What a read finds.
+    /// The version that a read returns.
     pub(super) fn shown(&self) -> Option<&Sector> {
         let newest = self.cached.last().map(|(_, sector)| sector);
         newest.or(self.forsaken.as_ref()).or(self.durable.as_ref())
@@ -50,12 +50,12 @@ impl Cells {
         self.len
     }
 
-    /// From the first one on; all behind these are blank.
+    /// The cells from the first to the last one changed. All later ones are blank.
     pub(super) fn touched(&self) -> impl Iterator<Item = &Cell> {
         self.touched.iter()
     }
 
-    /// None is written from this one on.
+    /// The index after the last written sector.
     pub(super) fn reach(&self) -> usize {
         self.touched.iter().rposition(Cell::is_written).map_or(0, |last| last + 1)
     }

@@ -1,4 +1,4 @@
-//! A disk as it was once: what a snapshot of its volume holds.
+//! Volume snapshots of a disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::{Cells, Disk, Harm};
 use crate::disk::sector::Sector;
 use tigerchat_core::store::layout::SECTOR;
 
-/// What was durable, and what was wrong with it.
+/// A disk's durable contents at one moment, including its corruption.
 #[derive(Debug)]
 pub struct Image {
     sectors: Vec<Option<Sector>>,
@@ -30,7 +30,7 @@ impl Image {
 }
 
 impl Disk {
-    /// As after a loss of power at this moment that keeps nothing but what was flushed.
+    /// Takes a snapshot of the flushed data only.
     #[must_use]
     pub fn image(&self) -> Image {
         let sectors = self.cells.touched().map(|cell| cell.durable.clone()).collect();
@@ -38,7 +38,7 @@ impl Disk {
         Image { sectors, damaged, lost, unreadable }
     }
 
-    /// It is as it was then. No process runs on it.
+    /// Restores a snapshot. The disk's process must be down.
     pub fn put_back(&mut self, image: Image) {
         self.cells = Cells::blank(self.cells.len());
         for (at, durable) in image.sectors.into_iter().enumerate() {

@@ -1,7 +1,8 @@
-//! Writes to one place that are on their way at the same time.
+//! A check for overlapping writes in flight.
 //!
-//! The one law: **operations end in any order** (`core/src/io.rs`), so of two writes that say different things of one sector
-//! nobody knows which stays. Whoever submits the second before the first has ended relies on an order that nobody promised.
+//! Invariant: operations complete in any order (`core/src/io.rs`), so either of two different writes to a
+//! sector may win. Code that submits the second before the first completes relies on an order that is not
+//! guaranteed.
 
 use tigerchat_core::io::DiskOp;
 use tigerchat_core::store::layout::SECTOR;
@@ -11,7 +12,8 @@ use crate::disk::sector::Sector;
 
 impl Disk {
     /// # Panics
-    /// When another write to the same sectors is on its way, under other stamps.
+    /// If the operation overlaps a write in flight with different stamps, or if either of the two is a
+    /// discard.
     pub(super) fn must_not_clash(&self, op: &DiskOp) {
         let (offset, len) = match op {
             DiskOp::Write { offset, data, .. } => (*offset, data.len() as u64),

@@ -1,4 +1,4 @@
-//! An edge of another make, whose frames are whole and whose commands nobody can read (H49).
+//! A foreign edge that sends valid frames with undecodable commands (H49).
 
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::types::{Address, EdgeId};
@@ -11,18 +11,18 @@ use crate::world::process::Bytes;
 use crate::world::{CLUSTER, SHARD, World};
 
 const ID: EdgeId = EdgeId(4);
-/// Bytes of its commands at most.
+/// The maximum length of its commands, in bytes.
 const LONGEST: u64 = 90;
 
 #[derive(Debug, Default)]
 pub(super) struct Stranger {
     session: u64,
-    /// Of its last request.
+    /// The number of its last request.
     number: u64,
 }
 
 impl Stranger {
-    /// A frame for somebody who has no process: its answers.
+    /// Reads its replies from outgoing frames, since it has no process to receive them.
     pub(super) fn hear(&mut self, to: Address, command: Command, bytes: &Bytes) {
         let header = FrameHeader::read_from_prefix(bytes).ok().filter(|_| to == Address::Edge(ID));
         if let (Some((header, _)), Command::Reply) = (header, command) {
@@ -32,7 +32,7 @@ impl Stranger {
 }
 
 impl World<'_> {
-    /// It registers until it has a session; then it says something in it.
+    /// Registers until it has a session, then sends random commands in it.
     pub(super) fn hear_stranger(&mut self) {
         let Some(primary) = self.primary() else { return };
         let Stranger { session, number } = self.drill.stranger;
@@ -42,7 +42,7 @@ impl World<'_> {
         let len = if session == 0 { 0 } else { self.random.within(1..=LONGEST) };
         let mut commands: Vec<u8> = (0..len).map(|_| self.random.u64().to_le_bytes()[0]).collect();
         if let Some((length, rest)) = commands.split_first_chunk_mut::<4>() {
-            // As long as it says, so that it is what it says that can't be read.
+            // A correct length prefix makes decoding fail on the contents.
             *length = u32::try_from(rest.len()).expect("short").to_le_bytes();
         }
         let request = RequestHeader {

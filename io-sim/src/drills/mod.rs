@@ -1,11 +1,11 @@
-//! Hard stories, played on purpose: each world of a drill has one, and nothing else goes wrong in it.
+//! Drills: scripted sequences of faults. A run plays one script and has no other faults.
 //!
-//! What takes five things in a row is met by chance in one world of ten thousand, or in none. Most of these stories were bugs
-//! once, found by such a world, by enumeration or by reading. Here links, disks and processes follow the story, step by step,
-//! while latencies, disks, users and what is on its way at each moment are as chance has them.
+//! Random faults produce a sequence of five specific steps in one run in 10,000, if at all. Most scripts
+//! reproduce past bugs, found by such runs, by enumeration or by review. The script controls links, disks and
+//! processes, while latencies, the workload and the frames in flight stay random.
 //!
-//! The one law: **a drill decides what happens to replicas, and never what they make of it.** A step that waits for something
-//! that does not come ends the story: the world is healed, and judged like any other.
+//! Invariant: a drill controls what happens to replicas, never how they react. If a step times out, the
+//! script ends, and the run is healed and checked like any other.
 
 mod malformed_edge;
 mod scripts;
@@ -35,65 +35,65 @@ use crate::world::{Event, World};
 use malformed_edge::Stranger;
 use scripts::STORIES;
 
-/// In a story, from this number on: edges.
+/// In a script, places from this number on are edges.
 const EDGE: Place = 100;
 
-/// Something that happens, or that the story waits for. Places are numbers of replicas: 0 leads as the story begins.
+/// An action or a wait. Places are replica numbers, and replica 0 is primary when the script begins.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// No frame from the first to the second.
+    /// Cuts each link from the first process to the second.
     Cut(&'static [(Place, Place)]),
-    /// Nothing between these and those.
+    /// Cuts all links between the two groups.
     Part(&'static [Place], &'static [Place]),
-    /// All links are there again.
+    /// Restores all links.
     Join,
-    /// Frames of these commands are lost, and of no others.
+    /// Drops frames of exactly these commands from now on.
     Lose(&'static [Command]),
-    /// Writes to this zone do not end on these disks.
+    /// Holds back writes to this zone on these disks.
     Hold(Zone, &'static [Place]),
-    /// They end up in the disk's cache, and no further.
+    /// Like `Hold`, but the writes reach the page cache.
     HoldFlush(Zone, &'static [Place]),
-    /// All writes go on.
+    /// Releases all held writes.
     LetGo,
-    /// This disk fails to read, once each, the entries behind the one so many behind the one that was noted.
+    /// Fails one read of each entry after the noted op plus this offset.
     FailBehind(Place, u64, Once),
     Fall(&'static [Place]),
     PowerCut(Place),
     Rise(&'static [Place]),
-    /// It does not come back, whatever happens.
+    /// Crashes a replica permanently.
     Away(Place),
-    /// Another disk takes the place of its own, made to join.
+    /// Replaces its disk with one that is formatted to join.
     Replace(Place),
-    /// Remembers where a replica stands.
+    /// Notes a replica's op and view.
     Note(Place),
-    /// The disk lost the write of the entry so many behind the one that was noted.
+    /// Loses the write of the entry at the noted op plus this offset.
     LoseEntry(Place, u64),
-    /// The same entry rots.
+    /// Flips bits in the entry at the noted op plus this offset.
     RotEntry(Place, u64),
-    /// So many blocks rot that a start finds no state.
+    /// Corrupts so many blocks that a restart cannot load the checkpoint.
     RotState(Place),
-    /// The last frame of this command from the first to the second is remembered,
+    /// Records the latest frame of this command from the first replica to the second.
     Remember(Command, Place, Place),
-    /// and heard again.
+    /// Replays the recorded frame.
     Again,
-    /// An operator asks for it until the members are others.
+    /// Requests a membership change until it takes effect.
     Change(To),
-    /// An operator asks for it until it is under way.
+    /// Requests a membership change until it is in progress.
     Propose(To),
-    /// Somebody is to lead, and is asked until it does.
+    /// Requests a leader transfer until this replica is primary.
     Lead(Place),
-    /// Somebody is to lead, and is asked once.
+    /// Requests a leader transfer once.
     Offer(Place),
-    /// Somebody at this edge reads what is newest.
+    /// A user of this edge reads the newest messages.
     Read(Place),
-    /// An edge of another make says something.
+    /// The foreign edge sends a request.
     Strange,
-    /// Connections between processes break, links are slow, and others lead: so many times.
+    /// Injects brief crashes, cuts, slow links and leader transfers, until the drill has had this many.
     Shake(u32),
-    /// The same steps, so many times.
+    /// Repeats steps this many times.
     Often(u32, &'static [Step]),
     Until(Sight),
-    /// At least and at most so many milliseconds.
+    /// Waits between this minimum and maximum, in milliseconds.
     Pass(u64, u64),
 }
 
@@ -102,50 +102,50 @@ enum To {
     Standby(u16),
     Promote(u16),
     Remove(u16),
-    /// The second takes the place of the first, which is gone, as the operator thinks.
+    /// The second replaces the first, which the operator believes to be lost.
     Replace(u16, u16),
 }
 
-/// What a story waits for; "noted" is what the last [`Step::Note`] saw.
+/// A condition that a script waits for. Offsets are relative to the op of the last [`Step::Note`].
 #[derive(Clone, Copy, Debug)]
 enum Sight {
-    /// Its log reaches so far behind the noted op.
+    /// Its log reaches this offset.
     Head(Place, u64),
-    /// So much behind the noted op is committed, as somebody knows.
+    /// Some replica has committed up to this offset.
     Committed(u64),
-    /// It knows that so much is committed.
+    /// It knows that this offset is committed.
     Knows(Place, u64),
-    /// Somebody leads a newer view than the noted one.
+    /// A view newer than the noted one has a primary.
     NewLeader,
-    /// It is on its way to a newer view, or in it.
+    /// It is in or changing to a newer view.
     Beyond(Place),
-    /// It takes part, and its log reaches so far.
+    /// It is normal, and its log reaches this offset.
     Told(Place, u64),
-    /// It has executed the last op of an interval, and has nothing behind it.
+    /// It has executed the last op of a checkpoint interval, and has no later op.
     AtEnd(Place),
     /// Its checkpoint is newer than that of the other one.
     Ahead(Place, Place),
-    /// It takes over a checkpoint.
+    /// It is in a state transfer.
     Transferring(Place),
-    /// It has heard of newer members than there were before the last change.
+    /// It uses a newer membership than the noted one.
     Members(Place),
 }
 
-/// See the module.
+/// The script of a drill.
 struct Story {
     name: &'static str,
-    /// What the world has to be like.
+    /// Adjusts the run's configuration.
     shape: fn(&mut Drawn),
-    /// Whose disk may be damaged.
+    /// The replica whose disk may be corrupted.
     victim: Option<u8>,
     steps: &'static [Step],
 }
 
-/// A story under way.
+/// A drill in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Drill {
     number: usize,
-    /// Those that are left, the next one last.
+    /// The remaining steps, in reverse order.
     steps: Vec<Step>,
     /// When the step began.
     since: Instant,
@@ -168,7 +168,7 @@ struct Noted {
     members: u32,
 }
 
-/// A frame that is to be heard again.
+/// A frame to replay.
 #[derive(Debug)]
 struct Refrain {
     command: Command,
@@ -177,30 +177,30 @@ struct Refrain {
     said: Option<Bytes>,
 }
 
-/// How often it is looked whether something has come, and for how long it is waited for.
+/// The polling interval of a wait. `PATIENCE` is its timeout.
 const LOOK: Duration = Duration::from_micros(300);
 const PATIENCE: Duration = Duration::from_millis(2_500);
-/// Calls that follow a story: whether the world goes on.
+/// Calls made after the script, to check that the shard still serves.
 const AFTERWARDS: u32 = 60;
-/// Ops that everybody has executed as a story begins.
+/// Ops that every voter must have executed before a script begins.
 const BEGUN: u64 = 6;
-/// How often an operator asks again.
+/// The operator's retry interval.
 const AGAIN: Duration = Duration::from_millis(3);
-/// After so long in the mean something that was not drawn would come by itself: never, in a world.
+/// A mean interval so long that the fault never recurs within a run.
 const NEVER: Duration = Duration::from_secs(1_000_000);
 
-/// Of all stories.
+/// The names of all drills.
 pub fn names() -> impl Iterator<Item = &'static str> {
     STORIES.iter().map(|story| story.name)
 }
 
-/// Which story a world plays, if it plays one.
+/// The drill of this run, if it has one.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<usize> {
     let mut random = Random::new(seed, "drill", 0);
     random.chance(chance).then(|| random.index(STORIES.len()))
 }
 
-/// A world for a story: small, calm, and busy for as long as it takes.
+/// Configures a run for a drill: a small cluster, no random faults, and enough work to outlast the script.
 pub(crate) fn set_up(mut calm: Drawn, number: usize) -> Drawn {
     let story = &STORIES[number];
     calm.drill = Some(number);
@@ -220,7 +220,7 @@ pub(crate) fn set_up(mut calm: Drawn, number: usize) -> Drawn {
     calm
 }
 
-/// Members that a story changes.
+/// Adds spare replicas for a script that changes the membership.
 fn with_spares(drawn: &mut Drawn, spares: u8) {
     drawn.members = Some(Changes { every: NEVER, spares, lost_disk: 0, least_voters: 1 });
 }
@@ -230,12 +230,12 @@ impl Drill {
         self.away.contains(&place)
     }
 
-    /// A frame leaves, perhaps for somebody who has no process.
+    /// Inspects an outgoing frame, whose receiver may have no process.
     pub(crate) fn hear(&mut self, from: Place, to: Address, command: Command, bytes: &Bytes) {
         self.stranger.hear(to, command, bytes);
         let Some(refrain) = &mut self.refrain else { return };
         let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(refrain.to));
-        // What names its object means the same at any time.
+        // Record only frames that identify their entry, since those mean the same at any time.
         let names = FrameHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| match command {
             Command::RequestPrepare => header.entry_digest() != 0,
             Command::HandOver => header.transfer_head() != 0,
@@ -250,12 +250,12 @@ impl Drill {
         self.lost.contains(&command)
     }
 
-    /// The story, and whether every step of it was taken.
+    /// The drill's name, and whether it completed every step.
     pub(crate) fn told(&self) -> Option<(&'static str, bool)> {
         (self.since > Instant(0)).then(|| (STORIES[self.number].name, self.is_whole))
     }
 
-    /// Whether a write to this zone, which its disk has in its cache or not, is to wait.
+    /// Whether a write to this zone is held back.
     pub(crate) fn holds(&self, place: Place, zone: Option<Zone>, is_cached: impl Fn() -> bool) -> bool {
         let is_in = |list: &[(Place, Zone)]| zone.is_some_and(|zone| list.contains(&(place, zone)));
         is_in(&self.held) || (is_in(&self.unflushed) && is_cached())
@@ -276,7 +276,7 @@ impl World<'_> {
         }
     }
 
-    /// The next steps, until one has to wait.
+    /// Takes steps until one has to wait.
     pub(crate) fn go_on_with_drill(&mut self) {
         if self.drill.since == Instant(0) {
             if !self.is_served_by_the_first() && self.now < Instant(0).after(PATIENCE) {
@@ -309,13 +309,13 @@ impl World<'_> {
         self.end_drill();
     }
 
-    /// Everybody has executed something, and replica 0 leads.
+    /// Whether replica 0 is primary and every voter has executed a few ops.
     fn is_served_by_the_first(&self) -> bool {
         let mut voters = (0..usize::from(self.drawn.shape.replicas)).map(|place| self.view_of(place));
         self.primary() == Some(0) && voters.all(|view| view.is_some_and(|view| view.commit >= BEGUN))
     }
 
-    /// What was held, cut and silenced goes on; then all is healed.
+    /// Ends all of the script's faults and heals the run.
     fn end_drill(&mut self) {
         self.join();
         self.drill.lost = &[];
@@ -324,7 +324,7 @@ impl World<'_> {
         self.heal();
     }
 
-    /// Takes a step. Says after how long it is to be looked at again, unless it is over.
+    /// Takes a step. Returns the delay until it is polled again, or `None` if it is complete.
     fn take(&mut self, step: Step) -> Option<Duration> {
         match step {
             Step::Cut(links) => {
@@ -371,14 +371,14 @@ impl World<'_> {
             Step::Change(to) => return self.change_members(to),
             Step::Propose(to) => return self.propose(to),
             Step::Lead(place) => return self.let_lead(place),
-            // Whether anything comes of it is for the steps that follow.
+            // Later steps check the outcome.
             Step::Offer(place) => drop(self.hand_over(Some(place))),
             Step::Strange => self.hear_stranger(),
             Step::Shake(times) => return self.shake(times),
             Step::Often(..) => unreachable!("its steps are taken"),
             Step::Until(sight) => return (!self.is_so(sight)).then_some(LOOK),
             Step::Pass(least, most) => {
-                // Asked anew as long as it lasts: so about the mean, and chance has its part.
+                // Sampled at each poll, so the wait ends at a random time within the range.
                 let passed = self.now.since(self.drill.since);
                 let (least, most) = (Duration::from_millis(least), Duration::from_millis(most));
                 let goes_on = passed < least || (passed < most && self.random.chance(PASSES_ON));
@@ -448,7 +448,7 @@ impl World<'_> {
         if self.primary() == Some(place) {
             return None;
         }
-        // Refused as long as it can't be.
+        // Rejected until the transfer is possible.
         let _ = self.hand_over(Some(place));
         Some(AGAIN)
     }
@@ -495,7 +495,7 @@ impl World<'_> {
         self.schedule(self.now, Event::Arrival { from, to, command, bytes, connection: None, number: 0 });
     }
 
-    /// An operator puts a new disk in the place of a lost one, under the same id.
+    /// Replaces a replica's disk with a new one under the same id.
     fn replace_disk(&mut self, place: Place) {
         self.crash(place, true);
         self.lost.reformat(place);
@@ -503,7 +503,7 @@ impl World<'_> {
         self.observe(What::Replaced { replica: id_of(place) });
     }
 
-    /// Something small goes wrong between replicas, and is over soon.
+    /// Injects one brief random fault.
     fn shake(&mut self, times: u32) -> Option<Duration> {
         if self.drill.shaken == times {
             return None;
@@ -532,7 +532,7 @@ impl World<'_> {
     }
 }
 
-/// Of the looks at a time that has lasted long enough.
+/// The chance that a wait continues at each poll after its minimum.
 const PASSES_ON: Ppm = 850_000;
 
 #[cfg(test)]
@@ -542,8 +542,8 @@ mod tests {
     use super::*;
     use crate::{Plan, Recipe};
 
-    /// A story that waits for what never comes shows nothing. One in eight is to get to its end; where few of ten did, that may
-    /// be chance, so more worlds are asked before the story is blamed.
+    /// A script that times out tests nothing, so one run in eight must complete it. A low count in ten runs
+    /// may be chance, so more are tried before the test fails.
     #[test]
     fn every_story_is_played_to_its_end_by_some_worlds() {
         for (number, story) in STORIES.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The stories. Replica 0 leads as each begins, and the others follow it; standbys have the next numbers.
+//! The drill scripts. Replica 0 is primary when each begins, and standbys take the numbers after the voters.
 
 use std::time::Duration;
 
@@ -18,18 +18,18 @@ use crate::world::random::ALWAYS;
 
 fn as_it_is(_: &mut Drawn) {}
 
-/// A start takes its time to execute the log again.
+/// Makes log replay after a restart slow.
 fn one_by_one(drawn: &mut Drawn) {
     (drawn.shape.wal_slots, drawn.shape.pipeline) = (64, 1);
     drawn.disk.read = Duration::from_micros(900)..=Duration::from_micros(1_500);
 }
 
-/// Room in the log for more than a start_view tells of, within one interval.
+/// Makes a checkpoint interval longer than the suffix in a start_view.
 fn long_log(drawn: &mut Drawn) {
     drawn.shape.wal_slots = 128;
 }
 
-/// So much is said that entries are full, and follow each other without waiting.
+/// Adds enough load that entries are full and follow each other without gaps.
 fn crowd(drawn: &mut Drawn) {
     let work = &mut drawn.work;
     (work.long, work.burst, work.operations) = (ALWAYS, 12, 4_000);
@@ -40,13 +40,13 @@ fn of_replicas(drawn: &mut Drawn, replicas: u8, copies: u8) {
     (drawn.shape.replicas, drawn.shape.replication_quorum) = (replicas, copies);
 }
 
-/// Replica 1, its superblock.
+/// Kills and restarts replica 1 while it writes its superblock.
 const KILLED_AS_IT_WRITES: &[Step] =
     &[HoldFlush(Zone::Superblock, &[1]), Pass(1, 12), Fall(&[1]), LetGo, Rise(&[1]), Pass(20, 60)];
 
-/// A seed draws its story by its place here.
+/// A seed selects its script by index, so the order matters.
 pub(super) const STORIES: [Story; 32] = [
-    // Who was deposed has made a longer log alone than the next view has, and is needed for the one after (H01).
+    // A deposed primary has a longer log than the next view, and is needed for the view after that (H01).
     Story {
         name: "longer-and-older",
         shape: crowd,
@@ -59,7 +59,7 @@ pub(super) const STORIES: [Story; 32] = [
             Until(NewLeader),
             Lose(&[]),
             Until(Committed(1)),
-            // It is told of that view, and not of its log.
+            // It learns of that view, but not of its log.
             Lose(&[Command::Request, Command::StartView]),
             Away(1),
             Join,
@@ -69,7 +69,8 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // Somebody who is told of a newer view and its commits, and does not have it on disk yet, speaks to one who stayed (H07).
+    // A replica knows of a newer view and its commits, has not stored it yet, and answers one in the old view
+    // (H07).
     Story {
         name: "told-and-not-there",
         shape: |drawn| {
@@ -78,7 +79,7 @@ pub(super) const STORIES: [Story; 32] = [
         },
         victim: Some(1),
         steps: &[
-            // Who stays asks for an entry that it lost; that will be heard once more.
+            // The replica that stays behind requests an entry that it lost. That request is replayed later.
             Remember(Command::RequestPrepare, 1, 0),
             Note(1),
             Until(Committed(4)),
@@ -102,10 +103,10 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(5, 40),
         ],
     },
-    // A crowd of small things: what nobody has thought of.
+    // Many small faults, to find unforeseen cases.
     Story { name: "unrest", shape: as_it_is, victim: None, steps: &[Shake(150)] },
-    // A standby gets a vote as the primary falls, hears of it when the primary is back for a moment, and is needed from then on
-    // (H17).
+    // A standby is promoted as the primary crashes, learns of it while the primary is briefly back, and is
+    // needed from then on (H17).
     Story {
         name: "a-vote-in-the-dark",
         shape: |drawn| with_spares(drawn, 1),
@@ -115,7 +116,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(10, 40),
             Note(0),
             Propose(To::Promote(3)),
-            // Nothing tells the others that it is committed.
+            // Nothing tells the others that the change is committed.
             Lose(&[
                 Command::Request,
                 Command::Commit,
@@ -126,21 +127,21 @@ pub(super) const STORIES: [Story; 32] = [
             ]),
             Until(Members(0)),
             Fall(&[0]),
-            // For longer than voters bear.
+            // Longer than the voters' timeout.
             Pass(700, 1_000),
             Lose(&[Command::Request, Command::Commit, Command::StartViewChange]),
             Rise(&[0]),
             Until(Members(1)),
             Until(Members(2)),
             Until(Members(3)),
-            // That its process is gone nobody is told.
+            // Partition first, so that the crash resets no connections.
             Part(&[0], &[1, 2, 3]),
             Away(0),
             Lose(&[]),
             Pass(50, 300),
         ],
     },
-    // The log of a view is given up of which somebody had heard the end, and not what lies below (H14).
+    // A view is abandoned while a replica knows the end of its log but not the entries below (H14).
     Story {
         name: "end-without-a-middle",
         shape: |drawn| {
@@ -150,7 +151,7 @@ pub(super) const STORIES: [Story; 32] = [
         victim: None,
         steps: &[
             Fall(&[2]),
-            // Who comes back into a newer view is told how that began.
+            // A replica that returns into a newer view receives its start_view.
             Lead(1),
             Note(1),
             Until(Committed(22)),
@@ -163,7 +164,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // It is not certain of its head, and what it knows lies in pieces right below what it is told of (H14).
+    // A replica is unsure of its head, and holds fragments just below the suffix that it receives (H14).
     Story {
         name: "pieces-below-the-end",
         shape: |drawn| {
@@ -181,14 +182,14 @@ pub(super) const STORIES: [Story; 32] = [
             Lose(&[Command::Prepare, Command::Headers]),
             Until(Head(0, 25)),
             Rise(&[2]),
-            // Until somebody begins another view, and tells it.
+            // Long enough for another view to start and be announced to it.
             Pass(2_000, 2_400),
             Away(0),
             Lose(&[]),
             Pass(50, 300),
         ],
     },
-    // What it had made alone lies below all that it is told of a newer log (H15).
+    // An entry that a replica prepared in isolation is below all that it receives of a newer log (H15).
     Story {
         name: "own-entry-below-the-gap",
         shape: long_log,
@@ -207,7 +208,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(5, 40),
         ],
     },
-    // Its log is full where a checkpoint is due, and the one who could tell more is gone (H20).
+    // A replica's log is full at a checkpoint boundary, and the replica that knows more is gone (H20).
     Story {
         name: "full-where-it-ends",
         shape: |drawn| drawn.shape.wal_slots = 16,
@@ -225,7 +226,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // One lacks the middle of the log, the other its end (H20).
+    // One replica lacks the middle of the log, another its end (H20).
     Story {
         name: "each-lacks-a-part",
         shape: |drawn| (drawn.shape.wal_slots, drawn.shape.pipeline) = (128, 2),
@@ -250,7 +251,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // Of the newest checkpoint, which somebody has begun to take, nobody who is left has all (H20).
+    // No remaining replica has all of the newest checkpoint, whose state transfer has begun (H20).
     Story {
         name: "nobody-has-it-whole",
         shape: |drawn| drawn.shape.wal_slots = 16,
@@ -261,7 +262,7 @@ pub(super) const STORIES: [Story; 32] = [
             Until(Committed(30)),
             Hold(Zone::Grid, &[1]),
             Until(Ahead(0, 1)),
-            // It forgets what was committed, and so makes that checkpoint only when there is a quorum again.
+            // It forgets its commit number, so it creates that checkpoint only once there is a quorum again.
             Fall(&[1]),
             Lose(&[Command::Commit, Command::Prepare]),
             Rise(&[2]),
@@ -273,7 +274,8 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // A standby was promoted and lost its disk; the new one joins by the word of somebody who knows of neither (H23).
+    // A promoted standby loses its disk. The new disk joins through a replica that knows of neither event
+    // (H23).
     Story {
         name: "new-disk-by-an-old-word",
         shape: |drawn| {
@@ -288,7 +290,7 @@ pub(super) const STORIES: [Story; 32] = [
             Part(&[0], &[1, 2, 3, 4]),
             Until(NewLeader),
             Change(To::Promote(4)),
-            // Too soon for all to have heard it as a voter: those who have are gone in the end.
+            // Too short for all to have seen it as a voter. Those that have are down at the end.
             Pass(5, 40),
             Note(4),
             Part(&[3], &[1, 2, 4]),
@@ -304,7 +306,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(400, 1500),
         ],
     },
-    // It alone enters the next view, falls, and is uncertain of its head (H24).
+    // One replica enters the next view alone, crashes, and is unsure of its head (H24).
     Story {
         name: "alone-and-uncertain",
         shape: as_it_is,
@@ -321,7 +323,8 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // The disk lost an entry that only one other replica has, and the uncertain head is told by that one, which falls (H32).
+    // A disk loses an entry that only one peer has. That peer resolves the uncertain head, then crashes
+    // (H32).
     Story {
         name: "lost-past-the-head",
         shape: as_it_is,
@@ -344,7 +347,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(100, 600),
         ],
     },
-    // The same, and below the lost entry lies one of a view before, that was cut off (H32).
+    // The same, with a truncated entry of an earlier view under the lost write (H32).
     Story {
         name: "cut-off-below-the-lost",
         shape: as_it_is,
@@ -383,7 +386,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(100, 600),
         ],
     },
-    // The same, and those that witness it can't be read at once (H32).
+    // The same, and the first reads of the entries that witness it fail (H32).
     Story {
         name: "witnesses-refused",
         shape: as_it_is,
@@ -394,7 +397,7 @@ pub(super) const STORIES: [Story; 32] = [
             Note(2),
             Until(Committed(4)),
             Fall(&[0, 1]),
-            // Few came after it.
+            // Few entries follow it.
             LoseEntry(1, 3),
             FailBehind(1, 3, Once::Refused),
             Join,
@@ -402,7 +405,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(100, 500),
         ],
     },
-    // Who has the newest entries reads them where nothing was ever written, and the others who had them stay away (H29).
+    // Reads of the newest entries are misdirected to blank sectors, and their other holder stays down (H29).
     Story {
         name: "newest-read-astray",
         shape: as_it_is,
@@ -419,7 +422,8 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(100, 500),
         ],
     },
-    // Who leads after all have fallen finds an entry rotten as it executes its log again, and asks for it in vain (H20).
+    // After all crash, the new primary finds a corrupt entry during replay, and its repair requests are lost
+    // (H20).
     Story {
         name: "leads-and-can-not-execute",
         shape: one_by_one,
@@ -439,7 +443,8 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(100, 300),
         ],
     },
-    // Who is to lead has a longer log of an older view, and falls while the newer one is on its way in, over its own (H32).
+    // The next primary has a longer log of an older view, and crashes while overwriting it with the newer
+    // (H32).
     Story {
         name: "newer-log-half-there",
         shape: crowd,
@@ -474,13 +479,14 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // Its state is damaged and its log is whole; it takes a checkpoint of somebody who lacks what it has acknowledged (H36).
+    // A replica with a corrupt checkpoint and an intact log is offered the checkpoint of a peer that lacks
+    // what it acknowledged (H36).
     Story {
         name: "older-checkpoint-below-its-log",
         shape: |drawn| drawn.shape.wal_slots = 16,
         victim: Some(1),
         steps: &[
-            // It has a checkpoint to give.
+            // Replica 2 needs a checkpoint to offer.
             Note(2),
             Until(Told(2, 14)),
             Part(&[2], &[0, 1]),
@@ -496,7 +502,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(400, 1500),
         ],
     },
-    // Blocks of one disk stand still, and entries are long (H36).
+    // Grid writes stall on one disk while entries are long (H36).
     Story {
         name: "blocks-stand-still",
         shape: |drawn| {
@@ -506,19 +512,19 @@ pub(super) const STORIES: [Story; 32] = [
         victim: None,
         steps: &[Fall(&[2]), Hold(Zone::Grid, &[1]), Pass(300, 900), LetGo, Pass(10, 100)],
     },
-    // Killed as it writes its superblock; then its keys are changed, and the power goes (H41).
+    // A replica is killed while writing its superblock. Then its key is rotated and the power fails (H41).
     Story {
         name: "keys-over-the-cache",
         shape: |drawn| (drawn.shape.sealed, drawn.shape.rotates) = (true, true),
         victim: None,
         steps: &[
-            // What a new view begins with takes more than a sector then.
+            // Makes the superblock's data for a new view span more than one sector.
             Note(0),
             Until(Committed(30)),
             Often(6, &[Lead(2), Often(1, KILLED_AS_IT_WRITES), Lead(0), Often(1, KILLED_AS_IT_WRITES)]),
         ],
     },
-    // Between members: the primary has yet to write what the others act by already, and is read from (H48).
+    // A read goes to a primary that has yet to store the membership that the others already use (H48).
     Story {
         name: "read-between-members",
         shape: |drawn| {
@@ -547,7 +553,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(5, 40),
         ],
     },
-    // Commands that nobody can read, in frames that are whole (H49).
+    // Valid frames carry undecodable commands (H49).
     Story {
         name: "strange-commands",
         shape: as_it_is,
@@ -564,7 +570,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(5, 30),
         ],
     },
-    // An edge hears the news of some replicas, and is answered by one who lacks them (H52).
+    // An edge follows the feed of some replicas, and is answered by one that lags behind them (H52).
     Story {
         name: "behind-the-feed",
         shape: |drawn| {
@@ -588,7 +594,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(10, 40),
         ],
     },
-    // What standbys had of a view that is over, and two of them have a vote since (H57).
+    // Two standbys acknowledge entries of a view that then ends, and are later promoted (H57).
     Story {
         name: "court-of-a-deposed-primary",
         shape: |drawn| with_spares(drawn, 2),
@@ -611,7 +617,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(20, 200),
         ],
     },
-    // The change by which somebody leaves is found in its log by the next primary (H57).
+    // The next primary finds a replica's removal in its log (H57).
     Story {
         name: "leaver-in-the-log",
         shape: |drawn| with_spares(drawn, 1),
@@ -629,7 +635,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // Some forget a change that they had executed, and others go on by it (H57).
+    // Some replicas forget a membership change that they executed, while others continue under it (H57).
     Story {
         name: "forgotten-change",
         shape: |drawn| with_spares(drawn, 1),
@@ -652,7 +658,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(50, 300),
         ],
     },
-    // Enough of the members of today never had what those of its day had committed (H57).
+    // Enough current members never had an entry that the members of its time committed (H57).
     Story {
         name: "newcomers-never-had-it",
         shape: |drawn| with_spares(drawn, 1),
@@ -681,7 +687,8 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(100, 600),
         ],
     },
-    // Who was replaced is there still, and somebody has forgotten that it was; the successor has all of the log (H57).
+    // A replaced replica is still up, a peer has forgotten the replacement, and the successor has the full
+    // log (H57).
     Story {
         name: "replaced-and-still-there",
         shape: |drawn| with_spares(drawn, 1),
@@ -701,7 +708,7 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(20, 200),
         ],
     },
-    // It is asked to lead, and hears of that when others have gone on without it (H58).
+    // A leader transfer reaches its target after the others have moved on without it (H58).
     Story {
         name: "late-offer",
         shape: as_it_is,
@@ -724,14 +731,14 @@ pub(super) const STORIES: [Story; 32] = [
             Pass(20, 200),
         ],
     },
-    // The same, and then the power goes, and one of three is gone for good.
+    // Many small faults, then power cuts, and one replica of three is gone permanently.
     Story {
         name: "unrest-and-one-gone",
         shape: as_it_is,
         victim: None,
         steps: &[Shake(40), PowerCut(1), PowerCut(2), Away(0), Rise(&[1, 2]), Pass(50, 300)],
     },
-    // A crowd of small things among five, and a disk that stands still meanwhile: what nobody has thought of.
+    // Many small faults among five replicas while superblock writes stall on one, to find unforeseen cases.
     Story {
         name: "unrest-of-five",
         shape: |drawn| of_replicas(drawn, 5, 3),

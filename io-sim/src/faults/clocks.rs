@@ -1,4 +1,4 @@
-//! What may be wrong with clocks.
+//! Clock faults: offset, drift and steps.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use crate::world::random::{Ppm, Random};
 /// How far the clocks of processes are off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Clocks {
-    /// Wall clocks are off by up to this from the beginning, in both directions.
+    /// The largest initial wall-clock offset, in either direction.
     pub offset: Duration,
-    /// Both clocks of a process run faster or slower by up to this.
+    /// The largest drift of a process's clocks, in either direction.
     pub drift: Ppm,
     pub steps: Option<ClockSteps>,
 }
@@ -25,14 +25,14 @@ impl Clocks {
     }
 }
 
-/// Wall clocks that are set, forward or back.
+/// Steps of wall clocks, forward or back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClockSteps {
-    /// Mean time from one to the next.
+    /// Mean time between steps.
     pub every: Duration,
-    /// How far at most.
+    /// The largest step.
     pub most: Duration,
-    /// How many go back.
+    /// The share of steps that go back.
     pub back: Ppm,
 }
 

@@ -1,4 +1,4 @@
-//! What may go wrong between processes.
+//! Network latency and network faults.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::{LONG, mostly_short, ms, ppm_up_to, us};
 use crate::world::random::{ALWAYS, Ppm, Random};
 
-/// How long a frame is on its way when nothing is wrong.
+/// The latency of a frame without faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Latency {
     pub base: Duration,
-    /// Each link's base is its own: up to so many times as long.
+    /// Each link's base latency is `base` times a random factor up to this.
     pub uneven: u32,
     pub jitter: Duration,
-    /// One frame in so many takes up to `tail` longer.
+    /// The chance that a frame takes up to `tail` longer.
     pub tail_chance: Ppm,
     pub tail: Duration,
 }
@@ -30,7 +30,7 @@ impl Latency {
     }
 }
 
-/// What happens to single frames.
+/// The chances of faults for each frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FrameFaults {
     pub drop: Ppm,
@@ -38,7 +38,7 @@ pub struct FrameFaults {
     /// Recorded and delivered once more after seconds (H08).
     pub replay: Ppm,
     pub replay_after: RangeInclusive<Duration>,
-    /// A bit flips on the way. Whoever receives such a frame closes the connection.
+    /// A bit flips in transit. The receiver closes the connection.
     pub corrupt: Ppm,
     /// The end is missing.
     pub truncate: Ppm,
@@ -60,18 +60,18 @@ impl FrameFaults {
     }
 }
 
-/// How much fits through a link, and how much waits before it.
+/// The bandwidth and send buffer of each link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bandwidth {
     /// Bytes per second.
     pub rate: u64,
-    /// Bytes that may wait; what comes when it is full is dropped.
+    /// Bytes that may be queued. Frames that find the buffer full are dropped.
     pub buffer: u64,
 }
 
 impl Bandwidth {
     pub(super) fn draw(random: &mut Random) -> Self {
-        // As many small rates as large ones.
+        // Roughly log-uniform, so low rates are as likely as high ones.
         let doublings = random.within(0..=5);
         Self { rate: random.within(60_000..=120_000) << doublings, buffer: random.within(1..=16) * 1024 }
     }
@@ -80,10 +80,10 @@ impl Bandwidth {
 /// Links that are much slower than the others, for a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowLinks {
-    /// Mean time from one to the next.
+    /// Mean time between slowdowns.
     pub every: Duration,
     pub lasting: RangeInclusive<Duration>,
-    /// Frames are on their way that many times as long.
+    /// The factor by which latency increases.
     pub factor: u32,
 }
 
@@ -98,20 +98,20 @@ impl SlowLinks {
     }
 }
 
-/// Links that go down together and come back together.
+/// Network partitions: sets of links that are cut and restored together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partitions {
-    /// Mean time from one to the next.
+    /// Mean time between partitions.
     pub every: Duration,
     pub lasting: RangeInclusive<Duration>,
     pub shapes: Vec<PartitionShape>,
-    /// How many of them cut in one direction only (H18).
+    /// The share that cut only one direction (H18).
     pub one_way: Ppm,
-    /// How many aim at the primary.
+    /// The share that target the primary.
     pub at_primary: Ppm,
-    /// How many come and go several times before they end.
+    /// The share that flap several times before they end.
     pub flapping: Ppm,
-    /// How many leave the links of edges alone.
+    /// The share that spare the links of edges.
     pub edges_spared: Ppm,
 }
 
@@ -132,14 +132,14 @@ impl Partitions {
     }
 }
 
-/// Who still reaches whom.
+/// The topology of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionShape {
-    /// One replica is alone.
+    /// One replica is isolated.
     Isolate,
     /// Two sides; each process is on one.
     Split,
-    /// Each replica reaches the two beside it in some round.
+    /// Each replica reaches only its two neighbors in a random ring.
     Ring,
     /// Two sides, and one replica that reaches both.
     Bridge,

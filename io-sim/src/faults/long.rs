@@ -1,18 +1,18 @@
-//! Worlds that live long. In those of the swarm trouble meets a young shard: the median one commits some 17 ops before the
-//! healing. Here it meets an old one.
+//! Long runs, in which faults hit an old shard. In the swarm plan, the median run commits only about 17 ops
+//! before healing.
 //!
-//! The one law: **the log wraps dozens of times before the healing**, not after it.
+//! Invariant: the log wraps dozens of times before healing.
 
 use super::{Drawn, ms};
 use crate::world::random::Random;
 
-/// Blocks that no retention frees in an old shard: its table of keys is full, and its history has more levels. A small grid
-/// without these stays full for ever; `format` makes none that is so small.
+/// Blocks that retention cannot free in an old shard, whose idempotency key table is full and whose history
+/// has more levels. A small grid without them would stay full forever; `format` never creates one that small.
 const GROWN: u32 = 60;
-/// Two dozen, in each world.
+/// Log wraps required before healing.
 const WRAPS: u32 = 24;
 
-/// The same world with a tiny log, users who say more and one thing at a time, and trouble that lasts until they are done.
+/// Gives a run a tiny log, more calls made one at a time, and a fault phase that lasts until they are done.
 pub(super) fn stretch(mut drawn: Drawn, seed: u64) -> Drawn {
     let mut random = Random::new(seed, "long", 0);
     let interval: u8 = *random.pick(&[4, 4, 5, 6, 8]);

@@ -1,9 +1,10 @@
-//! What may go wrong, and how much of it a seed draws.
+//! Fault configuration: which faults a seed enables, and how strongly.
 //!
-//! A [`Plan`] says which kinds of trouble a swarm knows; each seed draws its own subset of them and their strengths
-//! (swarm testing: many runs in which a few things fail often find more than one in which everything fails a bit).
+//! A [`Plan`] lists the kinds of fault that a swarm may use. Each seed samples its own subset and strengths.
+//! This is swarm testing: many runs with a few frequent faults find more bugs than runs with a little of
+//! everything.
 //!
-//! The one law: **every fault is a named knob with a range**, and a knob that is off draws nothing.
+//! Invariant: every fault is a named knob with a range, and a disabled knob consumes no randomness.
 
 mod clocks;
 mod links;
@@ -35,33 +36,33 @@ use crate::nemesis::reformat;
 use crate::operator::upgrade::Rolling;
 use crate::world::random::{ALWAYS, Ppm, Random};
 
-/// Which kinds of trouble the seeds of a swarm may draw, and how likely each is drawn.
+/// The chance that a seed enables each kind of fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub name: &'static str,
-    /// Frames lost, doubled, delayed, out of order, replayed, damaged.
+    /// Frames are dropped, duplicated, delayed, reordered, replayed or corrupted.
     pub frames: Ppm,
     pub partitions: Ppm,
-    /// Narrow links, slow links, connections that are reset.
+    /// Limited bandwidth, slow links and connection resets.
     pub links: Ppm,
     pub crashes: Ppm,
-    /// Processes struck at points of the protocol: `aim`.
+    /// Targeted faults at points of the protocol ([`crash_points`]).
     pub aims: Ppm,
-    /// Crashes that lose what was not durable.
+    /// Crashes that lose unflushed data.
     pub power: Ppm,
-    /// Slow ones, full ones, ones that stall, ones that refuse.
+    /// Slow, full, stalled and failing disks.
     pub disks: Ppm,
-    /// Bits that flip, writes that never happened or went astray.
+    /// Bit flips, lost writes and misdirected writes.
     pub damage: Ppm,
     pub pauses: Ppm,
-    /// Somebody without keys is on the network.
+    /// An attacker without keys is on the network.
     pub outsider: Ppm,
     pub clocks: Ppm,
     /// Connections of users break.
     pub connections: Ppm,
-    /// Primaries are cut off until their successor falls.
+    /// Primaries are isolated until their successor fails.
     pub depositions: Ppm,
-    /// Operators move the lead.
+    /// Operators transfer leadership.
     pub hand_overs: Ppm,
     pub hostile: Ppm,
     /// After healing, a minority stays broken.
@@ -70,18 +71,18 @@ pub struct Plan {
     pub members: Ppm,
     /// Processes restart into another release.
     pub releases: Ppm,
-    /// A lost disk is formatted anew under its old id.
+    /// A lost disk is reformatted under its old replica id.
     pub reformats: Ppm,
-    /// An older state of a disk is put back.
+    /// A disk is rolled back to a snapshot.
     pub older: Ppm,
-    /// Nothing but a hard story happens.
+    /// The run plays a drill and has no other faults.
     pub drills: Ppm,
-    /// Worlds live long on tiny logs: `long`.
+    /// Runs are long and have tiny logs.
     pub long: bool,
 }
 
 impl Plan {
-    /// What a seed drew.
+    /// Samples the configuration of a seed's run.
     #[must_use]
     pub fn draw(&self, seed: u64) -> Drawn {
         match drills::draw(self.drills, seed) {
@@ -163,36 +164,36 @@ impl Plan {
     }
 }
 
-/// Everything that a seed decides before its run begins.
+/// The configuration of a run: everything that its seed decides in advance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drawn {
     pub shape: Shape,
     pub latency: Latency,
     pub disk: DiskSpeed,
     pub work: Work,
-    /// How long the faulty phase lasts at most; work that is done earlier ends it.
+    /// The longest duration of the fault phase. It ends earlier if the workload is done.
     pub faulty_for: Duration,
     pub frames: Option<FrameFaults>,
     pub partitions: Option<Partitions>,
-    /// Single edges are cut off from whoever leads (`apart`).
+    /// Single edges are cut off from the primary ([`edge_partition`]).
     pub apart: Option<Apart>,
     pub bandwidth: Option<Bandwidth>,
     pub slow_links: Option<SlowLinks>,
     /// Mean time between resets of some connection between two processes.
     pub resets: Option<Duration>,
     pub crashes: Option<Crashes>,
-    /// Mean time between ambushes (`ambush`).
+    /// Mean time between quorum crashes (`quorum_crash`).
     pub ambushes: Option<Duration>,
     pub aims: Vec<Aim>,
-    /// Mean time between depositions (`deposed`).
+    /// Mean time between isolations of the primary (`stale_primary`).
     pub depositions: Option<Duration>,
-    /// How many faults there may be at rare branches (`branches`).
+    /// The number of faults that may be injected at rare branches ([`rare_branches`]).
     pub branches: u64,
-    /// Mean time between echoes (`echo`).
+    /// Mean time between stale acknowledgements (`stale_ack`).
     pub echoes: Option<Duration>,
-    /// Mean time between views that are left to heirs (`heirs`).
+    /// Mean time between abandoned views (`abandoned_view`).
     pub heirs: Option<Duration>,
-    /// Mean time between hand-overs (`hand_over`).
+    /// Mean time between leader transfers (`leader_transfer`).
     pub hand_overs: Option<Duration>,
     pub slow_disk: Option<SlowDisk>,
     pub damage: Option<Damage>,
@@ -200,55 +201,57 @@ pub struct Drawn {
     pub full_disk: Option<FullDisk>,
     pub stalls: Option<Stalls>,
     pub pauses: Option<Pauses>,
-    /// Mean time between frames that an outsider says (`outsider`).
+    /// Mean time between frames that the outsider injects (`frame_injection`).
     pub outsider: Option<Duration>,
     pub clocks: Option<Clocks>,
-    /// What comes to a process within this time shares a turn.
+    /// Inputs that reach a process within this time share a turn.
     pub turn: Duration,
-    /// Each user's connection has a latency and a rate of its own.
+    /// Each user's connection has its own latency and rate.
     pub own_lines: bool,
-    /// How many users read slowly.
+    /// The share of connections whose user reads slowly.
     pub slow_readers: Ppm,
-    /// Of how many broken connections the edge learns late.
+    /// The share of broken connections that the edge notices late.
     pub half_open: Ppm,
-    /// How many end in the midst of a message to the user.
+    /// The share that break in the middle of a message to the user.
     pub in_part: Ppm,
-    /// A user's connection breaks after this long in the mean.
+    /// Mean time between breaks of a user's connection.
     pub breaks: Option<Duration>,
     /// A minority stays broken after the healing.
     pub broken: bool,
     /// An operator changes the members.
     pub members: Option<Changes>,
-    /// Processes restart into another release (`releases`).
+    /// Processes restart into another release (`upgrade`).
     pub rolling: Option<Rolling>,
-    /// After so long in the mean a lost disk is formatted anew under its old id (`reformat`).
+    /// Mean time until a lost disk is reformatted under its old replica id (`reformat`).
     pub reformat: Option<Duration>,
-    /// After so long in the mean an older state of a disk is put back in its place (`older`).
+    /// Mean time until a disk is rolled back to a snapshot (`disk_rollback`).
     pub older: Option<Duration>,
-    /// The story that happens, and nothing else does (`drills`).
+    /// The drill that this run plays, as an index into [`drills::names`].
     pub drill: Option<usize>,
-    /// Messages are erased (`erasing`).
+    /// Messages are erased (`erasures`).
     pub erasures: Option<Erasures>,
-    /// How often an operator of rules, and of room, comes by in the mean (`keeping`).
+    /// Mean time between steps of the retention operator (`retention`).
     pub keeping: Option<Duration>,
-    /// What is said again means nothing to replicas and edges, as outside. In the others the protocol alone has to stand it.
+    /// Replicas and edges drop replayed frames, as in production. Otherwise the protocol itself must tolerate
+    /// them.
     pub hears_once: bool,
     pub timing: Timing,
 }
 
-/// When trouble comes.
+/// The timing of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Trouble does not wait for the shard to be born. In the others it meets a shard that has something to lose.
+    /// Faults begin during bootstrap. Otherwise they wait until the shard has data to lose.
     pub troubled_birth: bool,
-    /// Trouble waits a little for the shard to have done something since the last: there it meets one that serves, in the
-    /// others one that is about to.
+    /// Each fault waits briefly for progress since the last, so it hits a serving shard, not a recovering
+    /// one.
     pub patient: bool,
-    /// For so many ops it waits at most.
+    /// The most ops that such a fault waits for.
     pub progress: usize,
-    /// The healing waits until the log has wrapped so often.
+    /// Healing waits until the log has wrapped this many times.
     pub wraps: u32,
-    /// After the healing one of those that a quorum can do without stays away until the others' logs have gone on without it.
+    /// After healing, one replica that the quorum does not need stays down until the others' logs have
+    /// wrapped.
     pub latecomer: bool,
 }
 
@@ -266,8 +269,9 @@ impl Timing {
 }
 
 impl Drawn {
-    /// How many replicas may be damaged is counted for the members of format: where they change, there are never fewer
-    /// voters then, and disks are not lost as a whole. Which ones stay broken can't be counted beforehand.
+    /// Disables faults that conflict with membership changes. The victim limit assumes the initial members,
+    /// so runs with disk faults never have fewer voters and never lose an entire disk. No minority stays
+    /// broken, because the final members are not known in advance.
     fn without_what_changes_exclude(mut self) -> Self {
         let harmed = self.damage.is_some() || self.disk_errors.is_some() || self.full_disk.is_some();
         if let Some(changes) = &mut self.members {
@@ -279,7 +283,7 @@ impl Drawn {
         self
     }
 
-    /// Replicas of this world, those among them that are no members yet.
+    /// The number of replicas, including spares that are not members yet.
     #[must_use]
     pub fn replicas(&self) -> usize {
         let spares = self.members.as_ref().map_or(0, |members| members.spares);
@@ -287,16 +291,16 @@ impl Drawn {
     }
 }
 
-/// What an operator does to the members; see `operator`.
+/// Membership changes that an operator requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changes {
-    /// Mean time from one request to the next.
+    /// Mean time between requests.
     pub every: Duration,
-    /// Replicas whose files were made to join.
+    /// Replicas that are formatted to join later.
     pub spares: u8,
-    /// How many requests follow the loss of a disk.
+    /// The share of requests that follow the loss of a disk.
     pub lost_disk: Ppm,
-    /// Voters below which none is removed.
+    /// No voter is removed if only this many remain.
     pub least_voters: u8,
 }
 
@@ -312,15 +316,17 @@ impl Changes {
 }
 
 impl Drawn {
-    /// Whether processes end by themselves, and so come back by themselves; otherwise a script does both.
+    /// Whether the run crashes processes, and so also restarts them. Otherwise a script does both.
     #[must_use]
     pub fn somebody_falls(&self) -> bool {
-        // Who ends in a stall or of a failed flush is away until the healing: but a log that is to wrap can't wait for that.
+        // A process that exits after a stall or a failed flush otherwise stays down until healing, which a
+        // log that must wrap cannot wait for.
         self.crashes.is_some() || !self.aims.is_empty() || self.depositions.is_some() || self.timing.wraps > 0
     }
 }
 
-/// Microseconds from the first that comes to a process to its turn, at most: from one that is idle to one that is busy.
+/// The longest delay from a process's first input to its turn, in microseconds, from an idle to a busy
+/// process.
 const TURNS: [u64; 4] = [30, 200, 400, 800];
 
 const SLOW_READERS: Ppm = 200_000;
@@ -332,20 +338,20 @@ const LATECOMER: Ppm = 650_000;
 const PATIENT: Ppm = 600_000;
 const TROUBLED_BIRTH: Ppm = 200_000;
 
-/// How many worlds have sealed disks.
+/// The share of runs with encrypted disks.
 const SEALED: Ppm = 300_000;
-/// How many worlds have a shard that was formatted before names of rooms had a table.
+/// The share of runs with the older format, which has no separate table of room names.
 const OLDER_TABLES: Ppm = 50_000;
-/// How many worlds have messages that go by their age.
+/// The share of runs in which messages expire by age.
 const AGED: Ppm = 300_000;
-/// Of worlds with more than one edge those whose shard has no session for one of them.
+/// The share of runs with one session too few, among those with several edges.
 const EDGE_TOO_MANY: Ppm = 100_000;
 
-/// The cluster.
+/// The size and settings of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
     pub replicas: u8,
-    /// Copies that make an entry committed.
+    /// The number of copies that commit an entry.
     pub replication_quorum: u8,
     pub edges: u8,
     pub pipeline: u8,
@@ -353,37 +359,37 @@ pub struct Shape {
     pub wal_slots: u32,
     pub slot_sectors: u32,
     pub session_lease: Duration,
-    /// How often replicas exchange what they know.
+    /// The ping interval of replicas.
     pub ping: Duration,
-    /// What a primary bears, and for how long.
+    /// How long a primary tolerates a lack of progress, and (`unfit`) an unfit disk, before it abdicates.
     pub no_progress: Duration,
     pub unfit: Duration,
-    /// All of a disk is scrubbed within this.
+    /// The time in which an entire disk is scrubbed.
     pub scrub_cycle: Duration,
-    /// Sessions that the shard has room for: one for each edge, or more, and in a few worlds one too few.
+    /// The capacity of the session table: at least one per edge, except for one too few in some runs.
     pub sessions: u16,
-    /// Sectors of a block of the grid.
+    /// Sectors per grid block.
     pub block_sectors: u32,
-    /// Blocks of the grid beyond those that an empty shard needs; zero: more than any world fills.
+    /// The grid's blocks beyond an empty shard's needs. Zero means more than any run fills.
     pub spare_blocks: u32,
-    /// Messages that retention leaves of a room, zero: all; and keys that the shard remembers.
+    /// Messages that retention keeps per room. Zero means all.
     pub room_messages: u32,
-    /// How old messages may become, seconds, zero: as old as they like.
+    /// The maximum age of messages in seconds. Zero means unlimited.
     pub room_age_s: u32,
     pub keys: u32,
-    /// Runs of history that are merged into one.
+    /// The number of LSM runs of history that one compaction merges.
     pub fan_out: u32,
-    /// The shard was formatted by a build of today; else by one whose tables had names in the rows of rooms.
+    /// Room names have their own table. In the older format they are stored in the rooms' rows.
     pub names: bool,
-    /// Disks are sealed, each with a key of its own.
+    /// Disks are encrypted, each with its own file key.
     pub sealed: bool,
-    /// Keys of sealed disks are changed while replicas are down (`rotate`).
+    /// File keys are rotated while replicas are down (`key_rotation`).
     pub rotates: bool,
 }
 
 impl Shape {
     /// # Panics
-    /// For a shape that can't be: our own bug.
+    /// If the replication quorum is not safe for this number of replicas.
     #[must_use]
     pub fn quorums(&self) -> Quorums {
         Quorums::of(self.replicas, self.replication_quorum).expect("only safe quorums are drawn")
@@ -394,7 +400,7 @@ impl Shape {
         let wal_most = *random.pick(&[16, 16, 32, 64]);
         let replicas = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7]);
         let majority = replicas / 2 + 1;
-        // Two copies at least, and of most shapes the majority.
+        // At least two copies, if there are two replicas. Most runs use the majority instead.
         let flexible = random.within(u64::from(replicas.min(2))..=replicas.into());
         let flexible = u8::try_from(flexible).expect("at most 7");
         let slot_sectors = u32::try_from(random.within(2..=4)).expect("at most 4");
@@ -413,7 +419,7 @@ impl Shape {
             ping: Duration::from_millis(*random.pick(&[150, 300, 450])),
             no_progress: ms(150..=750, random),
             unfit: ms(150..=1_000, random),
-            // A third of the tables and more are full as soon as all edges are there.
+            // In over a third of the runs, the table is full once all edges have registered.
             sessions: match random.below(3) {
                 0 => edges.into(),
                 _ => u16::try_from(random.within(edges.into()..=8)).expect("at most 8"),
@@ -433,7 +439,7 @@ impl Shape {
         }
         match retention::draw_spare(seed, shape.sessions, edges) {
             0 => shape,
-            // Nothing goes before the operator says so.
+            // Only the operator lets messages expire.
             spare_blocks => Self { spare_blocks, room_messages: 0, room_age_s: 0, ..shape },
         }
     }
@@ -444,27 +450,27 @@ fn draw_age(seed: u64) -> u32 {
     if random.chance(AGED) { *random.pick(&[1, 2, 4]) } else { 0 }
 }
 
-/// Processes that end without a word.
+/// Process crashes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Crashes {
-    /// Mean time from one to the next.
+    /// Mean time between crashes.
     pub every: Duration,
-    /// How many lose power: what was not durable survives in part.
+    /// The share that are power cuts, which only part of the unflushed data survives.
     pub power: Ppm,
-    /// How many hit all replicas at once (H22).
+    /// The share that hit all replicas at once (H22).
     pub all: Ppm,
     pub edges: Ppm,
     pub at_primary: Ppm,
-    /// How many come in the midst of a turn: after some of its effects, before the others.
+    /// The share that happen between two effects of a turn.
     pub mid_turn: Ppm,
-    /// How many wait for a protocol point: right after a certain frame left.
+    /// The share that happen right after a chosen command is sent.
     pub aimed: Ppm,
-    /// How many restart at once, before anybody's timeout.
+    /// The share that restart before any peer times out.
     pub at_once: Ppm,
     pub down: RangeInclusive<Duration>,
-    /// How many partitions take the leader with them as they end.
+    /// The share of partitions whose end crashes the primary.
     pub at_mend: Ppm,
-    /// How many starts end before they are through.
+    /// The share of starts that crash during startup.
     pub at_start: Ppm,
 }
 
@@ -491,7 +497,7 @@ impl Crashes {
     }
 }
 
-/// How fast disks are when nothing is wrong with them.
+/// Disk latencies without faults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskSpeed {
     pub read: RangeInclusive<Duration>,
@@ -512,12 +518,12 @@ impl DiskSpeed {
     }
 }
 
-/// One disk that is much slower than its neighbours, for a time (H19).
+/// One disk that is intermittently much slower than the others (H19).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowDisk {
     pub replica: u8,
     pub factor: u32,
-    /// It is slow for this long, then as long as the others.
+    /// The mean length of its alternating slow and normal periods.
     pub spell: Duration,
 }
 
@@ -531,14 +537,14 @@ impl SlowDisk {
     }
 }
 
-/// What disks do to what they hold; see the atlas in `damage`.
+/// Disk corruption, within the limits of the [fault atlas](crate::nemesis::fault_atlas).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Mean time from one to the next.
+    /// Mean time between corruptions.
     pub every: Duration,
     /// Replicas whose logs and checkpoints may be damaged.
     pub victims: Vec<u8>,
-    /// How likely a victim's disk is harmed as its process ends.
+    /// The chance that a victim's disk is corrupted when its process crashes.
     pub at_crash: Ppm,
     pub kinds: Vec<Harm>,
 }
@@ -563,7 +569,7 @@ impl Damage {
     }
 }
 
-/// Operations that fail: one in so many. Reads fail at victims of [`Damage`] alone.
+/// The chances that disk operations fail. Reads fail only on the victims of [`Damage`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskErrors {
     pub read: Ppm,
@@ -583,12 +589,12 @@ impl DiskErrors {
     }
 }
 
-/// A disk that takes no writes for a time.
+/// A disk that is temporarily full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullDisk {
-    /// What the file has already can still be written, as where the log was allocated before: only growth is refused.
+    /// Only growth is rejected. Allocated space, such as the preallocated log, remains writable.
     pub has_its_place: bool,
-    /// How many befall all replicas at once, as where they share their storage, for long enough that users are told.
+    /// The share that hit all replicas at once, as on shared storage, for long enough that users see errors.
     pub shared: Ppm,
     pub every: Duration,
     pub lasting: RangeInclusive<Duration>,
@@ -610,7 +616,7 @@ fn ppm_up_to(highest: Ppm, random: &mut Random) -> Ppm {
     u32::try_from(random.within(0..=highest.into())).expect("a million at most")
 }
 
-/// Processes that stand still and go on as if nothing had been.
+/// Processes that freeze and later resume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pauses {
     pub every: Duration,
@@ -627,27 +633,27 @@ impl Pauses {
     }
 }
 
-/// Messages that may be long, as a rule and where they are to fill the grid.
+/// The share of messages that may be long: normally, and in runs that must fill the grid.
 const LONG_BODIES: [Ppm; 2] = [80_000, 700_000];
 
-/// What users do.
+/// The workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Work {
     pub users: u8,
     pub rooms: u8,
     /// Calls of all users together.
     pub operations: u32,
-    /// Mean time after which a user goes on.
+    /// A user's mean think time.
     pub think: Duration,
-    /// Calls that a user begins at once: they share requests, and entries of the log.
+    /// Calls that a user begins at once. They share requests and log entries.
     pub burst: u8,
-    /// Messages that may be long.
+    /// The share of messages that may be long.
     pub long: Ppm,
-    /// Answered publishes that are sent again later, with the same key.
+    /// The share of calls that resend an acknowledged publish with the same idempotency key.
     pub again: Ppm,
-    /// A user who types lines.
+    /// Adds a user of the line protocol.
     pub line: bool,
-    /// A user who sends garbage.
+    /// Adds a user that sends garbage.
     pub hostile: bool,
 }
 
@@ -671,13 +677,13 @@ fn ms(range: RangeInclusive<u64>, random: &mut Random) -> Duration {
     Duration::from_millis(random.within(range))
 }
 
-/// A length of time from the range; in one seed of four it may be as long as `most`, in milliseconds.
+/// A duration from `range`, in milliseconds. In one seed in four, the range extends to `most`.
 fn mostly_short(range: RangeInclusive<u64>, most: u64, random: &mut Random) -> Duration {
     let range = if random.chance(LONG) { *range.start()..=most } else { range };
     ms(range, random)
 }
 
-/// Seeds in which what is mostly short may last long.
+/// The share of seeds in which a usually short duration may be long.
 const LONG: Ppm = 250_000;
 
 fn us(range: RangeInclusive<u64>, random: &mut Random) -> Duration {

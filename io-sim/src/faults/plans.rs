@@ -1,10 +1,10 @@
-//! The plans that there are, by name.
+//! The named plans.
 
 use super::Plan;
 use crate::world::random::ALWAYS;
 
 impl Plan {
-    /// All of it: what the gate runs.
+    /// All faults. This is the plan that CI runs.
     pub const SWARM: Self = Self {
         name: "swarm",
         frames: 600_000,
@@ -31,7 +31,7 @@ impl Plan {
         long: false,
     };
 
-    /// Nothing goes wrong.
+    /// No faults.
     pub const CALM: Self = Self {
         name: "calm",
         frames: 0,
@@ -62,7 +62,8 @@ impl Plan {
     pub const STORAGE: Self =
         Self { name: "storage", crashes: ALWAYS, power: ALWAYS, disks: ALWAYS, damage: ALWAYS, ..Self::CALM };
 
-    /// Crashes, aims and damage in every world, and nothing stays broken: whether anything is lost or told twice.
+    /// Crashes, targeted faults and corruption in every run, with full healing: tests for loss and
+    /// duplication.
     pub const SAFETY: Self = Self {
         name: "safety",
         crashes: ALWAYS,
@@ -74,7 +75,8 @@ impl Plan {
         ..Self::SWARM
     };
 
-    /// Partitions and bad links in every world, and a minority stays broken: whether the rest goes on.
+    /// Partitions and bad links in every run, and a minority stays broken: tests that the rest makes
+    /// progress.
     pub const LIVENESS: Self = Self {
         name: "liveness",
         frames: ALWAYS,
@@ -122,10 +124,10 @@ impl Plan {
         ..Self::SWARM
     };
 
-    /// Hard stories only, each in a world of its own.
+    /// Drills only, one per run.
     pub const DRILLS: Self = Self { name: "drills", drills: ALWAYS, ..Self::CALM };
 
-    /// All the trouble of the swarm, while the log wraps dozens of times.
+    /// The faults of the swarm plan, while the log wraps dozens of times.
     pub const LONG: Self = Self { name: "long", long: true, drills: 0, ..Self::SWARM };
 
     pub const ALL: [Self; 10] = [

@@ -1,4 +1,4 @@
-//! How to make one world: a plan and a seed, less what was taken away. `vopr --shrink` writes such files.
+//! Recipes: a plan and a seed, with some faults and sizes reduced. `vopr --shrink` writes them.
 //!
 //! ```text
 //! world plan=swarm seed=733 dice=5
@@ -8,16 +8,16 @@
 //! only-troubles 0 7
 //! ```
 //!
-//! | line | |
+//! | line | meaning |
 //! |---|---|
-//! | `world plan=NAME seed=S dice=D` | first of all; `dice` decides what happens by chance in the world that the seed drew, and is `seed` unless given |
-//! | `without NAME ...` | knobs that are turned off: [`OFF`] |
-//! | `users 1`, ... | knobs with another number: [`NUMBERS`] |
-//! | `only-aims N ...` | of the aims that the seed drew, those (the first is 0) |
-//! | `only-troubles N ...` | of the troubles that come by themselves, those; a trace shows their numbers |
-//! | `# ...` | for people |
+//! | `world plan=NAME seed=S dice=D` | comes first; `seed` fixes the configuration, and `dice` (default: `seed`) the random choices during the run |
+//! | `without NAME ...` | disables knobs: [`OFF`] |
+//! | `users 1`, ... | lowers a number: [`NUMBERS`] |
+//! | `only-aims N ...` | keeps only these of the seed's targeted faults, counting from 0 |
+//! | `only-troubles N ...` | keeps only these recurring faults; a trace shows their numbers |
+//! | `# ...` | a comment |
 //!
-//! The one law: **what a recipe makes is a function of its text and the build.**
+//! Invariant: the run is a function of the recipe's text and the build.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -28,30 +28,30 @@ use tigerchat_core::shard::quorum::Quorums;
 use crate::faults::{Damage, Drawn, Plan};
 use crate::world::random::ALWAYS;
 
-/// See the module.
+/// A reproducible description of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recipe {
     pub plan: Plan,
     pub seed: u64,
     pub dice: u64,
-    /// By their place in [`OFF`].
+    /// The disabled knobs, as indexes into [`OFF`].
     pub off: BTreeSet<usize>,
     /// One for each of [`NUMBERS`].
     pub numbers: [Option<u64>; NUMBERS.len()],
-    /// `None`: all.
+    /// The targeted faults to keep; `None` means all.
     pub aims: Option<BTreeSet<u32>>,
-    /// `None`: all.
+    /// The recurring faults to keep; `None` means all.
     pub troubles: Option<BTreeSet<u32>>,
 }
 
-/// Something that can be turned off.
+/// A knob that a recipe can disable.
 #[derive(Clone, Copy, Debug)]
 pub struct Switch {
     pub name: &'static str,
     off: fn(&mut Drawn),
 }
 
-/// Something that can be made smaller.
+/// A number that a recipe can lower.
 #[derive(Clone, Copy, Debug)]
 pub struct Number {
     pub name: &'static str,
@@ -64,7 +64,7 @@ macro_rules! switches {
     ($($name:literal $off:expr;)*) => { [$(Switch { name: $name, off: $off }),*] };
 }
 
-/// Groups come before their parts: what is turned off as a whole need not be tried in parts.
+/// All switches. Groups precede their parts, so the shrinker can skip the parts of a disabled group.
 pub const OFF: [Switch; 66] = switches! {
     "frames" |drawn| drawn.frames = None;
     "partitions" |drawn| drawn.partitions = None;
@@ -134,7 +134,7 @@ pub const OFF: [Switch; 66] = switches! {
     "crashes.at-start" |drawn| if let Some(crashes) = &mut drawn.crashes { crashes.at_start = 0 };
 };
 
-/// What makes a world small, most telling first.
+/// All numbers, in the order of their benefit to shrinking.
 pub const NUMBERS: [Number; 7] = [
     Number { name: "replicas", least: 1, get: |drawn| drawn.shape.replicas.into(), set: set_replicas },
     Number {
@@ -183,7 +183,7 @@ fn small(number: u64) -> u8 {
     u8::try_from(number).unwrap_or(u8::MAX)
 }
 
-/// Fewer replicas: quorums and the fault atlas follow.
+/// Lowers the number of replicas, and adjusts the quorums and the fault atlas to it.
 fn set_replicas(drawn: &mut Drawn, to: u64) {
     let shape = &mut drawn.shape;
     shape.replicas = small(to);
@@ -199,14 +199,14 @@ fn set_replicas(drawn: &mut Drawn, to: u64) {
 }
 
 impl Recipe {
-    /// The world of a seed, whole.
+    /// The unreduced run of a seed.
     #[must_use]
     pub fn of(plan: &Plan, seed: u64) -> Self {
         let (off, numbers) = (BTreeSet::new(), [None; NUMBERS.len()]);
         Self { plan: plan.clone(), seed, dice: seed, off, numbers, aims: None, troubles: None }
     }
 
-    /// What is decided before the run begins.
+    /// The configuration of the run.
     #[must_use]
     pub fn drawn(&self) -> Drawn {
         let mut drawn = self.plan.draw(self.seed);
@@ -215,7 +215,7 @@ impl Recipe {
             drawn.aims = aims.map(|(aim, _)| *aim).collect();
         }
         for (number, to) in NUMBERS.iter().zip(self.numbers) {
-            // Nothing grows: a seed that draws less after a change of the build stays within its plan.
+            // Numbers never grow, so a recipe stays within its plan if another build samples a smaller value.
             if let Some(to) = to.filter(|to| *to < (number.get)(&drawn)) {
                 (number.set)(&mut drawn, to);
             }
@@ -226,20 +226,23 @@ impl Recipe {
         drawn
     }
 
-    /// A number of this world, by its place in [`NUMBERS`].
+    /// The value in this run of the number at index `at` of [`NUMBERS`].
     #[must_use]
     pub fn number(&self, at: usize) -> u64 {
         (NUMBERS[at].get)(&self.drawn())
     }
 
-    /// Whether a text is a recipe: its first line that says something begins with `world`.
+    /// Whether a text is a recipe: its first line that is not blank or a comment begins with `world`.
     #[must_use]
     pub fn is_recipe(text: &str) -> bool {
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         lines.next().is_some_and(|line| line.split_whitespace().next() == Some("world"))
     }
 
-    /// Errors name the line, what was found there, and what was expected.
+    /// Parses a recipe.
+    ///
+    /// # Errors
+    /// A message with the line number, what was found and what was expected.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut recipe = None;
         for (line, number) in text.lines().zip(1..) {

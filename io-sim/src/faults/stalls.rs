@@ -1,4 +1,4 @@
-//! Disks that stand still and go on: what a controller that resets looks like, or a neighbour who takes all there is.
+//! Disk stalls, as caused by a controller reset or a noisy neighbor.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -6,17 +6,19 @@ use std::time::Duration;
 use super::{mostly_short, ms, ppm_up_to};
 use crate::world::random::{ALWAYS, Ppm, Random};
 
-/// A disk that completes nothing for a time, and then everything (gray failure): its process goes on, and answers.
+/// A gray failure: a disk completes nothing for a while and then catches up, while its process stays
+/// responsive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stalls {
-    /// Mean time from one to the next.
+    /// Mean time between stalls.
     pub every: Duration,
     pub lasting: RangeInclusive<Duration>,
-    /// How many aim at the primary.
+    /// The share that target the primary.
     pub at_primary: Ppm,
-    /// How many of these last longer than a primary bears it.
+    /// The share of the primary's stalls that last long enough for it to abdicate.
     pub unborne: Ppm,
-    /// How many befall everybody but the primary, for longer than it bears that, if it does not bear much.
+    /// The share that hit all backups instead, for longer than the primary's `no_progress` timeout if that is
+    /// short.
     pub others: Ppm,
 }
 

@@ -1,8 +1,7 @@
-//! Aimed faults: a process is struck just before or just after it passes a point of the protocol.
+//! Targeted faults: a process fails just before or just after it passes a point of the protocol.
 //!
-//! The one law: **which pairs of point and strike a seed tries follows from its number**, so that the seeds of a
-//! swarm together try them all. When a pair's turn came but its point was never passed, it was not tried: the counts
-//! say so.
+//! Invariant: the seed's number determines which pairs of point and fault it tries, so consecutive seeds
+//! cover all pairs. A pair whose point is never reached does not count as tried.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +17,7 @@ use crate::world::process::{Act, TrapAt};
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World, zone_of};
 
-/// Part of a data file that a write goes to.
+/// The zone of a data file that a write goes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Zone {
     Superblock,
@@ -37,17 +36,18 @@ impl Zone {
     }
 }
 
-/// A point that a process passes.
+/// A point of the protocol at which a fault can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Point {
-    /// The disk is given a write.
+    /// A write is submitted to the disk.
     Write(Zone),
-    /// A write is durable. Before: its process was not told. After: the turn that was told is over.
+    /// A write is durable. Before: the process has not been notified. After: the turn that handled it is
+    /// over.
     Durable(Zone),
     Send(Command),
-    /// A frame comes. After: the turn that handled it is over.
+    /// A frame arrives. After: the turn that handled it is over.
     Receive(Command),
-    /// A turn changes the status of a replica. Before: nothing of what it wants was done. After: all of it.
+    /// A turn changes a replica's status. Before: none of its effects is carried out. After: all of them are.
     Become(Status),
     /// The same: it leads a view from this turn on.
     Lead,
@@ -59,13 +59,13 @@ pub enum Side {
     After,
 }
 
-/// What happens to the process.
+/// The fault that is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Strike {
     Crash,
-    /// What was not durable survives in part.
+    /// Only part of the unflushed data survives.
     PowerCut,
-    /// Nobody reaches it for a while, and it reaches nobody.
+    /// All links to and from the process are cut for a while.
     Isolation,
 }
 
@@ -73,10 +73,10 @@ impl Strike {
     pub const ALL: [Self; 3] = [Self::Crash, Self::PowerCut, Self::Isolation];
 }
 
-/// A point, a side of it, and a strike: what must have happened for the swarm to know how it ends.
+/// A point, a side of it and a fault: the unit in which a swarm's coverage is counted.
 pub type Pair = (Point, Side, Strike);
 
-/// Commands that most worlds say.
+/// Commands that most runs send.
 const COMMANDS: [Command; 18] = [
     Command::Ping,
     Command::Pong,
@@ -98,7 +98,7 @@ const COMMANDS: [Command; 18] = [
     Command::Answer,
 ];
 
-/// Commands that few worlds say. What asks for other members comes from an operator, who is no process.
+/// Commands that few runs send. `Reconfigure` is absent because its sender, an operator, is not a process.
 const SELDOM_SAID: [Command; 8] = [
     Command::RequestBlocks,
     Command::Block,
@@ -116,7 +116,7 @@ pub fn pairs() -> Vec<Pair> {
     [common(), seldom()].concat()
 }
 
-/// Those whose points most worlds pass.
+/// The pairs whose points most runs pass.
 fn common() -> Vec<Pair> {
     let zones = [Zone::Superblock, Zone::Log, Zone::Grid];
     let writes = zones.into_iter().flat_map(|zone| [Point::Write(zone), Point::Durable(zone)]);
@@ -125,7 +125,7 @@ fn common() -> Vec<Pair> {
     pairs_of(writes.chain(frames).chain(statuses).chain([Point::Lead]))
 }
 
-/// Those whose points few worlds pass.
+/// The pairs whose points few runs pass.
 fn seldom() -> Vec<Pair> {
     let frames = SELDOM_SAID.into_iter().flat_map(|command| [Point::Send(command), Point::Receive(command)]);
     let others = [Point::Receive(Command::Reconfigure), Point::Become(Status::RecoveringHead)];
@@ -139,7 +139,7 @@ fn pairs_of(points: impl Iterator<Item = Point>) -> Vec<Pair> {
 }
 
 impl Point {
-    /// How often it may be passed before the strike.
+    /// The latest pass of this point at which the fault may be injected.
     fn passed_most(self) -> u64 {
         match self {
             Self::Write(Zone::Log) | Self::Durable(Zone::Log) => 200,
@@ -171,27 +171,27 @@ impl fmt::Display for Point {
     }
 }
 
-/// A pair whose turn it is, and how often its point may still be passed.
+/// A pair that a run tries. The fault is injected when its point has been passed `left` more times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aim {
     pub pair: Pair,
     pub left: u64,
 }
 
-/// Aims of one seed at what most worlds pass.
+/// Aims per seed at points that most runs pass.
 const AIMS: u64 = 6;
-/// The same at what few worlds pass: most of them come to nothing.
+/// Aims per seed at points that few runs pass. Most of them never trigger.
 const SELDOM_AIMS: u64 = 12;
-/// Aims whose point is not let pass even once: the first time is often the only one.
+/// The share of aims that trigger at the first pass, which is often the only one.
 const AT_ONCE: Ppm = 400_000;
 
-/// The pairs that a seed tries: the next few after those of the seed before.
+/// The pairs that a seed tries: those that follow the previous seed's.
 #[must_use]
 pub fn draw(seed: u64, random: &mut Random) -> Vec<Aim> {
     let mut aims = Vec::new();
     for (pairs, each) in [(common(), AIMS), (seldom(), SELDOM_AIMS)] {
         for turn in (0..each).map(|turn| seed.wrapping_mul(each).wrapping_add(turn)) {
-            // A step that has no divisor in common with their number visits all, and neighbours differ.
+            // A step coprime to the number of pairs visits all of them, and spreads out similar ones.
             let at = turn % pairs.len() as u64 * STEP % pairs.len() as u64;
             let pair = pairs[usize::try_from(at).expect("an index")];
             let most = if random.chance(AT_ONCE) { 1 } else { pair.0.passed_most() };
@@ -203,7 +203,7 @@ pub fn draw(seed: u64, random: &mut Random) -> Vec<Aim> {
 
 const STEP: u64 = 101;
 
-/// How often each pair happened in a run.
+/// How often each pair was injected in a run.
 pub type Struck = BTreeMap<Pair, u64>;
 
 /// The targeted faults of a run that have not been injected yet.
@@ -232,8 +232,7 @@ impl CrashPoints {
 }
 
 impl World<'_> {
-    /// A process is about to pass a point in its turn, or has passed it: it may be struck, and ends then as its trap
-    /// says.
+    /// Injects the fault that is due at a point within a turn, if any. A crash takes effect through a trap.
     pub(crate) fn meet(&mut self, place: Place, point: Point, side: Side) {
         match self.pass(point, side) {
             Some(Strike::Isolation) => self.isolate(place),
@@ -242,7 +241,8 @@ impl World<'_> {
         }
     }
 
-    /// Something comes to a process between its turns. Says whether nobody is there any more to hear it.
+    /// Injects the fault that is due as input arrives between turns, if any. Returns whether the input is
+    /// lost.
     pub(crate) fn arrives_at(&mut self, place: Place, point: Point) -> bool {
         if self.crash_points.aims.is_empty() {
             return false;
@@ -271,7 +271,7 @@ impl World<'_> {
         }
     }
 
-    /// The strike whose turn it is.
+    /// The fault that is due at this point, if any.
     fn pass(&mut self, point: Point, side: Side) -> Option<Strike> {
         if self.healed {
             return None;
@@ -291,7 +291,7 @@ impl World<'_> {
     }
 }
 
-/// Shorter and longer than the time that makes a silent primary suspect.
+/// Isolation may be shorter or longer than the primary timeout.
 const ISOLATED_LEAST: Duration = Duration::from_millis(10);
 const ISOLATED_MOST: Duration = Duration::from_millis(400);
 

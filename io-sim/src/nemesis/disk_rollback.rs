@@ -1,8 +1,9 @@
-//! An operator's other mistake: an older state of a replica's disk is put back in its place, as a snapshot of its volume (H23).
+//! Disk rollback: an operator restores an older snapshot of a replica's volume (H23).
 //!
-//! The one law: **whose disk is older is let in by nobody who heard more of it.** It ends as soon as it is told, and counts as
-//! lost from then on, like [a disk that was formatted anew](crate::nemesis::reformat). The others remember in memory alone, so the
-//! mistake is made when all of them do; and who notices it in time takes the disk away: as soon as one of them falls.
+//! Invariant: no peer that has seen a newer state of the replica lets it rejoin. The replica exits when the
+//! rollback check fails and counts as lost from then on, like one with [a reformatted
+//! disk](crate::nemesis::reformat). Peers keep that knowledge only in memory, so the rollback is injected
+//! when all of them have it, and the disk is removed as soon as any process crashes.
 
 use std::time::Duration;
 
@@ -16,13 +17,13 @@ use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 
-/// How long after a snapshot it is put back in the mean, in a world that has one.
+/// The mean time from snapshot to rollback, if this run has one.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
     let mut random = Random::new(seed, "older", 0);
     random.chance(chance).then(|| Duration::from_millis(random.within(50..=500)))
 }
 
-/// A disk as it was.
+/// An earlier state of a replica's disk.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     place: Place,
@@ -31,7 +32,7 @@ pub(crate) struct Snapshot {
 }
 
 impl World<'_> {
-    /// Makes a snapshot; then puts it back, once in a world, and as soon as the atlas and the others allow it.
+    /// Takes a snapshot, and later restores it once the atlas and the peers' state allow. At most once a run.
     pub(crate) fn some_older_disk(&mut self) {
         let Some(every) = self.drawn.older.filter(|_| self.lost.is_empty()) else { return };
         let Some(snapshot) = self.snapshot.take() else {
@@ -57,13 +58,14 @@ impl World<'_> {
         }
         let place = *self.random.pick(&among);
         let image = self.processes[place].disk.as_ref().expect("a replica's").image();
-        // A disk that holds none at this moment is not worth a snapshot.
+        // A snapshot without a valid superblock is useless.
         if let Ok(superblock) = Superblock::open(&image.beginning(SUPERBLOCK_ZONE)) {
             self.snapshot = Some(Snapshot { place, superblock, image });
         }
     }
 
-    /// Whether every other voter is up and heard more of its replica than the superblock of the snapshot has.
+    /// Whether every other voter is up and has seen a newer state of the replica than the snapshot's
+    /// superblock.
     fn is_known_to_be_older(&self, snapshot: &Snapshot) -> bool {
         let Snapshot { place, superblock, .. } = snapshot;
         let Some(members) = self.newest_members().filter(|_| self.who_may_lose_its_disk().contains(place))
@@ -77,7 +79,8 @@ impl World<'_> {
         members.voters().map(|id| usize::from(id.0)).filter(|other| other != place).all(heard)
     }
 
-    /// A process has fallen, and maybe what it remembered: a disk that was put back and is not refused yet is taken away.
+    /// Removes a rolled-back disk that is not rejected yet, because a crash may have erased the peers'
+    /// evidence.
     pub(crate) fn take_older_disk_away(&mut self) {
         if let Some(place) = self.lost.remove_rolled_back() {
             self.crash(place, true);

@@ -1,13 +1,11 @@
-//! Edges that are apart from the primary, for long or for good, while the replicas hear each other as ever: nobody takes
-//! over, and yet there has to be service (H18).
+//! Partitions between an edge and the primary (H18). The replicas stay connected, so no view change helps,
+//! yet the edge must still serve its users.
 //!
-//! ```text
-//! now and then   the links between an edge and whoever leads are cut, in one direction or in both
-//! at the end     in half of these worlds an edge is left a single replica of those that are healthy, for good
-//! ```
+//! - During the fault phase, the links between an edge and the primary are cut in one or both directions.
+//! - After healing, in half of these runs, one edge permanently reaches only one healthy replica.
 //!
-//! The one law: **an edge that reaches one healthy replica has no excuse.** The checkers ask as much of its users' calls as
-//! of all others.
+//! Invariant: an edge that reaches one healthy replica must serve. The checkers make no exception for its
+//! users.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -17,12 +15,12 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-/// What happens to single edges.
+/// Partitions that affect a single edge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Apart {
-    /// Mean time from one to the next.
+    /// Mean time between partitions.
     pub every: Duration,
-    /// Most last longer than an edge waits for a failover.
+    /// Most last longer than an edge's failover timeout.
     pub lasting: RangeInclusive<Duration>,
     pub for_good: bool,
 }
@@ -49,8 +47,8 @@ impl World<'_> {
         self.schedule(end, Event::Trouble(Trouble::Mend(links, 0)));
     }
 
-    /// After the healing: of the replicas that are whole one edge reaches a single one, whoever leads. Where members change,
-    /// that one might be none any more.
+    /// After healing, leaves one edge connected to a single healthy replica, primary or not. Skipped when the
+    /// membership changes, because that replica might be removed.
     pub(crate) fn leave_edge_apart(&mut self) {
         if self.drawn.members.is_some() || !self.drawn.apart.as_ref().is_some_and(|apart| apart.for_good) {
             return;
@@ -68,7 +66,7 @@ impl World<'_> {
         self.replicas() + self.random.index(self.edges())
     }
 
-    /// What the one says to the other, what it hears, or both.
+    /// The link in one direction, the other, or both.
     fn some_directions(&mut self, one: Place, other: Place) -> Vec<(Place, Place)> {
         match self.random.below(3) {
             0 => vec![(one, other)],

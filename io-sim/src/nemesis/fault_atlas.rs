@@ -1,18 +1,18 @@
-//! The fault atlas: which replicas' disks may be damaged where.
+//! The fault atlas: which replicas' disks may be corrupted, and where.
 //!
-//! The one law: **the damage of one world can always be repaired by the protocol.** So it is decided beforehand
-//! which replicas may lose parts of their log and of their grid (fewer than a replication quorum, and few
-//! enough that the others can elect), and how much of a superblock may be damaged at a time:
+//! Invariant: the protocol can repair all corruption of a run. The victims, which may lose parts of their log
+//! and grid, are chosen in advance: fewer than a replication quorum, and few enough that the others can
+//! complete a view change.
 //!
-//! | zone | whose | how much at a time |
+//! | zone | replicas | limit at any one time |
 //! |---|---|---|
-//! | superblock | anybody's | one copy of each pair, while the other holds what was written last, durably |
-//! | log | the victims' | anything; |
-//! | | | a lost write only while nothing else of the log is damaged, and only of an entry that two later ones witness |
-//! | grid | the victims' | anything |
+//! | superblock | all | one copy of each pair, while the other durably holds the last write |
+//! | log | victims | none, except for lost writes |
+//! | log, lost write | victims | only in an otherwise intact log, of an entry that two later ones witness |
+//! | grid | victims | none |
 //!
-//! A write that was lost and that nothing witnesses can't be told from one that was never made, by anybody. One that went
-//! astray is lost where it belongs, and damage where it landed: it must be allowed in both places.
+//! A lost write without a witness is indistinguishable from one that was never made. A misdirected write is a
+//! lost write at its target and corruption where it landed, so it must be allowed in both places.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -32,12 +32,12 @@ use crate::nemesis::Trouble;
 use crate::world::random::{Ppm, Random};
 use crate::world::{CLUSTER, SHARD, World};
 
-/// What a disk does to what it holds.
+/// A kind of disk corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Harm {
     /// Bits of one copy of the superblock flip.
     Superblock,
-    /// Bits of something that was written lately to the log flip.
+    /// Bits of a recently written log sector flip.
     RecentEntry,
     /// Bits anywhere in the log flip.
     Entry,
@@ -45,11 +45,11 @@ pub enum Harm {
     Block,
     /// A write to the log, reported as durable, never happened.
     LostWrite,
-    /// The same of one copy of the superblock.
+    /// A lost write of one copy of the superblock.
     LostCopy,
-    /// The same of a block of the grid.
+    /// A lost write of a grid block.
     LostBlock,
-    /// A write went to another place, and not to its own: what was there is gone.
+    /// A write landed at the wrong offset and overwrote what was there.
     Misdirected,
     /// A sector can't be read until it is written again.
     Unreadable,
@@ -68,43 +68,43 @@ impl Harm {
         Self::Unreadable,
     ];
 
-    /// What may befall anybody's disk; the others only victims'.
+    /// Whether this may hit any replica's disk, not only a victim's.
     fn hits_anybody(self) -> bool {
         matches!(self, Self::Superblock | Self::LostCopy)
     }
 }
 
 impl Damage {
-    /// At most this many victims leave enough copies and enough voters.
+    /// The largest number of victims that leaves enough copies and enough voters.
     #[must_use]
     pub fn victims_max(quorums: &Quorums) -> u8 {
-        // One copy of a committed entry stays; and whoever is uncertain of its log does not vote.
+        // One copy of a committed entry must survive, and a replica that is unsure of its log does not vote.
         (quorums.replication - 1).min(quorums.tolerated())
     }
 }
 
-/// A patience without progress that is short enough to be tried.
+/// Only a `no_progress` timeout below this is short enough to provoke.
 const SHORT: Duration = Duration::from_millis(300);
-/// So many sectors of the log count as written lately: what a checkpoint has needs no repair.
+/// Log sectors that count as recently written. Older ones may be under a checkpoint and need no repair.
 const NEWEST: usize = 16;
-/// How often a disk does its harm as its process ends and comes back.
+/// The share of corruptions that coincide with a crash and restart.
 const FOUND_AT_ONCE: Ppm = 650_000;
-/// How much longer a storage that all share is full: not until a primary gives up, but until users are told.
+/// Extra time that shared storage stays full: too short for abdication, long enough for users to see errors.
 const SHARED: Duration = Duration::from_secs(1);
 
-/// Whether a replica's disk may be lost as a whole, and no other one: where disks are damaged, that of a victim.
+/// Whether this replica may be the one to lose its entire disk. In runs with corruption it must be a victim.
 pub(crate) fn may_be_lost(drawn: &Drawn, place: usize) -> bool {
     let is_victim = |damage: &Damage| damage.victims.iter().any(|victim| usize::from(*victim) == place);
     Damage::victims_max(&drawn.shape.quorums()) > 0 && drawn.damage.as_ref().is_none_or(is_victim)
 }
 
-/// A first sector of a slot, as it is on disk.
+/// The first sector of a log slot, as stored on disk.
 struct Slot {
     number: u32,
     stamp: Stamp,
 }
 
-/// Harms a disk, if the atlas allows it now. Says whether it did.
+/// Corrupts a disk if the atlas allows it now. Returns whether it did.
 pub fn harm(
     disk: &mut Disk,
     sealing: Option<&dyn Sealing>,
@@ -178,28 +178,27 @@ fn slot_of(layout: &Layout, slot: u32) -> Range<usize> {
     first..first + layout.slot_sectors as usize
 }
 
-/// One copy of a pair of which the other is whole, and surely on the disk: what a crash tore, or may tear yet, counts as
-/// damage too. (Seed 4014766 broke the last copy: one of either pair had rotted, and the other two had been torn.) So does
-/// an older version, however whole.
+/// A superblock copy that may be corrupted, because the other copy of its pair is valid, current and durable.
+/// A copy that a crash has torn or could still tear counts as corrupt, and so does a valid but older one.
 fn spare_copy(disk: &Disk, random: &mut Random) -> Option<Range<usize>> {
     let copy = random.index(SUPERBLOCK_COPIES);
     let sectors = |copy: usize| copy * SUPERBLOCK_COPY_SECTORS..(copy + 1) * SUPERBLOCK_COPY_SECTORS;
     let other = copy ^ 1;
     let durable: Option<Vec<[u8; SECTOR]>> = sectors(other).map(|sector| disk.durable(sector)).collect();
     let whole = durable.is_some_and(|durable| Superblock::read_copy(other, &durable.concat()).is_ok());
-    // What is written over a lost one is not there yet. (Seed 15000152 lost three copies of a superblock that way.)
+    // A write over a lost write does not count until it is durable.
     let is_newest = !disk.has_lost_write(sectors(other)) && !disk.is_being_written(sectors(other));
     (whole && is_newest).then(|| sectors(copy))
 }
 
-/// An entry whose write may be taken back.
+/// An entry whose write may be lost.
 struct Witnessed {
     sectors: Range<usize>,
-    /// Slots with entries before it: none of them witnesses it.
+    /// Slots with earlier entries, none of which witnesses it.
     older: Vec<u32>,
 }
 
-/// The entries in the log of a disk; `None`: it is damaged.
+/// The entries in a disk's log, or `None` if the log is corrupt.
 fn entries(disk: &Disk, sealing: Option<&dyn Sealing>, layout: &Layout) -> Option<Vec<Slot>> {
     if log_of(layout).any(|sector| disk.is_damaged(sector)) {
         return None;
@@ -218,7 +217,7 @@ fn entries(disk: &Disk, sealing: Option<&dyn Sealing>, layout: &Layout) -> Optio
     Some(slots.collect())
 }
 
-/// Entries whose write may be taken back: two later ones witness each.
+/// Entries whose write may be lost, because two later entries witness each.
 fn all_witnessed<'a>(slots: &'a [Slot], layout: &Layout) -> Vec<&'a Slot> {
     let newest = slots.iter().map(|slot| slot.stamp.op).max().unwrap_or(0);
     let is_witnessed = |slot: &&Slot| {
@@ -242,14 +241,14 @@ fn witnessed(
     if witnessed.is_empty() {
         return None;
     }
-    // What was written last is known to fewest.
+    // Prefer the newest entry, which the fewest replicas have.
     let last = witnessed.iter().max_by_key(|slot| slot.stamp.op).filter(|_| random.chance(500_000));
     let lost = *last.unwrap_or_else(|| random.pick(&witnessed));
     let older = slots.iter().filter(|slot| slot.stamp.op < lost.stamp.op).map(|slot| slot.number).collect();
     Some(Witnessed { sectors: slot_of(layout, lost.number), older })
 }
 
-/// A write lands where it does not belong. Each zone has its turn, and so has each place that it may land in.
+/// Misdirects a write from a random zone into the log or the grid.
 fn send_astray(disk: &mut Disk, sealing: Option<&dyn Sealing>, layout: &Layout, random: &mut Random) -> bool {
     let slots = || (0..layout.wal_slots).collect::<Vec<u32>>();
     let (from, over) = match random.below(3) {
@@ -264,7 +263,7 @@ fn send_astray(disk: &mut Disk, sealing: Option<&dyn Sealing>, layout: &Layout, 
     } else {
         Some(slot_of(layout, *random.pick(&over)))
     };
-    // An entry may be longer than a block, and goes over the next one too.
+    // An entry may be longer than a block, and then overwrites the next one too.
     to.is_some_and(|to| from.start != to.start && disk.misdirect(from, to.start))
 }
 
@@ -277,13 +276,14 @@ impl World<'_> {
             victims => usize::from(knobs.victims[self.random.index(victims)]),
         };
         if !knobs.victims.is_empty() && self.drawn.somebody_falls() && self.random.chance(FOUND_AT_ONCE) {
-            // Who runs on reads little of what it has: a start finds what is wrong, and repairs it.
+            // A running replica rereads little of its data, whereas a restart finds and repairs the
+            // corruption.
             return self.fall_and_rise(place, false);
         }
         self.damage(place);
     }
 
-    /// Harms a disk once, in one of the ways that were drawn.
+    /// Corrupts a disk once, in one of the ways that this run enables.
     pub(crate) fn damage(&mut self, place: usize) {
         let Some(knobs) = self.drawn.damage.clone() else { return };
         let kind = *self.random.pick(&knobs.kinds);
@@ -300,7 +300,7 @@ impl World<'_> {
         }
     }
 
-    /// Harms what a victim wrote last: it rots, or was never written, if that was drawn.
+    /// Corrupts a victim's newest log writes: flips bits, or loses a write if this run enables that.
     pub(crate) fn damage_newest(&mut self, place: usize) {
         let Some(knobs) = &self.drawn.damage else { return };
         let victim = knobs.victims.iter().any(|victim| usize::from(*victim) == place);
@@ -311,7 +311,7 @@ impl World<'_> {
         }
     }
 
-    /// A disk lost the write of one entry, if others witness that it was there.
+    /// Loses the write of one entry, if later entries witness it.
     pub(crate) fn lose_entry(&mut self, place: usize, op: u64) {
         let layout = self.layout();
         let process = &mut self.processes[place];
@@ -325,7 +325,7 @@ impl World<'_> {
         }
     }
 
-    /// The next reads of the entries behind an op fail, each once.
+    /// Makes the next read of each entry after `op` fail once.
     pub(crate) fn fail_behind(&mut self, place: usize, op: u64, how: Once) {
         let layout = self.layout();
         let Some(disk) = &mut self.processes[place].disk else { return };
@@ -335,7 +335,7 @@ impl World<'_> {
         }
     }
 
-    /// The entry of an op rots where it lies.
+    /// Flips bits in the entry of an op.
     pub(crate) fn rot_entry(&mut self, place: usize, op: u64) {
         let slot = u32::try_from(op % u64::from(self.layout().wal_slots)).expect("few slots");
         let sector = slot_of(&self.layout(), slot).start;
@@ -345,7 +345,7 @@ impl World<'_> {
         }
     }
 
-    /// Every other sector of the grid rots.
+    /// Flips bits in every second written sector of the grid.
     pub(crate) fn rot_state(&mut self, place: usize) {
         let grid = grid_of(&self.layout());
         let Some(disk) = &mut self.processes[place].disk else { return };
@@ -354,7 +354,7 @@ impl World<'_> {
         }
     }
 
-    /// A disk that is full, for a while, refuses every write, or those that would make the file grow.
+    /// Fills a disk for a while. It rejects either all writes or those that would grow the file.
     pub(crate) fn some_full_disk(&mut self) {
         let Some(knobs) = self.drawn.full_disk.clone() else { return };
         self.trouble_after(knobs.every, Trouble::FullDisk);
@@ -376,7 +376,7 @@ impl World<'_> {
         }
     }
 
-    /// The file of a replica grows no more until then; the log and what it has of its grid can be written.
+    /// Stops a replica's file from growing until `until`. The log and the allocated grid remain writable.
     pub(crate) fn stop_growth(&mut self, place: usize, until: Instant) {
         let fixed = self.layout().hot_size();
         if let Some(disk) = &mut self.processes[place].disk {
@@ -384,7 +384,7 @@ impl World<'_> {
         }
     }
 
-    /// A disk completes nothing for a while, or all of them but the primary's.
+    /// Stalls one disk, or all but the primary's.
     pub(crate) fn some_stall(&mut self) {
         let Some(knobs) = self.drawn.stalls.clone() else { return };
         self.trouble_after(knobs.every, Trouble::Stall);
@@ -393,12 +393,12 @@ impl World<'_> {
         let place = self.victim(knobs.at_primary);
         let leads = self.primary() == Some(place);
         if leads && no_progress < SHORT && self.random.chance(knobs.others) {
-            // What finds no quorum is borne four times as long while everybody answers.
+            // While all peers respond, a primary tolerates a missing quorum four times as long.
             let others = (0..self.replicas()).filter(|other| *other != place);
             return others.for_each(|other| self.stall(other, no_progress * 4 + lasting));
         }
         let longer = leads && self.random.chance(knobs.unborne);
-        // It is slow only after a while.
+        // A disk counts as slow only after a delay.
         self.stall(place, if longer { unfit + Duration::from_millis(150) + lasting } else { lasting });
     }
 
@@ -409,7 +409,7 @@ impl World<'_> {
         }
     }
 
-    /// Disks stop failing; what they did stays done, and a stall ends in its time.
+    /// Stops new faults on a disk. Existing corruption stays, and a stall runs its course.
     pub(crate) fn calm_disk(&mut self, place: usize) {
         if let Some(disk) = &mut self.processes[place].disk {
             disk.slowness = 1;

@@ -1,11 +1,11 @@
-//! Somebody on the network who holds no key: it hears frames, and says others to anybody.
+//! The outsider: an attacker on the network that holds no key, records frames and injects altered ones.
 //!
-//! The one law: **what an outsider says changes nothing**: the process that hears it wants nothing done and stands
-//! where it stood. The tricks here are those that replicas and edges reject without signatures. In runs with signed links,
-//! the outsider attacks the links instead (`link_attacks`).
+//! Invariant: an injected frame causes no effects and no state change in its receiver. The tricks here are
+//! those that replicas and edges reject without signatures. In runs with signed links, the outsider attacks
+//! the links instead (`link_attacks`).
 //!
-//! Where replicas and edges hear each frame once, as they do outside, it also says a true one again to whom it was for: the
-//! same one for as long as there is trouble, or until it takes to another.
+//! In runs with replay windows, as in production, it also replays a genuine frame to its original receiver.
+//! It repeats the same frame until it picks another or the fault phase ends.
 
 use std::collections::VecDeque;
 
@@ -25,26 +25,26 @@ use crate::world::network::Place;
 use crate::world::process::{Act, Bytes, Inbound, Role};
 use crate::world::random::{Ppm, Random};
 
-/// What an outsider does with a true frame that it heard.
+/// What the outsider does with a recorded frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trick {
-    /// Says it to somebody else.
+    /// Sends it to a different process.
     OtherReceiver,
-    /// Says it to its own sender.
+    /// Sends it back to its sender.
     Reflection,
     OtherCluster,
     OtherShard,
-    /// In the name of a replica that there is not.
+    /// Claims a sender that is not a member.
     UnknownMember,
-    /// In the name of the receiver.
+    /// Claims the receiver as its sender.
     OwnName,
     FlippedBit,
     CutShort,
-    /// Says it again, as it was.
+    /// Replays it unchanged.
     Again,
 }
 
-/// All but the last, which has a way of its own.
+/// All tricks but the replay, which is handled separately.
 const TRICKS: [Trick; 8] = [
     Trick::OtherReceiver,
     Trick::Reflection,
@@ -56,7 +56,7 @@ const TRICKS: [Trick; 8] = [
     Trick::CutShort,
 ];
 
-/// A frame that was on its way from one to another.
+/// A frame recorded in transit.
 #[derive(Clone, Debug)]
 pub(crate) struct Overheard {
     from: Place,
@@ -64,22 +64,22 @@ pub(crate) struct Overheard {
     bytes: Bytes,
 }
 
-/// What it says again, and in which life of its receiver that has heard it.
+/// The frame being replayed, and the life in which its receiver last received it.
 #[derive(Clone, Debug)]
 struct Refrain {
     frame: Overheard,
     heard_in: Option<u64>,
 }
 
-/// How often it says a frame again, instead of a forged one; and how often it takes to another one.
+/// The chance of a replay instead of a forgery, and the chance of switching to another frame.
 const AGAIN: Ppm = 500_000;
 const ANOTHER: Ppm = 100_000;
-/// Frames that it remembers.
+/// The number of recorded frames kept.
 const REMEMBERED: usize = 64;
 /// What the header's digest covers.
 const COVERED: std::ops::Range<usize> = 32..192;
 
-/// What an outsider heard, and what it did.
+/// The outsider's recordings and results.
 #[derive(Debug, Default)]
 pub(crate) struct Outsider {
     heard: VecDeque<Overheard>,
@@ -87,7 +87,7 @@ pub(crate) struct Outsider {
     /// Present in runs with signed links.
     pub(super) attacker: Option<Attacker>,
     intrusions: u64,
-    /// Something that a forged frame changed, or a wrong verdict of a signed link: an error.
+    /// The first forged frame that had an effect, or the first wrong verdict of a signed link.
     violation: Option<String>,
 }
 
@@ -128,7 +128,7 @@ impl Outsider {
 }
 
 impl World<'_> {
-    /// The outsider says something, to a process that has nothing else to do.
+    /// Injects a frame into an idle process.
     pub(crate) fn intrude(&mut self) {
         let Some(every) = self.drawn.outsider else { return };
         self.trouble_after(every, Trouble::Intrusion);
@@ -165,12 +165,13 @@ impl World<'_> {
         self.outsider.heard[self.random.index(self.outsider.heard.len())].clone()
     }
 
-    /// The frame may never have come to whom it was for, or a newer process has not heard it: the first time is for that.
+    /// Replays a frame. The first delivery in each life of the receiver is not checked: the original may have
+    /// been lost, or received by an earlier process.
     fn say_again(&mut self) {
         let refrain = self.outsider.refrain.take().filter(|_| !self.random.chance(ANOTHER));
         let refrain = refrain.unwrap_or_else(|| Refrain { frame: self.some_frame(), heard_in: None });
         let Refrain { frame: Overheard { from, to, bytes }, mut heard_in } = refrain.clone();
-        // Who reads its disk hears nothing.
+        // A recovering replica ignores frames.
         let listens = self.view_of(to).is_none_or(|view| view.status != Status::Recovering);
         if self.becomes_calm(to) && listens {
             let life = Some(self.processes[to].life);
@@ -184,8 +185,8 @@ impl World<'_> {
         self.outsider.refrain = Some(Refrain { heard_in, ..refrain });
     }
 
-    /// Whatever a process would do by itself it does first: the work of a checkpoint goes on in each turn, and what one turn
-    /// gives up may let the next one begin something.
+    /// Runs turns until the process has no work of its own. Checkpoint work continues in every turn, and
+    /// resources that one turn releases may let the next begin something.
     fn becomes_calm(&mut self, place: Place) -> bool {
         let mut calm_turns = 0;
         while calm_turns < CALM_TURNS {
@@ -202,7 +203,7 @@ impl World<'_> {
     }
 
     fn say_forged(&mut self, place: Place, trick: Trick, bytes: Bytes) {
-        // What was heard again puts nothing off either: a primary that is gone would never be missed.
+        // A replay must not postpone a deadline either, or a dead primary would never be detected.
         let stands = |world: &Self| {
             (world.view_of(place), world.processes[place].deadline().filter(|_| trick == Trick::Again))
         };
@@ -213,7 +214,8 @@ impl World<'_> {
         self.processes[place].inbox.push(Inbound::Frame { from: place, bytes });
         let acts = self.processes[place].turn(self.now);
         self.processes[place].refused.clear();
-        // The work of a checkpoint, and what reads the grid, may go on in any turn; but not because of such a frame.
+        // Checkpoint work and grid reads may continue in any turn, but must not be caused by the forged
+        // frame.
         let layout = self.layout();
         let is_own = |act: &Act| !of_blocks && matches!(act, Act::Submit(op) if is_of_the_grid(&layout, op));
         let wants = acts.iter().any(|act| !is_harmless(trick, act) && !is_own(act));
@@ -241,8 +243,9 @@ fn is_of_the_grid(layout: &Layout, op: &DiskOp) -> bool {
     }
 }
 
-/// Somebody unknown whose config number differs may be a member of another configuration (H57): who the members are is
-/// told and asked. And who asks where it stands may be an older process, which has to be told (H23). That is one frame for one.
+/// Whether a reply is allowed, at one frame per injected frame. An unknown sender with a different config
+/// number may belong to another configuration, so members are exchanged (H57). A replayed ping may come from
+/// an older process, which needs the pong for its rollback check (H23).
 fn is_harmless(trick: Trick, act: &Act) -> bool {
     let Act::Send { command, .. } = act else { return matches!(act, Act::Flush) };
     match trick {
@@ -252,17 +255,17 @@ fn is_harmless(trick: Trick, act: &Act) -> bool {
     }
 }
 
-/// The frame as the outsider says it; `None` where the trick is none.
+/// The frame as the outsider sends it, or `None` if the trick does not apply.
 fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Random) -> Option<Bytes> {
     let mut bytes = frame.to_vec();
     let header = FrameHeader::mut_from_prefix(&mut bytes).ok()?.0;
     match (trick, role) {
-        // True news of the members are true whoever brings them.
+        // A genuine member list is valid from any sender.
         (Trick::UnknownMember, _) if header.command() == Command::Members => return None,
         (Trick::OtherReceiver | Trick::Reflection | Trick::Again, _) => return Some(frame.clone()),
         (Trick::FlippedBit, _) => {
-            // Not in the reserved bytes, which the digest does not cover; nor in an entry, which has a digest of its own
-            // and is asked for again.
+            // Skip the reserved bytes, which the digest does not cover, and entries, which have their own
+            // digest and would be requested again.
             let end = if header.command().carries_entry() { FRAME_HEADER } else { frame.len() };
             let covered = (0..COVERED.end).chain(FRAME_HEADER..end);
             let at = covered.clone().nth(random.index(covered.count()))?;
@@ -285,9 +288,8 @@ fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Rand
     Some(bytes.into())
 }
 
-/// Turns in a row in which a process does nothing by itself, before something is said to it: the work of a checkpoint
-/// pauses for a turn or two.
+/// Consecutive idle turns required before a frame is injected. Checkpoint work pauses for a turn or two.
 const CALM_TURNS: u32 = 4;
 
-/// The kind of an address that is a replica's.
+/// The address kind of a replica.
 const REPLICA: u8 = 1;

@@ -75,7 +75,7 @@ impl Attack {
 const FORGED: [Command; 3] = [Command::StartViewChange, Command::PrepareOk, Command::Prepare];
 /// The header of a batch of one frame on a link without signatures.
 const UNSIGNED: [u8; 4] = [1, 0, 0, 0];
-/// The flag of a prepare whose entry belongs to the log of its view (`docs/formats.md`).
+/// The flag of a prepare whose entry belongs to the log of its view (`docs/reference/wire-format.md`).
 const OF_THE_VIEW: u16 = 2;
 
 /// What the outsider has recorded.

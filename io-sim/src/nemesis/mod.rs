@@ -1,7 +1,7 @@
-//! What goes wrong over time: crashes, partitions, pauses, slow disks; and the end of it.
+//! Fault injection over time (crashes, partitions, pauses, disk faults), and the healing that ends it.
 //!
-//! The one law: **trouble comes as events, and after the healing none comes to the core any more**, while the rest
-//! of the world stays as broken as it is.
+//! Invariant: faults are events. After healing none hits the core, the set of healed replicas, while the
+//! other replicas may stay broken.
 
 pub mod crash_points;
 pub(crate) mod disk_rollback;
@@ -35,15 +35,15 @@ use crate::world::process::TrapAt;
 use crate::world::random::Ppm;
 use crate::world::{Event, World};
 
-/// Something goes wrong, or right again.
+/// An event that injects a fault, advances it or ends it.
 #[derive(Clone, Debug)]
 pub enum Trouble {
     Crash,
     Partition,
-    /// Links that are cut come back, and go again so many times.
+    /// Cut links are restored, and then flap this many more times.
     Mend(Vec<(Place, Place)>, u32),
     Flap(Vec<(Place, Place)>, u32),
-    /// An edge is cut off from whoever leads.
+    /// An edge is cut off from the primary.
     Apart,
     SlowLink,
     Reset,
@@ -56,50 +56,50 @@ pub enum Trouble {
     Stall,
     /// The primary is cut off from its peers.
     Depose,
-    /// At an edge that hears of nobody else somebody asks for the newest message.
+    /// A user reads the newest message through an edge that reaches only the stale primary.
     Doubt(Instant),
-    /// The standbys leave the one who was cut off then.
+    /// The standbys are cut off from the primary that was isolated at this time.
     Desert(Instant),
-    /// The one who was cut off then comes back, if it has not yet.
+    /// The primary that was isolated at this time is reconnected, unless it already is.
     Redeem(Instant),
-    /// An acknowledgement is to be heard again when it stands for another entry.
+    /// Begins the replay of an acknowledgement after its op has been reused for another entry.
     Echo,
-    /// The next step of the one that began then.
+    /// The next step of the stale acknowledgement that began at this time.
     EchoGoesOn(Instant),
-    /// A view is to be left by those who made it.
+    /// Begins a view that its founders abandon at once.
     Heirs,
-    /// The next step of the one that began then.
+    /// The next step of the abandoned view that began at this time.
     HeirsGoOn(Instant),
-    /// The next steps of a hard story.
+    /// The next steps of a drill.
     Drill,
-    /// The outsider says something.
+    /// The outsider injects a frame.
     Intrusion,
-    /// The operator looks after the members.
+    /// An operator requests a membership change.
     Operate,
-    /// A lost disk is formatted anew under its old id.
+    /// A lost disk is reformatted under its old replica id.
     Reformat,
-    /// An older state of a disk is kept, or put back.
+    /// A disk snapshot is taken or restored.
     Older,
     /// An operator erases messages.
     Clear,
-    /// An operator looks after rules and room.
+    /// An operator changes retention rules or frees space.
     Keep,
-    /// An operator moves the lead.
+    /// An operator requests a leader transfer.
     HandOver,
-    /// Links that were cut come back, and the one who missed something is to lead.
+    /// Cut links are restored, and leadership is transferred to the replica that fell behind.
     Promote(Vec<(Place, Place)>, Place, Instant),
     /// A process restarts into another release.
     Restart,
-    /// The end of one: it comes back as that binary.
+    /// Completes such a restart, with this binary.
     Swap(Place, Releases),
-    /// A replica came to a rare branch a moment ago.
+    /// A replica has just taken a rare branch.
     Branch(Place, Whom, How),
     Ambush,
-    /// The end of an ambush: the links that were cut, and the quorum that was alone.
+    /// Ends a quorum crash: the links that were cut, and the quorum that was isolated.
     Spring(Vec<(Place, Place)>, Vec<Place>),
 }
 
-/// Points of the protocol at which a crash is told apart by what had left before it.
+/// Commands after whose sending a crash may be placed.
 const AIMS: [Command; 12] = [
     Command::Prepare,
     Command::PrepareOk,
@@ -115,21 +115,21 @@ const AIMS: [Command; 12] = [
     Command::Pong,
 ];
 
-/// Who falls where crashes were not drawn comes back: how often at once, and otherwise when.
+/// Restarts in runs without the crash knob: the chance of an immediate one, and otherwise the downtime.
 const RETURN: (Ppm, RangeInclusive<Duration>) =
     (300_000, Duration::from_millis(5)..=Duration::from_millis(400));
 
-/// So long nobody waits for a latecomer.
+/// The longest time that a latecomer stays down.
 const LATE: Duration = Duration::from_secs(2);
-/// So long trouble waits, where it does.
+/// The longest time that a paced fault waits for progress.
 const PATIENCE: Duration = Duration::from_millis(600);
-/// The same where the time is over and the log has yet to wrap (`run.rs`): that much trouble has let it go on too slowly.
+/// The same in overtime, when faults have slowed the log so much that it has yet to wrap (`run.rs`).
 const OVERTIME_PATIENCE: Duration = Duration::from_secs(5);
-/// How often a crash looks for somebody whose disk may be harmed: what is wrong there is found, and repaired, at the start.
+/// The share of crashes aimed at a corruption victim, whose restart finds and repairs the corruption.
 const AT_VICTIMS: Ppm = 600_000;
 
 impl World<'_> {
-    /// The first trouble of each kind that was drawn.
+    /// Schedules the first fault of each enabled kind.
     pub(crate) fn begin_trouble(&mut self) {
         self.crash_points.arm(&self.drawn.aims);
         for (mean, trouble) in self.kinds_of_trouble() {
@@ -140,7 +140,7 @@ impl World<'_> {
         self.begin_drill();
     }
 
-    /// What comes by itself, and how long after the one before in the mean, if it was drawn.
+    /// The recurring faults, each with its mean interval if it is enabled.
     fn kinds_of_trouble(&self) -> [(Option<Duration>, Trouble); 23] {
         [
             (self.drawn.crashes.as_ref().map(|knob| knob.every), Trouble::Crash),
@@ -169,13 +169,13 @@ impl World<'_> {
         ]
     }
 
-    /// How long after the one before trouble like this comes by itself, in the mean; none if it follows from something else.
+    /// The mean interval of a recurring fault; `None` for a follow-up event.
     fn comes_every(&self, trouble: &Trouble) -> Option<Duration> {
         let kind = discriminant(trouble);
         self.kinds_of_trouble().into_iter().find(|(_, known)| discriminant(known) == kind)?.0
     }
 
-    /// Numbers trouble that comes by itself. Where a recipe leaves it out, the next of its kind comes in its time.
+    /// Numbers a recurring fault. If the recipe leaves it out, schedules the next one of its kind.
     fn is_left_out(&mut self, trouble: &Trouble) -> bool {
         let Some(mean) = self.comes_every(trouble) else { return false };
         let Some(number) = self.scheduler.admit() else {
@@ -186,7 +186,7 @@ impl World<'_> {
         false
     }
 
-    /// Whether trouble that comes by itself waits, until something was committed since the last.
+    /// Postpones a recurring fault, in paced runs, until ops have been committed since the last one.
     fn is_put_off(&mut self, trouble: &Trouble) -> bool {
         if !self.drawn.timing.patient || self.comes_every(trouble).is_none() {
             return false;
@@ -262,8 +262,8 @@ impl World<'_> {
         }
     }
 
-    /// As a partition ends, whoever leads may die: what the other side wrote meanwhile then meets what a deposed
-    /// primary wrote alone, before anybody has told it to forget that (H01).
+    /// Sometimes crashes the primary as a partition ends. Its log then competes with what a deposed primary
+    /// wrote in isolation, before that has been truncated (H01).
     fn perhaps_lose_leader(&mut self) {
         let chance = self.drawn.crashes.as_ref().map_or(0, |knobs| knobs.at_mend);
         if self.random.chance(chance)
@@ -295,7 +295,7 @@ impl World<'_> {
         }
     }
 
-    /// Where in its coming turns a process is to crash; `None`: at once.
+    /// The point in its next turns at which a process crashes; `None` means now.
     fn point(&mut self, knobs: &Crashes) -> Option<TrapAt> {
         let few = |most, random: &mut crate::world::random::Random| {
             u32::try_from(random.within(1..=most)).expect("a small number")
@@ -320,7 +320,7 @@ impl World<'_> {
         self.primary().filter(|_| wanted).unwrap_or(any)
     }
 
-    /// Crashes a process and says when it comes back.
+    /// Crashes a process and schedules its restart.
     pub(crate) fn fall(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.crash(place, power);
@@ -342,7 +342,7 @@ impl World<'_> {
         self.start_after(place, delay);
     }
 
-    /// Crashes a process that comes back at once.
+    /// Crashes a process and restarts it almost at once.
     pub(crate) fn fall_and_rise(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.crash(place, power);
@@ -353,14 +353,13 @@ impl World<'_> {
         self.start_after(place, delay);
     }
 
-    /// One of those whose disks may lose what they like.
+    /// A random corruption victim.
     fn harmed_victim(&mut self) -> Option<Place> {
         let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone())?;
         (!victims.is_empty()).then(|| usize::from(*self.random.pick(&victims)))
     }
 
-    /// What a disk did to what it held is found at the next start: most of all what was written last, because that is read
-    /// then, and missed.
+    /// Corrupts the disk of a crashed replica, mostly the newest writes, which its restart reads and needs.
     fn harm_who_fell(&mut self, place: Place) {
         let Some(damage) = self.drawn.damage.clone() else { return };
         if self.random.chance(damage.at_crash) {
@@ -369,7 +368,7 @@ impl World<'_> {
         }
     }
 
-    /// A process starts; perhaps it will not get far.
+    /// Starts a process, and sometimes sets it to crash during startup.
     pub(crate) fn start_in_trouble(&mut self, place: Place) {
         self.start(place);
         let Some(knobs) = self.drawn.crashes.clone().filter(|_| !self.healed) else { return };
@@ -411,17 +410,17 @@ impl World<'_> {
         }
     }
 
-    /// A quorum of replicas and all edges are made whole for good. In some worlds the others stay broken.
+    /// Permanently heals a quorum of replicas and all edges. In some runs the other replicas stay broken.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         let replicas = self.replicas();
         let quorum = usize::from(self.drawn.shape.replicas - self.drawn.shape.quorums().tolerated());
         let is_gone = |place: &Place| self.lost.contains(*place) || self.drill.keeps_away(*place);
         let mut healthy: Vec<Place> = (0..replicas).filter(|place| !is_gone(place)).collect();
-        // Whole in everything, but that their files can't grow any more.
+        // Replicas that are healthy except that their files cannot grow.
         let mut cramped = Vec::new();
         if self.drawn.broken && self.has_begun() {
-            // Where disks are damaged, the others are needed.
+            // In runs with corruption, the replicas that are not victims are needed for repair.
             let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone());
             let may_break = |place: &Place| {
                 victims
@@ -460,7 +459,7 @@ impl World<'_> {
             self.calm_disk(place);
             if late == Some(place) {
                 self.crash(place, true);
-                // Whoever was about to start it finds another life.
+                // Invalidates any pending start.
                 self.processes[place].life += 1;
                 let goal = self.executed() + 2 * self.layout().wal_slots as usize;
                 self.look_for_latecomer(place, goal, self.now.after(LATE));
@@ -477,7 +476,7 @@ impl World<'_> {
         self.observe(What::Healed { core });
     }
 
-    /// One of the healed whom the others can do without for a while.
+    /// A healed backup that the quorum can do without for a while.
     fn somebody_late(&mut self, quorum: usize) -> Option<Place> {
         let may_be = self.drawn.timing.latecomer
             && self.core.len() > quorum
@@ -488,7 +487,7 @@ impl World<'_> {
         if may_be { self.pick_place(others) } else { None }
     }
 
-    /// Starts it if the others have gone on for long enough, or have nothing more to do.
+    /// Starts the latecomer once the others are far enough ahead or have nothing left to do.
     pub(crate) fn look_for_latecomer(&mut self, place: Place, goal: usize, until: Instant) {
         if self.executed() >= goal || self.now >= until || self.users.are_done() {
             self.start(place);
@@ -506,10 +505,10 @@ impl World<'_> {
         match self.random.below(4) {
             0 => {
                 self.crash(place, true);
-                // Whoever was about to start it finds another life.
+                // Invalidates any pending start.
                 self.processes[place].life += 1;
             }
-            // It hears nobody, nobody hears it, or both.
+            // Cuts its incoming links, its outgoing links, or both.
             direction => {
                 for other in (0..self.processes.len()).filter(|other| *other != place) {
                     if direction != 1 {

@@ -1,6 +1,6 @@
-//! Links that are cut together, slow links, connections that break.
+//! Network partitions, slow links and connection resets.
 //!
-//! The one law: **who still reaches whom is a list of links**, decided as the trouble begins and mended as a whole.
+//! Invariant: a partition is a list of links, chosen when it begins and restored together.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ impl World<'_> {
         self.schedule(at, Event::Trouble(next));
     }
 
-    /// One process's link to another, in one direction, or all that it has, are slow for a while.
+    /// Slows down one direction of one link, or all links of a process, for a while.
     pub(crate) fn some_slow_link(&mut self) {
         let Some(knobs) = self.drawn.slow_links.clone() else { return };
         self.trouble_after(knobs.every, Trouble::SlowLink);
@@ -82,7 +82,7 @@ impl World<'_> {
         let of: Vec<usize> = match shape {
             PartitionShape::Split | PartitionShape::Bridge => halves(self),
             PartitionShape::Isolate => {
-                // Edges reach the one that its peers can't, or the others, or both.
+                // Edges join either the isolated replica or the others. Spared edges reach both.
                 let with_victim = self.random.chance(500_000);
                 let side = |place| usize::from(place == victim || (place >= replicas && with_victim));
                 (0..places).map(side).collect()
@@ -100,10 +100,10 @@ impl World<'_> {
     }
 }
 
-/// Where each process stands in a partition.
+/// The position of each process in a partition.
 struct Sides {
     shape: PartitionShape,
-    /// The side of each; in a ring its position.
+    /// Each process's side, or its position in a ring.
     of: Vec<usize>,
     replicas: usize,
     bridge: Place,

@@ -1,9 +1,9 @@
-//! Faults at rare branches of replication: as a replica comes to one, it falls, or those fall on whom it leans there.
+//! Faults at rare branches of replication: when a replica takes one, it fails, or the peers it relies on do.
 //!
-//! Crashes at any time meet a branch that one world of a hundred takes in one world of ten thousand. Here the branch itself
-//! brings the fault, so that what a replica decided there is put to use before anybody repairs it: by a new view, or by its
-//! own next start. Or it is the last thing that goes wrong: whoever waits there for something that does not come waits for
-//! ever, if nobody else moves.
+//! Random crashes hit a branch that one run in 100 takes in only one run in 10,000. Here the branch triggers
+//! the fault, so a new view or a restart depends on the replica's decision before anything repairs it.
+//! Alternatively the run is healed at that moment, which exposes a replica that waits forever unless
+//! something else changes.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-/// Branches that less than one world of ten takes, and that decide what a replica says of itself or waits for.
+/// Branches that under 10% of runs take, and that decide what a replica reports or waits for.
 const RARE: [Mark; 45] = [
     Mark::RecoverLostWrite,
     Mark::RecoverDirty,
@@ -64,17 +64,17 @@ const RARE: [Mark; 45] = [
     Mark::ReleaseBeyond,
 ];
 
-/// Who is struck.
+/// The targets of the fault, relative to the replica that took the branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whom {
     Itself,
     Primary,
-    /// All but itself: who is left is what it decided.
+    /// All other replicas, so that only this replica's decision remains.
     Others,
     Everybody,
 }
 
-/// One of the ways in which a branch is struck.
+/// The fault that is injected at a branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum How {
     Crash,
@@ -82,17 +82,17 @@ pub enum How {
     Isolation,
 }
 
-/// Worlds that have such faults, of those in which somebody falls.
+/// The share of runs with such faults, among those with crashes.
 const WORLDS: Ppm = 500_000;
-/// Of the rare branches that such a world takes.
+/// The share of rare branches that trigger a fault in such a run.
 const STRUCK: Ppm = 600_000;
-/// Strikes in a world at most: what is always down serves nothing.
+/// The most faults per run. A shard that is always down tests nothing.
 const MOST: u64 = 5;
 
-/// Strikes after which a world is healed, once a third of its trouble is over.
+/// The share of these faults that heal the run, once a third of the fault phase is over.
 const LAST: Ppm = 250_000;
 
-/// How many strikes there may be.
+/// The number of faults that this run may inject at rare branches.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> u64 {
     let random = &mut Random::new(seed, "branches", 0);
     let drawn = random.chance(WORLDS) && random.chance(chance);
@@ -100,7 +100,7 @@ pub(crate) fn draw(chance: Ppm, seed: u64) -> u64 {
 }
 
 impl World<'_> {
-    /// A replica has come to these since it was last looked at.
+    /// Takes the branches that a replica has reached since the last check, and may schedule a fault.
     pub(crate) fn meet_branches(&mut self, place: Place, reached: Marks) {
         if self.drawn.branches == 0 || self.healed || reached == Marks::default() {
             return;
@@ -111,7 +111,7 @@ impl World<'_> {
         self.drawn.branches -= 1;
         let whom = *self.random.pick(&[Whom::Itself, Whom::Primary, Whom::Others, Whom::Everybody]);
         let how = *self.random.pick(&[How::Crash, How::PowerCut, How::Isolation]);
-        // At once, or when what it decided is under way.
+        // Either at once, or while the effects of the decision are in flight.
         let after = if self.random.chance(300_000) { 0 } else { self.random.within(50..=15_000) };
         let at = self.now.after(Duration::from_micros(after));
         self.schedule(at, Event::Trouble(Trouble::Branch(place, whom, how)));
@@ -120,7 +120,7 @@ impl World<'_> {
     pub(crate) fn strike_at_branch(&mut self, place: Place, whom: Whom, how: How) {
         let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.is_young();
         let last = may_end && self.random.chance(LAST);
-        // Mostly what was decided there is left to itself.
+        // A run that is healed here usually gets no fault, so the decision has to play out alone.
         if !last || self.random.chance(400_000) {
             self.strike(place, whom, how);
         }
@@ -138,7 +138,7 @@ impl World<'_> {
         };
         for one in &struck {
             match how {
-                // Of several there would be no world left.
+                // Isolating several replicas would leave no working shard.
                 How::Isolation if struck.len() == 1 => self.isolate(*one),
                 How::PowerCut | How::Crash if self.random.chance(500_000) => {
                     self.fall(*one, how == How::PowerCut);

@@ -1,8 +1,8 @@
-//! An operator's mistake: a disk is lost, and another one is formatted in its place under the old id (H23).
+//! Reformatting: an operator replaces a lost disk with a fresh one under the old replica id (H23).
 //!
-//! The one law: **who was formatted anew is let in by nobody.** It ends as soon as it hears of a history, and stays away,
-//! or is replaced by the operator who changes members. That it takes part in nothing is seen by the checkers: whatever it
-//! said of its position would be behind what its id said before.
+//! Invariant: no peer lets the reformatted replica rejoin. It exits when it learns that the shard has a
+//! history, and stays down or is replaced by the membership operator. The checkers would detect any
+//! participation, because its position would be behind what its id reported earlier.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::setup::formatted;
 
-/// When the mistake is made in a world that has one.
+/// The mean time until the reformat, if this run has one.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
     let mut random = Random::new(seed, "reformat", 0);
     random.chance(chance).then(|| Duration::from_millis(random.within(100..=1_000)))
 }
 
 impl World<'_> {
-    /// A disk is lost and formatted anew, once in a world, and as soon as the atlas allows it.
+    /// Loses and reformats a disk as soon as the atlas allows. At most once a run.
     pub(crate) fn some_reformat(&mut self) {
         let Some(every) = self.drawn.reformat.filter(|_| self.lost.is_empty()) else { return };
         let among = self.who_may_lose_its_disk();
@@ -39,13 +39,13 @@ impl World<'_> {
         self.start_after(place, delay);
     }
 
-    /// Another disk is where its own was.
+    /// Replaces a replica's disk with a freshly formatted one.
     pub(crate) fn format_anew(&mut self, place: Place) {
         let zone = formatted(place, &self.config, &self.drawn, self.processes[place].sealing.as_deref());
         self.processes[place].disk.as_mut().expect("a replica's").replace(&zone);
     }
 
-    /// Whose disk may be lost as a whole now.
+    /// The replicas that may lose their entire disk now.
     pub(crate) fn who_may_lose_its_disk(&self) -> Vec<Place> {
         let Some(members) = self.newest_members().filter(|_| self.has_begun()) else { return Vec::new() };
         let first = 0..usize::from(self.drawn.shape.replicas);
@@ -58,8 +58,9 @@ impl World<'_> {
         }
     }
 
-    /// Whether all first voters were born: before, none of them may be missing for good. What is on its way to a disk may be
-    /// lost, and what has got there its process may not know yet: that would still tell a new disk that nothing had begun.
+    /// Whether all initial voters have completed bootstrap; until then none may be lost permanently. Both the
+    /// disk and the process must agree: an unflushed write may be lost, and a process that has not seen its
+    /// write complete would still tell a new disk that the shard has no history.
     pub(crate) fn has_begun(&self) -> bool {
         let is_born = |place: Place| {
             let disk = self.processes[place].disk.as_ref().expect("a replica's");

@@ -1,8 +1,7 @@
-//! At the end of some worlds: a cycle of scrubbing passes, and then each healed replica's disk is read as `tigerchat verify`
-//! reads a data file, and its log beside it.
+//! The disk audit at the end of some runs: after one scrub cycle, each healed replica's data file is verified
+//! as by `tigerchat verify`, along with its log.
 //!
-//! The one law: **a replica is asked for what lies on its own disk.** What the others could give it does not count: until
-//! then they had the time to.
+//! Invariant: a replica is judged by its own disk alone. It has had time to repair it from its peers.
 
 use std::time::Duration;
 
@@ -13,15 +12,15 @@ use crate::operator::membership::id_of;
 use crate::world::World;
 use crate::world::network::Place;
 
-/// Disks are looked at where they are scrubbed within so long: all that time replicas tell each other that they are there.
+/// Only runs with a scrub cycle up to this are audited, because replicas keep pinging throughout the wait.
 pub(crate) const CYCLE_MOST: Duration = Duration::from_secs(5);
-/// Done to each victim's disk before the cycle begins.
+/// Corruptions injected into each victim's disk before the cycle begins.
 const HARMS: u32 = 4;
-/// What was found at the end of the cycle is repaired within so long.
+/// Time allowed to repair what the end of the cycle finds.
 const REPAIRED: Duration = Duration::from_secs(2);
 
 impl World<'_> {
-    /// All is quiet.
+    /// Call it once the run is quiet.
     pub(crate) fn audit_disks(&mut self) {
         let cycle = self.drawn.shape.scrub_cycle;
         if self.stopped || cycle > CYCLE_MOST {
@@ -34,8 +33,8 @@ impl World<'_> {
         }
     }
 
-    /// Nothing is asked any more, and next to nothing merged: who does not scrub does not notice. (Since merges keep pace with what
-    /// comes, they find what rotted before.)
+    /// Injects corruption that only scrubbing can find, now that reads and compaction have all but stopped.
+    /// Compaction tends to find earlier corruption by itself.
     fn harm_what_nobody_reads(&mut self) {
         let victims = self.drawn.damage.as_ref().map_or(Vec::new(), |damage| damage.victims.clone());
         let core = self.core_members();

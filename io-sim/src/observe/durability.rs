@@ -1,8 +1,9 @@
-//! What the disks say, beside what replicas say: who has an entry that counts as committed, whether a frame claims more than
-//! its sender's disk would say after a loss of power, and whether a checkpoint is whole there as the superblock names it.
+//! Durability evidence, read from the disks: which replicas hold a committed entry, whether a frame claims
+//! more than its sender's disk would keep in a power cut, and whether a checkpoint is complete when the
+//! superblock names it.
 //!
-//! The one law: **of what is durable the disks are asked, never a replica's memory.** Nothing is kept up to date on the
-//! way: only when somebody claims something new, the sectors that it is about are looked at. Judging is for checkers.
+//! Invariant: durability is read from disks, never from a replica's memory. Sectors are inspected only when a
+//! replica makes a new claim about them. The checkers judge the results.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -26,22 +27,22 @@ use crate::operator::membership::id_of;
 use crate::world::network::Place;
 use crate::world::{CLUSTER, SHARD, World};
 
-/// See the module.
+/// What replicas have executed and claimed so far.
 #[derive(Debug, Default)]
 pub(crate) struct Evidence {
-    /// Of each op that some replica executed, from op 1 on, what its entry looks like on a disk.
+    /// The on-disk identity of each executed op, from op 1.
     executed: Vec<Option<Trace>>,
-    /// What each replica said since it started.
+    /// What each replica has claimed since it started.
     said: Vec<Said>,
-    /// In which view each last acknowledged the log, and up to which op: that binds it over restarts.
+    /// The view and op of each replica's latest acknowledgement, which binds it across restarts.
     bound: Vec<(u64, u64)>,
-    /// In which view each entry of that log was made: of an op, one primary makes one entry in a view.
+    /// The view in which each acknowledged entry was created, by op. Op and view identify an entry.
     bound_to: Vec<BTreeMap<u64, u64>>,
-    /// What each of them may miss.
+    /// What each replica is excused for missing.
     had: Vec<Had>,
-    /// The checkpoints that were named on each disk.
+    /// The number of the last checkpoint that each disk's superblock named.
     named: Vec<u64>,
-    /// The checkpoint of each replica, and up to which op it acknowledged the log with it.
+    /// Each replica's checkpoint, and the highest op that it acknowledged on top of it.
     leaned: Vec<(u64, u64)>,
 }
 
@@ -60,23 +61,23 @@ impl Trace {
     }
 }
 
-/// What a replica had when its disk last did something wrong: that it may miss, and nothing that came later.
+/// What a replica held at its disk's last fault. It is excused for missing that, but nothing later.
 #[derive(Clone, Copy, Debug, Default)]
 struct Had {
     /// The highest op that was ever in its log, or under its checkpoint.
     head: u64,
-    /// How often its disk had done something wrong when last looked at, and the head at the last time.
+    /// The disk's fault count at the last check, and the head at the time of the last fault.
     wrongs: u64,
     at_last: u64,
 }
 
 impl Had {
-    /// After a turn: what the disk did since the one before may have cost what was there by then.
+    /// Updates after a turn. A fault since the previous turn may have destroyed anything held before it.
     fn look(&mut self, wrongs: u64, head: u64, state_lost: bool) {
         (self.at_last, self.wrongs) = (self.may_miss(wrongs), wrongs);
         self.head = self.head.max(head);
         if state_lost {
-            // The harm may be older than the checkpoint that it makes worthless.
+            // The corruption may predate the checkpoint that it invalidates.
             self.at_last = self.head;
         }
     }
@@ -87,10 +88,10 @@ impl Had {
     }
 }
 
-/// Up to which op a disk needs no log; read once for a look at several entries.
+/// The op of a disk's durable checkpoint, cached while several entries are checked.
 type Covered = OnceCell<u64>;
 
-/// What [`durable_superblock`] says of a disk; read once for all that is asked of one claim.
+/// The result of [`durable_superblock`], cached while one claim is checked.
 type Read = OnceCell<Option<Superblock>>;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -98,7 +99,7 @@ struct Said {
     incarnation: u64,
     view: u64,
     log_view: u64,
-    /// Up to which op it acknowledged the log of which view.
+    /// The view and op of its latest acknowledgement.
     acknowledged: (u64, u64),
 }
 
@@ -119,7 +120,7 @@ impl Evidence {
 }
 
 impl World<'_> {
-    /// After a turn of a replica: notes what it has. Of a disk that is lost only what it had counts.
+    /// Records a replica's head after its turn. For a lost disk, only the earlier head counts.
     pub(crate) fn note_what_it_has(&mut self, place: Place) {
         let Some(ReplicaInfo { op, state_lost, .. }) = self.view_of(place) else { return };
         if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(place)) {
@@ -127,7 +128,7 @@ impl World<'_> {
         }
     }
 
-    /// After a turn of a replica: tells of the ops that nobody had executed before who has them.
+    /// After a replica's turn, reports which disks hold each newly executed op.
     pub(crate) fn look_for_executed(&mut self, place: Place) {
         let known = self.evidence.executed.len() as u64;
         let Some(replica) = self.replica(place) else { return };
@@ -138,8 +139,8 @@ impl World<'_> {
         let new = (known + 1..=newest).map(|op| Some(Trace::of(&replica.committed(op)?.0)));
         let new: Vec<_> = new.collect();
         self.evidence.executed.extend(new);
-        // What was durable once may have been written over: as often as a log is, all of it is looked for again, and the
-        // one before, which only checkpoints have.
+        // A durable entry may be overwritten later. So at each wrap, check the entire log again, and the op
+        // before it, which only checkpoints hold.
         let slots = u64::from(self.layout().wal_slots);
         let again = newest / slots > known / slots;
         let first = if again { newest.saturating_sub(slots + 1) } else { known };
@@ -147,7 +148,7 @@ impl World<'_> {
         (first + 1..=newest).for_each(|op| self.tell_holders(op, newest, &covered));
     }
 
-    /// Ops that some replica has executed.
+    /// The number of ops that some replica has executed.
     pub(crate) fn executed(&self) -> usize {
         self.evidence.executed.len()
     }
@@ -166,13 +167,13 @@ impl World<'_> {
         self.observe(What::OnDisks { op, newest, whole, harmed });
     }
 
-    /// What a loss of power would leave of an entry on a replica's disk: in its log, or as a part of its checkpoint.
+    /// What a power cut would leave of an entry on a replica's disk, in its log or under its checkpoint.
     fn left_of(&self, place: Place, trace: &Trace, covered: &Covered) -> Left {
         let is_gone = self.lost.has_no_disk(place);
         let disk = self.processes[place].disk.as_ref().filter(|_| !is_gone);
         match disk.map_or(Left::Nothing, |disk| self.left_on(disk, place, trace, covered)) {
             Left::Whole => Left::Whole,
-            // What is missing, and what was never whole on a sector that was harmed before.
+            // The entry is newer than the disk's last fault, so no corruption excuses it, even in its sector.
             _ if trace.op > self.may_miss(place) => Left::Nothing,
             _ => Left::Harmed,
         }
@@ -183,13 +184,13 @@ impl World<'_> {
         let slot = u32::try_from(trace.op % u64::from(layout.wal_slots)).expect("few slots");
         let first = usize::try_from(layout.slot_offset(slot)).expect("small") / SECTOR;
         let left = disk.leaves(first, trace.sectors, (trace.op, trace.view));
-        // No replica writes over what it does not know to be under its checkpoint: only then the superblock is read. Nor does it
-        // matter what rots there. (Seed 33017013: a slot that had rotten before a peer's state was taken over.)
+        // A replica overwrites only what it knows to be under its checkpoint, so read the superblock only
+        // then. Corruption in such a slot is harmless, such as one that was corrupt before a state transfer.
         let may_hold = left != Left::Whole && self.watches[place].checkpoint() >= trace.op;
         if may_hold && *covered.get_or_init(|| covered_by(disk)) >= trace.op { Left::Whole } else { left }
     }
 
-    /// Up to which op entries may be missing on a disk because of what it did, or because it is gone.
+    /// The highest op that may be missing from a disk because of its faults or its loss.
     fn may_miss(&self, place: Place) -> u64 {
         let had = &self.evidence.had[place];
         match &self.processes[place].disk {
@@ -199,14 +200,14 @@ impl World<'_> {
         }
     }
 
-    /// Whether the atlas lets this disk lose of its log and its checkpoint what it likes.
+    /// Whether the atlas allows any corruption of this disk's log and checkpoint.
     fn is_victim(&self, place: Place) -> bool {
         let victims = self.drawn.damage.as_ref().map(|damage| &damage.victims);
         victims.is_some_and(|victims| victims.iter().any(|victim| usize::from(*victim) == place))
     }
 
-    /// A frame leaves a replica for another one: tells what it claims, if that is new. For an edge a view is a hint, by which
-    /// it looks for the primary.
+    /// Reports the new claims of a frame between replicas. Frames to edges are exempt, because an edge uses
+    /// the view only as a hint to find the primary.
     pub(crate) fn hear_claim(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
         let said = self.evidence.said.get(place).filter(|_| matches!(to, Address::Replica { .. }));
         let Some(said) = said.copied() else { return };
@@ -215,7 +216,7 @@ impl World<'_> {
         let said =
             if said.incarnation == incarnation { said } else { Said { incarnation, ..Said::default() } };
         let log_view = match command {
-            // Who says these is normal in the view.
+            // The sender of these is normal in the view.
             Command::PrepareOk | Command::Commit | Command::StartView => view,
             Command::DoViewChange => header.log_view(),
             _ => 0,
@@ -233,7 +234,7 @@ impl World<'_> {
             Command::DoViewChange | Command::StartView => self.missing_of_suffix(place, payload, &read),
             _ => None,
         };
-        // What is said of a log that may be chosen is told each time.
+        // Always report a log that a view change may choose.
         let is_new =
             command == Command::DoViewChange || (now.view, now.log_view) != (said.view, said.log_view);
         let denied =
@@ -246,7 +247,7 @@ impl World<'_> {
         }
     }
 
-    /// Which entries are acknowledged, as far as that is new.
+    /// Records the newly acknowledged entries.
     fn note_bound_to(&mut self, place: Place, before: (u64, u64), now: (u64, u64)) {
         let from = if before.0 == now.0 { before.1 } else { 0 };
         let Some(replica) = self.replica(place) else { return };
@@ -255,7 +256,8 @@ impl World<'_> {
         self.evidence.bound_to[place].extend(made);
     }
 
-    /// An acknowledgement leans on the checkpoint that its sender has (H36): tells how far the one before was leaned on.
+    /// An acknowledgement depends on its sender's checkpoint (H36). When that changes, reports the highest op
+    /// acknowledged on top of the previous one.
     fn lean(&mut self, place: Place, checkpoint: u64, op: u64) {
         let leaned = &mut self.evidence.leaned[place];
         if leaned.0 == checkpoint {
@@ -268,7 +270,7 @@ impl World<'_> {
         }
     }
 
-    /// At the end: the same of those that nobody leaned on another one after.
+    /// At the end of a run, reports the same for each replica's last checkpoint.
     pub(crate) fn tell_leaned(&mut self) {
         (0..self.replicas()).for_each(|place| self.lean(place, u64::MAX, 0));
     }
@@ -278,10 +280,12 @@ impl World<'_> {
         read.get_or_init(|| disk.and_then(durable_superblock)).as_ref()
     }
 
-    /// What a do_view_change says was never here, and may be left out of the log because of that: entries with a nack, and all
-    /// beyond its head. None of them may be one that its sender acknowledged in the view whose log it has, whatever its disk
-    /// did since. (Of an older view's log another one may have taken the place; and so may a checkpoint that was made in a newer
-    /// view: seed 1968; or the log of a newer view, which was chosen for one that never began, or was on its way in: seed 20962.)
+    /// The first op that a do_view_change wrongly disowns, by a nack or by a head below it. A view change may
+    /// drop such an op, so the sender must not have acknowledged it in its log view, whatever its disk did
+    /// since.
+    ///
+    /// An acknowledged entry may have been replaced legitimately: by a later log view, by a checkpoint from a
+    /// newer view, or by a newer log that was partly written or was chosen for a view that never started.
     fn denied(&self, place: Place, header: &FrameHeader, payload: &[u8], read: &Read) -> Option<u64> {
         let (log_view, acknowledged) = self.evidence.bound[place];
         let head = header.op.get();
@@ -301,13 +305,13 @@ impl World<'_> {
         let beyond = (head < acknowledged && !is_given_up()).then_some(head + 1);
         let denied = nacked.filter(|op| *op <= acknowledged).min().or(beyond)?;
         let is_its_own = (1..=denied).all(|op| self.view_on_disk(place, op) <= log_view);
-        // The newer log may begin with entries that are older than ours (seed 25402051).
+        // The newer log may begin with entries from older views than ours.
         (is_its_own && !self.is_of_newer_log(place, denied, log_view)).then_some(denied)
     }
 
-    /// Whether a replica was to lead a view since, and may have left an entry out of its log: so many others, who take part in that
-    /// log no more, never acknowledged it that it can't be committed. If that view never began, the next one is told of the shorter
-    /// log. (Seed 34023646.)
+    /// Whether the replica may have dropped an entry as the primary-elect of a later view, because too many
+    /// replicas left the log view without acknowledging it for it to commit. If that view never started, the
+    /// replica reports the shorter log to the next one.
     fn may_have_given_up(&self, place: Place, (log_view, op): (u64, u64), view: u64) -> bool {
         let Some(members) = self.replica(place).map(|replica| replica.members()) else { return false };
         let was_to_lead = (log_view + 1..view).any(|view| members.primary_of(view) == id_of(place));
@@ -318,8 +322,8 @@ impl World<'_> {
         was_to_lead && can_not_be_committed(members, (log_view, op), view_of)
     }
 
-    /// The view of an op's entry in the log of a disk, or of a part of one, the newest of them; 0: it is not there. (Seed
-    /// 25214428: of an entry of the newer log the second sector was written.)
+    /// The newest view in which any sector of an op's log slot was written for that op, or 0. Any sector
+    /// counts, because a torn write may have stored only the second.
     fn view_on_disk(&self, place: Place, op: u64) -> u64 {
         let layout = self.layout();
         let slot = u32::try_from(op % u64::from(layout.wal_slots)).expect("few slots");
@@ -329,16 +333,16 @@ impl World<'_> {
         found.filter(|(of, _)| *of == op).map(|(_, view)| view).max().unwrap_or(0)
     }
 
-    /// Of the log that is acknowledged, as far as that is new, the first entry that is not durable.
+    /// The first newly acknowledged entry that is not durable.
     fn missing_of_log(&self, place: Place, before: (u64, u64), now: (u64, u64)) -> Option<u64> {
         let replica = self.replica(place)?;
         let standing = replica.observe();
         if standing.status != Status::Normal || standing.view != now.0 {
-            // The log became another one in the same turn.
+            // The log was replaced in the same turn.
             return None;
         }
         if standing.state_lost {
-            // Its log goes on from what it does not have (H36).
+            // Its log builds on a checkpoint that it does not have (H36).
             return Some(standing.checkpoint);
         }
         let covered = Covered::new();
@@ -349,8 +353,8 @@ impl World<'_> {
         })
     }
 
-    /// The same of the entries that a suffix says are there. What is under a checkpoint that was named once is committed, and
-    /// may be called so while a peer's takes its place.
+    /// The first entry that a log suffix marks as present and that is not durable. An entry under a
+    /// once-named checkpoint is committed, and may count as present during a state transfer.
     fn missing_of_suffix(&self, place: Place, payload: &[u8], read: &Read) -> Option<u64> {
         let (present, headers) = payload.split_first_chunk::<16>()?;
         let present = u128::from_le_bytes(*present);
@@ -366,7 +370,7 @@ impl World<'_> {
         missing.next().map(|trace| trace.op)
     }
 
-    /// Of the log above its checkpoint, the entries that a healed replica does not have whole on its own disk.
+    /// The entries above a healed replica's checkpoint that are not intact on its own disk.
     pub(crate) fn entries_missing(&self, place: Place, above: u64, up_to: u64) -> Vec<u64> {
         let covered = Covered::from(0);
         let traces = self.evidence.executed.iter().flatten();
@@ -376,15 +380,15 @@ impl World<'_> {
         missing.map(|trace| trace.op).collect()
     }
 
-    /// Whether an entry can be read from what is durable, whatever was done to it. Who wrote it anew, because the disk refused to
-    /// read it, has it still when the disk loses that write. (Seed 25107265.)
+    /// Whether an entry can be read from durable data, regardless of injected faults. An entry that was
+    /// rewritten after a read error survives the loss of that rewrite.
     fn has_entry(&self, place: Place, trace: &Trace) -> bool {
         let read = |disk: &Disk, first: usize, into: &mut [u8]| disk.read_durable(first, into);
         let found = self.entry_on(place, trace.op, read);
         found.is_some_and(|header| (header.op.get(), header.view.get()) == (trace.op, trace.view))
     }
 
-    /// The entry in an op's slot of a disk, if it is whole there.
+    /// The entry in an op's log slot, if it is valid.
     fn entry_on(&self, place: Place, op: u64, read: impl Fn(&Disk, usize, &mut [u8])) -> Option<EntryHeader> {
         let (process, layout) = (&self.processes[place], self.layout());
         let disk = process.disk.as_ref()?;
@@ -401,8 +405,8 @@ impl World<'_> {
         }
     }
 
-    /// Whether the entry of an op on a disk is not the one that was acknowledged, and belongs to the log of a newer view, as what
-    /// follows it there says: each names the one before it, up to one that was made in such a view.
+    /// Whether the stored entry of an op differs from the acknowledged one and belongs to a newer view's log:
+    /// the hash chain on disk leads from it to an entry created in such a view.
     fn is_of_newer_log(&self, place: Place, op: u64, log_view: u64) -> bool {
         let mut last: Option<EntryHeader> = None;
         for op in op..op + u64::from(self.layout().wal_slots) {
@@ -422,8 +426,8 @@ impl World<'_> {
         false
     }
 
-    /// A write is given to a disk: tells of a superblock that names another checkpoint than the one before whether all
-    /// blocks of that are durable. From now on a loss of power may leave it, and nothing of what is volatile.
+    /// When a superblock that names a new checkpoint is submitted, reports how many of that checkpoint's
+    /// sectors are not durable. From now on, a power cut may keep the superblock and lose them.
     pub(crate) fn look_for_blocks(&mut self, place: Place, op: &DiskOp) {
         let DiskOp::Write { offset, data, .. } = op else { return };
         let Some(replica) = self.replica(place).filter(|_| *offset < SUPERBLOCK_ZONE as u64) else { return };
@@ -442,7 +446,7 @@ impl World<'_> {
         let grid = self.layout().grid();
         let first = usize::try_from(grid.offset).expect("small") / SECTOR;
         let block_of = |sector: usize| (sector - first) as u64 / u64::from(grid.block_sectors) + 1;
-        // Of a transfer every block counts: nothing else is written meanwhile.
+        // During a state transfer every block counts, because nothing else is written.
         let is_named = |sector: &usize| transferring || forest.free_set().is_referenced(block_of(*sector));
         let volatile = disk.volatile(first..usize::MAX).into_iter().filter(is_named).count();
         self.evidence.named[place] = number;
@@ -450,8 +454,8 @@ impl World<'_> {
     }
 }
 
-/// The superblock that a disk would have after a loss of power, at worst: of copies that are being replaced nothing. The
-/// first two that agree are enough, as nothing is said before all do.
+/// The superblock that would survive a power cut in the worst case, which loses all copies being replaced.
+/// Two matching copies suffice, because a replica makes no claim before all copies match.
 fn durable_superblock(disk: &Disk) -> Option<Superblock> {
     let mut image = vec![0; Superblock::COPY];
     let mut newest: Option<Superblock> = None;
@@ -467,15 +471,15 @@ fn durable_superblock(disk: &Disk) -> Option<Superblock> {
     newest
 }
 
-/// Whether too few are left who may have acknowledged an entry in the log of a view. `said`: the view on a replica's disk, and in
-/// which view it acknowledged the log last, up to which op.
+/// Whether too few replicas can have acknowledged an entry in a log view for it to commit. `said` gives the
+/// view on a replica's disk, and the view and op of its latest acknowledgement.
 fn can_not_be_committed(
     members: &Members,
     (log_view, op): (u64, u64),
     said: impl Fn(ReplicaId) -> Option<(u64, (u64, u64))>,
 ) -> bool {
     let never_will = |id: &ReplicaId| {
-        // Who led that log counted itself, and told nobody.
+        // That view's primary counts its own copy without sending an acknowledgement.
         *id != members.primary_of(log_view)
             && said(*id).is_some_and(|(view, bound)| view > log_view && bound < (log_view, op))
     };
@@ -483,7 +487,7 @@ fn can_not_be_committed(
     members.voters().filter(never_will).count() > usize::from(quorums.replicas - quorums.replication)
 }
 
-/// The op of the checkpoint that a disk would have then; zero: none.
+/// The op of the checkpoint that would survive a power cut, or 0.
 fn covered_by(disk: &Disk) -> u64 {
     let superblock = durable_superblock(disk).filter(|superblock| !superblock.transferring);
     superblock.map_or(0, |superblock| superblock.checkpoint.op())
@@ -501,7 +505,7 @@ mod tests {
     use crate::observe::history::Observation;
     use crate::{Plan, Recipe};
 
-    /// Replica 2 of three falls for good, after something was done to its disk. The others go on without it.
+    /// Applies `harm` to the disk of replica 2 of three and crashes it permanently. The others continue.
     fn others_go_on_after(harm: fn(&mut World<'_>)) {
         let is_fit = |drawn: &Drawn| drawn.replicas() == 3 && drawn.shape.quorums().replication == 2;
         let mut drawn = (0..).map(|seed| Plan::CALM.draw(seed)).find(is_fit).expect("there are many");
@@ -523,7 +527,7 @@ mod tests {
         world.close();
     }
 
-    /// Of five, whom replica 2 led in view 2, where entry 7 was made; three copies commit it.
+    /// Five replicas with a quorum of three. Replica 2 created entry 7 as the primary of view 2.
     #[test]
     fn an_entry_is_excused_only_where_no_quorum_can_have_it() {
         let members = Members::first(5, 3).unwrap();
@@ -579,7 +583,7 @@ mod tests {
         });
     }
 
-    /// What is never looked at breaks no promise.
+    /// A checker finds nothing if its observations are never made.
     #[test]
     fn disks_are_asked_in_every_world_and_read_as_a_whole_in_some() {
         let is_scrubbed = |recipe: &Recipe| {
@@ -587,7 +591,7 @@ mod tests {
             drawn.shape.scrub_cycle <= crate::observe::disk_audit::CYCLE_MOST && drawn.drill.is_none()
         };
         let recipes = (0..1_000).map(|seed| Recipe::of(&Plan::SWARM, seed)).filter(is_scrubbed);
-        // What is claimed is told when it is new: not in a world that stays in its first view.
+        // Only new claims are reported, so a run that stays in its first view has none.
         let (mut audited, mut claimed) = (0, 0);
         for recipe in recipes.take(8) {
             let mut asked = [0; 2];

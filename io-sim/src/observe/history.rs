@@ -1,4 +1,4 @@
-//! What an observer of a run may see: the input of every checker. The system under test never knows of it.
+//! The observations of a run, which are the input of every checker. The system under test is unaware of them.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
-/// A simulated user; keeps its number across reconnects.
+/// A simulated user. It keeps its id across reconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UserId(pub u32);
 
-/// A call of a user: each publish attempt series (all retries with one key) is one call.
+/// A user's call. All retries with one idempotency key belong to the same call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallId(pub u64);
 
@@ -27,7 +27,7 @@ pub struct Observation {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
-    /// A replica executed an op: its identity, and the digest of its machine's state if it was taken.
+    /// A replica executed an op.
     Executed {
         replica: ReplicaId,
         op: u64,
@@ -41,25 +41,23 @@ pub enum What {
         /// The time in its header, Unix nanoseconds.
         time: u64,
     },
-    /// A replica's wall clock as its process starts, or as somebody has set it: nanoseconds ahead of the world's.
+    /// A replica's wall clock at a start or after a step, in nanoseconds ahead of virtual time.
     Clock {
         replica: ReplicaId,
         ahead: i64,
     },
-    /// A replica's machine acts by another release than when it was last looked at: the one under which it executed
-    /// `op`, its last one.
+    /// A replica's state machine switched to another release, under which it executed its latest op, `op`.
     Release {
         replica: ReplicaId,
         op: u64,
         release: u32,
     },
-    /// A replica acts by these members from now on.
+    /// A replica uses this membership from now on.
     Members {
         replica: ReplicaId,
         members: Members,
     },
-    /// A replica's durable and visible position, after each of its turns in which it changed. Not while it is
-    /// `Recovering`: until its disk is read it stands nowhere.
+    /// A replica's position, after each turn that changed it. A `Recovering` replica has none yet.
     Position {
         replica: ReplicaId,
         incarnation: u64,
@@ -75,66 +73,68 @@ pub enum What {
         op: u64,
         state: Digest,
     },
-    /// Where an entry that was executed is to be found, whatever happens now: in the log or under a checkpoint, on disks.
-    /// Told as the first replica has executed it, and of the newest ones again from time to time.
+    /// The disks that durably hold an executed entry, in the log or under a checkpoint. Reported at its first
+    /// execution, and again for the newest entries each time the log wraps.
     OnDisks {
         op: u64,
         /// The highest op that was executed anywhere by then.
         newest: u64,
         whole: Vec<ReplicaId>,
-        /// Disks that did something to it on purpose, or are gone.
+        /// Disks that lost it to an injected fault, or that are gone.
         harmed: Vec<ReplicaId>,
     },
-    /// A frame leaves a replica and says something of it that none said before since it started, or of which entries
-    /// are durable there; beside it what its disk would say if the power went now.
+    /// A replica sent a frame with a new claim about its view or its durable entries. Includes what its disk
+    /// would hold after a power cut now.
     Claimed {
         replica: ReplicaId,
         command: Command,
         view: u64,
         log_view: u64,
-        /// View and `log_view`; `None`: it has no superblock that could be opened.
+        /// The durable `view` and `log_view`, or `None` without a valid superblock.
         disk: Option<(u64, u64)>,
-        /// The first of the entries that it says are durable, and are not.
+        /// The first entry that it claims is durable and is not.
         missing: Option<u64>,
-        /// The first of the entries that it says it never had, though it had acknowledged them in the log that it speaks for.
+        /// The first entry that it claims never to have had, although it acknowledged it in the same log
+        /// view.
         denied: Option<u64>,
     },
-    /// With the checkpoint of this op a replica acknowledged the log up to there, and no further.
+    /// `op` is the highest op that a replica acknowledged on top of this checkpoint.
     Leaned {
         replica: ReplicaId,
         checkpoint: u64,
         op: u64,
     },
-    /// A replica that joined has another disk since, and may begin anew by the word of whoever does not know better.
+    /// A replica that joined later got a new disk. A peer with outdated knowledge may let it start from
+    /// scratch.
     Replaced {
         replica: ReplicaId,
     },
-    /// A superblock that names a new checkpoint is given to the disk: so many blocks of that checkpoint a loss of power
-    /// could take away.
+    /// A superblock that names a new checkpoint was submitted, while `volatile` of its sectors were not
+    /// durable.
     Named {
         replica: ReplicaId,
         op: u64,
         volatile: usize,
     },
-    /// At the end, after all disks were scrubbed once more: what a healed replica's own disk has.
+    /// The contents of a healed replica's disk at the end, after one more scrub cycle.
     Audited {
         replica: ReplicaId,
-        /// Blocks of its checkpoint that are what they must be, and that are not.
+        /// The number of valid blocks in its checkpoint. `damaged` counts the others.
         whole: u64,
         damaged: usize,
-        /// All blocks are known, and each is either named once or free.
+        /// Every block is accounted for: referenced once or free.
         fits: bool,
-        /// Ops above the checkpoint whose entries are not whole.
+        /// Ops above the checkpoint whose entries are not intact.
         entries: Vec<u64>,
     },
-    /// A replica that was started can't read its own checkpoint, and its superblock did not say so.
+    /// A starting replica cannot read its checkpoint, although its superblock records no state transfer.
     StateLost {
         replica: ReplicaId,
         /// Its disk was never damaged, and reads from it do not fail.
         sound_disk: bool,
     },
-    /// A replica gave up its state, to write a peer's checkpoint over it. What it executes next begins behind some checkpoint,
-    /// as after a start.
+    /// A replica discarded its state for a state transfer. Execution resumes after a checkpoint, as after a
+    /// start.
     StateGivenUp {
         replica: ReplicaId,
     },
@@ -145,12 +145,12 @@ pub enum What {
     Started {
         replica: ReplicaId,
     },
-    /// One of the queues or tables of a replica or an edge is fuller than it was ever seen in this process.
+    /// A queue or table of a replica or an edge reached a new high-water mark for this process.
     Fuller {
         at: Address,
         load: Load,
     },
-    /// The run did not become quiet in time: what a replica waits for, in words.
+    /// What a replica is waiting for, in a run that did not become quiet in time.
     Waits {
         replica: ReplicaId,
         what: String,
@@ -162,7 +162,7 @@ pub enum What {
         room: String,
         author: String,
         key: Key,
-        /// The message that it answers; zero: none.
+        /// The message that it replies to, or 0.
         parent: u64,
         body: Vec<u8>,
     },
@@ -178,7 +178,7 @@ pub enum What {
         epoch: u64,
         duplicate: bool,
     },
-    /// A permanent error reached the user; the call has no effect, or (conflict) names the first.
+    /// A permanent error reached the user. The call had no effect; a conflict refers to the key's first use.
     Refused {
         user: UserId,
         call: CallId,
@@ -186,8 +186,8 @@ pub enum What {
         /// It was sent more than once.
         again: bool,
     },
-    /// A user's subscription began: the next message delivered must be `next`. A lost connection ends it
-    /// (`Unsubscribed`); the user who comes back and subscribes from where it was begins anew at that message.
+    /// A subscription began, and `next` must be the next message delivered. A lost connection ends it
+    /// (`Unsubscribed`), and resuming begins a new one at the user's position.
     Subscribed {
         user: UserId,
         room: String,
@@ -203,13 +203,13 @@ pub enum What {
         user: UserId,
         message: Arc<SeenMessage>,
     },
-    /// A history page was asked for and came; `head` as the answer said.
+    /// A user requested a page of history.
     HistoryCalled {
         user: UserId,
         call: CallId,
         room: String,
         asked: Asked,
-        /// It must see everything that anybody had seen before.
+        /// The page must include everything that any user had seen before.
         linearizable: bool,
     },
     HistoryRead {
@@ -221,7 +221,7 @@ pub enum What {
         ends: Ends,
         messages: Vec<Arc<SeenMessage>>,
     },
-    /// The user told an edge that it entered or left (first time, or the connection was lost).
+    /// The user became present in a room, for the first time or after a lost connection.
     Entered {
         user: UserId,
         room: String,
@@ -230,42 +230,42 @@ pub enum What {
         user: UserId,
         room: String,
     },
-    /// The call is to erase this message. What it publishes, the entry that says so, was told just before.
+    /// The call erases this message. The erasure entry that it publishes was reported just before.
     Erases {
         user: UserId,
         call: CallId,
         room: String,
         seq: u64,
     },
-    /// A user asks to be subscribed, for the first time on this connection. Told in worlds where something is erased.
+    /// A user requested a subscription on this connection. Reported only in runs with erasures.
     Subscribes {
         user: UserId,
         room: String,
     },
-    /// An operator asks for rules: how many messages of a room may stay, and for how many seconds; of one without a name,
-    /// of all that have no rule of their own. He asks for one change at a time.
+    /// An operator requested a retention rule: the messages to keep, and their maximum age in seconds. An
+    /// empty `room` sets the default for rooms without a rule. Only one request is pending at a time.
     Retains {
         room: String,
         messages: Option<u32>,
         age_s: Option<u32>,
     },
-    /// What he asked for last is in force since this time of the log, at the latest; `None`: it was refused.
+    /// The last requested rule is in force from this log time at the latest; `None` if it was rejected.
     Retained {
         time: Option<u64>,
     },
-    /// A replica's machine finds its grid full, or not full any more.
+    /// A replica's grid became full, or stopped being full.
     GridFull {
         replica: ReplicaId,
         full: bool,
     },
-    /// A call was put off because the shard's storage is full. So many disks took no writes a moment ago.
+    /// A call was rejected for now because storage is full. `full_disks` disks were recently full.
     NoRoom {
         user: UserId,
         call: CallId,
         full_disks: usize,
     },
-    /// At the end, after the operator saw to it that everything is gone that was erased by ops up to `due`: up to which
-    /// op a replica says that it is gone from its disk, and messages whose bodies lie on that disk.
+    /// The result of the erasure operator's search, when all erasures up to op `due` should be wiped. The
+    /// replica reports them wiped up to `op`, and `holds` lists the messages whose bodies are on its disk.
     Cleared {
         replica: ReplicaId,
         due: u64,
@@ -276,12 +276,12 @@ pub enum What {
     Healed {
         core: Vec<ReplicaId>,
     },
-    /// What the run took up to now: frames that were sent, those of edges among them, and operations of all disks.
+    /// The cost of the run so far: frames sent, including those of edges, and operations of all disks.
     Worked {
         frames: u64,
         disk: u64,
     },
-    /// A step of the story that this world plays was taken, or was waited for in vain.
+    /// A step of the run's drill completed or timed out.
     Step {
         step: String,
         taken: bool,
@@ -293,13 +293,13 @@ pub enum What {
 /// Which page a user asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// The parent whose answers are wanted; zero: the room.
+    /// The parent of the thread to read, or 0 for the room.
     pub thread: u64,
     pub way: Way,
     pub limit: u32,
 }
 
-/// From where. Positions are sequences of the room, of a thread numbers of answers; times are Unix nanoseconds.
+/// The position of a page: a room sequence number, a reply number in a thread, or a time in Unix nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     Newest,
@@ -311,16 +311,16 @@ pub enum Way {
     Until(u64),
 }
 
-/// What a page says of what it does not hold.
+/// What a page reports about the messages outside it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ends {
     pub older: bool,
     pub newer: bool,
-    /// Of a thread: the first and the last number of an answer that there is.
+    /// For a thread, the numbers of its first and last available replies.
     pub thread: Option<(u64, u64)>,
 }
 
-/// A message as a client saw it. Equal ones are mostly one in memory, which makes comparing them cheap.
+/// A message as a client saw it. Equal ones usually share an allocation, which makes comparison cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeenMessage {
     pub room: String,
@@ -331,24 +331,24 @@ pub struct SeenMessage {
     pub key: Key,
     pub kind: u8,
     pub parent: u64,
-    /// Its number among the answers to its parent; zero: it is none.
+    /// Its number among the replies to its parent, or 0 if it is not a reply.
     pub thread_seq: u64,
     pub content_type: String,
     pub salt: [u8; 16],
     pub chain: Digest,
-    /// Salt and body are gone, and this is the digest of both.
+    /// For an erased message, the digest of its former salt and body.
     pub erased: Option<Digest>,
     pub body: Vec<u8>,
 }
 
 impl SeenMessage {
-    /// The digest of salt and body, also where they are gone.
+    /// The digest of salt and body, even if they are erased.
     #[must_use]
     pub fn content(&self) -> Digest {
         self.erased.unwrap_or_else(|| Digest::of(&[&self.salt, &self.body[..]].concat()))
     }
 
-    /// Whether both are sights of one message: it may have been erased between them.
+    /// Whether both are the same message, allowing for an erasure between the two observations.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         if self.erased.is_some() == other.erased.is_some() {
@@ -364,7 +364,7 @@ impl SeenMessage {
     }
 }
 
-/// The world after it became quiet: what every replica holds.
+/// The final state of a quiet run: what every replica holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Final {
     pub replicas: Vec<FinalReplica>,
@@ -392,7 +392,7 @@ pub struct FinalRoom {
     pub present: Vec<String>,
 }
 
-/// A broken promise, in one sentence.
+/// A violated guarantee, described in one sentence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     pub checker: &'static str,

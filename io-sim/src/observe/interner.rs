@@ -1,7 +1,7 @@
-//! Messages as users see them: one that many see, on several pages and at the end on each replica, is kept once.
+//! An interner for observed messages, so that one seen by many users, pages and replicas is stored once.
 //!
-//! The one law: **only what is equal, to the last field, is taken for the same.** Whoever compares two sights then finds most
-//! of them in one place, and has nothing to read; a message that differs anywhere remains one of its own.
+//! Invariant: messages are shared only if every field is equal. Most comparisons then reduce to pointer
+//! equality, and a message that differs anywhere stays distinct.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +12,18 @@ use crate::observe::history::{SeenMessage, What};
 use crate::workload::client_codec;
 use crate::world::World;
 
-/// See the module.
+/// The interned messages of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sights {
-    /// What was seen last under each chain value, which hardly ever stands for two messages: for one before and after its
-    /// erasure, or where something is wrong.
+    /// The last message seen with each chain digest. Two share a digest only across an erasure or through a
+    /// bug.
     known: BTreeMap<Digest, Arc<SeenMessage>>,
-    /// By their bytes, pushes with a message as they were understood, and its op. Each goes to all who follow a room, now or
-    /// when they catch up.
+    /// Parsed message pushes and their ops, by payload. Every subscriber of a room receives the same bytes.
     pushes: BTreeMap<Arc<[u8]>, (u64, Arc<SeenMessage>)>,
 }
 
 impl Sights {
-    /// The one that is known already, if it is equal.
+    /// Returns the interned copy of a message.
     pub(crate) fn share(&mut self, message: SeenMessage) -> Arc<SeenMessage> {
         match self.known.get(&message.chain) {
             Some(known) if **known == message => known.clone(),
@@ -36,7 +35,7 @@ impl Sights {
         }
     }
 
-    /// The message of a push that came before in these very bytes, and its op.
+    /// The op and message of an earlier push with exactly this payload.
     pub(crate) fn heard(&self, payload: &[u8]) -> Option<(u64, Arc<SeenMessage>)> {
         self.pushes.get(payload).cloned()
     }

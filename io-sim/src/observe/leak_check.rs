@@ -1,7 +1,7 @@
-//! Buffers that a process keeps although nothing is left to do.
+//! A check for buffers that an idle process still holds.
 //!
-//! The one law: **at rest a buffer is home, or there is a reason that has a limit.** As a process ends, its tables give back
-//! whatever they held: a table that lets go of nothing is seen only before that.
+//! Invariant: at rest, every buffer is in the pool or held for a reason that has a limit. Ending a process
+//! drops its tables, so a table that never releases its buffers can be detected only before that.
 
 use tigerchat_core::pool::Pool;
 
@@ -10,7 +10,7 @@ use crate::world::World;
 use crate::world::process::Process;
 
 impl World<'_> {
-    /// When all is quiet: whether anybody keeps more than it may.
+    /// Records a leak if the run has settled and a process holds more buffers than it may.
     pub(crate) fn count_buffers(&mut self) {
         if !self.has_settled() {
             return;
@@ -25,12 +25,12 @@ impl World<'_> {
     }
 }
 
-/// What waits for the process or is on its way to its disk is no more than passing through.
+/// Describes the excess, if any. Buffers in the inbox or in disk operations are only in transit.
 fn kept_too_much(process: &Process) -> Option<String> {
     let node = process.node.as_ref()?;
     let passing = process.inbox.len() + process.disk.as_ref().map_or(0, Disk::under_way);
     let of_replicas = node.replicas().map(|(_, replica)| replica.keeps_at_rest());
-    // For a client that does not read, an edge gathers what is small in one buffer.
+    // An edge coalesces small writes to a client that does not read into one buffer.
     let of_edge = node.edge().map_or(0, |edge| edge.stats().connections);
     let may_keep = of_replicas.sum::<usize>() + usize::try_from(of_edge).expect("few connections");
     let kept = missing(&process.pool);
@@ -56,7 +56,7 @@ mod tests {
     use crate::Plan;
     use crate::observe::history::Observation;
 
-    /// What a table holds for ever is home again as soon as its process has ended.
+    /// The check at process end cannot find this leak, because ending drops the table.
     #[test]
     fn a_table_that_lets_go_of_nothing_is_found_before_its_process_ends() {
         let mut nobody = |_: &Observation| ControlFlow::Continue(());

@@ -1,7 +1,7 @@
-//! Turns what a process did into what an observer may see: after each turn the replica's position and what it
-//! executed, at the end what it holds.
+//! The source of observations: a replica's position and executed ops after each turn, and its state at the
+//! end.
 //!
-//! The one law: **the system under test never knows that it is observed.** Everything here reads.
+//! Invariant: the system under test is unaware of being observed. This module only reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,16 +31,16 @@ use crate::world::{CLUSTER, SHARD};
 #[derive(Debug, Default)]
 pub struct Watch {
     last: Option<ReplicaInfo>,
-    /// The last op whose execution was told.
+    /// The last op reported as executed.
     executed: u64,
     checkpoint: u64,
-    /// By which its machine acts.
+    /// The release that its state machine uses.
     release: Option<u32>,
-    /// It found its grid full.
+    /// Its grid was full.
     full: bool,
-    /// The most that each queue and table held.
+    /// The high-water mark of each queue and table.
     fullest: [usize; LOADS],
-    /// Rare branches that it has come to.
+    /// The branches that it has reached.
     marks: Marks,
 }
 
@@ -52,7 +52,7 @@ pub struct EdgeWatch {
 }
 
 impl EdgeWatch {
-    /// Compares with the last look. An edge that starts again has another id, and begins empty.
+    /// Reports what changed since the last call. A restarted edge has a new id and starts empty.
     pub fn look(&mut self, id: EdgeId, edge: &Edge, mut tell: impl FnMut(What)) {
         if self.edge != Some(id) {
             *self = Self { edge: Some(id), fullest: [0; loads::LOADS] };
@@ -67,7 +67,7 @@ impl EdgeWatch {
 }
 
 impl Watch {
-    /// The process ended: what it executes next begins after its checkpoint.
+    /// Resets the watch for a new process, whose execution resumes after its checkpoint.
     pub fn restarted(&mut self) {
         self.last = None;
         self.executed = 0;
@@ -77,26 +77,26 @@ impl Watch {
         self.marks = Marks::default();
     }
 
-    /// The branches that it has come to since the last look.
+    /// The branches that it has reached since the last call.
     pub fn reached(&mut self, marks: Marks) -> Marks {
         let new = marks.beyond(self.marks);
         self.marks = marks;
         new
     }
 
-    /// Its status, and whether it leads its view.
+    /// Its status, and whether it is primary.
     #[must_use]
     pub fn stance(&self) -> Option<(Status, bool)> {
         self.last.map(|last| (last.status, last.is_primary))
     }
 
-    /// The op of its newest checkpoint, as it knew it when it was last looked at.
+    /// The op of its newest checkpoint when it was last observed.
     #[must_use]
     pub fn checkpoint(&self) -> u64 {
         self.checkpoint
     }
 
-    /// Compares with the last look. Also collects the views in which a replica was normal.
+    /// Reports what changed since the last call, and adds to `views` the view in which the replica is normal.
     pub fn look(
         &mut self,
         id: ReplicaId,
@@ -135,7 +135,7 @@ impl Watch {
         }
         let from = if self.last.is_none() { now.checkpoint } else { self.executed };
         for op in from + 1..=now.commit {
-            // What came with a checkpoint was executed elsewhere.
+            // Ops that arrived in a checkpoint were executed elsewhere.
             let Some((header, entry)) = replica.committed(op) else { continue };
             let (entry_view, config, release) =
                 (header.view.get(), header.config.get(), header.release.get());
@@ -150,7 +150,7 @@ impl Watch {
                 time: header.timestamp.get(),
             });
         }
-        // Who lost its state acts by nothing.
+        // A replica without state has no release.
         let release = Some(replica.machine().release()).filter(|_| !now.state_lost);
         if let Some(release) = release.filter(|release| self.release != Some(*release)) {
             self.release = Some(release);
@@ -173,13 +173,13 @@ fn position(view: &ReplicaInfo) -> (u64, u64, u64, u64, u64, u64) {
     (view.incarnation, view.view, view.log_view, view.op, view.commit, view.checkpoint)
 }
 
-/// Blocks as they lie on disks: of several, the first that has it whole.
+/// A block source that reads each block from the first disk with an intact copy.
 #[derive(Debug)]
 pub struct DiskBlocks<'a> {
     layout: Layout,
     disks: Vec<(&'a Disk, Option<&'a dyn Sealing>)>,
     image: Vec<u8>,
-    /// What was read so far: each replica has the same history.
+    /// A cache of blocks, since all replicas have the same history.
     opened: BTreeMap<BlockRef, Vec<u8>>,
     /// The state that was digested last.
     encoded: Vec<u8>,
@@ -217,7 +217,7 @@ impl Blocks for DiskBlocks<'_> {
     }
 }
 
-/// Those of a replica's forest that are on their way to the disk come first.
+/// A block source that prefers the blocks that a replica's forest is still writing.
 struct AllBlocks<'a, 'b> {
     forest: &'a Forest,
     disks: &'a mut DiskBlocks<'b>,
@@ -232,7 +232,7 @@ impl Blocks for AllBlocks<'_, '_> {
 /// What a replica holds at the end.
 ///
 /// # Panics
-/// When a block of its history is on no disk: the atlas would not have allowed that.
+/// If a block of its history is on no disk, which the atlas rules out.
 pub(crate) fn final_of(
     id: ReplicaId,
     replica: &Replica<Chat>,

@@ -1,7 +1,9 @@
-//! What a person sees of a run: the way of every frame, who stands where, which links are cut, what disks do.
+//! Trace events for human readers: every frame's path, replica states, cut links and disk faults.
 //!
-//! Checkers are given what users and replicas may know ([`crate::observe::history`]); a drawing wants more, and its cost is
-//! paid only where somebody watches. The one law: **watching changes nothing**: no draw, no event, no order.
+//! Checkers get only what users and replicas may know ([`crate::observe::history`]). A diagram needs more,
+//! and that cost is paid only when tracing is on.
+//!
+//! Invariant: tracing changes no random sample, no event and no ordering.
 
 use std::fmt;
 
@@ -14,10 +16,10 @@ use crate::report::Fate;
 use crate::world::World;
 use crate::world::network::Place;
 
-/// Something to be seen.
+/// A trace event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sight {
-    /// A frame left. It will come to its receiver then; `None`: it never will.
+    /// A frame was sent. `arrives` is `None` if it was dropped.
     Sent {
         number: u64,
         from: Place,
@@ -27,17 +29,17 @@ pub enum Sight {
         fate: Fate,
         arrives: Option<Instant>,
     },
-    /// The frame of that number came, and nobody heard it.
+    /// The frame with this number reached its destination but was not delivered.
     Unheard {
         number: u64,
     },
-    /// A process is up or down; a replica that has read its disk stands somewhere.
+    /// A process went up or down, or a replica's status, view, role or checkpoint changed.
     Stands {
         place: Place,
         up: bool,
         view: Option<ReplicaInfo>,
     },
-    /// A process stands still until then.
+    /// A process is paused until this time.
     Paused {
         place: Place,
         until: Instant,
@@ -47,32 +49,32 @@ pub enum Sight {
         to: Place,
         cut: bool,
     },
-    /// Everything on this disk takes so many times as long.
+    /// The latency of a disk is multiplied by `factor`.
     Slow {
         place: Place,
         factor: u32,
     },
-    /// A disk takes no writes until then.
+    /// A disk is full until this time.
     Full {
         place: Place,
         until: Instant,
     },
-    /// What was added to the counts of a disk.
+    /// An increase in a disk's counters.
     Disk {
         place: Place,
         more: DiskCounts,
     },
-    /// Trouble of a kind begins. Recipes name it by its number ([`crate::faults::recipe`]).
+    /// A recurring fault begins. Recipes refer to it by its number ([`crate::faults::recipe`]).
     Trouble {
         number: u32,
         kind: String,
     },
 }
 
-/// Is told what is seen.
+/// A receiver of trace events.
 pub type Tell<'a> = Box<dyn FnMut(Instant, Sight) + 'a>;
 
-/// Somebody who watches, and what they saw last.
+/// The receiver of the trace, and the state last reported to it.
 pub(crate) struct Spectator<'a> {
     tell: Tell<'a>,
     numbered: u64,
@@ -106,7 +108,7 @@ impl<'a> Spectator<'a> {
 }
 
 impl World<'_> {
-    /// Tells of a frame that left. Its number is zero where nobody watches.
+    /// Traces a sent frame. Returns its number, or 0 if tracing is off.
     pub(crate) fn see_sent(
         &mut self,
         (from, to): (Place, Place),
@@ -129,7 +131,7 @@ impl World<'_> {
         }
     }
 
-    /// After each event: tells what is other than before.
+    /// Traces the state changes after an event.
     pub(crate) fn look_around(&mut self) {
         let Some(mut spectator) = self.spectator.take() else { return };
         for place in 0..self.processes.len() {

@@ -1,9 +1,9 @@
-//! An operator who erases messages with `--now`, while everything goes wrong and once more at the end, and then looks
-//! whether their bytes are gone: on the disks, byte by byte.
+//! The erasure operator: it erases messages with `--now` during the fault phase and once more at the end,
+//! then searches the disks byte by byte for their bodies. It has a session like an edge (`session`).
 //!
-//! He has a session like an edge (`errand`). The one law: **he looks when every replica that is healed says that its disk
-//! is clean, or had as many ops and as much time for it as is documented.** Twice: of what was erased while things went wrong
-//! each replica rids its disk by itself, also who was away; then he erases one message more.
+//! Invariant: it searches when every healed replica reports a clean disk, or has had the documented number of
+//! ops and amount of time. It searches twice. First, each replica must have wiped the erasures of the fault
+//! phase unprompted, even if it was down. Then the operator erases one more message.
 
 use tigerchat_core::types::{EdgeId, Instant};
 use tigerchat_core::wire::chat::{Command as ChatCommand, Erase, Key, Outcome};
@@ -23,32 +23,32 @@ use crate::world::network::Place;
 use crate::world::random::Ppm;
 
 const CLIENT: EdgeId = EdgeId(3);
-/// Whose entries his erasures are.
+/// The author of the operator's erasure entries.
 const NAME: &str = "operator";
 const USER: UserId = UserId(u32::MAX);
-/// Of his steps in which nothing is left to do those that erase something.
+/// The share of idle steps that begin an erasure.
 const ERASES: Ppm = 300_000;
-/// Checkpoints after which all disks are clean (`docs/storage.md`): 19 that hurry, the one of the erasure's interval
-/// and its end.
+/// Checkpoints after which all disks are clean (`docs/internals/storage/erasure.md`): 19 expedited ones, and
+/// two for the interval that holds the erasure.
 const INTERVALS: u64 = 21;
-/// How often he looks, and how long he waits for a shard that does nothing.
+/// Polling intervals: while a request is pending, and while the shard is idle.
 const LOOK: Duration = Duration::from_millis(2);
 const LOOK_AT_REST: Duration = Duration::from_millis(50);
-/// A cycle of scrubbing that is longer is not waited for.
+/// A longer scrub cycle is not waited for.
 const CYCLE_MOST: Duration = Duration::from_secs(15);
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long the last of it may take to reach everybody.
+/// Time allowed for the last entries to reach all replicas and users.
 const LAST_NEWS: Duration = Duration::from_secs(5);
-/// Bodies of users begin so; then come the number of the user and that of the call.
+/// The prefix of users' message bodies. The user's number and the call's number follow.
 const BEGINS: &[u8] = b"{\"text\":\"user";
 
-/// What he is at.
+/// The state of the erasure operator.
 #[derive(Debug)]
 pub(crate) struct Clearing {
-    /// What he wants executed, until it is: an erasure with its command, or nothing, which moves the log on.
+    /// The pending request: an erasure with its command, or an empty request that advances the log.
     wanted: Option<(Option<Erasure>, Vec<u8>)>,
     errand: Errand,
-    /// The op of his last erasure.
+    /// The op of the last erasure.
     erased: u64,
 }
 
@@ -66,7 +66,7 @@ impl Clearing {
 }
 
 impl World<'_> {
-    /// He takes a step, in the time of trouble.
+    /// Takes one step during the fault phase.
     pub(crate) fn clear_something(&mut self) {
         let Some(every) = self.drawn.erasures.and_then(|erasures| erasures.operator) else { return };
         self.trouble_after(every, crate::nemesis::Trouble::Clear);
@@ -76,14 +76,14 @@ impl World<'_> {
         self.step_of_clearing();
     }
 
-    /// Whether retention removed a message, as the primary has it: then nobody is told whose it was.
+    /// Whether retention has removed a message on the primary. Its author is then no longer reported.
     fn is_gone(&self, room: &str, seq: u64) -> bool {
         let replica = self.primary().and_then(|primary| self.replica(primary));
         let view = replica.and_then(|replica| replica.machine().room(TENANT, room));
         view.is_some_and(|view| seq < view.first)
     }
 
-    /// Chooses a message of anybody.
+    /// Chooses any user's message to erase.
     fn want_erasure(&mut self) {
         let erasers = &mut self.users.erasers;
         if erasers.known.is_empty() {
@@ -110,7 +110,7 @@ impl World<'_> {
         self.clearing.wanted = Some((Some(erasure), command));
     }
 
-    /// Looks what became of his last request, and asks for what he wants now.
+    /// Checks the outcome of the pending request, and sends it if it is not executed yet.
     fn step_of_clearing(&mut self) {
         let Some((_, command)) = self.clearing.wanted.clone() else { return };
         let Some(primary) = self.primary() else { return };
@@ -162,14 +162,14 @@ impl World<'_> {
         }
     }
 
-    /// All is quiet: he moves the log on until all say that they are clean, and looks; then he erases one more message, and
-    /// does the same.
+    /// At the end of a run: advances the log until all replicas report clean disks, and searches them. Then
+    /// erases one more message and repeats.
     pub(crate) fn clear_disks(&mut self) {
         if self.stopped || self.drawn.erasures.is_none_or(|erasures| erasures.operator.is_none()) {
             return;
         }
         self.clear_all();
-        // All hear of it.
+        // Let the last erasure reach everyone.
         let patience = self.now.after(LAST_NEWS);
         let is_over = |world: &Self| world.users.are_done() && world.has_converged();
         while !self.stopped && self.now < patience && !is_over(self) {
@@ -197,11 +197,12 @@ impl World<'_> {
         }
     }
 
-    /// Empty ops, until all are clean or had as many as it may take.
+    /// Commits empty ops until all disks are clean or the documented bound is reached.
     fn move_on(&mut self, due: u64) {
         let patience = self.now.after(PATIENCE);
         let (begins, interval) = (self.highest_commit(), u64::from(self.drawn.shape.wal_slots / 2));
-        // What was published again after its erasure, in vain, is in the log for two intervals more.
+        // A message that was republished after its erasure, without effect, stays in the log for two more
+        // intervals.
         let (least, most) = (begins + 3 * interval, begins.max(due) + INTERVALS * interval);
         let is_over = |world: &Self| {
             let op = world.highest_commit();
@@ -233,7 +234,7 @@ impl World<'_> {
         (0..self.replicas()).filter_map(|place| Some(self.view_of(place)?.commit)).max().unwrap_or(0)
     }
 
-    /// The messages of which a disk has the beginning of the body, in any version of any sector.
+    /// The messages whose body begins in any version of any sector of a disk.
     fn bodies_on(&self, place: Place) -> Vec<(String, u64)> {
         let Some(disk) = &self.processes[place].disk else { return Vec::new() };
         let known: BTreeMap<u64, &Known> =
@@ -280,7 +281,8 @@ mod tests {
     use crate::workload::client_codec::json_body;
     use crate::{Plan, Recipe};
 
-    /// What he does while a world goes on and at its end, in a few worlds. That nothing is left, a checker of `vopr` says.
+    /// Covers the operator during and at the end of a few runs. A `vopr` checker verifies that no bytes
+    /// remain.
     #[test]
     fn the_operator_erases_and_all_disks_are_clean_at_the_end() {
         let has_one = |recipe: &Recipe| recipe.drawn().erasures.is_some_and(|drawn| drawn.operator.is_some());

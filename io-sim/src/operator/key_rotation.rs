@@ -1,9 +1,9 @@
-//! Another key for the disk of a replica that is down, as `tigerchat key rotate` gives it one, by the code that it runs: all
-//! of it, or a beginning that the replica goes on with as it runs.
+//! File key rotation on a stopped replica, using the code of `tigerchat key rotate`. The tool either
+//! completes the rotation or only begins it and leaves the rest to the running replica.
 //!
-//! The one law: **whatever interrupts it, the replica starts with the keys that its superblock names**, and reads what it
-//! wrote before; that it forgot nothing is for the checkers, as ever. And where the superblock names one key, nothing is left
-//! under those before.
+//! Invariant: after any interruption, the replica starts with the keys that its superblock names and can read
+//! what it wrote; the checkers verify that it lost nothing. Once the superblock names a single key, no sector
+//! remains under an older one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,36 +20,36 @@ use crate::world::cipher::{Rotated, StandIn};
 use crate::world::network::Place;
 use crate::world::random::Ppm;
 
-/// Of the restarts in worlds with sealed disks; and of those of a replica that was killed as it wrote its superblock: what is
-/// read of that is not on the disk yet.
+/// The chance of a rotation at a restart with an encrypted disk. It is higher if the replica was killed while
+/// writing its superblock, because the tool then reads data that is not durable.
 const ROTATED: Ppm = 200_000;
 const ROTATED_AS_IT_WROTE: Ppm = 600_000;
 
-/// How a change of keys may end before it is through.
+/// The ways in which a rotation ends early.
 struct Interruptions {
-    /// Left to the replica.
+    /// The chance that the tool only begins it.
     begun: Ppm,
-    /// Of the others; and of these the ones that are a power cut.
+    /// Otherwise, the chance that the tool is killed; and then the chance of a power cut.
     interrupted: Ppm,
     power_lost: Ppm,
-    /// Writes until then.
+    /// The range of the number of writes before it is killed.
     written: (u64, u64),
 }
 
-/// More writes than all replacements of the superblock are.
+/// The range covers more writes than all superblock replacements need.
 const AT_ANY_TIME: Interruptions =
     Interruptions { begun: 500_000, interrupted: 400_000, power_lost: 500_000, written: (0, 60) };
-/// As the first two copies are written and not flushed.
+/// Interrupts when the first two copies are written but not flushed.
 const AS_IT_WROTE: Interruptions =
     Interruptions { begun: 200_000, interrupted: 800_000, power_lost: 800_000, written: (2, 2) };
 
-/// Who starts with two keys looks at all of its disk within this: worlds are short.
+/// The longest scrub cycle of a replica that starts with two keys, so that it finishes within a run.
 pub(crate) const ROTATING_CYCLE: Duration = Duration::from_secs(1);
 
 /// The disk of a process that is down.
 struct Offline<'a> {
     disk: &'a mut Disk,
-    /// What is written has to be sealed by this.
+    /// Every write must be encrypted with this.
     sealing: StandIn,
     /// Writes until the tool is killed.
     left: u64,
@@ -57,7 +57,7 @@ struct Offline<'a> {
 
 impl DataFile for Offline<'_> {
     fn size(&mut self) -> Result<u64, DiskError> {
-        // Beyond that nothing is found under any key.
+        // No key decrypts anything beyond this.
         Ok(self.disk.reach())
     }
 
@@ -81,13 +81,13 @@ impl DataFile for Offline<'_> {
 }
 
 impl World<'_> {
-    /// All disks of a world have one ledger.
+    /// The rotation counts, from the ledger that all disks of a run share.
     pub(crate) fn rotated(&self) -> Rotated {
         let sealing = self.processes.iter().find_map(|process| process.sealing.as_ref());
         sealing.map(|sealing| sealing.ledger().rotated()).unwrap_or_default()
     }
 
-    /// Before a start that is not the first: perhaps the disk is given another key meanwhile, or a part of it.
+    /// Before a restart, sometimes rotates the file key in full or in part.
     pub(crate) fn rotate_key(&mut self, place: Place) {
         if !self.drawn.shape.rotates {
             return;
@@ -95,7 +95,7 @@ impl World<'_> {
         self.read_keys(place);
         let process = &mut self.processes[place];
         let (Some(sealing), Some(disk)) = (process.sealing.clone(), &mut process.disk) else { return };
-        // What a disk lost is not to be written as if it were what was there last.
+        // Re-encrypting the stale data under a lost write would make it look current.
         if process.life < 2 || disk.has_lost_write(..) {
             return;
         }
@@ -135,7 +135,7 @@ impl World<'_> {
                     disk.power_lost();
                 }
             }
-            // All copies of a superblock were never unreadable at once; so this is an error of ours.
+            // The atlas never corrupts all superblock copies at once, so this is a bug.
             Err(error) => panic!("the key of replica {place} can't be changed: {error}"),
         }
         drop(rotated);
@@ -143,14 +143,14 @@ impl World<'_> {
         self.read_keys(place);
     }
 
-    /// At the end: what replicas did with their keys since they started last.
+    /// At the end of a run: checks the rotations that replicas have completed since their last start.
     pub(crate) fn audit_keys(&mut self) {
         (0..self.processes.len()).for_each(|place| self.read_keys(place));
     }
 
-    /// Whoever opens a file uses the keys that its superblock names. Those need not be the ones of the start before:
-    /// a power cut brings back an older superblock, if a rotation was killed before it was flushed and nothing was
-    /// flushed since.
+    /// Loads the keys that the superblock names. They may differ from those of the previous start: a power
+    /// cut restores an older superblock if a rotation was killed before its flush and nothing was flushed
+    /// since.
     pub(crate) fn read_keys(&mut self, place: Place) {
         let process = &mut self.processes[place];
         let (Some(sealing), Some(disk)) = (&process.sealing, &process.disk) else { return };
@@ -160,7 +160,7 @@ impl World<'_> {
         let fits = fits.expect("the superblock names keys that the disk had");
         if sealing.before().is_some() && fits.before().is_none() && sealing.check() == fits.check() {
             fits.ledger().rotated.lock().expect("one thread").while_running += 1;
-            // What can't be read, or was lost, may be under any key.
+            // Unreadable sectors and lost writes may be under any key.
             let left = disk.versions().filter(|sector| disk.wrongs() == 0 && fits.is_older(sector)).count();
             assert_eq!(
                 left, 0,
@@ -178,8 +178,8 @@ mod tests {
     use super::*;
     use crate::{Plan, Recipe};
 
-    /// What the tool does while a world goes on, in worlds enough for all of it. The checkers of `vopr` look at what
-    /// becomes of such worlds; here they only have to become quiet and agree.
+    /// Runs seeds until every outcome of a rotation has occurred. Here the runs only have to converge; the
+    /// `vopr` checkers verify the rest.
     #[test]
     fn h41_keys_change_while_replicas_are_down_and_while_they_run_wholly_in_part_and_again() {
         let mut seen = Rotated::default();

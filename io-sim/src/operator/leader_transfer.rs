@@ -1,4 +1,4 @@
-//! What an operator does to a shard that serves: gives its lead to another replica, well chosen or not (H58).
+//! Leader transfers that an operator requests on a serving shard, to well or badly chosen targets (H58).
 
 use std::time::Duration;
 
@@ -11,17 +11,18 @@ use crate::world::process::Role;
 use crate::world::random::Ppm;
 use crate::world::{Event, World};
 
-/// The replica itself chooses whom.
+/// The chance that the primary chooses the target.
 const ANYBODY: Ppm = 300_000;
-/// Whoever is to lead falls in the midst of it.
+/// The chance that the target crashes during the transfer.
 const TARGET_FALLS: Ppm = 100_000;
-/// Whoever is to lead has just missed the newest entries.
+/// The chance that the target has just missed the newest entries.
 const TARGET_LAGS: Ppm = 300_000;
-/// For so long it waits for an entry to miss: not until it suspects the primary.
+/// How long the target is cut off to miss an entry: less than the primary timeout.
 const UNHEARD: Duration = Duration::from_millis(20);
 
 impl World<'_> {
-    /// Two balancers that know nothing of each other, or of how the target is.
+    /// Requests a transfer as uncoordinated balancers would, regardless of other transfers and the target's
+    /// health.
     pub(crate) fn some_hand_over(&mut self) {
         let Some(every) = self.drawn.hand_overs else { return };
         self.trouble_after(every, Trouble::HandOver);
@@ -37,7 +38,7 @@ impl World<'_> {
         }
     }
 
-    /// What the primary says does not reach a replica until it has missed something; then it is to lead at once.
+    /// Cuts the link from the primary to the target until the target lags, then transfers leadership to it.
     fn leave_behind(&mut self, target: Place) {
         let Some(primary) = self.primary().filter(|primary| *primary != target) else { return };
         self.promote(vec![(primary, target)], target, self.now.after(UNHEARD));
@@ -47,7 +48,7 @@ impl World<'_> {
         let head = |place: Place| self.view_of(place).map(|view| view.op);
         let lags = self.primary().is_some_and(|primary| head(primary) > head(target));
         if lags || self.now >= until {
-            // Refused where it lags too far.
+            // Rejected if the target lags too far.
             let _ = self.hand_over(Some(target));
             return;
         }
@@ -56,7 +57,10 @@ impl World<'_> {
         self.schedule(soon, Event::Trouble(Trouble::Promote(links, target, until)));
     }
 
-    /// Tells whoever leads to give the lead to a replica, or to whoever is best.
+    /// Asks the primary to transfer leadership to `target`, or to the best replica.
+    ///
+    /// # Errors
+    /// [`ErrorCode::NoLeader`] if there is no primary or it is paused, or the error that the primary returns.
     pub fn hand_over(&mut self, target: Option<Place>) -> Result<(), ErrorCode> {
         let target = target.and_then(|place| match self.processes[place].role {
             Role::Replica(id) => Some(id),

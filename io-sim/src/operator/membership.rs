@@ -1,8 +1,9 @@
-//! An operator who changes the members while everything else goes wrong: adds standbys, promotes them, removes
-//! replicas, loses disks and has them replaced.
+//! The membership operator: during the fault phase it adds and promotes standbys, removes replicas, and loses
+//! and replaces disks.
 //!
-//! He asks the primary over the lines of some edge, as often as he likes, and sees all replicas at once; whether a change
-//! can be made is the primary's business. What he takes care of himself is not to lose more disks than the shard can bear.
+//! It sends requests to the primary over the links of a random edge, at any rate, and sees the state of all
+//! replicas. The primary decides whether a change is allowed. The operator only ensures that it loses no more
+//! disks than the shard tolerates.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,7 @@ impl World<'_> {
         self.ask_for_some_change(&members, primary, knobs.least_voters);
     }
 
-    /// A view has just begun, and not everybody is in it.
+    /// Requests a change in a view that has just started and that not all replicas have joined.
     pub(crate) fn operate_at_new_view(&mut self) {
         let Some(least) = self.drawn.members.as_ref().map(|knobs| knobs.least_voters) else { return };
         if let (Some(primary), Some(members)) = (self.primary(), self.newest_members().cloned()) {
@@ -39,7 +40,7 @@ impl World<'_> {
         }
     }
 
-    /// Who is no member yet is to become a standby. Whether there is anybody.
+    /// Requests that a spare replica become a standby. Returns whether there is a spare.
     pub(crate) fn admit_somebody(&mut self, primary: Place) -> bool {
         let Some(members) = self.newest_members().cloned() else { return false };
         let spare = self.spare(&members);
@@ -49,7 +50,7 @@ impl World<'_> {
         spare.is_some()
     }
 
-    /// A standby is to have a vote.
+    /// Requests the promotion of a standby.
     pub(crate) fn promote_somebody(&mut self, primary: Place) {
         let Some(members) = self.newest_members().cloned() else { return };
         let waiting = members.list().iter().find(|one| one.role == Role::Standby).map(|one| one.id);
@@ -64,20 +65,21 @@ impl World<'_> {
         }
     }
 
-    /// The members with the highest number by whom anybody acts.
+    /// The membership with the highest config number that any running replica uses.
     pub(crate) fn newest_members(&self) -> Option<&Members> {
         let all = (0..self.replicas()).filter_map(|place| Some(self.replica(place)?.members()));
         all.filter(|members| !members.is_unknown()).max_by_key(|members| members.number)
     }
 
-    /// Healed replicas that are members: what is to converge.
+    /// The healed replicas that are members. These must converge.
     pub(crate) fn core_members(&self) -> BTreeSet<Place> {
         let Some(members) = self.newest_members() else { return self.core.clone() };
         let ids: BTreeSet<Place> = members.ids().map(|id| usize::from(id.0)).collect();
         self.core.intersection(&ids).copied().collect()
     }
 
-    /// All voters are up and act by the same members, none is lost, and no change is under way.
+    /// Whether all voters are up and use this membership, no member's disk is lost, and no change is in
+    /// progress.
     pub(crate) fn may_lose_disk(&self, members: &Members) -> bool {
         let settled = |id: ReplicaId| {
             self.replica(usize::from(id.0))
@@ -88,7 +90,7 @@ impl World<'_> {
             && self.lost.iter().all(|place| members.get(id_of(place)).is_none())
     }
 
-    /// Any voter's, also that of whoever leads.
+    /// Loses the disk of any voter, including the primary.
     fn lose_disk(&mut self, members: &Members) {
         let voters: Vec<Place> = members.voters().map(|id| usize::from(id.0)).collect();
         let place = *self.random.pick(&voters);
@@ -96,7 +98,7 @@ impl World<'_> {
         self.lost.lose(place);
     }
 
-    /// Who was never a member.
+    /// A replica that has never been a member.
     fn spare(&self, members: &Members) -> Option<ReplicaId> {
         let joining = usize::from(self.drawn.shape.replicas)..self.replicas();
         joining.map(id_of).find(|id| *id > members.highest)
@@ -117,7 +119,7 @@ impl World<'_> {
         match self.random.below(3) {
             0 => spare.map(|id| Change::Standby { id, address }),
             1 => (!waiting.is_empty()).then(|| Change::Promote { id: *self.random.pick(&waiting) }),
-            // Who has no vote may always go.
+            // A non-voter can always be removed.
             _ => {
                 let enough = members.voters().count() > least_voters;
                 let may_go = if enough { members.ids().collect() } else { waiting };

@@ -1,11 +1,12 @@
-//! An operator who changes for how long messages are kept, while everything goes wrong; and who makes room where the grid
-//! of a shard is full (H35).
+//! The retention operator: it changes retention rules during the fault phase, and frees space when a shard's
+//! grid is full (H35).
 //!
-//! Rules go by number and by age, are of a room or of the tenant, and are taken back. In half of these worlds the grid is so
-//! small that what users say fills it: then they are refused until old messages go, and it is he who lets them go.
+//! Rules limit count or age, apply to a room or the tenant, and are also revoked. In half of these runs the
+//! grid is small enough for users to fill it. Their calls are then rejected until the operator lets old
+//! messages expire.
 //!
-//! The one law: **whoever waits for room gets some**: in the time of trouble as the operator comes by, after the healing
-//! as soon as he sees it. That service comes back then, and that nobody is refused without need, checkers of `vopr` say.
+//! Invariant: a full shard always gets space freed, at the operator's next step during the fault phase and at
+//! once after healing. `vopr` checkers verify that service resumes and that no call is rejected needlessly.
 
 use std::time::Duration;
 
@@ -30,35 +31,35 @@ use crate::world::World;
 use crate::world::random::{Ppm, Random};
 
 const CLIENT: EdgeId = EdgeId(4);
-/// Worlds in which rules change, of those whose grid is not small: in these they always do.
+/// The share of runs with rule changes. Runs with a small grid always have them.
 const CHANGES: Ppm = 150_000;
-/// Worlds with a small grid, of those in which an operator finds a session.
+/// The share of runs with a small grid, among those with a free session for the operator.
 const SMALL: Ppm = 300_000;
-/// Blocks of a small grid beyond those that an empty shard needs. A shard that holds hardly anything any more still needs some
-/// of them, for its tables.
+/// Blocks of a small grid beyond an empty shard's needs. A nearly empty shard needs some of them for its
+/// tables.
 const SPARE: [u32; 3] = [60, 70, 85];
-/// A step in which nothing is under way changes a rule so often.
+/// The chance that an idle step changes a rule.
 const STEPS: Ppm = 400_000;
-/// What rules say: how many messages stay, and for how many seconds.
+/// The values of rules: messages to keep, and their maximum age in seconds.
 const MOST: [u32; 6] = [INHERITED, 5, 20, 50, 100, FOREVER];
 const AGES: [u32; 5] = [INHERITED, 1, 2, 4, FOREVER];
-/// Of a room that has to make room so many messages stay.
+/// Messages that a room keeps when space must be freed.
 const LEFT: [u32; 3] = [1, 4, 10];
-/// Who was refused for want of room asks again after this.
+/// The retry delay after a full-storage error.
 const AGAIN: Duration = Duration::from_millis(100);
-/// What edges say with every other error that passes (`retry_after_ms`).
+/// The `retry_after_ms` that edges send with other temporary errors.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// A disk that was full may be the reason of a refusal for so long: edges and connections are slow to tell.
+/// How long a full disk can explain a rejection afterwards, since errors take time to reach users.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 
-/// How many blocks a grid has beyond those that an empty shard needs; zero: more than any world fills.
+/// The grid's blocks beyond an empty shard's needs. Zero means more than any run fills.
 pub(crate) fn draw_spare(seed: u64, sessions: u16, edges: u8) -> u32 {
     let mut random = Random::new(seed, "small grid", 0);
     let has_session = sessions > u16::from(edges);
     if has_session && random.chance(SMALL) { *random.pick(&SPARE) } else { 0 }
 }
 
-/// How often the operator comes by in the mean, if there is one: his session must not take the place of an edge's.
+/// The mean time between the operator's steps, if there is one. Its session must not evict an edge's.
 pub(crate) fn draw(seed: u64, shape: &Shape, erasures: Option<&Erasures>) -> Option<Duration> {
     let mut random = Random::new(seed, "keeping", 0);
     let every = Duration::from_millis(random.within(5..=60));
@@ -67,23 +68,23 @@ pub(crate) fn draw(seed: u64, shape: &Shape, erasures: Option<&Erasures>) -> Opt
     (shape.spare_blocks > 0 || has_session && random.chance(CHANGES)).then_some(every)
 }
 
-/// The blocks of a grid that has so many beyond those that an empty shard needs.
+/// The total blocks of a grid with `spare` blocks beyond an empty shard's needs.
 pub(crate) fn small_grid(limits: &Limits, layout: Layout, spare: u32) -> u32 {
     let forest = Forest::new(forest_shape(limits, &layout));
     let empty = forest.blocks_wanted(0);
-    // What little is left of history lies in as many runs as are not merged yet, each with an index and a block.
+    // Even a little history may be spread over all uncompacted LSM runs, each with an index and a block.
     let runs = 2 * (limits.fan_out - 2);
     u32::try_from(empty).expect("worlds are small") + runs + spare
 }
 
-/// See the module.
+/// The state of the retention operator.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     errand: Errand,
     random: Random,
-    /// The change that he wants executed, until it is.
+    /// The pending command.
     wanted: Option<Vec<u8>>,
-    /// The room that has to make room next.
+    /// The room to trim next.
     next: usize,
 }
 
@@ -99,7 +100,7 @@ impl Keeper {
 }
 
 impl World<'_> {
-    /// He comes by in the time of trouble.
+    /// Takes one step during the fault phase.
     pub(crate) fn keep_rules(&mut self) {
         let Some(every) = self.drawn.keeping else { return };
         self.trouble_after(every, Trouble::Keep);
@@ -109,7 +110,7 @@ impl World<'_> {
         self.step_of_keeping();
     }
 
-    /// After the healing he looks after those who wait for room.
+    /// Takes one step after healing, which only frees space.
     pub(crate) fn keep_room(&mut self) {
         if self.drawn.keeping.is_some() {
             self.make_room();
@@ -117,7 +118,7 @@ impl World<'_> {
         }
     }
 
-    /// Where the shard is full, of one room after the other only the newest messages are to stay.
+    /// If the shard is full, trims the next room to its newest messages. Returns whether it is full.
     fn make_room(&mut self) -> bool {
         let primary = self.primary().and_then(|place| self.replica(place));
         let is_full = primary.is_some_and(|replica| replica.machine().forest().is_full());
@@ -130,7 +131,7 @@ impl World<'_> {
         is_full
     }
 
-    /// Where the grid is small, what was to go may stay again: otherwise it would hardly become full.
+    /// Chooses a random rule. With a small grid it lifts a limit instead, or the grid would rarely fill.
     fn want_some_rule(&mut self) {
         let keeper = &mut self.keeper.random;
         if self.drawn.shape.spare_blocks > 0 {
@@ -151,7 +152,7 @@ impl World<'_> {
         self.observe(What::Retains { room: room.to_owned(), messages, age_s });
     }
 
-    /// Looks what became of his last request, and asks for what he wants now.
+    /// Checks the outcome of the pending request, and sends it if it is not executed yet.
     fn step_of_keeping(&mut self) {
         let Some(command) = self.keeper.wanted.clone() else { return };
         let Some(primary) = self.primary() else { return };
@@ -172,14 +173,15 @@ impl World<'_> {
         }
     }
 
-    /// A user is told to ask again later. Says when the call counts as asked.
+    /// Handles a temporary error. Returns a backdated send time that makes the call time out when its retry
+    /// is due.
     pub(crate) fn put_off(&mut self, user: usize, call: CallId, error: ErrorCode) -> Instant {
         let again = match error {
             ErrorCode::StorageFull => {
                 self.note_no_room(user, call);
                 AGAIN
             }
-            // With the next answer, or as if nothing had been heard.
+            // Retried on the next reply, or after the normal timeout.
             ErrorCode::TooManyInFlight => PATIENCE,
             _ => RETRY_AFTER,
         };

@@ -1,7 +1,9 @@
-//! Somebody who is no edge and has a session of his own all the same: an operator who has something executed.
+//! An operator's session, through which it submits commands without being an edge.
 //!
-//! He asks the primary over the lines of some edge, or those of a replica where that edge does not reach it, and learns what came of it from what the primary has executed. The one
-//! law: **a request keeps its number until he knows that it was executed**: in its session it is executed once.
+//! The operator sends to the primary over the links of an edge, or of a replica if that edge is cut off. It
+//! reads the outcome from the primary's session table.
+//!
+//! Invariant: a request keeps its number until it is known to be executed, so it executes once per session.
 
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::types::{Address, EdgeId};
@@ -14,22 +16,22 @@ use crate::operator::membership::id_of;
 use crate::world::network::Place;
 use crate::world::{CLUSTER, SHARD, World};
 
-/// How far he is with what he wants executed.
+/// The progress of an operator's requests.
 #[derive(Debug)]
 pub(crate) struct Errand {
     client: EdgeId,
-    /// In which session and under which number it was asked for last.
+    /// The session and request number of the pending request.
     asked: Option<(u64, u64)>,
-    /// The same of the last one that was executed: a primary may not know of it yet.
+    /// The same for the last executed request, which a new primary may not know yet.
     done: Option<(u64, u64)>,
 }
 
-/// What he is to do next.
+/// The operator's next action.
 #[derive(Debug)]
 pub(crate) enum Next {
-    /// To say this, in that session and under that number.
+    /// Send a request of this kind, with this session and request number.
     Say(RequestKind, (u64, u64)),
-    /// Nothing: it was executed, and these are the outcomes, if they are still known.
+    /// The request was executed. Holds its outcomes if the primary still has them.
     Executed(Vec<u8>),
 }
 
@@ -38,7 +40,7 @@ impl Errand {
         Self { client, asked: None, done: None }
     }
 
-    /// Looks at the sessions that the primary has.
+    /// Decides from the primary's session table.
     pub(crate) fn next(&mut self, sessions: &Sessions) -> Next {
         let Some(known) = sessions.of_client(self.client.0) else {
             return Next::Say(RequestKind::Register, (0, 0));
@@ -60,7 +62,7 @@ impl Errand {
 }
 
 impl World<'_> {
-    /// Says it to the primary, over the lines of an edge if that reaches it.
+    /// Sends a request to the primary, over the links of the edge `beside` if that reaches it.
     pub(crate) fn say_as(
         &mut self,
         errand: &Errand,

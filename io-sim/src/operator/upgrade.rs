@@ -1,7 +1,7 @@
-//! Binaries of two releases in one world (H60): processes restart into the next one, in any order, and sometimes back.
+//! Rolling upgrades (H60): replicas restart into the next release in any order, and sometimes roll back.
 //!
-//! The one law: **what a binary runs belongs to the process and not to its disk**: the same code is opened with
-//! another range of releases. After the healing everybody who is whole runs the newest.
+//! Invariant: the supported releases belong to the process, not to its disk; the same code is opened with a
+//! different range. After healing, every healthy replica runs the newest release.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,34 +22,34 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-/// The binary with which the replicas of such a world begin.
+/// The binary that replicas start with in a run with an upgrade.
 pub const OLD: Releases = Releases { oldest: FIRST_RELEASE, newest: FIRST_RELEASE, hold: false };
-/// The one that they are restarted into.
+/// The binary that they are upgraded to.
 pub const NEW: Releases = Releases { oldest: FIRST_RELEASE, newest: FIRST_RELEASE + 1, hold: false };
 
-/// How long giving the lead away may take, and then how long a process is away, at most.
+/// The longest time allowed for the leader transfer, and then the longest downtime.
 const AWAY: Duration = Duration::from_millis(150);
-/// The same of who goes back to the old binary: soon enough to hear of an upgrade that is under way.
+/// The longest downtime of a rollback: short enough to meet an upgrade in progress.
 const SOON_BACK: Duration = Duration::from_millis(8);
-/// How often one goes back just as the upgrade is made, and each other one with it.
+/// The chance that a replica rolls back just as the upgrade is prepared, and that each other one does too.
 const TAKEN_BACK: Ppm = 700_000;
 const ANOTHER_TOO: Ppm = 300_000;
-/// How soon somebody reads what a binary that is too old said as it ended, and starts the newer one.
+/// The longest time until the operator sees that a binary exited as too old, and starts the newer one.
 const READ: Duration = Duration::from_millis(100);
 
 /// How an operator changes binaries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rolling {
-    /// Mean time from one restart to the next.
+    /// Mean time between restarts.
     pub every: Duration,
-    /// How many go back to the old binary, as long as no log is seen that the old one can't run.
+    /// The share of restarts that roll back, as long as no log holds an entry of the new release.
     pub back: Ppm,
-    /// How many go back without looking.
+    /// The share that roll back without checking the logs.
     pub blindly: Ppm,
 }
 
 impl Rolling {
-    /// Draws from dice of its own, so that worlds without it are what they were.
+    /// Uses its own random stream, so that it does not affect other runs.
     pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Self> {
         let mut random = Random::new(seed, "releases", 0);
         random.chance(chance).then(|| Self {
@@ -68,12 +68,12 @@ pub(crate) struct UpgradeWatch {
 }
 
 impl World<'_> {
-    /// What a replica's process runs as the world begins.
+    /// The binary that replicas run at the start.
     pub(crate) fn first_binary(rolling: Option<&Rolling>) -> Releases {
         if rolling.is_some() { OLD } else { Releases::OURS }
     }
 
-    /// The next step of a rolling upgrade, or one back.
+    /// Upgrades or rolls back one replica.
     pub(crate) fn some_restart(&mut self) {
         let Some(knobs) = self.drawn.rolling.clone() else { return };
         self.trouble_after(knobs.every, Trouble::Restart);
@@ -88,7 +88,8 @@ impl World<'_> {
         }
     }
 
-    /// Stops a process in order, if it is up, and starts it as another binary: whoever leads gives that away first.
+    /// Stops a process gracefully, if it is up, and restarts it as `binary`. A primary transfers leadership
+    /// first.
     pub fn restart_as(&mut self, place: Place, binary: Releases) {
         if self.primary() == Some(place) && self.hand_over(None).is_ok() {
             let at = self.soon(AWAY);
@@ -107,7 +108,7 @@ impl World<'_> {
         self.processes[place].binary = binary;
     }
 
-    /// The first entry of the new release is in a log, and nowhere else: some of the others go back just then.
+    /// When the first entry of the new release appears in one log, sometimes rolls back other replicas.
     pub(crate) fn meet_upgrade(&mut self, place: Place) {
         if self.drawn.rolling.is_none() || self.upgrade.has_begun || self.healed {
             return;
@@ -128,28 +129,28 @@ impl World<'_> {
         }
     }
 
-    /// Whoever is made whole for good runs the newest release from now on.
+    /// Upgrades a replica as it is healed.
     pub(crate) fn finish_rolling(&mut self, place: Place) {
         if self.drawn.rolling.is_some() && self.processes[place].binary == OLD && place < self.replicas() {
             self.swap(place, NEW);
         }
     }
 
-    /// A binary that was too old ended, or did not begin: the next start is of one that is not.
+    /// Switches to the new binary after the old one exited or refused to start.
     pub(crate) fn learn_release(&mut self, place: Place) {
         let old = self.drawn.rolling.is_some() && self.processes[place].binary == OLD;
         assert!(old, "replica {place} refuses its log, and its binary is the newest");
         self.processes[place].binary = NEW;
     }
 
-    /// The same, of a process that ends by itself.
+    /// Upgrades and restarts a process that exited because its binary is too old.
     pub(crate) fn end_of_old_binary(&mut self, place: Place) {
         self.learn_release(place);
         let read = self.random.duration(&(Duration::ZERO..=READ));
         self.start_after(place, read);
     }
 
-    /// Opens a replica as the binary of its process; one that refuses the file is followed by one that does not.
+    /// Opens a replica with its process's binary. If that is too old for the file, retries with the new one.
     pub(crate) fn open(&mut self, place: Place, seed: [u8; 32], now: Now) -> (Replica<Chat>, Effects) {
         let Shape { session_lease, ping, no_progress, unfit, scrub_cycle, .. } = self.drawn.shape;
         let timeouts =
@@ -184,7 +185,8 @@ impl World<'_> {
         heads.map(|head| head.release.get()).any(|seen| seen >= release)
     }
 
-    /// Whether all who are whole act by the newest release. Where one is gone for good it holds the others up.
+    /// Whether all running replicas use the newest release. Not required if a missing replica may block the
+    /// upgrade.
     pub(crate) fn has_moved_on(&self) -> bool {
         let waits = self.drawn.rolling.is_some()
             && !self.drawn.broken

@@ -1,11 +1,10 @@
-//! Something about each of some calls. Calls are numbered without gaps and looked up with nearly each event, so their number is
-//! their place.
+//! A map keyed by call. Calls are numbered densely and looked up at nearly every event, so it is a vector.
 
 use std::ops::Index;
 
 use crate::observe::history::CallId;
 
-/// See the module.
+/// A map from [`CallId`] to `T`.
 #[derive(Debug)]
 pub struct ByCall<T>(Vec<Option<T>>);
 

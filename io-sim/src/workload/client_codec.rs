@@ -1,8 +1,6 @@
-//! What users and edges say to each other, byte by byte: written and read here by a hand of its own, apart from the
-//! code under test.
+//! The client protocol, implemented independently of the code under test.
 //!
-//! The one law: **whatever an edge says is understood, or the run fails.** An edge that writes a frame or a reply
-//! that is none panics here.
+//! Invariant: everything that an edge sends must parse. A malformed frame or reply panics and fails the run.
 
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -13,7 +11,7 @@ use tigerchat_core::wire::entry::Digest;
 use crate::observe::history::SeenMessage;
 use crate::world::random::Random;
 
-/// A frame of an edge: a reply to a command, or a push.
+/// A frame from an edge: a reply to a command, or a push.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Frame<'a> {
@@ -136,14 +134,14 @@ pub(crate) struct Message<'a> {
     parent: u64,
     #[serde(default, deserialize_with = "big")]
     thread_seq: u64,
-    /// Of what a page says of threads below it: a sum that the history can't tell exactly.
+    /// A page's summary of the message's thread, which the observed history cannot predict exactly.
     #[serde(rename = "replies")]
     _replies: Option<&'a str>,
     #[serde(rename = "last_reply")]
     _last_reply: Option<&'a str>,
     #[serde(deserialize_with = "digest")]
     chain: Digest,
-    /// Of a message whose content is gone, in place of salt and body.
+    /// An erased message has this and `content` in place of salt and body.
     #[serde(default)]
     erased: bool,
     #[serde(default, deserialize_with = "some_digest")]
@@ -185,7 +183,7 @@ impl Message<'_> {
 }
 
 impl Refusal<'_> {
-    /// The error of the registry; its name and its kind must be the registry's too.
+    /// The error code. Its name and `temporary` flag must match the registry.
     pub(crate) fn error(&self) -> ErrorCode {
         let error = ErrorCode::from_code(self.code).unwrap_or_else(|| panic!("no error has {}", self.code));
         assert_eq!((error.entry().name, error.entry().temporary), (self.name, self.temporary));
@@ -195,13 +193,13 @@ impl Refusal<'_> {
 
 /// Reads a frame's payload.
 pub(crate) fn read(payload: &[u8]) -> Frame<'_> {
-    // Looked at once as a whole: cheaper than string by string.
+    // Validating UTF-8 once is cheaper than doing it per string.
     let text = std::str::from_utf8(payload).expect("edges say UTF-8");
     serde_json::from_str(text)
         .unwrap_or_else(|why| panic!("an edge said what nobody understands: {why}: {}", text))
 }
 
-/// Takes the payload of the first whole WebSocket frame from what has come; says where it ends.
+/// The payload and end offset of the first complete WebSocket frame.
 pub(crate) fn first_frame(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let [kind, len, rest @ ..] = bytes else { return None };
     assert_eq!(*kind, 0x81, "a server's frames are whole and hold text");
@@ -238,7 +236,7 @@ fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D:
 }
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-/// Of each byte as a digit; more than 15 where it is none.
+/// The value of each byte as a hex digit, or more than 15 if it is not one.
 static VALUES: [u8; 256] = {
     let (mut values, mut value) = ([u8::MAX; 256], 0);
     while value < 16 {
@@ -256,17 +254,17 @@ fn some_digest<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Digest>, D::
     digest(from).map(Some)
 }
 
-/// Whether a line tells who types that it is no longer in its room: history went on without it.
+/// Whether a line reports that the user was dropped from its room because its position has expired.
 pub(crate) fn is_out(line: &[u8]) -> bool {
     line.starts_with(b"!") && line.starts_with(format!("! {} ", ErrorCode::PositionGone.code()).as_bytes())
 }
 
-/// What users say in messages.
+/// The JSON body of a user's message.
 pub(crate) fn json_body(text: &str) -> String {
     format!(r#"{{"text":"{text}"}}"#)
 }
 
-/// What no client should send.
+/// A random invalid request.
 pub(crate) fn garbage(random: &mut Random) -> Vec<u8> {
     match random.below(8) {
         0 => random.bytes::<40>().to_vec(),

@@ -1,10 +1,11 @@
-//! What users erase: mostly their own messages, now and then once more, and what is not theirs or not there.
+//! Erasures by users: mostly of their own messages, sometimes repeated, and sometimes of foreign or missing
+//! ones.
 //!
-//! In a share of the worlds. What is drawn for it comes from a source of its own, so that all other worlds stay as they
-//! are. Whether what was erased is gone, a checker of `vopr` looks at; what an operator does about it: `clearing`.
+//! Only some runs have them. They use their own random stream, so other runs are unaffected. A `vopr` checker
+//! verifies that erased messages are gone. For the operator's erasures, see `operator/erase.rs`.
 //!
-//! The one law: **an erasure is a call like a publish**: it has one key for ever, and is told to observers as the
-//! publish of the entry that it makes.
+//! Invariant: an erasure is a call like a publish. It keeps one idempotency key, and observers see it as the
+//! publish of its erasure entry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,29 +21,29 @@ use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::random::{Ppm, Random};
 
-/// Worlds in which something is erased: of those with disks that an operator may look at, and of the others.
+/// The share of runs with erasures: among those whose disks an operator can search, and among the rest.
 const WITH_OPERATOR: Ppm = 300_000;
 const WITHOUT: Ppm = 80_000;
-/// Calls that erase.
+/// The share of calls that erase.
 const CALLS: Ppm = 60_000;
-/// Of these, calls that were answered and are made again.
+/// Repeats of acknowledged erasures, as a share of erasing calls.
 const AGAIN: Ppm = 150_000;
-/// Erasures that are remembered, to make one of them again.
+/// The number of erasures kept for repeating.
 const REMEMBERED: usize = 32;
-/// No room becomes so long.
+/// No room has this many messages.
 const FAR_AHEAD: u64 = 1_000_000;
 
-/// What a seed draws of it.
+/// The erasure settings of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Erasures {
-    /// An operator erases too, takes a step that often in the mean, and sees to it that the bytes are gone.
+    /// Mean time between the steps of an operator that also erases, and checks that the bytes are gone.
     pub operator: Option<Duration>,
 }
 
 impl Erasures {
-    /// An operator is not in all worlds: where disks are sealed, bytes tell nothing; damaged ones keep what the replica
-    /// overwrote, or have it elsewhere; his session must not take the place of an edge's; and a full shard takes no
-    /// erasure.
+    /// There is no operator if disks are encrypted (a search finds nothing) or corrupted (overwritten data
+    /// may survive or move), if its session would evict an edge's, or if the grid is small (a full shard
+    /// rejects erasures).
     pub(crate) fn draw(seed: u64, shape: &Shape, damage: Option<&Damage>) -> Option<Self> {
         let mut random = Random::new(seed, "erasures", 0);
         let every = Duration::from_millis(random.within(5..=60));
@@ -63,14 +64,14 @@ pub(crate) struct Erasure {
 }
 
 impl Erasure {
-    /// As a client says it.
+    /// The request as JSON.
     pub(crate) fn said(&self) -> String {
         let Self { call, room, key, seq } = self;
         let (id, key) = (call.0, key_text(*key));
         format!(r#"{{"id":{id},"erase":{{"room":"{room}","key":"{key}","seq":"{seq}"}}}}"#)
     }
 
-    /// The body of the entry that it makes.
+    /// The body of its erasure entry.
     pub(crate) fn body(&self) -> Vec<u8> {
         format!(r#"{{"erased":"{}"}}"#, self.seq).into_bytes()
     }
@@ -87,14 +88,14 @@ pub(crate) struct Known {
     pub(crate) key: Key,
 }
 
-/// See the module.
+/// The state of users' erasures.
 #[derive(Debug)]
 pub(crate) struct Erasers {
     pub(crate) random: Random,
     are_there: bool,
-    /// What may be erased, in the order in which it was acknowledged.
+    /// The messages that may be erased, in order of acknowledgement.
     pub(crate) known: Vec<Known>,
-    /// Erasures that were answered, and whose they are.
+    /// Acknowledged erasures, with their users.
     done: Vec<(usize, Erasure)>,
 }
 
@@ -119,14 +120,14 @@ impl Erasers {
         }
     }
 
-    /// One of the messages that a user knows, his own or another's.
+    /// A random known message, by this user or by another.
     fn some_known(&mut self, user: usize, own: bool) -> Option<(String, u64)> {
         let fitting: Vec<&Known> = self.known.iter().filter(|known| (known.user == user) == own).collect();
         let Known { room, seq, .. } = *fitting.get(self.random.index(fitting.len().max(1)))?;
         Some((room.clone(), *seq))
     }
 
-    /// Which message a user sets out to erase.
+    /// Chooses the message that a user tries to erase.
     fn target(
         &mut self,
         user: usize,
@@ -147,7 +148,7 @@ impl Erasers {
 }
 
 impl Users {
-    /// Perhaps a user sets out to erase something.
+    /// Sometimes chooses an erasure as a user's next call.
     pub(crate) fn some_erasure(&mut self, user: usize, now: Instant) -> Option<Wanted> {
         let Self { erasers, rooms, heads, next_call, .. } = self;
         if !erasers.are_there || !erasers.random.chance(CALLS) {
@@ -160,7 +161,7 @@ impl Users {
 }
 
 impl World<'_> {
-    /// Perhaps an erasure that was answered is called once more: with its key, so nothing else comes of it.
+    /// Sometimes repeats an acknowledged erasure with the same key, which must have no effect.
     pub(crate) fn erase_again(&mut self, user: usize) -> bool {
         let Erasers { random, are_there, done, .. } = &mut self.users.erasers;
         if !*are_there || !random.chance(AGAIN * (CALLS / 1_000) / 1_000) {
@@ -172,7 +173,7 @@ impl World<'_> {
         true
     }
 
-    /// Tells of a call that erases.
+    /// Reports an erasing call to the observer.
     pub(crate) fn observe_erasure(&mut self, user: usize, erasure: &Erasure) {
         let (id, author) = (self.users.users[user].id, self.users.users[user].name.clone());
         let Erasure { call, room, key, seq } = erasure.clone();
@@ -181,7 +182,7 @@ impl World<'_> {
         self.observe(What::Erases { user: id, call, room, seq });
     }
 
-    /// Tells that a user asks to be subscribed: what it knows now, the edge knows when it answers.
+    /// Reports a subscription request. The edge's answer must reflect what the user knows now.
     pub(crate) fn observe_question(&mut self, user: usize, room: String) {
         if self.users.erasers.are_there {
             let user = self.users.users[user].id;

@@ -1,7 +1,6 @@
-//! How users answer each other and read back: threads, and pages of every kind.
+//! Threads and history pages of every kind.
 //!
-//! In half of the worlds. What is drawn for it comes from a source of its own, so that nothing else in a world follows
-//! from it.
+//! Half of the runs have them. They use their own random stream, so they do not affect other choices.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,22 +12,22 @@ use crate::world::clock::BEGINNING;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 
-/// Messages that answer another one.
+/// The share of messages that are replies.
 const REPLIES: Ppm = 350_000;
-/// Reads that are of such a kind.
+/// The share of reads that use the page kinds here.
 const PAGES: Ppm = 700_000;
-/// Of these, reads of a thread.
+/// The share of those that read a thread.
 const THREADS: Ppm = 400_000;
-/// Threads begin at every so many-th message, so that each has several answers.
+/// The distance between messages that start threads, so that each thread gets several replies.
 const APART: u64 = 8;
-/// Times of a room that are remembered.
+/// Commit times kept per room.
 const TIMES: usize = 64;
 
-/// See the module.
+/// The generator of replies and page requests.
 #[derive(Debug)]
 pub(crate) struct Readers {
     random: Random,
-    /// Whether they do anything of it.
+    /// Whether this run uses it.
     are_there: bool,
     /// When messages were committed, by room.
     times: BTreeMap<String, Vec<u64>>,
@@ -41,7 +40,7 @@ impl Readers {
         Self { random, are_there, times: BTreeMap::new() }
     }
 
-    /// The message that the next one answers; zero: none.
+    /// The parent of the next message, or 0.
     pub(crate) fn parent(&mut self, head: u64) -> u64 {
         if !self.are_there || head == 0 || !self.random.chance(REPLIES) {
             return 0;
@@ -55,7 +54,7 @@ impl Readers {
         newest.saturating_sub(self.random.below(4) * APART).clamp(1, head.max(1))
     }
 
-    /// Somebody was told that a message of the room was committed at this time.
+    /// Records the commit time of an acknowledged message.
     pub(crate) fn saw(&mut self, room: &str, time: u64) {
         if self.are_there {
             let times = self.times.entry(room.to_owned()).or_default();
@@ -68,13 +67,13 @@ impl Readers {
         }
     }
 
-    /// A page of another kind than the one that begins at a sequence.
+    /// Sometimes chooses a page request in place of a plain read from a sequence number.
     pub(crate) fn page(&mut self, room: &str, head: u64) -> Option<Asked> {
         if !self.are_there || !self.random.chance(PAGES) {
             return None;
         }
         let thread = if head > 0 && self.random.chance(THREADS) { self.parent_near(head) } else { 0 };
-        // Nobody knows how many answers there are.
+        // The number of replies is unknown.
         let at = if thread > 0 { self.random.within(0..=9) } else { self.random.within(0..=head + 2) };
         let (time, other) = (self.time(room), self.time(room));
         let way = match self.random.below(7) {
@@ -90,7 +89,7 @@ impl Readers {
         Some(Asked { thread, way, limit })
     }
 
-    /// Around a time at which something was committed.
+    /// A time within a nanosecond of a known commit.
     fn time(&mut self, room: &str) -> u64 {
         let off = self.random.below(3);
         match self.times.get(room) {
@@ -100,7 +99,7 @@ impl Readers {
     }
 }
 
-/// What of a page a client says behind the room.
+/// The JSON fields of a history request that follow the room.
 pub(crate) fn said(asked: &Asked) -> String {
     let Asked { thread, way, limit } = *asked;
     let of = if thread > 0 { format!(r#","thread":"{thread}""#) } else { String::new() };
@@ -116,7 +115,7 @@ pub(crate) fn said(asked: &Asked) -> String {
     format!(r#"{of}{at},"limit":{limit}"#)
 }
 
-/// `thread=SEQ from=N before=N around=N since=TIME until=TIME limit=N` of a script.
+/// Parses a scenario's `thread=SEQ from=N before=N around=N since=TIME until=TIME limit=N`.
 pub(crate) fn scripted(words: &[&str]) -> Result<Asked, String> {
     let mut asked = Asked { thread: 0, way: Way::Newest, limit: PAGE };
     for word in words {
@@ -137,7 +136,7 @@ pub(crate) fn scripted(words: &[&str]) -> Result<Asked, String> {
     Ok(asked)
 }
 
-/// What a transcript says of a page: `; 3 4 5 of 2 to 9, older, newer`.
+/// Formats a page for a transcript: its sequence numbers, the thread's range, and whether more exist.
 pub(crate) fn told(ends: &Ends, messages: &[Arc<SeenMessage>]) -> String {
     let number = |message: &Arc<SeenMessage>| match ends.thread {
         Some(_) => format!(" {}={}", message.thread_seq, message.seq),
@@ -157,14 +156,14 @@ pub(crate) fn told(ends: &Ends, messages: &[Arc<SeenMessage>]) -> String {
 }
 
 impl World<'_> {
-    /// Somebody whom this edge serves asks for the newest messages of a room, and for all that anybody has seen.
+    /// Makes a user of this edge read a room's newest messages linearizably.
     pub(crate) fn somebody_reads(&mut self, edge: Place) {
         let served = |user: &User| {
             let home = user.home.as_ref().filter(|home| home.open && user.kind == Kind::App);
             home.and_then(|home| self.connections.edge_of(home.connection)) == Some(edge)
         };
         let users = &self.users;
-        // Of a room in which somebody was answered: others may not be there yet.
+        // Only rooms with an acknowledged message are sure to exist.
         let rooms: Vec<&String> = users.heads.keys().collect();
         let Some(user) = users.users.iter().position(served).filter(|_| !rooms.is_empty()) else { return };
         let room = (*self.random.pick(&rooms)).clone();

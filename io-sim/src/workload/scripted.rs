@@ -1,4 +1,4 @@
-//! Users who do what a scenario says, and nothing by themselves.
+//! Users that act only on a scenario's commands.
 
 use tigerchat_core::wire::chat::Key;
 
@@ -45,12 +45,12 @@ impl World<'_> {
         self.set_out(user, Wanted::Unsubscribe(room.to_owned()));
     }
 
-    /// Asks again what is not answered.
+    /// Resends all unanswered calls.
     pub(crate) fn user_retries(&mut self, user: usize) {
         self.users.users[user].in_flight.clone().into_iter().for_each(|call| self.ask(call));
     }
 
-    /// Sends the message that was answered last once more.
+    /// Resends the last acknowledged message.
     pub(crate) fn user_sends_again(&mut self, user: usize) {
         if let Some(last) = self.users.users[user].remembered.pop() {
             self.users.users[user].remembered = vec![last];
@@ -58,7 +58,7 @@ impl World<'_> {
         }
     }
 
-    /// Goes to another edge, resumes there and asks again.
+    /// Connects to another edge, resumes subscriptions and resends unanswered calls.
     pub(crate) fn user_moves(&mut self, user: usize, home: Place) {
         if let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) {
             self.hang_up(connection);

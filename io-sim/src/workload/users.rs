@@ -1,8 +1,8 @@
-//! Simulated users: what they want, what they are told, and what an observer learns of both.
+//! Simulated users: their calls, the replies that they receive, and the observations of both.
 //!
-//! They say to edges the bytes that real clients say. The one law: **a call keeps its key for ever.** A user who
-//! hears nothing, loses the connection or moves to another edge asks again with the same key; what becomes of it is
-//! one call in the history.
+//! They send the same bytes as real clients. Invariant: a call never changes its idempotency key. After a
+//! timeout, a lost connection or a move to another edge, the user retries with it, and the history shows one
+//! call.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,34 +25,34 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-/// A user asks again when nothing was heard for this long.
+/// The timeout after which a user retries a call.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(400);
-/// Calls of one user that may be unanswered before it stops making new ones.
+/// The most unanswered calls per user.
 pub(crate) const IN_FLIGHT_MAX: u32 = 24;
-/// Answered publishes that a user remembers, to send one of them again much later.
+/// Acknowledged publishes that a user keeps, to resend one much later.
 const REMEMBERED: usize = 64;
-/// Messages of a page that a user asks for.
+/// The number of messages requested per page.
 pub(crate) const PAGE: u32 = 8;
-/// Reads that ask for everything that anybody had seen.
+/// The share of reads that are linearizable.
 const LINEARIZABLE: Ppm = 400_000;
 
-/// All users of a world.
+/// All users of a run.
 #[derive(Debug)]
 pub struct Users {
     pub(crate) users: Vec<User>,
     pub(crate) rooms: Vec<String>,
     calls: ByCall<Call>,
-    /// Those that waited for others of their user, and whose turn it is.
+    /// Throttled calls that may now be resent.
     turn: Vec<CallId>,
     pub(crate) next_call: u64,
     work: Work,
     /// Calls that are still to be made.
     pub(crate) left: u32,
-    /// Lines that are still to be typed: nobody who types waits for an answer.
+    /// Lines still to be sent. Line users do not wait for replies.
     lines: u32,
-    /// The highest sequence that was acknowledged to anybody, by room.
+    /// The highest sequence number acknowledged to any user, by room.
     pub(crate) heads: BTreeMap<String, u64>,
-    /// What some of them know of threads and pages.
+    /// The generator of replies and page requests.
     readers: Readers,
     pub(crate) sights: Sights,
     pub(crate) erasers: Erasers,
@@ -63,11 +63,11 @@ pub struct Users {
 /// What kind of client a user has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Speaks JSON in WebSocket frames, and all of it.
+    /// Uses the full JSON protocol over WebSocket.
     App,
-    /// Types lines, and never looks back.
+    /// Uses the line protocol and never retries.
     Line,
-    /// Sends what no client should.
+    /// Sends invalid requests.
     Hostile,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct User {
     pub(crate) kind: Kind,
     /// The connection to the edge that serves it.
     pub(crate) home: Option<Home>,
-    /// The highest op that it has seen the effects of: what it tells an edge when it connects.
+    /// The highest op whose effects it has seen. It sends this when it connects.
     floor: u64,
     pub(crate) in_flight: Vec<CallId>,
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
@@ -91,9 +91,9 @@ pub(crate) struct User {
 #[derive(Debug)]
 pub(crate) struct Home {
     pub(crate) connection: ConnectionId,
-    /// The edge has answered.
+    /// The edge has accepted the connection.
     pub(crate) open: bool,
-    /// What came and is no whole frame yet.
+    /// The bytes of an incomplete frame.
     heard: Vec<u8>,
     /// A line user is in its room.
     pub(crate) joined: bool,
@@ -111,7 +111,7 @@ pub(crate) enum Heard<'a> {
 pub(crate) struct Subscription {
     epoch: u64,
     pub(crate) next: u64,
-    /// On this connection.
+    /// Active on the current connection.
     live: bool,
 }
 
@@ -120,7 +120,7 @@ pub(crate) struct Message {
     pub(crate) call: CallId,
     pub(crate) room: String,
     pub(crate) key: Key,
-    /// The message that it answers; zero: none.
+    /// The message that it replies to, or 0.
     pub(crate) parent: u64,
     pub(crate) body: Vec<u8>,
 }
@@ -131,9 +131,9 @@ struct Call {
     what: Wanted,
     asked: Instant,
     attempts: u32,
-    /// This connection owes an answer.
+    /// It was sent on the current connection and is not answered yet.
     owed: bool,
-    /// The edge has enough of its kind in hand for this user: it is asked again when one of those is answered.
+    /// The edge throttled it. It is resent when another call of its kind completes.
     waits: bool,
     answered: bool,
 }
@@ -152,13 +152,13 @@ pub(crate) enum Wanted {
         room: String,
         mode: Mode,
     },
-    /// A subscription goes on, on another connection.
+    /// Resumes a subscription on a new connection.
     Resume(String),
     Unsubscribe(String),
 }
 
 impl Wanted {
-    /// Edges count reads and commands apart.
+    /// Edges limit reads and commands separately.
     fn is_read(&self) -> bool {
         matches!(self, Self::History { .. })
     }
@@ -229,12 +229,12 @@ impl Users {
         self.users.len()
     }
 
-    /// Whether they do what a script says and nothing by themselves.
+    /// Whether a scenario controls the users.
     fn are_scripted(&self) -> bool {
         self.work.users == 0
     }
 
-    /// Whether nobody waits for anything any more.
+    /// Whether all calls have been made and answered, and all subscriptions have caught up.
     #[must_use]
     pub fn are_done(&self) -> bool {
         self.left == 0 && self.users.iter().all(|user| self.is_served(user))
@@ -252,8 +252,8 @@ impl Users {
         }
     }
 
-    /// Rooms and who is present in them, over connections that their edges hold too: the news of a close may still
-    /// be on its way over a slow link.
+    /// The users present in each room. Only connections that the edge also holds count, because a close may
+    /// still be in flight on a slow link.
     #[must_use]
     pub(crate) fn connected(&self, connections: &Connections) -> Vec<(String, Vec<String>)> {
         let held =
@@ -270,12 +270,12 @@ impl Users {
         self.rooms.iter().map(|room| (room.clone(), present(room))).collect()
     }
 
-    /// Somebody was told of a message at this place.
+    /// Records that a message was acknowledged at this sequence number.
     pub(crate) fn saw_head(&mut self, room: &str, seq: u64) {
         self.heads.entry(room.to_owned()).and_modify(|head| *head = seq.max(*head)).or_insert(seq);
     }
 
-    /// Begins a call; it is asked when there is a connection.
+    /// Begins a call, which is sent once there is a connection.
     fn begin(&mut self, user: usize, what: Wanted, now: Instant) -> CallId {
         let call = CallId(self.next_call);
         self.next_call += 1;
@@ -285,7 +285,7 @@ impl Users {
         call
     }
 
-    /// The call is over, if its user still waits for it.
+    /// Completes a call, if its user is still waiting for it.
     fn finish(&mut self, user: usize, call: CallId) -> Option<Wanted> {
         let in_flight = &mut self.users[user].in_flight;
         let at = in_flight.iter().position(|one| *one == call)?;
@@ -294,7 +294,7 @@ impl Users {
         let waits =
             |other: &&CallId| self.calls[*other].waits && self.calls[*other].what.is_read() == what.is_read();
         if let Some(next) = self.users[user].in_flight.iter().find(waits).copied() {
-            // Its turn comes once: the next answer is for another one.
+            // Each reply releases a different throttled call.
             self.calls.get_mut(&next).expect("looked at").waits = false;
             self.turn.push(next);
         }
@@ -304,7 +304,7 @@ impl Users {
         Some(what)
     }
 
-    /// What a user sets out to do next.
+    /// Chooses a user's next call.
     fn choose(&mut self, user: usize, now: Instant) -> Wanted {
         let room = self.random.pick(&self.rooms).clone();
         let subscribed = self.users[user].subscriptions.contains_key(&room);
@@ -339,7 +339,7 @@ impl Users {
 
     fn message(&mut self, user: usize, room: String, now: Instant) -> Message {
         let key = Key::new(wall(now).0 / 1_000_000, self.random.bytes());
-        // Most say little; now and then an entry needs more than one sector.
+        // Most messages are short. Some make an entry span several sectors.
         let most = if self.random.chance(self.work.long) { 600 } else { 40 };
         let filler: String = (b'a'..=b'z').cycle().take(self.random.index(most)).map(char::from).collect();
         let text = format!("{}/{}/{filler}", self.users[user].name, self.next_call);
@@ -349,7 +349,7 @@ impl Users {
         Message { call: CallId(self.next_call), room, key, parent, body: body.into_bytes() }
     }
 
-    /// A call as a client says it.
+    /// A call's request as JSON.
     fn said(&self, call: CallId) -> String {
         let Call { user, what, .. } = &self.calls[&call];
         let id = call.0;
@@ -387,7 +387,7 @@ impl Users {
 }
 
 impl World<'_> {
-    /// Everybody wakes for the first time.
+    /// Schedules each user's first timer.
     pub(crate) fn begin_users(&mut self) {
         for user in 0..self.users.count() {
             let at = self.soon(Duration::from_millis(100));
@@ -395,7 +395,7 @@ impl World<'_> {
         }
     }
 
-    /// A user wakes: reconnects, asks again, sets out to do something.
+    /// Handles a user's timer: reconnects, retries and makes new calls.
     pub(crate) fn wake_user(&mut self, user: usize) {
         let busy = self.users.left > 0;
         let think = self.users.work.think;
@@ -436,7 +436,7 @@ impl World<'_> {
         }
     }
 
-    /// Dials an edge; the user goes on from where it was when the edge answers.
+    /// Connects to an edge. The user resumes its work when the edge accepts.
     pub(crate) fn settle(&mut self, user: usize, edge: Place) {
         let line = self.users.users[user].kind == Kind::Line;
         let connection = self.dial(user, edge, if line { Transport::Line } else { Transport::WebSocket });
@@ -444,7 +444,7 @@ impl World<'_> {
         self.users.users[user].home = Some(home);
     }
 
-    /// The connection is gone, and with it all that was live.
+    /// Handles the loss of the connection, which ends all live subscriptions.
     pub(crate) fn leave_home(&mut self, user: usize) {
         self.users.users[user].home = None;
         let id = self.users.users[user].id;
@@ -474,7 +474,7 @@ impl World<'_> {
         }
     }
 
-    /// What comes over a connection.
+    /// Handles input from a connection.
     pub(crate) fn hear(&mut self, user: usize, connection: ConnectionId, heard: Heard<'_>) {
         let Some(home) = self.users.users[user].home.as_mut().filter(|home| home.connection == connection)
         else {
@@ -501,7 +501,7 @@ impl World<'_> {
         }
     }
 
-    /// Says who it is, and goes on with everything.
+    /// Authenticates, then resumes subscriptions and calls.
     fn greet(&mut self, user: usize, connection: ConnectionId) {
         let User { name, kind, floor, opened, .. } = &self.users.users[user];
         match kind {
@@ -531,7 +531,7 @@ impl World<'_> {
         }
     }
 
-    /// Takes in all that is whole; what is left begins the next frame or line.
+    /// Handles all complete frames or lines, and returns the remaining bytes.
     fn listen(&mut self, user: usize, mut heard: &[u8]) -> Vec<u8> {
         match self.users.users[user].kind {
             Kind::App => {
@@ -557,7 +557,7 @@ impl World<'_> {
 
     fn on_frame(&mut self, user: usize, payload: &[u8]) {
         if payload == b"{}" {
-            // A sign of life is asked for.
+            // A ping.
             if let Some(home) = &self.users.users[user].home {
                 self.say(home.connection, b"{}".to_vec());
             }
@@ -619,9 +619,9 @@ impl World<'_> {
             Some(
                 Wanted::Publish(_) | Wanted::Erase(_) | Wanted::History { .. } | Wanted::Subscribe { .. },
             ) => self.observe(refused),
-            // A script may ask for what no user of a swarm does: a room that can have no such name.
+            // A scenario may make calls that random users never do, such as with an invalid room name.
             Some(_) if self.users.are_scripted() => self.observe(refused),
-            // Lost meanwhile, of which the user has heard.
+            // The subscription had already ended, and the user was notified.
             Some(Wanted::Unsubscribe(_)) if error == ErrorCode::NotSubscribed => {}
             // The shard no longer keeps what the user missed.
             Some(Wanted::Resume(room)) if error == ErrorCode::PositionGone => {
@@ -666,7 +666,7 @@ impl World<'_> {
         };
         let one = &mut self.users.users[user];
         let id = one.id;
-        // Who comes back begins where it was, whatever the edge says.
+        // A resumed subscription must continue at the user's position, whatever the edge replies.
         let next = one.subscriptions.get(&room).map_or(next, |before| before.next);
         one.subscriptions.insert(room.clone(), Subscription { epoch, next, live: true });
         self.observe(What::Entered { user: id, room: room.clone() });
@@ -687,7 +687,7 @@ impl World<'_> {
         self.observe(What::HistoryRead { user, call, room, first, head, ends, messages });
     }
 
-    /// Asks, for the first time or again.
+    /// Sends or resends a call.
     pub(crate) fn ask(&mut self, call: CallId) {
         let Some(user) = self.users.calls.get(&call).map(|call| call.user) else { return };
         let Some(home) = self.users.users[user].home.as_ref().filter(|home| home.open) else { return };
@@ -707,7 +707,7 @@ impl World<'_> {
     fn act(&mut self, user: usize) {
         let overdue = |call: &&CallId| {
             let Some(Call { what, asked, owed, .. }) = self.users.calls.get(call) else { return false };
-            // A subscription is answered or refused; asked twice, the second would be refused.
+            // Never resend a subscription request on the same connection: the duplicate would be rejected.
             let once = matches!(what, Wanted::Subscribe { .. } | Wanted::Resume(_) | Wanted::Unsubscribe(_));
             self.now.since(*asked) > PATIENCE && !(once && *owed)
         };
@@ -736,7 +736,7 @@ impl World<'_> {
         self.set_out(user, wanted);
     }
 
-    /// A publish that was answered long ago is sent once more: the same call, the same key.
+    /// Resends a publish that was acknowledged long ago, as the same call with the same key.
     pub(crate) fn send_again(&mut self, user: usize) {
         let message = self.users.random.pick(&self.users.users[user].remembered).clone();
         self.repeat(user, message.call, Wanted::Publish(message));
@@ -769,7 +769,7 @@ impl World<'_> {
         self.ask(call);
     }
 
-    /// A line user joins until it is in, and says something now and then; nobody tells it what became of it.
+    /// Joins the room until that succeeds, then occasionally publishes without tracking the outcome.
     fn type_line(&mut self, user: usize) {
         let Some(home) = &self.users.users[user].home else { return };
         let (connection, joined) = (home.connection, home.joined);
@@ -789,7 +789,7 @@ impl World<'_> {
         self.say(connection, line.into_bytes());
     }
 
-    /// Something that must have no effect, neither here nor on anybody else.
+    /// Sends an invalid request, which must not affect any user.
     fn say_garbage(&mut self, user: usize) {
         let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) else {
             return;

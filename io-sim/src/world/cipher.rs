@@ -1,7 +1,7 @@
-//! Sealing in the simulator: a stand-in that keeps no secret, and a ledger of every key and nonce.
+//! Simulated encryption: a stand-in cipher without secrecy, and a ledger of every key and nonce used.
 //!
-//! The one law: **no key meets a nonce twice** (I31, H41), over all replicas, starts, crashes and disks of a world; and
-//! in a sealed world no sector reaches a disk that the ledger does not know.
+//! Invariant: no key is used with the same nonce twice (I31, H41), across all replicas, restarts and disks of
+//! a run. In an encrypted run, every sector written is known to the ledger.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -14,36 +14,37 @@ use tigerchat_core::store::sector::filled;
 
 use crate::world::random::Random;
 
-/// Where in a sector its salt and its index lie: `docs/formats.md`, "Sector".
+/// The offsets of a sector's salt and index (`docs/reference/data-file.md`).
 const SALT_AT: usize = PAYLOAD + 16;
 const INDEX_AT: usize = PAYLOAD + 48;
 
-/// A write's key: whose it is, and its salt.
+/// The key of one write: the file key's number, and the write's salt.
 type Key = (u64, [u8; SALT]);
 
-/// What all disks of a world have in common.
+/// The record of key use that all disks of a run share.
 #[derive(Debug)]
 pub struct Ledger {
     used: Mutex<BTreeSet<(Key, u32)>>,
-    /// How often the keys of each disk changed at most: what a power cut took back counts too.
+    /// The number of rotations of each disk, including those that a power cut undid.
     changes: Mutex<BTreeMap<u64, u64>>,
-    /// The operating system's entropy: it knows nothing of process starts.
+    /// The operating system's entropy, which is independent of process starts.
     entropy: Mutex<Random>,
-    /// For [`crate::operator::key_rotation`]: whose key changes when, and what comes between.
+    /// Decides when [`crate::operator::key_rotation`] rotates a key and how it is interrupted.
     pub(crate) rotations: Mutex<Random>,
     pub(crate) rotated: Mutex<Rotated>,
 }
 
-/// Changes of keys in a world.
+/// Counts of key rotations in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rotated {
     pub whole: u64,
-    /// Interrupted, so that a replica started with both keys; and of those the ones that ended with a power cut.
+    /// Interrupted, so that the replica started with both keys. `power_lost` counts those ended by a power
+    /// cut.
     pub interrupted: u64,
     pub power_lost: u64,
-    /// Ended later than begun.
+    /// Completed by a later invocation of the tool.
     pub resumed: u64,
-    /// Begun, and left to the replica; and ended by a replica as it ran, whoever had begun it.
+    /// Begun and left to the replica. `while_running` counts all that a running replica completed.
     pub begun: u64,
     pub while_running: u64,
 }
@@ -63,7 +64,7 @@ impl Ledger {
     }
 
     /// # Panics
-    /// When the key met this nonce before: the violation that this is for.
+    /// If this key was already used with this nonce.
     fn note(&self, key: Key, nonce: u32) {
         let new = self.used.lock().expect("one thread").insert((key, nonce));
         assert!(new, "I31: the key of a write of node {} met nonce {nonce} twice", key.0);
@@ -74,7 +75,7 @@ impl Ledger {
     }
 }
 
-/// Seals the sectors of one disk.
+/// The stand-in cipher of one disk.
 #[derive(Clone, Debug)]
 pub struct StandIn {
     node: u64,
@@ -82,7 +83,7 @@ pub struct StandIn {
     before: Option<Box<Self>>,
 }
 
-/// Keys of one disk differ by this.
+/// The difference between the numbers of a disk's successive keys.
 const NEXT: u64 = 256;
 
 impl StandIn {
@@ -91,7 +92,7 @@ impl StandIn {
         Self { node, ledger: Arc::clone(ledger), before: None }
     }
 
-    /// The next key of its disk, beside this one; of both, beside the newer one.
+    /// The disk's next key, paired with the current one as its predecessor.
     #[must_use]
     pub fn next(&self) -> Self {
         let node = self.node + NEXT;
@@ -107,7 +108,7 @@ impl StandIn {
         Self { before: None, ..self.clone() }
     }
 
-    /// All keys that its disk ever had, the newest first: each alone, and beside the one before.
+    /// Every key set that the disk has had, newest first: each key alone, then paired with its predecessor.
     pub(crate) fn so_far(&self) -> impl Iterator<Item = Self> {
         let place = self.node % NEXT;
         let changes =
@@ -119,7 +120,7 @@ impl StandIn {
         })
     }
 
-    /// Whether a sector is under a key that its disk had before this one.
+    /// Whether a sector is encrypted under an earlier key of this disk.
     pub(crate) fn is_older(&self, sector: &[u8]) -> bool {
         let nodes = (1..=self.node / NEXT).map(|back| self.node - back * NEXT);
         let mut older = nodes.map(|node| Self { node, before: None, ledger: Arc::clone(&self.ledger) });
@@ -130,7 +131,7 @@ impl StandIn {
         &self.ledger
     }
 
-    /// What the superblock of its disk says.
+    /// The envelope that the disk's superblock holds.
     #[must_use]
     pub fn envelope(&self) -> Envelope {
         let before =
@@ -138,7 +139,7 @@ impl StandIn {
         Envelope { master: [0xA5; 8], check: self.check(), wrapped: [0; WRAPPED], before }
     }
 
-    /// Whether all sectors of a write were sealed for this disk.
+    /// Whether all sectors of a write were encrypted under this key.
     #[must_use]
     pub fn sealed(&self, write: &[u8]) -> bool {
         write.chunks(SECTOR).all(|sector| {
@@ -187,7 +188,7 @@ impl OneWrite<'_> {
         }
     }
 
-    /// Each flipped bit changes it: every step can be undone.
+    /// Any flipped bit changes the tag, because every step is invertible.
     fn tag(&self, nonce: u32, bound: &[u8; BOUND], sealed: &[u8]) -> [u8; TAG] {
         let mut half = [self.start(nonce), !self.start(nonce)];
         let (words, rest) = bound.as_chunks::<8>();
@@ -205,7 +206,7 @@ impl OneWrite<'_> {
     }
 }
 
-/// Padding, of which most sectors of a log consist, stays as it is. Nobody here learns anything from its length.
+/// Leaves padding, which is most of a log sector, unencrypted. Leaking its length does not matter here.
 impl SectorKey for OneWrite<'_> {
     fn seal(&self, nonce: u32, bound: &[u8; BOUND], payload: &mut [u8; PAYLOAD]) -> [u8; TAG] {
         self.ledger.note(self.key, nonce);

@@ -1,8 +1,7 @@
-//! The two clocks of a process.
+//! The monotonic and wall clocks of a process.
 //!
-//! The one law: **no process sees virtual time itself.** Its monotonic clock begins at a moment of its own, its wall
-//! clock is off by its own amount, and both run at a speed of their own; so it stays across restarts. Only the wall
-//! clock is ever set.
+//! Invariant: no process sees virtual time directly. Each has its own monotonic origin, wall-clock offset and
+//! drift, which persist across restarts. Only the wall clock is ever stepped.
 
 use std::time::Duration;
 
@@ -11,22 +10,22 @@ use tigerchat_core::types::{Instant, Now, UnixNanos};
 use crate::faults::Clocks;
 use crate::world::random::{ALWAYS, Random, nanos};
 
-/// When every simulated world begins: 2026-01-01 UTC.
+/// The wall-clock time at which every run begins: 2026-01-01 UTC.
 pub const BEGINNING: UnixNanos = UnixNanos(1_767_225_600_000_000_000);
 
-/// How one process's clocks differ from the world's.
+/// How one process's clocks differ from virtual time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Skew {
-    /// What its monotonic clock showed when the world began.
+    /// The monotonic clock at the start of the run, in nanoseconds.
     mono: u64,
-    /// What its wall clock shows too much, less what it shows too little.
+    /// How far the wall clock is ahead, in nanoseconds.
     wall: i64,
     /// Nanoseconds that both clocks gain in each millisecond.
     drift: i64,
 }
 
 impl Skew {
-    /// Clocks that are off by up to what was drawn, in either direction.
+    /// Samples an offset and a drift within the limits of `clocks`, in either direction.
     #[must_use]
     pub fn draw(clocks: Option<&Clocks>, random: &mut Random) -> Self {
         let mono = random.below(1 << 40);
@@ -35,7 +34,7 @@ impl Skew {
         Self { mono, wall, drift: clocks.map_or(0, |clocks| either(clocks.drift.into())) }
     }
 
-    /// What the process's clocks show when the world's shows `now`.
+    /// The process's clocks at virtual time `now`.
     #[must_use]
     pub fn read(&self, now: Instant) -> Now {
         let passed = self.own(now.0);
@@ -43,10 +42,10 @@ impl Skew {
         Now { mono: Instant(self.mono + passed), wall: UnixNanos(wall.unsigned_abs()) }
     }
 
-    /// The first moment of the world at which the monotonic clock shows `mono` or more.
+    /// The first virtual time at which the monotonic clock shows at least `mono`.
     #[must_use]
     pub fn world(&self, mono: Instant) -> Instant {
-        // What is further away than all runs stays so.
+        // Avoids overflow. The clamped time is still beyond the end of any run.
         let passed = mono.0.saturating_sub(self.mono).min(u64::MAX / 4);
         let speed = i128::from(ALWAYS) + i128::from(self.drift);
         let at = (i128::from(passed) * i128::from(ALWAYS)).div_euclid(speed);
@@ -57,13 +56,13 @@ impl Skew {
         Instant(at)
     }
 
-    /// Somebody sets the wall clock.
+    /// Steps the wall clock forward or back.
     pub fn step(&mut self, by: Duration, back: bool) {
         let by = signed(nanos(by));
         self.wall += if back { -by } else { by };
     }
 
-    /// How long `world` nanoseconds are by this clock.
+    /// Converts nanoseconds of virtual time to this clock's.
     fn own(&self, world: u64) -> u64 {
         if self.drift == 0 {
             return world;

@@ -1,11 +1,11 @@
 //! Connections between users and edges.
 //!
-//! The one law: **bytes of one connection arrive in order, once, or the connection is gone.** When it breaks, what
-//! was on its way is lost, but perhaps the beginning of a message to the user, and the two sides learn of it at times of
-//! their own: for a while it may be half open.
+//! Invariant: a connection delivers its bytes once and in order, or it breaks. A break loses what is in
+//! flight, except perhaps the start of one message to the user. Each side learns of it independently, so the
+//! connection may be half open for a while.
 //!
-//! Towards an edge there are no beginnings: `io-real` puts frames, lines and requests together, and an edge hears of whole
-//! ones alone. What it does hear of is how much of what it said has left.
+//! An edge never receives partial messages, because `io-real` reassembles frames, lines and requests. It is
+//! notified of how many of its bytes have been sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::world::process::Inbound;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-/// Something on its way over a connection.
+/// A message in flight on a connection.
 #[derive(Debug)]
 pub struct Crossing {
     pub(crate) connection: ConnectionId,
@@ -43,44 +43,44 @@ struct Connection {
     user: usize,
     transport: Transport,
     edge: Place,
-    /// Which start of the edge.
+    /// The life of the edge that was dialed.
     life: u64,
     latency: Duration,
-    /// What a byte takes to be read by the user.
+    /// The time that the user takes to read one byte.
     per_byte: Duration,
     user_holds: bool,
     edge_holds: bool,
-    /// The wire between them is gone: nothing crosses but the news of it.
+    /// The connection is broken. Only close notifications arrive.
     broken: bool,
-    /// It broke in the midst of a message: of the next one the user gets a part.
+    /// It broke in mid-message, so the user gets part of the next one.
     in_part: bool,
     last_to_edge: Instant,
     last_to_user: Instant,
 }
 
-/// All connections that anybody holds.
+/// All connections that a user or an edge still holds.
 #[derive(Debug)]
 pub struct Connections {
     open: BTreeMap<ConnectionId, Connection>,
     next: u64,
-    /// None: everything takes its fixed time.
+    /// `None` gives fixed latencies.
     random: Option<Random>,
 }
 
 impl Connections {
-    /// With no randomness each connection is like the other.
+    /// Without `random`, all connections behave alike.
     #[must_use]
     pub fn new(random: Option<Random>) -> Self {
         Self { open: BTreeMap::new(), next: 1, random }
     }
 
-    /// Whether the edge has taken the connection and not closed it.
+    /// Whether the edge has accepted the connection and not closed it.
     #[must_use]
     pub fn edge_holds(&self, id: ConnectionId) -> bool {
         self.open.get(&id).is_some_and(|connection| connection.edge_holds)
     }
 
-    /// Who serves it.
+    /// The edge that serves a connection.
     #[must_use]
     pub(crate) fn edge_of(&self, id: ConnectionId) -> Option<Place> {
         self.open.get(&id).map(|connection| connection.edge)
@@ -92,7 +92,7 @@ impl Connections {
         self.open.values().any(|connection| connection.edge_holds && !connection.user_holds)
     }
 
-    /// From now on nobody reads slowly. What is on its way already keeps its order.
+    /// Makes all readers fast. Data already in flight keeps its order.
     pub(crate) fn heal(&mut self) {
         self.open.values_mut().for_each(|connection| connection.per_byte = Duration::ZERO);
     }
@@ -142,7 +142,7 @@ impl World<'_> {
         id
     }
 
-    /// A frame's payload or a line, without its end.
+    /// Sends a frame's payload, or a line without its terminator, to the edge.
     pub(crate) fn say(&mut self, id: ConnectionId, bytes: Vec<u8>) {
         self.send_to_edge(id, Crosses::Said(bytes));
     }
@@ -156,7 +156,7 @@ impl World<'_> {
         self.connections.drop_if_unheld(id);
     }
 
-    /// What an edge wrote to a client.
+    /// Sends bytes from an edge to a client.
     pub(crate) fn say_to_user(&mut self, place: Place, id: ConnectionId, bytes: Vec<u8>) {
         if self.connections.open.get(&id).is_some_and(|connection| connection.edge == place) {
             self.send_to_user(id, Crosses::Bytes(bytes));
@@ -171,7 +171,7 @@ impl World<'_> {
         }
     }
 
-    /// An edge's process ended: its clients find out.
+    /// Closes the connections of an edge whose process has ended.
     pub(crate) fn edge_gone(&mut self, place: Place) {
         let held = self.connections.open.iter().filter(|(_, connection)| connection.edge == place);
         let held: Vec<ConnectionId> = held.map(|(id, _)| *id).collect();
@@ -184,7 +184,7 @@ impl World<'_> {
         }
     }
 
-    /// The wire breaks. Each side learns of it later; the edge perhaps much later.
+    /// Breaks a connection. Each side learns of it later, the edge possibly much later.
     pub(crate) fn break_connection(&mut self, id: ConnectionId) {
         let in_part = self.connections.chance(self.drawn.in_part);
         let Some(connection) = self.connections.open.get_mut(&id).filter(|one| !one.broken) else { return };
@@ -197,7 +197,7 @@ impl World<'_> {
         self.schedule(self.now.after(user_learns), crossing(Crosses::Closed));
     }
 
-    /// Something arrives at the other end.
+    /// Delivers a message at the other end.
     pub(crate) fn cross(&mut self, crossing: Crossing) {
         let Crossing { connection: id, what } = crossing;
         match what {
@@ -219,7 +219,7 @@ impl World<'_> {
                 self.inform(place, Inbound::Opened { connection: id, transport });
                 self.send_to_user(id, Crosses::Welcome);
             }
-            // Nobody listens: refused.
+            // The edge is down, so the connection is refused.
             Crosses::Knock => self.send_to_user(id, Crosses::Closed),
             Crosses::Said(bytes) if connection.edge_holds && !connection.broken && listens => {
                 self.inform(place, Inbound::Said { connection: id, bytes });

@@ -1,7 +1,7 @@
-//! Processes begin and end.
+//! Process starts, crashes and exits.
 //!
-//! The one law: **whoever ends takes nothing with it but what its disk has**: its buffers come home, and each start is a life
-//! of its own.
+//! Invariant: only a process's disk survives its end. Its buffers return to the pool, and each start begins a
+//! new life.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::world::process::{self, Role, Trap, TrapAt};
 use crate::world::setup::edge_config;
 use crate::world::{Event, SHARD, World};
 
-/// A process whose disk failed is started again after so long.
+/// The restart delay after a disk failure.
 const AGAIN: Duration = Duration::from_millis(5);
 
 impl World<'_> {
@@ -58,7 +58,7 @@ impl World<'_> {
         self.plan_turn(place, self.now);
     }
 
-    /// Ends a process without a word.
+    /// Kills a process. With `power`, its disk also loses power.
     pub fn crash(&mut self, place: Place, power: bool) {
         let Some(address) = self.processes[place].address else { return };
         self.crashes += 1;
@@ -80,20 +80,20 @@ impl World<'_> {
         self.take_older_disk_away();
     }
 
-    /// Lets a crash happen at a point of a process's coming turns.
+    /// Sets a process to crash at a point in its next turns.
     pub fn set_trap(&mut self, place: Place, at: TrapAt, power: bool) {
         if self.processes[place].is_up() {
             self.processes[place].trap = Some(Trap { at, power });
         }
     }
 
-    /// Starts a process after a while, unless somebody else does before.
+    /// Starts a process after `delay`, unless it has been started by then.
     pub fn start_after(&mut self, place: Place, delay: Duration) {
         let life = self.processes[place].life;
         self.schedule(self.now.after(delay), Event::Start { place, life });
     }
 
-    /// Ends all processes and says whether every buffer came home.
+    /// Ends all processes, and records in `leak` any buffer that was not returned.
     pub fn close(&mut self) {
         for process in &mut self.processes {
             if let Some(leak) = process.end(false) {
@@ -102,7 +102,7 @@ impl World<'_> {
         }
     }
 
-    /// A replica gives up: after a flush that failed, or alone with a damaged disk.
+    /// Handles a replica's fatal error. Panics unless an injected fault or an operator's action explains it.
     pub(crate) fn stop(&mut self, place: Place, why: Fatal) {
         if matches!(why, Fatal::Release(_)) {
             self.end_of_old_binary(place);
@@ -114,7 +114,7 @@ impl World<'_> {
         let expected = anew || why == Fatal::Removed || (why == Fatal::FsyncFailed && failed);
         assert!(expected, "replica {place} stopped: {why:?}");
         if failed && self.healed && self.core.contains(&place) {
-            // Its disk failed just before it was healed, and nothing else would start it any more. (Seed 4004509.)
+            // Its disk failed just before healing, and nothing else would restart it.
             self.start_after(place, AGAIN);
         }
         self.set_trap(place, TrapAt::Effects(0), false);

@@ -1,7 +1,7 @@
-//! The world: one queue of events, and the processes, links, disks and users that they happen to.
+//! The simulation run: one event queue, and the processes, links, disks and users that the events affect.
 //!
-//! The one law: **events happen in the order of (virtual time, sequence number), and nothing happens outside of
-//! one.** Nothing ticks while nothing happens: an idle minute costs nothing.
+//! Invariant: events are handled in order of (virtual time, sequence number), and nothing happens outside an
+//! event. There are no ticks, so idle time costs nothing.
 
 pub mod cipher;
 pub mod clock;
@@ -66,13 +66,13 @@ use crate::world::setup::{edge_classes, replica_process, shard_config};
 
 pub const CLUSTER: ClusterId = ClusterId(0x7167_6572_c4a7);
 pub const SHARD: ShardId = ShardId(1);
-/// How often it is looked whether a write may end that a drill holds.
+/// The polling interval for a write that a drill holds back.
 const HELD: Duration = Duration::from_millis(1);
 
-/// What happens.
+/// An entry of the event queue.
 #[derive(Debug)]
 pub enum Event {
-    /// A process handles what came in, and its deadlines.
+    /// A process handles its inbox and its deadlines.
     Turn(Place),
     /// A frame reaches its receiver.
     Arrival {
@@ -81,7 +81,7 @@ pub enum Event {
         command: Command,
         bytes: Bytes,
         connection: Option<u32>,
-        /// For who watches.
+        /// Identifies the frame in traces.
         number: u64,
     },
     /// Like `Arrival`, on a signed link. `bytes` is what the network made of `sent`.
@@ -95,10 +95,10 @@ pub enum Event {
     Disk {
         place: Place,
         ticket: Ticket,
-        /// Where it becomes durable, if it is a write that does.
+        /// The zone, if the operation is a write.
         write: Option<Zone>,
     },
-    /// A process learns that another is gone.
+    /// A process learns that a peer's connection was reset.
     Reset {
         place: Place,
         peer: Place,
@@ -108,7 +108,7 @@ pub enum Event {
         place: Place,
         life: u64,
     },
-    /// Somebody who missed the healing comes, once so many ops are executed, or time is up.
+    /// A replica that stayed down after healing starts, once `goal` ops are executed or at `until`.
     Latecomer {
         place: Place,
         goal: usize,
@@ -116,12 +116,12 @@ pub enum Event {
     },
     /// Something arrives over a user's connection.
     Crossing(Crossing),
-    /// A user wanted to be woken.
+    /// A user's timer fires.
     User(usize),
     Trouble(Trouble),
 }
 
-/// See the module.
+/// The entire state of one simulation run.
 pub struct World<'a> {
     pub now: Instant,
     pub drawn: Drawn,
@@ -131,22 +131,22 @@ pub struct World<'a> {
     pub(crate) links: Option<Links>,
     pub users: Users,
     pub(crate) connections: Connections,
-    /// For everything that goes wrong over time.
+    /// The random stream for faults and scheduling.
     pub(crate) random: Random,
-    /// Faults have ended for these processes, for good.
+    /// The replicas that are permanently healed.
     pub(crate) core: BTreeSet<Place>,
     pub(crate) healed: bool,
     pub(crate) scheduler: FaultScheduler,
     pub(crate) lost: LostDisks,
     pub(crate) snapshot: Option<Snapshot>,
     pub crashes: u64,
-    /// Operations that disks were given, but for those of replicas that start: each of these looks at its log once, however often
-    /// something ends it (seed 21012645).
+    /// Disk operations submitted, except during recovery, which reads the log once per start however often a
+    /// crash interrupts it.
     disk_work: u64,
     pub(crate) crash_points: CrashPoints,
     /// How often each targeted fault was injected.
     pub struck: Struck,
-    /// What all replicas reached, in all their lives.
+    /// The branches that any replica has reached in any of its lives.
     pub marks: Marks,
     pub(crate) deposed: Option<Deposed>,
     pub(crate) echo: Option<Echo>,
@@ -160,7 +160,7 @@ pub struct World<'a> {
     pub(crate) new_views: NewViews,
     pub(crate) upgrade: UpgradeWatch,
     pub leak: Option<String>,
-    /// The observer had enough.
+    /// The observer has stopped the run.
     pub stopped: bool,
     pub events: u64,
     trace: TraceDigest,
@@ -181,7 +181,7 @@ impl std::fmt::Debug for World<'_> {
 }
 
 impl<'a> World<'a> {
-    /// A world in which every process is about to start.
+    /// Creates a run with the start of every process scheduled.
     #[must_use]
     pub fn new(drawn: Drawn, seed: u64, observer: &'a mut Observer<'a>) -> Self {
         let config = shard_config(&drawn.shape);
@@ -250,12 +250,12 @@ impl<'a> World<'a> {
         world
     }
 
-    /// Lets somebody watch.
+    /// Sends trace events to `tell`.
     pub fn show(&mut self, tell: Tell<'a>) {
         self.spectator = Some(Spectator::new(tell, self.processes.len()));
     }
 
-    /// Lets everything happen until then, or until the observer has had enough.
+    /// Handles events up to `end`, or until the observer stops the run.
     pub fn run_until(&mut self, end: Instant) {
         while !self.stopped
             && let Some((at, event)) = self.queue.next_until(end)
@@ -271,12 +271,12 @@ impl<'a> World<'a> {
         self.queue.push(at.max(self.now), event);
     }
 
-    /// Some time from now on, within `most`.
+    /// A random time between now and `most` from now.
     pub fn soon(&mut self, most: Duration) -> Instant {
         self.now.after(self.random.duration(&(Duration::ZERO..=most)))
     }
 
-    /// Tells the observer.
+    /// Passes an observation to the observer.
     pub fn observe(&mut self, what: What) {
         if self.stopped {
             return;
@@ -295,7 +295,7 @@ impl<'a> World<'a> {
         usize::from(self.drawn.shape.edges)
     }
 
-    /// Where a replica stands, if it is up.
+    /// The state of a replica, if it is up.
     #[must_use]
     pub fn view_of(&self, place: Place) -> Option<ReplicaInfo> {
         Some(self.replica(place)?.observe())
@@ -305,7 +305,7 @@ impl<'a> World<'a> {
         self.processes[place].node.as_ref()?.replica(process::FILE)
     }
 
-    /// Whether the healed replicas stand at the same op.
+    /// Whether the healed replicas have committed their entire logs, up to the same op.
     #[must_use]
     pub fn has_converged(&self) -> bool {
         let mut commits = self
@@ -318,9 +318,9 @@ impl<'a> World<'a> {
             && self.has_moved_on()
     }
 
-    /// Whether the healed replicas stand at the same op in a view that goes on, edges have nothing left to tell them and know
-    /// their sessions, and no session of an edge that is gone is left: while a view changes, nobody ends one. Nor does anybody wait
-    /// for a disk that stands still, and keep all that it is to write (seed 20026560).
+    /// Whether the run is at rest: the healed replicas have converged under a healed primary, edges are idle
+    /// and know their sessions, no session of a dead edge remains (none expires during a view change), and no
+    /// disk is stalled (pending writes hold buffers).
     #[must_use]
     pub(crate) fn has_settled(&self) -> bool {
         let is_there =
@@ -340,7 +340,7 @@ impl<'a> World<'a> {
         disks.into_iter().all(|disk| disk.stalled_until <= self.now)
     }
 
-    /// Whether the primary is one of those that are healed: another one may serve nobody, until the others notice.
+    /// Whether the primary is a healed replica. Any other may be unable to serve until its peers notice.
     pub(crate) fn has_sound_primary(&self) -> bool {
         self.primary().is_some_and(|place| self.core.contains(&place))
     }
@@ -352,7 +352,7 @@ impl<'a> World<'a> {
         views.filter(|(view, _)| view.is_primary).max_by_key(|(view, _)| view.view).map(|(_, place)| place)
     }
 
-    /// What the given replicas hold, and who is connected where.
+    /// What the given replicas hold, and which users are connected to which rooms.
     #[must_use]
     pub fn end(&self, places: &BTreeSet<Place>) -> Final {
         let (mut blocks, mut sights) = (self.all_blocks(), self.users.sights.clone());
@@ -363,7 +363,7 @@ impl<'a> World<'a> {
         Final { replicas: replicas.collect(), connected: self.users.connected(&self.connections) }
     }
 
-    /// What the history of replicas is read from: a block is the same on each disk, and damaged on some.
+    /// A block source over all disks. A block is identical on each, but may be corrupt on some.
     fn all_blocks(&self) -> DiskBlocks<'_> {
         let disk = |place: Place| {
             let process = &self.processes[place];
@@ -372,7 +372,7 @@ impl<'a> World<'a> {
         DiskBlocks::new(self.layout(), (0..self.replicas()).filter_map(disk).collect())
     }
 
-    /// For the report of a standstill.
+    /// Reports what each replica is waiting for, to diagnose a stalled run.
     pub(crate) fn tell_what_all_wait_for(&mut self) {
         for place in 0..self.replicas() {
             let Role::Replica(replica) = self.processes[place].role else { continue };
@@ -453,7 +453,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Chains an event into the trace.
+    /// Counts an event and adds it to the trace digest.
     fn count(&mut self, kind: u64, one: u64, two: u64) {
         self.events += 1;
         self.trace.add(self.now, kind, one, two);
@@ -494,7 +494,7 @@ impl<'a> World<'a> {
         bytes: Bytes,
         signed: Option<SignedFrame>,
     ) {
-        // Outside, who gets a longer one closes the connection.
+        // In production, the receiver of a longer frame closes the connection.
         let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
         assert!(payload <= most, "{command:?} carries {payload} bytes, and peers take {most}");
         self.drill.hear(from, to, command, &bytes);
@@ -525,7 +525,7 @@ impl<'a> World<'a> {
         self.arrivals = arrivals;
     }
 
-    /// Who has this address. Replicas keep theirs; an edge's dies with it.
+    /// The process with this address. A replica keeps its address; an edge gets a new one at each start.
     fn place_of(&self, address: Address) -> Option<Place> {
         match address {
             Address::Replica { replica, .. } => {
@@ -543,7 +543,7 @@ impl<'a> World<'a> {
         self.config.layout
     }
 
-    /// Sectors damaged, repaired, and operations that failed, of all disks.
+    /// Sectors corrupted, sectors repaired and failed operations, summed over all disks.
     #[must_use]
     pub fn disk_counts(&self) -> DiskCounts {
         let disks = self.processes.iter().filter_map(|process| process.disk.as_ref());
@@ -554,12 +554,12 @@ impl<'a> World<'a> {
         })
     }
 
-    /// Frames that were sent, and operations that disks were given.
+    /// The numbers of frames sent and of disk operations submitted.
     pub(crate) fn effort(&self) -> (u64, u64) {
         (self.network.counts().total(Fate::Sent), self.disk_work)
     }
 
-    /// Tells by how much a replica's wall clock is off.
+    /// Reports the offset of a replica's wall clock.
     pub(crate) fn tell_clock(&mut self, place: Place) {
         if let Role::Replica(replica) = self.processes[place].role {
             let shown = self.processes[place].skew.read(self.now).wall;
@@ -569,7 +569,7 @@ impl<'a> World<'a> {
     }
 }
 
-/// The sectors of a zone in front of the grid; of others none.
+/// The sectors of the superblock or log zone; empty for any other.
 fn zone_range(layout: &Layout, zone: Option<Zone>) -> Range<usize> {
     match zone {
         Some(Zone::Superblock) => 0..SUPERBLOCK_ZONE / SECTOR,
@@ -580,7 +580,7 @@ fn zone_range(layout: &Layout, zone: Option<Zone>) -> Range<usize> {
     }
 }
 
-/// Where a write becomes durable.
+/// The zone of a write; `None` for other operations.
 pub(crate) fn zone_of(layout: &Layout, op: &DiskOp) -> Option<Zone> {
     match op {
         DiskOp::Write { offset, .. } => Some(Zone::of(layout, *offset)),
@@ -588,7 +588,7 @@ pub(crate) fn zone_of(layout: &Layout, op: &DiskOp) -> Option<Zone> {
     }
 }
 
-/// The first bytes of a frame: of its digest, unless there is less.
+/// The first eight bytes of a frame's digest, or the frame's length if it is shorter.
 fn beginning(bytes: &[u8]) -> u64 {
     bytes.first_chunk().map_or(bytes.len() as u64, |digest| u64::from_le_bytes(*digest))
 }

@@ -1,7 +1,7 @@
-//! The links between processes.
+//! The network links between processes.
 //!
-//! The one law: **a frame is bytes while it is on its way**, and what becomes of it is decided by its link alone:
-//! lost, doubled, late, overtaken, damaged, or recorded and delivered again seconds later. Nothing invents a frame.
+//! Invariant: a frame in flight is only bytes, and its link alone decides whether it is dropped, duplicated,
+//! delayed, reordered, corrupted or replayed seconds later. The network never invents a frame.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use crate::report::{Fate, FrameCounts};
 use crate::world::process::Bytes;
 use crate::world::random::{Ppm, Random, nanos};
 
-/// A process by its number in the world.
+/// The index of a process in a run: replicas first, then edges.
 pub type Place = usize;
 
-/// All links, and what happens on them.
+/// All links, with their faults and counters.
 #[derive(Debug)]
 pub struct Network {
     places: usize,
@@ -33,21 +33,21 @@ pub struct Network {
 /// One direction between two processes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
-    /// How many troubles cut it: it is there again when the last of them is over.
+    /// The number of active faults that cut it.
     cuts: u32,
-    /// Cut for good.
+    /// Permanently cut.
     broken: bool,
-    /// Healed for good: no fault touches it any more.
+    /// Permanently healed: immune to further faults.
     sound: bool,
     base: Duration,
-    /// Until then it takes `slowness` times as long.
+    /// Until this time, its latency is multiplied by `slowness`.
     slow_until: Instant,
     slowness: u32,
-    /// Until then it is busy with what was sent before.
+    /// Until this time, it is busy transmitting earlier frames.
     busy_until: Instant,
-    /// The last arrival, before which nothing arrives on a link that keeps order.
+    /// The latest arrival time. On an ordered link, no later frame arrives before it.
     last: Instant,
-    /// Counts connections: what is on its way is lost with its own.
+    /// The number of the current connection. Frames in flight are lost with their connection.
     connection: u32,
 }
 
@@ -62,17 +62,17 @@ impl Link {
 pub struct Arriving {
     pub at: Instant,
     pub bytes: Bytes,
-    /// The connection that carries it; a recorded frame comes over any.
+    /// The connection that carries it; `None` for a replayed frame, which survives resets.
     pub connection: Option<u32>,
-    /// `Sent`, or what was done to it.
+    /// `Sent`, or the fault that hit it.
     pub fate: Fate,
 }
 
-/// Of each command the first frames of a world meet each fault at least so often: what is seldom said would otherwise
-/// hardly ever be hurt, and some of it is said once in twenty worlds.
+/// The minimum chance of each fault for the first `FEW` frames of a command. Rare commands, some sent once in
+/// twenty runs, would otherwise almost never be hit.
 const SELDOM: Ppm = 300_000;
 const FEW: u64 = 4;
-/// The same where links are narrow, which they are in few worlds: these find no room.
+/// The chance that such a frame overflows a bandwidth-limited link, which few runs have.
 const SQUEEZED: Ppm = 700_000;
 
 impl Network {
@@ -99,7 +99,7 @@ impl Network {
         }
     }
 
-    /// A frame leaves: as what it arrives, and when, each time that it does. Returns why it does not.
+    /// Sends a frame, and appends each of its deliveries to `arrivals`. Returns the reason if it is dropped.
     pub fn send(
         &mut self,
         now: Instant,
@@ -154,7 +154,7 @@ impl Network {
         fate
     }
 
-    /// Whether a frame that arrives now on this link is heard.
+    /// Whether the link delivers frames now.
     #[must_use]
     pub fn is_up(&self, from: Place, to: Place) -> bool {
         !self.is_cut(from, to)
@@ -167,7 +167,7 @@ impl Network {
         !link.is_cut() && connection.is_none_or(|connection| connection == link.connection)
     }
 
-    /// The connection between two breaks, and another takes its place: what was on its way is lost.
+    /// Replaces the connection between two processes, which loses the frames in flight.
     pub fn reset(&mut self, one: Place, other: Place) {
         for link in [self.at(one, other), self.at(other, one)] {
             if !self.links[link].sound {
@@ -176,13 +176,13 @@ impl Network {
         }
     }
 
-    /// One direction takes that many times as long for a while.
+    /// Multiplies the latency of one direction by `factor` until `until`.
     pub fn slow_down(&mut self, from: Place, to: Place, until: Instant, factor: u32) {
         let link = self.at(from, to);
         (self.links[link].slow_until, self.links[link].slowness) = (until, factor);
     }
 
-    /// Cuts or mends one direction.
+    /// Cuts or restores one direction. Cuts nest.
     pub fn set_cut(&mut self, from: Place, to: Place, cut: bool) {
         let link = self.at(from, to);
         let link = &mut self.links[link];
@@ -193,13 +193,13 @@ impl Network {
         self.links[self.at(from, to)].is_cut()
     }
 
-    /// Cuts one direction for good.
+    /// Cuts one direction permanently.
     pub fn break_link(&mut self, from: Place, to: Place) {
         let link = self.at(from, to);
         self.links[link] = Link { broken: true, ..self.links[link] };
     }
 
-    /// Cuts or mends everything to and from a process.
+    /// Cuts or restores all links to and from a process.
     pub fn set_isolated(&mut self, place: Place, cut: bool) {
         for other in (0..self.places).filter(|other| *other != place) {
             self.set_cut(place, other, cut);
@@ -207,7 +207,7 @@ impl Network {
         }
     }
 
-    /// From now on nothing goes wrong between these two.
+    /// Ends all faults between two processes, except for permanent cuts.
     pub fn heal(&mut self, one: Place, other: Place) {
         for link in [self.at(one, other), self.at(other, one)] {
             self.links[link].cuts = 0;
@@ -215,7 +215,7 @@ impl Network {
         }
     }
 
-    /// A frame that arrived was not heard: its link was cut, or nobody lives there.
+    /// Counts a frame that was not delivered, because its link was cut or its receiver was down.
     pub fn lost(&mut self, command: Command) {
         self.counts.count(command, Fate::Dropped);
     }
@@ -229,7 +229,7 @@ impl Network {
         &self.counts
     }
 
-    /// When the link is through with a frame; `None` when too much waits already.
+    /// When the link finishes transmitting a frame; `None` if its buffer is full.
     fn leave(&mut self, now: Instant, link: usize, len: usize) -> Option<Instant> {
         let link = &mut self.links[link];
         let Some(bandwidth) = self.bandwidth.filter(|_| !link.sound) else { return Some(now) };
@@ -242,12 +242,12 @@ impl Network {
         Some(link.busy_until)
     }
 
-    /// Whether a world has said this only a few times yet.
+    /// Whether this command has been sent only a few times in this run.
     fn is_seldom(&self, command: Command) -> bool {
         self.counts.of(command)[Fate::Sent as usize] <= FEW
     }
 
-    /// The faults that were drawn, stronger for what is seldom said.
+    /// The run's frame faults, amplified for rare commands.
     fn faults_for(&self, command: Command) -> Option<FrameFaults> {
         let drawn = self.faults.clone()?;
         if !self.is_seldom(command) {
@@ -264,7 +264,7 @@ impl Network {
         })
     }
 
-    /// What is left of the frame, if anything happens to it.
+    /// The corrupted or truncated frame, if either fault hits it.
     fn damaged(&mut self, faults: &FrameFaults, command: Command, bytes: &Bytes) -> Option<(Bytes, Fate)> {
         if self.random.chance(faults.corrupt) {
             self.counts.count(command, Fate::Corrupted);
@@ -330,7 +330,7 @@ mod tests {
         let latency = Latency { base, uneven: 2, jitter, tail_chance: 200_000, tail };
         let drawn = Drawn { latency, frames, ..Plan::CALM.draw(0) };
         let mut network = Network::new(3, &drawn, Random::new(1, "network", 0));
-        // Long since said.
+        // Make the command a common one.
         (0..SAID).for_each(|_| network.counts.count(COMMAND, Fate::Sent));
         network
     }

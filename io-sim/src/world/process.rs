@@ -1,7 +1,7 @@
-//! A process: a production [`Node`] with a pool and, if it is a replica, a disk of its own.
+//! A simulated process: a production [`Node`] with its own pool and, for a replica, its own disk.
 //!
-//! The one law: **a turn's effects are collected first and carried out afterwards, one by one**, so that a process
-//! can end between any two of them. The node can't tell: nothing in it branches on the result of an effect.
+//! Invariant: a turn's effects are collected first and then carried out one by one, so a process can crash
+//! between any two. The node cannot tell, because it never branches on the result of an effect.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,14 +28,14 @@ use crate::world::network::Place;
 /// The one data file of a replica's process.
 pub const FILE: FileId = FileId(0);
 
-/// Bytes on their way, shared by all copies of a frame.
+/// Bytes in flight, shared by all copies of a frame.
 pub type Bytes = Rc<[u8]>;
 
 /// What a process does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Replica(ReplicaId),
-    /// The n-th edge; each start of it has an id of its own.
+    /// The n-th edge. It gets a new id at each start.
     Edge(usize),
 }
 
@@ -46,25 +46,25 @@ pub struct Process {
     /// Its address, as long as it is up.
     pub address: Option<Address>,
     pub node: Option<Node>,
-    /// Outlives the process so that it need not be made anew; full whenever the process is down.
+    /// Reused across restarts. All its buffers are free while the process is down.
     pub pool: Pool,
     pub disk: Option<Disk>,
-    /// With which its disk is sealed, if it is.
+    /// The cipher of its disk, if that is encrypted.
     pub sealing: Option<Arc<StandIn>>,
     pub skew: Skew,
-    /// What its binary runs, if it is a replica.
+    /// The releases that its binary supports, if it is a replica.
     pub binary: Releases,
-    /// Counts starts, so that what was meant for an earlier life is told apart.
+    /// The number of starts, which identifies events meant for an earlier life.
     pub life: u64,
     pub inbox: Vec<Inbound>,
-    /// It stands still until then.
+    /// It is paused until this time.
     pub paused_until: Instant,
     pub trap: Option<Trap>,
-    /// What its next turn handles, as long as somebody aims.
+    /// The crash points of the inputs in its inbox, while targeted faults remain.
     pub handled: Vec<Point>,
-    /// A frame that found no buffer.
+    /// The number of frames dropped for lack of a buffer.
     pub starved: u64,
-    /// Who sent a frame that was damaged when it came: those connections are closed.
+    /// The senders of corrupt frames. Their connections are reset.
     pub refused: Vec<Place>,
     acts: Vec<Act>,
 }
@@ -79,15 +79,15 @@ pub struct Trap {
 /// A point between two effects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TrapAt {
-    /// After so many effects.
+    /// After this many effects.
     Effects(u32),
-    /// Right after so many frames of this command left.
+    /// Right after sending this many frames of this command.
     Sent(Command, u32),
-    /// When the disk has taken so many writes: written, not flushed.
+    /// After submitting this many writes, before they are flushed.
     Written(u32),
 }
 
-/// What waits for a process's next turn.
+/// An input for a process's next turn.
 #[derive(Debug)]
 pub enum Inbound {
     Frame { from: Place, bytes: Bytes },
@@ -99,7 +99,7 @@ pub enum Inbound {
     Closed { connection: ConnectionId },
 }
 
-/// What a node wanted done.
+/// An effect that a node requested.
 #[derive(Debug)]
 pub enum Act {
     Send { to: Address, command: Command, bytes: Bytes },
@@ -133,7 +133,7 @@ impl Process {
         }
     }
 
-    /// The same, with a disk that is sealed.
+    /// Sets the cipher of its disk.
     #[must_use]
     pub fn sealed(mut self, sealing: Option<Arc<StandIn>>) -> Self {
         self.sealing = sealing;
@@ -141,7 +141,7 @@ impl Process {
     }
 
     /// # Panics
-    /// When something that is not sealed would reach a disk that is.
+    /// If plaintext would be written to an encrypted disk.
     pub fn must_seal(&self, op: &DiskOp, zone: Option<Zone>) {
         if let (Some(sealing), DiskOp::Write { data, offset, .. }) = (&self.sealing, op)
             && zone != Some(Zone::Superblock)
@@ -150,7 +150,7 @@ impl Process {
         }
     }
 
-    /// As core takes it.
+    /// The cipher, as the trait object that core takes.
     #[must_use]
     pub fn sealing(&self) -> Option<&dyn Sealing> {
         self.sealing.as_deref().map(|sealing| sealing as &dyn Sealing)
@@ -161,7 +161,7 @@ impl Process {
         self.node.is_some()
     }
 
-    /// Runs one turn over all that came in. The effects are the caller's to carry out, and to give back with
+    /// Runs one turn over the inbox. The caller carries out the effects and returns the list with
     /// [`Process::recycle`].
     pub fn turn(&mut self, now: Instant) -> Vec<Act> {
         let Some(node) = &mut self.node else { return Vec::new() };
@@ -181,7 +181,7 @@ impl Process {
         outside.acts
     }
 
-    /// Tells the replica to give its lead away. Its effects are as those of a turn.
+    /// Asks the replica to transfer leadership. Returns its answer, and effects like those of a turn.
     pub fn hand_over(
         &mut self,
         now: Instant,
@@ -199,13 +199,13 @@ impl Process {
         self.acts = acts;
     }
 
-    /// When the node wants to be woken, in the world's time.
+    /// The node's next deadline, in virtual time.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.node.as_ref()?.deadline().map(|at| self.skew.world(at))
     }
 
-    /// The process ends without a word. Says which buffers it left behind: an error.
+    /// Kills the process. Returns an error message if it leaked buffers.
     pub fn end(&mut self, power: bool) -> Option<String> {
         self.node = None;
         self.address = None;
@@ -222,7 +222,7 @@ impl Process {
     }
 }
 
-/// What came in as an event; what it holds is borrowed or taken.
+/// Converts an input to an event, borrowing or taking its contents.
 fn event_of<'a>(inbound: &'a mut Inbound, is_edge: bool, gate: &mut Gate<'_>) -> Option<NodeEvent<'a>> {
     let event = match inbound {
         Inbound::Frame { from, bytes } => {
@@ -255,7 +255,7 @@ fn event_of<'a>(inbound: &'a mut Inbound, is_edge: bool, gate: &mut Gate<'_>) ->
     Some(event)
 }
 
-/// Where frames come in: the production checks, and buffers of the process's own pool.
+/// The entry point for frames: it applies the production checks and copies payloads into the process's pool.
 struct Gate<'a> {
     address: Option<Address>,
     pool: &'a Pool,
@@ -295,7 +295,7 @@ pub(super) fn checked(bytes: &[u8]) -> Option<(FrameHeader, &[u8])> {
     Some((FrameHeader::decode(header, payload.len()).ok()?, payload))
 }
 
-/// A process's outside during a turn: it notes what is wanted.
+/// The IO implementation during a turn, which only records effects.
 #[derive(Debug)]
 struct Outside {
     now: Now,
@@ -329,7 +329,7 @@ impl Storage for Outside {
 
 impl Clients for Outside {
     fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
-        // What follows each other leaves with one write, as it does outside.
+        // Consecutive sends are coalesced into one write, as in production.
         match self.acts.last_mut() {
             Some(Act::Client { to: last, bytes: before }) if *last == to => before.extend_from_slice(&bytes),
             _ => self.acts.push(Act::Client { to, bytes: bytes.to_vec() }),
@@ -349,7 +349,7 @@ impl Io for Outside {
     }
 }
 
-/// Adds a replica to a new node; what its opening wanted done is returned like a turn's effects.
+/// Adds a replica to a new node. Returns the effects of opening it, like those of a turn.
 pub fn add_replica(
     node: &mut Node,
     replica: tigerchat_core::vsr::replica::Replica<tigerchat_core::chat::Chat>,

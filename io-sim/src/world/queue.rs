@@ -1,8 +1,7 @@
-//! What is going to happen, in the order of (time, sequence number).
+//! The event queue, ordered by (time, sequence number).
 //!
-//! The heap orders small keys; the events stay where they were put, because moving them about costs more than
-//! comparing them. A process has at most one turn to come, and that is moved nearer all the time: turns have places of
-//! their own beside the heap.
+//! The heap holds small keys and the events stay in a slab, because moving them costs more than comparing. A
+//! process has at most one pending turn, which is often moved earlier, so turns are kept outside the heap.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,7 +11,7 @@ use tigerchat_core::types::Instant;
 use crate::world::Event;
 use crate::world::network::Place;
 
-/// When, the how manieth of all that were ever put here, and where it lies: one number, which is compared without a branch.
+/// Time, sequence number and slab index, packed into one number that compares without a branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key(u128);
 
@@ -32,11 +31,11 @@ impl Key {
 pub(crate) struct Queue {
     /// By process.
     turns: Vec<Key>,
-    /// The first of them.
+    /// The earliest of them.
     turn: Key,
     order: BinaryHeap<Reverse<Key>>,
     events: Vec<Option<Event>>,
-    /// Where nothing lies.
+    /// Unused indexes of `events`.
     free: Vec<usize>,
     sequence: u32,
 }
@@ -52,7 +51,7 @@ impl Queue {
         Key(u128::from(at.0) << 64 | u128::from(self.sequence) << 32 | place as u128)
     }
 
-    /// Lets a process have its turn then, or when it was to have it, whichever comes first.
+    /// Schedules a process's turn, unless it already has an earlier one.
     pub(crate) fn plan_turn(&mut self, place: Place, at: Instant) {
         let key = self.key(at, place);
         self.turns[place] = self.turns[place].min(key);

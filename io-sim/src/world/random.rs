@@ -1,7 +1,7 @@
-//! Randomness, split by purpose.
+//! Random streams, one per purpose.
 //!
-//! The one law: **each purpose draws from its own stream**, derived from the run's seed and the purpose's name, so
-//! that one draw more in one place does not reshuffle all the others.
+//! Invariant: each stream is derived from the run's seed and the purpose's name, so an extra sample in one
+//! place does not change any other stream.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use tigerchat_core::wire::entry::Digest;
 
-/// Parts per million: the unit of all chances, because nothing here decides by floats.
+/// Parts per million: the unit of all probabilities, because the simulator avoids floats.
 pub type Ppm = u32;
 
-/// One in one.
+/// A probability of one.
 pub const ALWAYS: Ppm = 1_000_000;
 
 /// A stream of random numbers for one purpose of one run.
@@ -43,7 +43,7 @@ impl Random {
 
     /// A number below `limit`, which is not zero.
     pub fn below(&mut self, limit: u64) -> u64 {
-        // The product's upper half: the bias is below 2^-32 for every limit that occurs here.
+        // The upper half of the product. The bias is below 2^-32 for every limit used here.
         let product = u128::from(self.u64()) * u128::from(limit);
         u64::try_from(product >> 64).expect("below the limit")
     }
@@ -57,7 +57,7 @@ impl Random {
     }
 
     pub fn chance(&mut self, ppm: Ppm) -> bool {
-        // A chance of zero draws nothing: a knob that is off costs nothing.
+        // A chance of zero consumes no randomness, so a disabled knob does not affect the stream.
         ppm > 0 && self.below(u64::from(ALWAYS)) < u64::from(ppm)
     }
 
@@ -65,7 +65,7 @@ impl Random {
         Duration::from_nanos(self.within(nanos(*range.start())..=nanos(*range.end())))
     }
 
-    /// A waiting time with this mean: exponential, as between independent events, cut off at eight means.
+    /// An exponentially distributed waiting time with this mean, capped at about eight times the mean.
     pub fn waiting(&mut self, mean: Duration) -> Duration {
         // -ln(u) by the leading zeros of a random number and a linear remainder: no floats.
         let bits = self.u64() | 1;
@@ -81,7 +81,7 @@ impl Random {
     }
 }
 
-/// A duration of the simulated world as nanoseconds.
+/// A duration in nanoseconds.
 #[must_use]
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).expect("a run does not last for centuries")

@@ -1,6 +1,6 @@
-//! Of what a world consists at its beginning: processes, disks as `format` leaves them, and their configuration.
+//! The initial state of a run: processes, freshly formatted disks and their configuration.
 //!
-//! The one law: **sizes and limits are small**, so that worlds meet them.
+//! Invariant: sizes and limits are small, so that runs reach them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,14 +43,14 @@ pub(crate) fn replica_process(
             .damage
             .as_ref()
             .is_some_and(|damage| damage.victims.iter().any(|victim| usize::from(*victim) == place));
-        // A sector that can't be read counts as damaged.
+        // Read errors count as corruption, so only victims have them.
         if victim { errors } else { DiskErrors { read: 0, misdirected_read: 0, ..errors } }
     });
     let pool = Pool::lazy(&pool_classes(&config, INCOMING));
     Process::new(Role::Replica(id), pool, Some(disk), skew).sealed(sealing)
 }
 
-/// What `format` writes for a replica: one of the first, or one that is to join.
+/// The bytes that `format` writes for an initial member, or for a replica that joins later.
 pub(crate) fn formatted(
     place: Place,
     config: &ShardConfig,
@@ -66,7 +66,7 @@ pub(crate) fn formatted(
     Superblock { envelope, ..Superblock::format(config, members) }.zone()
 }
 
-/// Buffers of each class for frames that are on their way in.
+/// Buffers per size class for incoming frames.
 const INCOMING: usize = 32;
 
 pub(crate) fn shard_config(shape: &Shape) -> ShardConfig {
@@ -103,10 +103,10 @@ fn ample_config(shape: &Shape) -> ShardConfig {
     }
 }
 
-/// More than what the largest interval of a world might bring, three times: no world fills it.
+/// More than three times what the largest checkpoint interval can write, so no run fills the grid.
 const BLOCKS_MAX: u32 = 4096;
 
-/// Small limits, so that the worlds meet them.
+/// Uses small limits, so that runs reach them.
 pub(crate) fn edge_config(edge: EdgeId, drawn: &Drawn) -> EdgeConfig {
     let shape = &drawn.shape;
     let entry_max = shape.slot_sectors as usize * PAYLOAD;

@@ -16,7 +16,7 @@ use crate::world::process::{self, Act, Inbound, Role, TrapAt};
 use crate::world::{Event, World, zone_of};
 
 impl World<'_> {
-    /// Puts something into a process's inbox. Things that come close together share a turn.
+    /// Adds an input to a process's inbox. Inputs that arrive close together share a turn.
     pub(crate) fn inform(&mut self, place: Place, inbound: Inbound) {
         if self.processes[place].is_up() {
             self.processes[place].inbox.push(inbound);
@@ -29,7 +29,7 @@ impl World<'_> {
         self.queue.plan_turn(place, at.max(self.processes[place].paused_until).max(self.now));
     }
 
-    /// Runs a turn that is not due, if the process is up and does not stand still. Says whether it did anything.
+    /// Runs an unscheduled turn, if the process is up and not paused. Returns whether it had effects.
     pub(crate) fn turn_now(&mut self, place: Place) -> bool {
         let awake = self.processes[place].is_up() && self.processes[place].paused_until <= self.now;
         awake && self.turn(place)
@@ -57,12 +57,12 @@ impl World<'_> {
         became.iter().for_each(|point| self.meet(place, *point, Side::After));
         self.turn_is_over(place);
         if let Some(deadline) = self.processes[place].deadline() {
-            // A deadline that stays in the past must not stop time.
+            // A deadline that stays in the past must not stop virtual time.
             self.plan_turn(place, deadline.max(Instant(self.now.0 + 1_000)));
         }
     }
 
-    /// Looks at what a turn did to a replica. Returns what it became by it.
+    /// Observes a replica after its turn. Returns the status changes as crash points.
     fn watch(&mut self, place: Place) -> Vec<Point> {
         let Role::Replica(id) = self.processes[place].role else {
             self.watch_edge(place);
@@ -76,7 +76,8 @@ impl World<'_> {
         {
             self.marks.add(replica.marks());
             reached = self.watches[place].reached(replica.marks());
-            // Until it was told what others heard, the replica of a disk that was put back stands for nothing.
+            // A replica on a wrong disk commits to nothing until its rollback check ends, so it is not
+            // observed.
             if !self.lost.has_wrong_disk(place) || replica.recall_waits_for() == 0 {
                 self.watches[place].look(id, replica, sound, &mut self.views, |what| seen.push(what));
             }
@@ -100,14 +101,14 @@ impl World<'_> {
         seen.into_iter().for_each(|what| self.observe(what));
     }
 
-    /// Carries out what a turn wanted, until the process crashes.
+    /// Carries out a turn's effects, stopping if the process crashes.
     fn carry_out(&mut self, place: Place, mut acts: Vec<Act>) {
         let mut batches = self.sign_turn(place, &acts).into_iter();
         for act in acts.drain(..) {
             if let Some(trap) = self.processes[place].trap
                 && trap.at == TrapAt::Effects(0)
             {
-                // What is left of the turn never happens; it goes before the process does, with its buffers.
+                // The remaining effects are dropped, with their buffers, before the process ends.
                 break;
             }
             let point = self.point_of(&act);
@@ -123,13 +124,13 @@ impl World<'_> {
         self.processes[place].recycle(acts);
     }
 
-    /// Whether the process ends at this point.
+    /// Whether the process crashes at this point.
     fn springs_at(&mut self, place: Place, point: Point, side: Side) -> bool {
         self.meet(place, point, side);
         self.processes[place].trap.is_some_and(|trap| trap.at == TrapAt::Effects(0))
     }
 
-    /// A process whose trap went off ends; the others have handled what came in.
+    /// Passes the points after the turn's inputs, and crashes the process if its trap has fired.
     fn turn_is_over(&mut self, place: Place) {
         for point in std::mem::take(&mut self.processes[place].handled) {
             self.meet(place, point, Side::After);
@@ -139,7 +140,7 @@ impl World<'_> {
         }
     }
 
-    /// Moves a trap on; says whether it goes off after this effect.
+    /// Counts an effect against the process's trap. Returns whether the trap fires after it.
     fn spring(&mut self, place: Place, act: &Act) -> bool {
         let Some(trap) = &mut self.processes[place].trap else { return false };
         let is_write = matches!(act, Act::Submit(DiskOp::Write { .. }));
@@ -177,7 +178,7 @@ impl World<'_> {
                 self.disk_work += u64::from(self.watches[place].stance().is_some());
                 self.schedule(at, Event::Disk { place, ticket, write });
             }
-            // Flushes begin as their writes are through.
+            // A flush begins when its writes complete.
             Act::Flush => {}
             Act::Client { to, bytes } => self.say_to_user(place, to, bytes),
             Act::Close { to } => self.close_from_edge(place, to),
@@ -186,7 +187,7 @@ impl World<'_> {
     }
 }
 
-/// What a replica is now, and was not before.
+/// The crash points for a change of status or role.
 fn became(before: Option<(Status, bool)>, now: Option<(Status, bool)>) -> Vec<Point> {
     let Some((status, leads)) = now.filter(|now| Some(*now) != before) else { return Vec::new() };
     let new = before.is_none_or(|(before, _)| before != status);

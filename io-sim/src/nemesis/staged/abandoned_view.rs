@@ -1,14 +1,13 @@
-//! A view that those who made it leave at once: what was committed before it lies with them, and with others who have yet
-//! to hear of it.
+//! An abandoned view: its founders crash at once, and the entries committed before it survive only on
+//! replicas that have yet to learn of it.
 //!
-//! ```text
-//! holders   the primary and the smallest quorum are alone with the newest entries
-//! view      the primary returns to the rest without the holders, and a view begins there
-//! heirs     as soon as somebody who lacks these entries is in it, its leader and the old one fall
-//! ```
+//! 1. The primary and a minimal quorum, the holders, are isolated with the newest entries.
+//! 2. The primary rejoins the rest without the holders, and a new view starts there.
+//! 3. Once a replica that lacks those entries is in that view, the new and the old primary crash.
 //!
-//! Who is left can elect, and has all that counts, if the holders forget nothing as they hear of the newer view (H13). It
-//! takes five replicas: of three, whoever begins a view without the second holder has its entries from the first.
+//! The survivors can complete a view change with all committed entries only if the holders keep them when
+//! they learn of the newer view (H13). This needs five replicas: of three, a replica that starts a view
+//! without the second holder gets the entries from the first.
 
 use std::time::Duration;
 
@@ -21,28 +20,28 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-/// One under way.
+/// An abandoned view in progress.
 #[derive(Debug)]
 pub(crate) struct Heirs {
     since: Instant,
     view: u64,
     primary: Place,
-    /// Who leads the next view.
+    /// The primary of the next view.
     leader: Place,
     holders: Vec<Place>,
     links: Vec<(Place, Place)>,
-    /// The holders are apart.
+    /// The holders are cut off from the primary too.
     parted: bool,
 }
 
-/// How long the holders may be alone until somebody is answered and they do not know it yet.
+/// How long to wait for a commit that the holders do not know of yet.
 const ALONE: Duration = Duration::from_millis(40);
-/// A view that takes longer comes to nothing here.
+/// The attempt is given up if the new view takes longer than this.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// How often it is looked whether it began: an entry should not be there sooner.
+/// The polling interval for the new view, shorter than the time to repair an entry.
 const LOOK: Duration = Duration::from_micros(150);
 
-/// Mean time from one to the next, where there are any.
+/// The mean time between abandoned views, if this run has any.
 pub(crate) fn draw(chance: Ppm, shape: &Shape, seed: u64) -> Option<Duration> {
     let random = &mut Random::new(seed, "heirs", 0);
     let drawn = shape.replicas >= 5 && random.chance(chance);
@@ -56,7 +55,8 @@ impl World<'_> {
         let (replicas, quorums) = (self.replicas(), self.drawn.shape.quorums());
         let Some(primary) = self.primary().filter(|_| self.heirs.is_none()) else { return };
         let Some(view) = self.view_of(primary).map(|view| view.view) else { return };
-        // After the next leader comes who is to lack the entries; the last ones before the primary hold them.
+        // The holders precede the primary in view order. The replicas after the next primary lack the
+        // entries.
         let holders: Vec<Place> =
             (1..quorums.replication.into()).map(|back| (primary + replicas - back) % replicas).collect();
         let rest = replicas - 1 - holders.len();
@@ -78,7 +78,7 @@ impl World<'_> {
         let Some(mut heirs) = self.heirs.take_if(|heirs| heirs.since == since) else { return };
         let alone = self.now.since(since);
         if !heirs.parted && self.holders_know_all(&heirs) && alone < ALONE {
-            // Not yet: what is known to be committed is forgotten by nobody.
+            // Wait: no replica discards an entry that it knows to be committed.
         } else if !heirs.parted {
             self.set_cut(&heirs.links, false);
             heirs.links = self.links_between(&heirs.holders);
@@ -89,7 +89,7 @@ impl World<'_> {
         } else if self.has_heir(&heirs) || self.now.since(since) > PATIENCE {
             let falls = self.now.since(since) <= PATIENCE;
             for place in [heirs.primary, heirs.leader].into_iter().filter(|_| falls) {
-                // Without a word: who is left has time to be heard by the holders.
+                // A power cut resets no connections, which gives the holders time to hear from the survivor.
                 self.crash(place, true);
                 let away = Duration::from_millis(self.random.within(200..=500));
                 self.start_after(place, away);
@@ -100,14 +100,14 @@ impl World<'_> {
         self.schedule(self.now.after(LOOK), Event::Trouble(Trouble::HeirsGoOn(since)));
     }
 
-    /// Whether some holder knows how much is committed.
+    /// Whether some holder knows the primary's commit number.
     fn holders_know_all(&self, heirs: &Heirs) -> bool {
         let executed = self.view_of(heirs.primary).map_or(0, |view| view.commit);
         let mut holders = heirs.holders.iter().filter_map(|place| self.view_of(*place));
         holders.any(|view| view.commit_max >= executed)
     }
 
-    /// Whether somebody who has never had the entries is normal in the new view.
+    /// Whether a replica that never had the entries is normal in the new view.
     fn has_heir(&self, heirs: &Heirs) -> bool {
         let known =
             |place: &Place| [heirs.primary, heirs.leader].contains(place) || heirs.holders.contains(place);

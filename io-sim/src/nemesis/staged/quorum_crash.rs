@@ -1,8 +1,8 @@
-//! Faults that come together where they hurt most: a replication quorum is alone with the newest entries, and then
-//! those who have them fall, some with damaged disks, while the others come back who never had them.
+//! A quorum crash: a replication quorum is isolated with the newest entries. Its members then crash, some
+//! with corrupt disks, as the replicas that never had those entries reconnect.
 //!
-//! This is what tells *lost it* from *never had it* (H27, H32), the canonical log from the longest (H01), what was
-//! durable from what was sent (H04), and a primary from the one that it was before its restart (H05).
+//! This tests that replicas distinguish *lost it* from *never had it* (H27, H32), the canonical log from the
+//! longest (H01), durable from sent (H04), and a primary from its previous incarnation (H05).
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Ppm;
 
-/// New views that are ambushed.
+/// The share of new views that trigger a quorum crash.
 const AT_NEW_VIEW: Ppm = 400_000;
 
-/// Disks that are harmed where it hurts most, if they may be.
+/// The chance of corrupting the newest log writes of a crashed victim.
 const AT_THE_NEWEST: Ppm = 500_000;
 
 /// Detects that a view after the first has reached normal status.
@@ -31,8 +31,7 @@ impl NewViews {
 }
 
 impl World<'_> {
-    /// The primary, a victim of damage if there is one, and as many more as make a replication quorum are cut off from
-    /// the other replicas.
+    /// Cuts off a replication quorum from the other replicas: the primary, then victims, then any others.
     pub(crate) fn lay_ambush(&mut self) {
         let Some(every) = self.drawn.ambushes else { return };
         self.trouble_after(every, Trouble::Ambush);
@@ -40,7 +39,7 @@ impl World<'_> {
         self.ambush(lasting);
     }
 
-    /// A view that has just begun: what its log begins with is not committed yet, and known to few.
+    /// Targets a view that has just started, when the end of its log is uncommitted and on few replicas.
     pub(crate) fn perhaps_ambush_new_view(&mut self) {
         if !self.new_views.has_grown(self.views.len()) {
             return;
@@ -73,14 +72,15 @@ impl World<'_> {
         let mut rest: Vec<Place> = (0..self.replicas()).filter(|place| *place != primary).collect();
         rest.sort_by_key(|place| !victims.iter().any(|victim| usize::from(*victim) == *place));
         while quorum.len() < size && !rest.is_empty() {
-            // Victims come first; among equals chance decides.
+            // Victims come first. Without victims the choice is random.
             let at = if victims.is_empty() { self.random.index(rest.len()) } else { 0 };
             quorum.push(rest.remove(at));
         }
         quorum
     }
 
-    /// The primary falls and stays away; each of the others of its quorum falls too, or not, and comes back at once.
+    /// Usually crashes the primary, which stays down for a while, and the rest of the quorum, which restarts
+    /// at once.
     pub(crate) fn spring_ambush(&mut self, quorum: &[Place]) {
         let power = self.drawn.crashes.as_ref().is_some_and(|crashes| crashes.power > 0);
         for place in quorum.iter().skip(1) {

@@ -1,14 +1,14 @@
-//! An acknowledgement that is heard again when it stands for another entry: the primary forgets what it had sent and not
-//! written, leads again, and makes others of the same numbers.
+//! A stale acknowledgement: it is replayed after the primary has lost its unwritten entries, become primary
+//! again and reused their ops.
 //!
-//! ```text
-//! alone    the primary, whose disk stands still, and a witness: it acknowledges entries that are nowhere else
-//! returns  the primary loses power, and comes back to the others without these entries; whoever leads gives it the lead
-//! leads    it is alone again, with new entries, and hears what the witness had said
-//! falls    whoever is left makes the log: what was committed is in it
-//! ```
+//! 1. The primary, with a stalled disk, is isolated with a witness, which acknowledges entries that exist
+//!    nowhere else.
+//! 2. The primary loses power, rejoins the others without those entries, and gets leadership back.
+//! 3. It is isolated again with new entries, and receives the witness's old acknowledgements.
+//! 4. It crashes. The log that the others choose must contain everything that was committed.
 //!
-//! This is what tells an acknowledgement of an entry from one of a number (H08). Chance does it in no seed of 20,000.
+//! This tests that an acknowledgement names an entry, not just an op (H08). Random faults did not produce it
+//! in 20,000 seeds.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ enum Stage {
     Falls,
 }
 
-/// One under way.
+/// A stale acknowledgement in progress.
 #[derive(Debug)]
 pub(crate) struct Echo {
     since: Instant,
@@ -44,16 +44,16 @@ pub(crate) struct Echo {
     said: Vec<(Bytes, Option<SignedFrame>)>,
 }
 
-/// How many worlds have it.
+/// The share of runs with this fault.
 const WORLDS: Ppm = 300_000;
-/// A view change and a hand-over that take longer come to nothing here.
+/// The attempt is given up if the view change and leader transfer take longer than this.
 const PATIENCE: Duration = Duration::from_millis(600);
-/// How often it is looked who leads.
+/// The polling interval for the current primary.
 const LOOK: Duration = Duration::from_millis(2);
-/// Acknowledgements that are remembered: more than there are entries in flight.
+/// The number of acknowledgements recorded: enough for all entries in flight.
 const REMEMBERED: usize = 8;
 
-/// Mean time from one to the next, where there are any.
+/// The mean time between stale acknowledgements, if this run has any.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
     let random = &mut Random::new(seed, "echoes", 0);
     let drawn = random.chance(WORLDS) && random.chance(chance);
@@ -61,7 +61,7 @@ pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
 }
 
 impl World<'_> {
-    /// Of members that change nobody here knows who leads next.
+    /// Needs a fixed membership, because otherwise the next primary is not predictable.
     pub(crate) fn begin_echo(&mut self) {
         let Some(every) = self.drawn.echoes else { return };
         self.trouble_after(every, Trouble::Echo);
@@ -70,7 +70,7 @@ impl World<'_> {
         let possible = fixed && self.echo.is_none() && self.drawn.shape.quorums().replication > 1;
         let Some(primary) = self.primary().filter(|_| possible) else { return };
         let Some(view) = self.view_of(primary).map(|view| view.view) else { return };
-        // Who leads next is not to be waited for.
+        // The witness must not be the next primary, or the view change would wait for it.
         let witness = (primary + 2 + self.random.index(replicas - 2)) % replicas;
         let links = self.links_between(&[primary, witness]);
         self.set_cut(&links, true);
@@ -81,13 +81,13 @@ impl World<'_> {
         self.schedule(self.now.after(lasting), Event::Trouble(Trouble::EchoGoesOn(since)));
     }
 
-    /// Links of replicas between some and the others.
+    /// The links, in both directions, between these replicas and all other replicas.
     pub(crate) fn links_between(&self, some: &[Place]) -> Vec<(Place, Place)> {
         let others = || (0..self.replicas()).filter(|place| !some.contains(place));
         some.iter().flat_map(|one| others().flat_map(|other| [(*one, other), (other, *one)])).collect()
     }
 
-    /// A frame leaves.
+    /// Records an outgoing frame if it is one of the witness's acknowledgements.
     pub(crate) fn remember_for_echo(
         &mut self,
         (from, to): (Place, Place),
@@ -127,7 +127,8 @@ impl World<'_> {
         }
     }
 
-    /// Without what it had not written. Until it leads nobody is asked for anything, so that no other entries are made.
+    /// Restarts the primary without its unwritten entries. Edges are cut off from the other replicas until it
+    /// is primary again, so that no other entries are created.
     fn primary_returns(&mut self, echo: &mut Echo) -> Duration {
         self.set_cut(&echo.links, false);
         self.crash(echo.primary, true);
@@ -157,7 +158,7 @@ impl World<'_> {
                 echo.stage = Stage::Leads;
                 Some(Duration::from_millis(self.random.within(3..=15)))
             }
-            // Refused until it has executed what earlier views left: then it is asked again.
+            // The transfer is rejected until the primary has executed the ops of earlier views, so retry.
             Some(_) => {
                 let _ = self.hand_over(Some(echo.primary));
                 Some(LOOK)

@@ -1,12 +1,13 @@
-//! A primary that is cut off goes on making entries that nobody hears of; its successor commits a few others and
-//! falls; the deposed one comes back, with more entries than anybody and none of those that count.
+//! A stale primary: it is isolated and keeps preparing entries, while its successor commits a few others and
+//! fails. It then returns with the longest log, which lacks the committed entries.
 //!
-//! This is what tells the canonical log from the longest (H01), and what a new view took over from what it did not. Where
-//! an edge hears of nobody but the deposed one, somebody asks there for the newest message, while others know of newer ones
-//! (H48).
+//! This tests that replicas distinguish the canonical log from the longest (H01), and the entries that a new
+//! view adopted from those it did not. If an edge reaches only the stale primary, a user reads the newest
+//! message through it while other users know newer ones (H48).
 //!
-//! Where an operator changes the members, standbys stay with the deposed one for a while, and have what it makes. Then they leave
-//! it too, and it is cut off until one or two of them have a vote: what they had acknowledged must not make a quorum for it (H57).
+//! In runs with membership changes, standbys stay with the stale primary for a while and receive its entries.
+//! Then it is cut off from them too, until one or two of them are voters. Their old acknowledgements must not
+//! give it a quorum (H57).
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::world::process::TrapAt;
 use crate::world::random::Ppm;
 use crate::world::{Event, World};
 
-/// A primary that its peers don't reach, until its successor has answered so many requests.
+/// A primary that is isolated from its peers until its successor has sent `replies` replies.
 #[derive(Clone, Debug)]
 pub(crate) struct Deposed {
     links: Vec<(Place, Place)>,
@@ -27,35 +28,35 @@ pub(crate) struct Deposed {
     place: Place,
     view: u64,
     replies: u64,
-    /// An edge that reaches nobody else.
+    /// An edge that reaches no other replica.
     loyal: Option<Place>,
-    /// Its disk stands still, until it has heard what became of the entries that are on their way there.
+    /// Its disk stalls until it has learned the fate of the entries that it is writing.
     stalls: bool,
-    /// The config number that the others come to first.
+    /// The config number that the others must reach first.
     until: u32,
 }
 
-/// No successor after so long: it comes back anyway.
+/// It is reconnected after this long even without a successor.
 const PATIENCE: Duration = Duration::from_millis(700);
-/// How many depositions leave an edge to the deposed one, where there are two.
+/// The chance that an edge stays with the stale primary, if there are at least two.
 const LOYAL: Ppm = 500_000;
-/// The same of those whose disk stands still meanwhile, where disks do.
+/// The chance that its disk stalls meanwhile, in runs with stalls.
 const STALLS: Ppm = 500_000;
-/// How many depositions leave the standbys to the deposed one, where an operator changes the members: asked again as each comes.
+/// The chance that the standbys stay with it, in runs with membership changes. Sampled again on each retry.
 const COURT: Ppm = 850_000;
-/// So many make a quorum of five with it; until then it is tried again soon.
+/// This many standbys and the primary are a quorum of five. With fewer, the fault is retried soon.
 const COURTIERS: usize = 2;
 const SOON: Duration = Duration::from_millis(60);
-/// How long they stay, and how long it is cut off after that.
+/// How long the standbys stay, and how long the primary is isolated in that case.
 const COURT_LASTS: Duration = Duration::from_millis(25);
 const LONG_PATIENCE: Duration = Duration::from_millis(1_500);
-/// By then a message that was answered is known to who sent it; and a read that is to be refused is on its way.
+/// Time for a reply to reach its user, and for the read that must be rejected to be sent.
 const A_WHILE: Duration = Duration::from_millis(8);
 
-/// Who stays with a primary that is cut off.
+/// The standbys that stay with an isolated primary.
 enum Court {
     Of(Vec<Place>),
-    /// Somebody is to join it first.
+    /// Another standby has to join first.
     Gathers,
 }
 
@@ -95,7 +96,7 @@ impl World<'_> {
         self.schedule(self.now.after(patience), Event::Trouble(Trouble::Redeem(self.now)));
     }
 
-    /// Standbys, where they may get a vote. If there are too few, somebody is asked to become one first.
+    /// Chooses the standbys, in runs that may promote them. If there are too few, requests another first.
     fn some_court(&mut self, primary: Place) -> Court {
         if self.drawn.members.is_none() || !self.random.chance(COURT) {
             return Court::Of(Vec::new());
@@ -109,7 +110,7 @@ impl World<'_> {
         Court::Of(standbys)
     }
 
-    /// The standbys leave the one who was cut off then, and follow the others.
+    /// Moves the standbys from the side of the primary isolated at `since` to that of the other replicas.
     pub(crate) fn desert(&mut self, since: Instant) {
         let Some(mut deposed) = self.deposed.take_if(|deposed| deposed.since == since) else { return };
         self.set_cut(&deposed.links, false);
@@ -127,7 +128,7 @@ impl World<'_> {
         self.deposed = Some(deposed);
     }
 
-    /// A replica answers a request. The successor of a deposed primary falls as it has answered a few.
+    /// Called for each reply. Crashes or isolates the stale primary's successor after a few.
     pub(crate) fn answered(&mut self, place: Place) {
         let Some(view) = self.view_of(place).map(|view| view.view) else { return };
         let Some(deposed) = self.deposed.as_mut().filter(|deposed| deposed.view < view) else { return };
@@ -142,7 +143,7 @@ impl World<'_> {
         deposed.replies = deposed.replies.saturating_sub(1);
         if deposed.replies == 0 {
             if deposed.loyal.is_some() {
-                // Once, and not before the news is out.
+                // Only once, and only after the reply has reached its user.
                 deposed.replies = u64::MAX;
                 let since = deposed.since;
                 return self.schedule(self.now.after(A_WHILE), Event::Trouble(Trouble::Doubt(since)));
@@ -159,7 +160,7 @@ impl World<'_> {
         }
     }
 
-    /// Somebody at the loyal edge wants to know what is newest.
+    /// Reads the newest message through the edge that stayed with the stale primary.
     pub(crate) fn doubt(&mut self, since: Instant) {
         let Some(edge) = self.deposed.as_ref().filter(|one| one.since == since).and_then(|one| one.loyal)
         else {
@@ -169,7 +170,7 @@ impl World<'_> {
         self.schedule(self.now.after(A_WHILE), Event::Trouble(Trouble::Redeem(since)));
     }
 
-    /// Nobody succeeded the one who was cut off then.
+    /// Reconnects the primary that was isolated at `since`, if it still is.
     pub(crate) fn redeem(&mut self, since: Instant) {
         if self.deposed.as_ref().is_some_and(|deposed| deposed.since == since) {
             self.mend_deposed();
