@@ -20,7 +20,7 @@ const LAST_NEWS: Duration = Duration::from_secs(5);
 /// How long a run must be idle before it ends: longer than an edge's retry timeout.
 const SETTLED: Duration = Duration::from_millis(600);
 /// The polling interval for the end of a phase.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 /// The factor by which the fault phase may be extended while the log has not wrapped often enough.
 const OVERTIME: u32 = 10;
 /// Overtime ends if nothing is executed for this long: too many replicas are down, and only healing helps.
@@ -49,8 +49,8 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
         world.show(tell);
     }
     world.begin_users();
-    world.begin_trouble_in_time();
-    world.live_in_trouble();
+    world.begin_faults_when_ready();
+    world.run_fault_phase();
     if !world.healed {
         world.heal();
     }
@@ -63,8 +63,8 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
         let grace = echo + 2 * lease + Duration::from_millis(300);
         settle(&mut world, healed, grace);
         world.count_buffers();
-        world.tell_leaned();
-        world.clear_disks();
+        world.report_leaned();
+        world.verify_erasures();
         world.audit_disks();
         world.audit_keys();
         if !world.has_settled() {
@@ -101,21 +101,23 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
 
 /// The longest time that faults wait for bootstrap, which takes one or two rounds of pings: a median of 0.2 s
 /// without faults, 1 s with frame loss. In the latter case, faults hit its last part.
-const BIRTH: Duration = Duration::from_millis(500);
+const BOOTSTRAP_WAIT: Duration = Duration::from_millis(500);
 
 impl World<'_> {
     /// Begins the faults after the first commit, or at once if they are to hit bootstrap.
-    fn begin_trouble_in_time(&mut self) {
-        while !self.drawn.timing.troubled_birth && self.executed() == 0 && self.now < Instant(0).after(BIRTH)
+    fn begin_faults_when_ready(&mut self) {
+        while !self.drawn.timing.troubled_birth
+            && self.executed() == 0
+            && self.now < Instant(0).after(BOOTSTRAP_WAIT)
         {
             self.run_until(self.now.after(Duration::from_millis(2)));
         }
-        self.begin_trouble();
+        self.begin_faults();
     }
 
     /// Runs the fault phase until its time is up or users are done, and beyond that until the log has wrapped
     /// enough.
-    fn live_in_trouble(&mut self) {
+    fn run_fault_phase(&mut self) {
         let faulty_for = self.drawn.faulty_for;
         let (end, latest) = (self.now.after(faulty_for), self.now.after(faulty_for * OVERTIME));
         let (mut executed, mut executed_at) = (0, self.now);
@@ -123,16 +125,16 @@ impl World<'_> {
             if self.executed() > executed {
                 (executed, executed_at) = (self.executed(), self.now);
             }
-            if self.is_young() && self.now < latest.min(executed_at.after(STANDSTILL)) {
+            if self.needs_more_wraps() && self.now < latest.min(executed_at.after(STANDSTILL)) {
                 let left = self.users.left.max(CALLS_LEFT);
                 self.users.left = left;
-                self.run_until(self.now.after(LOOK));
+                self.run_until(self.now.after(POLL));
                 if self.now > end {
                     // As in any other run, the calls left when time ran out are kept for the healed shard.
                     self.users.left = left;
                 }
             } else if self.now < end && (!self.users.are_done() || self.is_drilling()) {
-                self.run_until(self.now.after(LOOK).min(end));
+                self.run_until(self.now.after(POLL).min(end));
             } else {
                 break;
             }
@@ -140,7 +142,7 @@ impl World<'_> {
     }
 
     /// Whether the log must wrap more often before healing.
-    pub(crate) fn is_young(&self) -> bool {
+    pub(crate) fn needs_more_wraps(&self) -> bool {
         self.executed() < (self.drawn.timing.wraps * self.drawn.shape.wal_slots) as usize
     }
 
@@ -152,7 +154,7 @@ impl World<'_> {
 
     /// Whether an edge is waiting for a query's answer. An edge cut off from most replicas tries them in
     /// turn, which takes a while. One that never stops fails the buffer leak check.
-    fn somebody_asks(&self) -> bool {
+    fn has_pending_query(&self) -> bool {
         let mut edges = self.processes.iter().filter_map(|one| one.node.as_ref()?.edge());
         edges.any(|edge| edge.questions() > 0)
     }
@@ -174,13 +176,13 @@ impl World<'_> {
 fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
     let patience = world.now.after(LAST_NEWS);
     while !world.stopped && world.now < patience && world.connections.has_ghosts() {
-        world.run_until(world.now.after(LOOK));
+        world.run_until(world.now.after(POLL));
     }
     let (mut patience, mut sessions) = (world.now.after(grace), world.sessions());
     let mut settled = world.now;
     while !world.stopped && world.now < patience && world.now < settled.after(SETTLED) {
-        world.run_until(world.now.after(LOOK));
-        if !world.has_settled() || world.somebody_asks() {
+        world.run_until(world.now.after(POLL));
+        if !world.has_settled() || world.has_pending_query() {
             settled = world.now;
         }
         let is_served = world.has_sound_primary() && world.edges_know_their_sessions();
@@ -193,7 +195,7 @@ fn settle(world: &mut World<'_>, healed: Instant, grace: Duration) {
     }
     let patience = world.now.after(LAST_COMMITS);
     while !world.stopped && world.now < patience && !world.has_converged() {
-        world.run_until(world.now.after(LOOK));
+        world.run_until(world.now.after(POLL));
     }
 }
 
@@ -202,13 +204,13 @@ fn become_quiet(world: &mut World<'_>, healed: Instant) -> bool {
     while !world.stopped && world.now <= healed.after(BOUND) {
         if world.now == healed.after(BOUND) {
             // Report now: if the log is still advancing, the next observation ends the run.
-            world.tell_what_all_wait_for();
+            world.report_waits();
         }
-        world.run_until(world.now.after(LOOK));
+        world.run_until(world.now.after(POLL));
         if world.users.are_done() && world.has_converged() {
             return true;
         }
-        world.keep_room();
+        world.step_retention_after_healing();
     }
     false
 }

@@ -4,7 +4,8 @@
 //! their output. Lines that begin with `#` are comments. Playing a scenario returns the same text with the
 //! actual output. A test compares the two, and `UPDATE_SCENARIOS=1 cargo test -p io-sim` rewrites the files.
 //!
-//! Invariant: only the script's commands happen. There are no random faults, and only `run` advances time.
+//! Invariant: only the script's commands happen. There are no random faults, and only `run`
+//! advances time once the cluster has started.
 //!
 //! | command | meaning |
 //! |---|---|
@@ -60,7 +61,7 @@ pub fn play_before(
 ) -> Result<String, String> {
     let steps = parse(text);
     let drawn = steps.iter().flat_map(|step| &step.commands).find_map(|command| cluster(command));
-    let (drawn, seed) = drawn.ok_or("a scenario begins with: cluster replicas=N edges=N")??;
+    let (drawn, seed) = drawn.ok_or("a scenario must begin with: cluster replicas=N edges=N")??;
     let seen = Rc::new(RefCell::new(Vec::new()));
     let noted = Rc::clone(&seen);
     let mut observer = |observation: &Observation| {
@@ -79,7 +80,7 @@ pub fn play_before(
         for command in &step.commands {
             played.push_str(command);
             played.push('\n');
-            let told = stage.obey(command).map_err(|why| format!("{command}: {why}"))?;
+            let told = stage.execute(command).map_err(|why| format!("{command}: {why}"))?;
             for observation in seen.borrow_mut().drain(..) {
                 if let Some(line) = stage.tell(&observation.what) {
                     printed.push_str(&line);
@@ -153,12 +154,12 @@ fn cluster(command: &str) -> Option<Result<(Drawn, u64), String>> {
         let edges = number(&words, "edges", 1)?;
         let quorum = number(&words, "quorum", replicas / 2 + 1)?;
         if !(1..=7).contains(&replicas) || !(1..=3).contains(&edges) {
-            return Err("1 to 7 replicas and 1 to 3 edges".to_owned());
+            return Err("a cluster must have 1 to 7 replicas and 1 to 3 edges".to_owned());
         }
         let small = |number: u64| u8::try_from(number).map_err(|error| error.to_string());
         let (replicas, replication_quorum) = (small(replicas)?, small(quorum)?);
         if Quorums::of(replicas, replication_quorum).is_none() {
-            return Err(format!("a quorum of {quorum} of {replicas} is not safe"));
+            return Err(format!("a replication quorum of {quorum} is not safe with {replicas} replicas"));
         }
         let shape = Shape {
             replicas,
@@ -234,13 +235,13 @@ struct Stage<'a> {
 }
 
 impl Stage<'_> {
-    fn obey(&mut self, command: &str) -> Result<String, String> {
+    fn execute(&mut self, command: &str) -> Result<String, String> {
         if command.len() > COMMAND_MAX {
-            return Err(format!("a command has at most {COMMAND_MAX} bytes, this has {}", command.len()));
+            return Err(format!("a command may have at most {COMMAND_MAX} bytes, not {}", command.len()));
         }
         // Names and texts are inserted into JSON verbatim, so reject characters that need escaping.
         if let Some(bad) = command.chars().find(|char| char.is_control() || matches!(char, '"' | '\\')) {
-            return Err(format!("no {bad:?} in a command"));
+            return Err(format!("{bad:?} is not allowed in a command"));
         }
         let words: Vec<&str> = command.split_whitespace().collect();
         match words.as_slice() {
@@ -256,7 +257,7 @@ impl Stage<'_> {
             ["upgrade", who] => {
                 let place = self.place(who)?;
                 if place >= self.world.replicas() {
-                    return Err("only replicas run the log".to_owned());
+                    return Err("only replicas can be upgraded".to_owned());
                 }
                 self.world.restart_as(place, upgrade::NEW);
                 Ok(String::new())
@@ -272,7 +273,7 @@ impl Stage<'_> {
                 Ok(String::new())
             }
             ["cut", link] => {
-                let (from, to) = link.split_once("->").ok_or("cut FROM->TO")?;
+                let (from, to) = link.split_once("->").ok_or("expected cut FROM->TO")?;
                 let (from, to) = (self.place(from)?, self.place(to)?);
                 self.world.network.set_cut(from, to, true);
                 Ok(String::new())
@@ -292,14 +293,14 @@ impl Stage<'_> {
     }
 
     fn place(&self, who: &str) -> Result<Place, String> {
-        let (kind, digits) = who.split_at_checked(1).ok_or("name a process: r0 or e0")?;
-        let at: usize = digits.parse().map_err(|_| format!("no process: {who}"))?;
+        let (kind, digits) = who.split_at_checked(1).ok_or("expected a process, such as r0 or e0")?;
+        let at: usize = digits.parse().map_err(|_| format!("unknown process: {who}"))?;
         let (first, count) = match kind {
             "r" => (0, self.world.replicas()),
             "e" => (self.world.replicas(), self.world.edges()),
-            _ => return Err(format!("no process: {who}")),
+            _ => return Err(format!("unknown process: {who}")),
         };
-        if at < count { Ok(first + at) } else { Err(format!("no process: {who}")) }
+        if at < count { Ok(first + at) } else { Err(format!("unknown process: {who}")) }
     }
 
     fn user(&mut self, name: &str, rest: &[&str]) -> Result<String, String> {
@@ -316,11 +317,11 @@ impl Stage<'_> {
     fn run(&mut self, time: &str) -> Result<String, String> {
         let (digits, unit) = match time.strip_suffix("ms") {
             Some(digits) => (digits, 1),
-            None => (time.strip_suffix('s').ok_or("run 100ms or run 2s")?, 1000),
+            None => (time.strip_suffix('s').ok_or("expected a duration, such as 100ms or 2s")?, 1000),
         };
-        let time: u64 = digits.parse().map_err(|_| "run 100ms or run 2s")?;
+        let time: u64 = digits.parse().map_err(|_| "expected a duration, such as 100ms or 2s")?;
         let time = time.checked_mul(unit).filter(|time| *time <= RUN_MAX_MS);
-        let time = time.ok_or_else(|| format!("run at most {RUN_MAX_MS} ms at a time"))?;
+        let time = time.ok_or_else(|| format!("the duration must be at most {RUN_MAX_MS} ms"))?;
         let end = self.world.now.after(Duration::from_millis(time));
         self.world.run_until(end);
         Ok(String::new())
@@ -343,7 +344,7 @@ impl Stage<'_> {
         } else if point.is_empty() {
             self.world.crash(place, power);
         } else {
-            return Err("after=COMMAND count=N, before-flush, effects=N, or nothing".to_owned());
+            return Err("expected after=COMMAND count=N, before-flush, effects=N, or nothing".to_owned());
         }
         Ok(String::new())
     }
@@ -365,7 +366,7 @@ impl Stage<'_> {
 
     fn slow(&mut self, who: &str, factor: &str) -> Result<String, String> {
         let place = self.place(who)?;
-        let factor = factor.parse().map_err(|_| "a number of times")?;
+        let factor = factor.parse().map_err(|_| "the slowdown factor must be a number")?;
         self.world.processes[place].disk.as_mut().ok_or("only replicas have disks")?.slowness = factor;
         Ok(String::new())
     }
@@ -418,25 +419,25 @@ impl Stage<'_> {
     }
 
     fn expect_committed(&self, op: &str) -> Result<String, String> {
-        let wanted: u64 = op.parse().map_err(|_| "expect committed OP")?;
+        let wanted: u64 = op.parse().map_err(|_| "expected an op number")?;
         for place in 0..self.world.replicas() {
             if let Some(view) = self.world.view_of(place)
                 && view.commit < wanted
             {
-                return Err(format!("r{place} has committed only {}", view.commit));
+                return Err(format!("r{place} has committed only up to op {}", view.commit));
             }
         }
         Ok("ok\n".to_owned())
     }
 
     fn call(&mut self, name: &str, call: &[&str]) -> Result<String, String> {
-        let user = self.names.iter().position(|known| known == name).ok_or("no such user or command")?;
+        let user = self.names.iter().position(|known| known == name).ok_or("unknown user or command")?;
         match call {
             ["publish", room, text @ ..] => {
                 self.world.user_publishes(user, room, 0, &text.join(" "));
             }
             ["reply", room, parent, text @ ..] => {
-                let parent = parent.parse().map_err(|_| "reply ROOM SEQ TEXT")?;
+                let parent = parent.parse().map_err(|_| "expected reply ROOM SEQ TEXT")?;
                 self.world.user_publishes(user, room, parent, &text.join(" "));
             }
             ["open", room] => self.world.user_opens(user, room),
@@ -445,8 +446,10 @@ impl Stage<'_> {
                 self.world.user_reads(user, room, asked);
             }
             ["subscribe", room, mode @ ..] => {
-                let since = value(mode, "since").map(str::parse).transpose().map_err(|_| "since=SEQ")?;
-                let last = value(mode, "last").map(str::parse).transpose().map_err(|_| "last=COUNT")?;
+                let since =
+                    value(mode, "since").map(str::parse).transpose().map_err(|_| "expected since=SEQ")?;
+                let last =
+                    value(mode, "last").map(str::parse).transpose().map_err(|_| "expected last=COUNT")?;
                 self.world.user_subscribes(user, room, since, last);
             }
             ["unsubscribe", room] => self.world.user_unsubscribes(user, room),
@@ -456,7 +459,7 @@ impl Stage<'_> {
                 let edge = self.edge(rest)?;
                 self.world.user_moves(user, edge);
             }
-            _ => return Err("no such call".to_owned()),
+            _ => return Err("unknown call".to_owned()),
         }
         Ok(String::new())
     }
@@ -508,5 +511,5 @@ fn named(name: &str) -> Result<Command, String> {
     Command::ALL
         .into_iter()
         .find(|command| snake(command) == name)
-        .ok_or(format!("no frame is called {name}"))
+        .ok_or(format!("unknown frame command: {name}"))
 }

@@ -7,7 +7,7 @@ use std::{env, fs};
 use io_sim::scenario::play;
 
 #[test]
-fn every_scenario_prints_what_stands_in_it() {
+fn every_scenario_matches_its_transcript() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let mut files: Vec<_> = fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "txt"));
@@ -26,7 +26,7 @@ fn every_scenario_prints_what_stands_in_it() {
 
 /// Any script is either rejected with a reason or played, and replaying its transcript gives the same text.
 #[test]
-fn what_a_user_is_refused_is_told_and_what_can_not_be_said_is_refused() {
+fn rejected_calls_are_printed_and_invalid_commands_fail() {
     let script =
         "cluster replicas=3 edges=1\n   \nuser ada edge=0\nada open =2\nada publish nowhere x\nrun 1s\n";
     let played = play(script, &mut |_| {}).unwrap();

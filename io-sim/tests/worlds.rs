@@ -24,7 +24,7 @@ fn h60_one_seed_is_one_history_bit_for_bit() {
 }
 
 #[test]
-fn every_plan_ends_in_quiet_and_with_all_buffers_home() {
+fn every_plan_becomes_quiet_and_leaks_no_buffer() {
     for plan in Plan::ALL {
         for seed in 0..3 {
             let report = ran(&plan, seed);
@@ -64,7 +64,7 @@ fn calm_worlds_stay_in_their_first_view() {
 }
 
 #[test]
-fn an_outsider_is_heard_and_changes_nothing() {
+fn injected_frames_change_nothing() {
     let reports: Vec<RunReport> = (0..8).map(|seed| ran(&Plan::NETWORK, seed)).collect();
     assert!(reports.iter().map(|report| report.intrusions).sum::<u64>() > 100);
     assert!(reports.iter().all(|report| report.harm.is_none()));
@@ -107,7 +107,7 @@ fn watched(recipe: &Recipe) -> (RunReport, Vec<Sight>) {
 }
 
 #[test]
-fn whoever_watches_changes_nothing_and_sees_every_frame_and_crash() {
+fn tracing_changes_nothing_and_shows_every_frame_and_crash() {
     let recipe = Recipe::of(&Plan::SWARM, 3);
     let (report, sights) = watched(&recipe);
     assert_eq!(report, ran(&Plan::SWARM, 3));
@@ -115,7 +115,7 @@ fn whoever_watches_changes_nothing_and_sees_every_frame_and_crash() {
     let seen = sights.iter().filter(|sight| matches!(sight, Sight::Sent { .. })).count() as u64;
     assert!(sent > 1_000 && seen >= sent, "{seen} of {sent} frames");
     let falls = sights.iter().filter(|sight| matches!(sight, Sight::Stands { up: false, .. })).count() as u64;
-    // One that falls while it starts was never seen up.
+    // A process that crashes during startup is never traced as up.
     assert!(falls > 0 && falls <= report.crashes, "{falls} of {} crashes", report.crashes);
 }
 

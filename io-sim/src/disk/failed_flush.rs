@@ -10,18 +10,18 @@ use super::Disk;
 use crate::world::random::Ppm;
 
 /// The share of a failed flush's sectors that are not written.
-const FORSAKEN: Ppm = 500_000;
+const UNWRITTEN: Ppm = 500_000;
 
 impl Disk {
     /// Fails the flush of all writes up to this number.
-    pub(super) fn forsake(&mut self, up_to: u64) {
-        let Self { cells, dirty, forsaken, random, .. } = self;
+    pub(super) fn fail_flush(&mut self, up_to: u64) {
+        let Self { cells, dirty, unwritten, random, .. } = self;
         dirty.retain(|at| {
             let cell = &mut cells[*at];
             let covered = cell.cached.iter().take_while(|(write, _)| *write <= up_to).count();
-            if covered > 0 && random.chance(FORSAKEN) {
-                cell.forsaken = cell.cached.drain(..covered).next_back().map(|(_, sector)| sector);
-                forsaken.insert(*at);
+            if covered > 0 && random.chance(UNWRITTEN) {
+                cell.unwritten = cell.cached.drain(..covered).next_back().map(|(_, sector)| sector);
+                unwritten.insert(*at);
             }
             !cell.cached.is_empty()
         });
@@ -31,14 +31,14 @@ impl Disk {
     /// Opens the file as `io-real` does. Afterwards reads return only durable data, or data that a flush will
     /// write.
     pub fn open(&mut self) {
-        self.drop_forsaken();
+        self.drop_unwritten();
         let copies = self.damaged.range_mut(..SUPERBLOCK_ZONE / SECTOR);
         copies.for_each(|(_, harm)| harm.met = true);
     }
 
-    pub(super) fn drop_forsaken(&mut self) {
-        for at in std::mem::take(&mut self.forsaken) {
-            self.cells[at].forsaken = None;
+    pub(super) fn drop_unwritten(&mut self) {
+        for at in std::mem::take(&mut self.unwritten) {
+            self.cells[at].unwritten = None;
         }
     }
 }

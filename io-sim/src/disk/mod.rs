@@ -57,7 +57,7 @@ pub struct Disk {
     /// Sectors with versions that are not durable.
     dirty: BTreeSet<usize>,
     /// Sectors whose cached contents a failed flush left unwritten.
-    forsaken: BTreeSet<usize>,
+    unwritten: BTreeSet<usize>,
     in_flight: BTreeMap<Ticket, Work>,
     tickets: u64,
     /// Numbers writes as they reach the cache.
@@ -143,7 +143,7 @@ enum Work {
         offset: u64,
         len: u64,
     },
-    /// Submitted before the turn ended: the flush begins then.
+    /// A flush that was submitted and has not begun yet.
     Sync {
         token: Token,
     },
@@ -161,7 +161,7 @@ impl Disk {
         Self {
             cells: Cells::blank(sectors),
             dirty: BTreeSet::new(),
-            forsaken: BTreeSet::new(),
+            unwritten: BTreeSet::new(),
             in_flight: BTreeMap::new(),
             tickets: 0,
             writes: 0,
@@ -197,7 +197,7 @@ impl Disk {
     pub fn replace(&mut self, bytes: &[u8]) {
         self.cells = Cells::blank(self.cells.len());
         (self.dirty, self.damaged, self.unreadable) = Default::default();
-        (self.astray, self.lost, self.replaced, self.recent, self.forsaken) = Default::default();
+        (self.astray, self.lost, self.replaced, self.recent, self.unwritten) = Default::default();
         self.format(bytes);
     }
 
@@ -216,7 +216,7 @@ impl Disk {
 
     /// Submits an operation. Call [`Disk::step`] with the ticket at the returned time.
     pub fn submit(&mut self, now: Instant, op: DiskOp) -> (Ticket, Instant) {
-        self.must_not_clash(&op);
+        self.assert_no_overlap(&op);
         let (work, takes) = match op {
             DiskOp::Read { token, offset, into } => {
                 (Work::Read { token, offset, into }, self.random.duration(&self.speed.read.clone()))
@@ -285,7 +285,7 @@ impl Disk {
                 self.counts.errors += 1;
                 self.flush_failed = true;
                 self.harms += 1;
-                self.forsake(up_to);
+                self.fail_flush(up_to);
                 Step::Done(Done { token, result: Err(DiskError::Fsync) })
             }
             Work::Flush { token, up_to } => {
@@ -323,7 +323,7 @@ impl Disk {
             let cell = &mut cells[*at];
             let covered = cell.cached.iter().take_while(|(write, _)| *write <= up_to).count();
             if let Some((write, sector)) = cell.cached.drain(..covered).next_back() {
-                cell.forsaken = None;
+                cell.unwritten = None;
                 cell.before = cell.durable.replace(sector);
                 replaced.remove(at);
                 counts.repaired += u64::from(mend(damaged, *at, write, cell.durable.as_ref()));
@@ -573,7 +573,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_was_written_anew_and_lost_can_be_written_anew_again() {
+    fn a_lost_repair_can_be_repaired_again() {
         let mut bench = Bench::new(1);
         for loses in [false, true] {
             let ticket = bench.enter(7, true);
@@ -588,7 +588,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_full_disk_takes_nothing_and_one_that_can_not_grow_takes_what_has_its_place() {
+    fn a_full_disk_rejects_all_writes_or_only_growth() {
         let mut bench = Bench::new(1);
         let mut takes = |fill: &dyn Fn(&mut Disk)| {
             fill(&mut bench.disk);
@@ -733,7 +733,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_what_says_again_what_it_said_is_repaired() {
+    fn only_a_rewrite_of_the_same_data_counts_as_a_repair() {
         let mut bench = Bench::new(6);
         for (op, repaired) in [(1, 1), (2, 1)] {
             let ticket = bench.enter(1, true);
@@ -757,7 +757,7 @@ pub(crate) mod tests {
         assert_eq!(bench.read(5), [1, 1, 0, 2, 2]);
         assert!([0, 1, 3, 4].iter().all(|sector| bench.disk.is_damaged(*sector)));
         assert!(bench.disk.has_lost_write(0..2) && !bench.disk.has_lost_write(2..16));
-        assert!(!bench.disk.misdirect(0..2, 15), "nothing is written behind the end");
+        assert!(!bench.disk.misdirect(0..2, 15), "nothing is written past the end");
     }
 
     #[test]

@@ -22,7 +22,7 @@ impl Disk {
     /// Cuts the power. Each sector keeps its last flushed version or any later one.
     pub fn power_lost(&mut self) {
         self.process_ended();
-        self.drop_forsaken();
+        self.drop_unwritten();
         let mode = self.random.below(5);
         let latest = if mode == 2 { self.some_write_not_durable() } else { 0 };
         for at in std::mem::take(&mut self.dirty) {

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_a_sector_is_one_that_is_zero_behind_it() {
+    fn a_short_sector_is_padded_with_zeros() {
         let mut read = [1; SECTOR];
         Sector::of(&[5; 3]).read(&mut read);
         assert_eq!((&read[..3], read[3..].iter().max()), (&[5; 3][..], Some(&0)));

@@ -11,7 +11,7 @@ pub(super) struct Cell {
     /// The previous durable version.
     pub(super) before: Option<Sector>,
     /// A version left by a failed flush: reads see it, but no flush writes it.
-    pub(super) forsaken: Option<Sector>,
+    pub(super) unwritten: Option<Sector>,
     /// Newer versions by the number of their write, ascending.
     pub(super) cached: Vec<(u64, Sector)>,
 }
@@ -24,7 +24,7 @@ impl Cell {
     /// The version that a read returns.
     pub(super) fn shown(&self) -> Option<&Sector> {
         let newest = self.cached.last().map(|(_, sector)| sector);
-        newest.or(self.forsaken.as_ref()).or(self.durable.as_ref())
+        newest.or(self.unwritten.as_ref()).or(self.durable.as_ref())
     }
 
     pub(super) fn is_shown_as(&self, sector: &Sector) -> bool {
@@ -32,7 +32,7 @@ impl Cell {
     }
 }
 
-static BLANK: Cell = Cell { durable: None, before: None, forsaken: None, cached: Vec::new() };
+static BLANK: Cell = Cell { durable: None, before: None, unwritten: None, cached: Vec::new() };
 
 #[derive(Debug)]
 pub(super) struct Cells {
@@ -65,14 +65,14 @@ impl Index<usize> for Cells {
     type Output = Cell;
 
     fn index(&self, at: usize) -> &Cell {
-        assert!(at < self.len, "nothing is read behind the end");
+        assert!(at < self.len, "read past the end of the disk");
         self.touched.get(at).unwrap_or(&BLANK)
     }
 }
 
 impl IndexMut<usize> for Cells {
     fn index_mut(&mut self, at: usize) -> &mut Cell {
-        assert!(at < self.len, "nothing is written behind the end");
+        assert!(at < self.len, "write past the end of the disk");
         if at >= self.touched.len() {
             self.touched.resize_with(at + 1, Cell::default);
         }

@@ -46,7 +46,7 @@ impl Disk {
         }
         self.replaced = BTreeSet::new();
         (self.damaged, self.lost, self.unreadable) = (image.damaged, image.lost, image.unreadable);
-        (self.dirty, self.astray, self.recent, self.forsaken) = Default::default();
+        (self.dirty, self.astray, self.recent, self.unwritten) = Default::default();
     }
 }
 

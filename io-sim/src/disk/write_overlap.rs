@@ -14,7 +14,7 @@ impl Disk {
     /// # Panics
     /// If the operation overlaps a write in flight with different stamps, or if either of the two is a
     /// discard.
-    pub(super) fn must_not_clash(&self, op: &DiskOp) {
+    pub(super) fn assert_no_overlap(&self, op: &DiskOp) {
         let (offset, len) = match op {
             DiskOp::Write { offset, data, .. } => (*offset, data.len() as u64),
             DiskOp::Discard { offset, len, .. } => (*offset, *len),
@@ -30,7 +30,7 @@ impl Disk {
                 }
                 _ => true,
             };
-            assert!(clear, "what is discarded at {offset} is written too");
+            assert!(clear, "a discard overlaps a write at offset {offset}");
         }
         let DiskOp::Write { offset, data, .. } = op else { return };
         let first = sector_at(*offset);
@@ -41,7 +41,7 @@ impl Disk {
             for at in common {
                 let stamp = |bytes: &[u8], from| Sector::of(&bytes[(at - from) * SECTOR..][..SECTOR]).stamp();
                 let (one, two) = (stamp(data, first), stamp(also, other));
-                assert_eq!(one, two, "two writes to sector {at} are on their way");
+                assert_eq!(one, two, "two writes to sector {at} are in flight");
             }
         }
     }

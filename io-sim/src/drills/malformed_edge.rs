@@ -15,13 +15,13 @@ const ID: EdgeId = EdgeId(4);
 const LONGEST: u64 = 90;
 
 #[derive(Debug, Default)]
-pub(super) struct Stranger {
+pub(super) struct ForeignEdge {
     session: u64,
     /// The number of its last request.
     number: u64,
 }
 
-impl Stranger {
+impl ForeignEdge {
     /// Reads its replies from outgoing frames, since it has no process to receive them.
     pub(super) fn hear(&mut self, to: Address, command: Command, bytes: &Bytes) {
         let header = FrameHeader::read_from_prefix(bytes).ok().filter(|_| to == Address::Edge(ID));
@@ -33,12 +33,12 @@ impl Stranger {
 
 impl World<'_> {
     /// Registers until it has a session, then sends random commands in it.
-    pub(super) fn hear_stranger(&mut self) {
+    pub(super) fn step_foreign_edge(&mut self) {
         let Some(primary) = self.primary() else { return };
-        let Stranger { session, number } = self.drill.stranger;
+        let ForeignEdge { session, number } = self.drill.foreign_edge;
         let (kind, number) =
             if session == 0 { (RequestKind::Register, 0) } else { (RequestKind::Commands, number + 1) };
-        self.drill.stranger.number = number;
+        self.drill.foreign_edge.number = number;
         let len = if session == 0 { 0 } else { self.random.within(1..=LONGEST) };
         let mut commands: Vec<u8> = (0..len).map(|_| self.random.u64().to_le_bytes()[0]).collect();
         if let Some((length, rest)) = commands.split_first_chunk_mut::<4>() {

@@ -32,8 +32,8 @@ use crate::world::process::Bytes;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-use malformed_edge::Stranger;
-use scripts::STORIES;
+use malformed_edge::ForeignEdge;
+use scripts::SCRIPTS;
 
 /// In a script, places from this number on are edges.
 const EDGE: Place = 100;
@@ -44,24 +44,24 @@ enum Step {
     /// Cuts each link from the first process to the second.
     Cut(&'static [(Place, Place)]),
     /// Cuts all links between the two groups.
-    Part(&'static [Place], &'static [Place]),
+    Partition(&'static [Place], &'static [Place]),
     /// Restores all links.
-    Join,
+    Reconnect,
     /// Drops frames of exactly these commands from now on.
-    Lose(&'static [Command]),
+    DropFrames(&'static [Command]),
     /// Holds back writes to this zone on these disks.
     Hold(Zone, &'static [Place]),
     /// Like `Hold`, but the writes reach the page cache.
     HoldFlush(Zone, &'static [Place]),
     /// Releases all held writes.
-    LetGo,
+    Release,
     /// Fails one read of each entry after the noted op plus this offset.
-    FailBehind(Place, u64, Once),
-    Fall(&'static [Place]),
+    FailReadsAfter(Place, u64, Once),
+    Crash(&'static [Place]),
     PowerCut(Place),
-    Rise(&'static [Place]),
+    Start(&'static [Place]),
     /// Crashes a replica permanently.
-    Away(Place),
+    CrashForever(Place),
     /// Replaces its disk with one that is formatted to join.
     Replace(Place),
     /// Notes a replica's op and view.
@@ -69,13 +69,13 @@ enum Step {
     /// Loses the write of the entry at the noted op plus this offset.
     LoseEntry(Place, u64),
     /// Flips bits in the entry at the noted op plus this offset.
-    RotEntry(Place, u64),
+    CorruptEntry(Place, u64),
     /// Corrupts so many blocks that a restart cannot load the checkpoint.
-    RotState(Place),
+    CorruptState(Place),
     /// Records the latest frame of this command from the first replica to the second.
-    Remember(Command, Place, Place),
+    Record(Command, Place, Place),
     /// Replays the recorded frame.
-    Again,
+    ReplayRecorded,
     /// Requests a membership change until it takes effect.
     Change(To),
     /// Requests a membership change until it is in progress.
@@ -87,14 +87,14 @@ enum Step {
     /// A user of this edge reads the newest messages.
     Read(Place),
     /// The foreign edge sends a request.
-    Strange,
+    SendMalformed,
     /// Injects brief crashes, cuts, slow links and leader transfers, until the drill has had this many.
     Shake(u32),
     /// Repeats steps this many times.
-    Often(u32, &'static [Step]),
+    Repeat(u32, &'static [Step]),
     Until(Sight),
     /// Waits between this minimum and maximum, in milliseconds.
-    Pass(u64, u64),
+    Wait(u64, u64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -120,7 +120,7 @@ enum Sight {
     /// It is in or changing to a newer view.
     Beyond(Place),
     /// It is normal, and its log reaches this offset.
-    Told(Place, u64),
+    NormalAt(Place, u64),
     /// It has executed the last op of a checkpoint interval, and has no later op.
     AtEnd(Place),
     /// Its checkpoint is newer than that of the other one.
@@ -132,7 +132,7 @@ enum Sight {
 }
 
 /// The script of a drill.
-struct Story {
+struct Script {
     name: &'static str,
     /// Adjusts the run's configuration.
     shape: fn(&mut Drawn),
@@ -156,8 +156,8 @@ pub(crate) struct Drill {
     unflushed: Vec<(Place, Zone)>,
     away: BTreeSet<Place>,
     shaken: u32,
-    stranger: Stranger,
-    refrain: Option<Refrain>,
+    foreign_edge: ForeignEdge,
+    replay: Option<Replay>,
     is_whole: bool,
 }
 
@@ -170,16 +170,16 @@ struct Noted {
 
 /// A frame to replay.
 #[derive(Debug)]
-struct Refrain {
+struct Replay {
     command: Command,
     from: Place,
     to: Place,
     said: Option<Bytes>,
 }
 
-/// The polling interval of a wait. `PATIENCE` is its timeout.
-const LOOK: Duration = Duration::from_micros(300);
-const PATIENCE: Duration = Duration::from_millis(2_500);
+/// The polling interval of a wait. `TIMEOUT` is its timeout.
+const POLL: Duration = Duration::from_micros(300);
+const TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Calls made after the script, to check that the shard still serves.
 const AFTERWARDS: u32 = 60;
 /// Ops that every voter must have executed before a script begins.
@@ -191,18 +191,18 @@ const NEVER: Duration = Duration::from_secs(1_000_000);
 
 /// The names of all drills.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    STORIES.iter().map(|story| story.name)
+    SCRIPTS.iter().map(|story| story.name)
 }
 
 /// The drill of this run, if it has one.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<usize> {
     let mut random = Random::new(seed, "drill", 0);
-    random.chance(chance).then(|| random.index(STORIES.len()))
+    random.chance(chance).then(|| random.index(SCRIPTS.len()))
 }
 
 /// Configures a run for a drill: a small cluster, no random faults, and enough work to outlast the script.
 pub(crate) fn set_up(mut calm: Drawn, number: usize) -> Drawn {
-    let story = &STORIES[number];
+    let story = &SCRIPTS[number];
     calm.drill = Some(number);
     calm.faulty_for = Duration::from_secs(8);
     let Work { think, burst, users, line, hostile, operations, .. } = &mut calm.work;
@@ -232,17 +232,17 @@ impl Drill {
 
     /// Inspects an outgoing frame, whose receiver may have no process.
     pub(crate) fn hear(&mut self, from: Place, to: Address, command: Command, bytes: &Bytes) {
-        self.stranger.hear(to, command, bytes);
-        let Some(refrain) = &mut self.refrain else { return };
-        let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(refrain.to));
+        self.foreign_edge.hear(to, command, bytes);
+        let Some(replay) = &mut self.replay else { return };
+        let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(replay.to));
         // Record only frames that identify their entry, since those mean the same at any time.
         let names = FrameHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| match command {
             Command::RequestPrepare => header.entry_digest() != 0,
             Command::HandOver => header.transfer_head() != 0,
             _ => true,
         });
-        if names && is_to && (from, command) == (refrain.from, refrain.command) {
-            refrain.said = Some(bytes.clone());
+        if names && is_to && (from, command) == (replay.from, replay.command) {
+            replay.said = Some(bytes.clone());
         }
     }
 
@@ -252,7 +252,7 @@ impl Drill {
 
     /// The drill's name, and whether it completed every step.
     pub(crate) fn told(&self) -> Option<(&'static str, bool)> {
-        (self.since > Instant(0)).then(|| (STORIES[self.number].name, self.is_whole))
+        (self.since > Instant(0)).then(|| (SCRIPTS[self.number].name, self.is_whole))
     }
 
     /// Whether a write to this zone is held back.
@@ -266,32 +266,29 @@ impl World<'_> {
     pub(crate) fn begin_drill(&mut self) {
         if let Some(number) = self.drawn.drill {
             self.drill.number = number;
-            self.drill.steps = STORIES[number].steps.iter().rev().copied().collect();
-            self.see(|| trace::Sight::Trouble {
-                number: 0,
-                kind: format!("the story {}", STORIES[number].name),
-            });
+            self.drill.steps = SCRIPTS[number].steps.iter().rev().copied().collect();
+            self.see(|| trace::Sight::Trouble { number: 0, kind: format!("drill {}", SCRIPTS[number].name) });
             let at = self.now.after(Duration::from_millis(self.random.within(50..=150)));
             self.schedule(at, Event::Trouble(Trouble::Drill));
         }
     }
 
     /// Takes steps until one has to wait.
-    pub(crate) fn go_on_with_drill(&mut self) {
+    pub(crate) fn advance_drill(&mut self) {
         if self.drill.since == Instant(0) {
-            if !self.is_served_by_the_first() && self.now < Instant(0).after(PATIENCE) {
-                return self.schedule(self.now.after(LOOK), Event::Trouble(Trouble::Drill));
+            if !self.is_ready_for_drill() && self.now < Instant(0).after(TIMEOUT) {
+                return self.schedule(self.now.after(POLL), Event::Trouble(Trouble::Drill));
             }
             self.drill.since = self.now;
         }
         while let Some(step) = self.drill.steps.last().copied() {
-            if let Step::Often(times, steps) = step {
+            if let Step::Repeat(times, steps) = step {
                 self.drill.steps.pop();
                 (0..times).for_each(|_| self.drill.steps.extend(steps.iter().rev()));
                 continue;
             }
             let waits = self.take(step);
-            let is_late = waits.is_some() && self.now.since(self.drill.since) > PATIENCE;
+            let is_late = waits.is_some() && self.now.since(self.drill.since) > TIMEOUT;
             if waits.is_none() || is_late {
                 self.observe(What::Step { step: format!("{step:?}"), taken: !is_late });
             }
@@ -310,7 +307,7 @@ impl World<'_> {
     }
 
     /// Whether replica 0 is primary and every voter has executed a few ops.
-    fn is_served_by_the_first(&self) -> bool {
+    fn is_ready_for_drill(&self) -> bool {
         let mut voters = (0..usize::from(self.drawn.shape.replicas)).map(|place| self.view_of(place));
         self.primary() == Some(0) && voters.all(|view| view.is_some_and(|view| view.commit >= BEGUN))
     }
@@ -319,7 +316,7 @@ impl World<'_> {
     fn end_drill(&mut self) {
         self.join();
         self.drill.lost = &[];
-        self.let_go();
+        self.release_writes();
         self.users.left = self.users.left.min(AFTERWARDS);
         self.heal();
     }
@@ -331,58 +328,58 @@ impl World<'_> {
                 let links: Vec<_> = links.iter().map(|(from, to)| (self.who(*from), self.who(*to))).collect();
                 self.cut_for_drill(links);
             }
-            Step::Part(these, those) => {
+            Step::Partition(these, those) => {
                 let pairs = these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other)));
                 let pairs = pairs.map(|(one, other)| (self.who(one), self.who(other)));
                 let links = pairs.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
                 self.cut_for_drill(links);
             }
-            Step::Join => self.join(),
-            Step::Lose(commands) => self.drill.lost = commands,
+            Step::Reconnect => self.join(),
+            Step::DropFrames(commands) => self.drill.lost = commands,
             Step::Hold(zone, places) => self.drill.held.extend(places.iter().map(|place| (*place, zone))),
             Step::HoldFlush(zone, places) => {
                 self.drill.unflushed.extend(places.iter().map(|place| (*place, zone)));
             }
-            Step::LetGo => self.let_go(),
-            Step::FailBehind(place, behind, how) => {
+            Step::Release => self.release_writes(),
+            Step::FailReadsAfter(place, behind, how) => {
                 self.fail_behind(place, self.drill.noted.op + behind, how);
             }
-            Step::Fall(places) => places.iter().for_each(|place| self.crash(*place, false)),
+            Step::Crash(places) => places.iter().for_each(|place| self.crash(*place, false)),
             Step::PowerCut(place) => self.crash(place, true),
-            Step::Rise(places) => places.iter().for_each(|place| self.rise(*place)),
-            Step::Away(place) => {
+            Step::Start(places) => places.iter().for_each(|place| self.rise(*place)),
+            Step::CrashForever(place) => {
                 self.crash(place, false);
                 self.drill.away.insert(place);
             }
             Step::Replace(place) => self.replace_disk(place),
             Step::Note(place) => {
-                let Some(view) = self.view_of(place) else { return Some(LOOK) };
+                let Some(view) = self.view_of(place) else { return Some(POLL) };
                 let members = self.newest_members().map_or(0, |members| members.number);
                 self.drill.noted = Noted { op: view.op, view: view.view, members };
             }
             Step::LoseEntry(place, behind) => self.lose_entry(place, self.drill.noted.op + behind),
-            Step::RotEntry(place, behind) => self.rot_entry(place, self.drill.noted.op + behind),
-            Step::RotState(place) => self.rot_state(place),
-            Step::Remember(command, from, to) => {
-                self.drill.refrain = Some(Refrain { command, from, to, said: None });
+            Step::CorruptEntry(place, behind) => self.rot_entry(place, self.drill.noted.op + behind),
+            Step::CorruptState(place) => self.rot_state(place),
+            Step::Record(command, from, to) => {
+                self.drill.replay = Some(Replay { command, from, to, said: None });
             }
-            Step::Again => self.say_refrain(),
-            Step::Read(edge) => self.somebody_reads(self.who(edge)),
+            Step::ReplayRecorded => self.replay_recorded(),
+            Step::Read(edge) => self.read_through_edge(self.who(edge)),
             Step::Change(to) => return self.change_members(to),
             Step::Propose(to) => return self.propose(to),
             Step::Lead(place) => return self.let_lead(place),
             // Later steps check the outcome.
             Step::Offer(place) => drop(self.hand_over(Some(place))),
-            Step::Strange => self.hear_stranger(),
+            Step::SendMalformed => self.step_foreign_edge(),
             Step::Shake(times) => return self.shake(times),
-            Step::Often(..) => unreachable!("its steps are taken"),
-            Step::Until(sight) => return (!self.is_so(sight)).then_some(LOOK),
-            Step::Pass(least, most) => {
+            Step::Repeat(..) => unreachable!("its steps are taken"),
+            Step::Until(sight) => return (!self.is_met(sight)).then_some(POLL),
+            Step::Wait(least, most) => {
                 // Sampled at each poll, so the wait ends at a random time within the range.
                 let passed = self.now.since(self.drill.since);
                 let (least, most) = (Duration::from_millis(least), Duration::from_millis(most));
-                let goes_on = passed < least || (passed < most && self.random.chance(PASSES_ON));
-                return goes_on.then(|| (most / 16).max(LOOK));
+                let goes_on = passed < least || (passed < most && self.random.chance(KEEP_WAITING));
+                return goes_on.then(|| (most / 16).max(POLL));
             }
         }
         None
@@ -402,7 +399,7 @@ impl World<'_> {
         self.set_cut(&links, false);
     }
 
-    fn let_go(&mut self) {
+    fn release_writes(&mut self) {
         self.drill.held.clear();
         self.drill.unflushed.clear();
     }
@@ -413,7 +410,7 @@ impl World<'_> {
         }
     }
 
-    fn is_so(&self, sight: Sight) -> bool {
+    fn is_met(&self, sight: Sight) -> bool {
         let Noted { op, view, .. } = self.drill.noted;
         let of = |place: Place| self.view_of(place);
         let is = |place: Place, is: &dyn Fn(tigerchat_core::vsr::replica::ReplicaInfo) -> bool| {
@@ -427,7 +424,7 @@ impl World<'_> {
             Sight::Knows(place, behind) => is(place, &|now| now.commit_max >= op + behind),
             Sight::NewLeader => self.primary().is_some_and(|place| is(place, &|now| now.view > view)),
             Sight::Beyond(place) => is(place, &|now| now.view > view),
-            Sight::Told(place, behind) => {
+            Sight::NormalAt(place, behind) => {
                 is(place, &|now| now.status == Status::Normal && now.op >= op + behind)
             }
             Sight::AtEnd(place) => {
@@ -461,7 +458,7 @@ impl World<'_> {
         if now > self.drill.noted.members {
             return None;
         }
-        self.ask_whoever_leads(to);
+        self.ask_primary(to);
         Some(AGAIN)
     }
 
@@ -471,11 +468,11 @@ impl World<'_> {
         if self.primary().is_some_and(is_changing) {
             return None;
         }
-        self.ask_whoever_leads(to);
-        Some(LOOK)
+        self.ask_primary(to);
+        Some(POLL)
     }
 
-    fn ask_whoever_leads(&mut self, to: To) {
+    fn ask_primary(&mut self, to: To) {
         let change = match to {
             To::Standby(id) => Change::Standby { id: ReplicaId(id), address: Vec::new() },
             To::Promote(id) => Change::Promote { id: ReplicaId(id) },
@@ -489,8 +486,8 @@ impl World<'_> {
         }
     }
 
-    fn say_refrain(&mut self) {
-        let Some(Refrain { command, from, to, said: Some(bytes) }) = &self.drill.refrain else { return };
+    fn replay_recorded(&mut self) {
+        let Some(Replay { command, from, to, said: Some(bytes) }) = &self.drill.replay else { return };
         let (command, from, to, bytes) = (*command, *from, *to, bytes.clone());
         self.schedule(self.now, Event::Arrival { from, to, command, bytes, connection: None, number: 0 });
     }
@@ -499,7 +496,7 @@ impl World<'_> {
     fn replace_disk(&mut self, place: Place) {
         self.crash(place, true);
         self.lost.reformat(place);
-        self.format_anew(place);
+        self.reformat_disk(place);
         self.observe(What::Replaced { replica: id_of(place) });
     }
 
@@ -514,8 +511,8 @@ impl World<'_> {
         let (one, other) = (self.random.index(replicas), self.random.index(replicas));
         let soon = self.now.after(Duration::from_millis(self.random.within(2..=40)));
         match self.random.below(7) {
-            5 => self.fall_and_rise(one, false),
-            6 => self.fall_and_rise(one, true),
+            5 => self.crash_and_restart_now(one, false),
+            6 => self.crash_and_restart_now(one, true),
             0 => {
                 let _ = self.hand_over(Some(one));
             }
@@ -533,7 +530,7 @@ impl World<'_> {
 }
 
 /// The chance that a wait continues at each poll after its minimum.
-const PASSES_ON: Ppm = 850_000;
+const KEEP_WAITING: Ppm = 850_000;
 
 #[cfg(test)]
 mod tests {
@@ -546,7 +543,7 @@ mod tests {
     /// may be chance, so more are tried before the test fails.
     #[test]
     fn every_story_is_played_to_its_end_by_some_worlds() {
-        for (number, story) in STORIES.iter().enumerate() {
+        for (number, story) in SCRIPTS.iter().enumerate() {
             let recipes = (0..).map(|seed| Recipe::of(&Plan::DRILLS, seed));
             let (mut worlds, mut whole) = (0, 0);
             for recipe in recipes.filter(|recipe| recipe.drawn().drill == Some(number)).take(50) {
@@ -558,7 +555,7 @@ mod tests {
                     break;
                 }
             }
-            assert!(whole * 8 >= worlds, "{}: {whole} of {worlds} worlds got to the end", story.name);
+            assert!(whole * 8 >= worlds, "{}: {whole} of {worlds} runs completed it", story.name);
         }
     }
 }

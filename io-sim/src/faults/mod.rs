@@ -64,6 +64,7 @@ pub struct Plan {
     pub depositions: Ppm,
     /// Operators transfer leadership.
     pub hand_overs: Ppm,
+    /// A user sends invalid requests.
     pub hostile: Ppm,
     /// After healing, a minority stays broken.
     pub broken: Ppm,
@@ -87,12 +88,12 @@ impl Plan {
     pub fn draw(&self, seed: u64) -> Drawn {
         match drills::draw(self.drills, seed) {
             Some(story) => drills::set_up(Self::CALM.draw(seed), story),
-            None if self.long => long::stretch(self.draw_trouble(seed).without_what_changes_exclude(), seed),
-            None => self.draw_trouble(seed).without_what_changes_exclude(),
+            None if self.long => long::stretch(self.draw_faults(seed).without_membership_conflicts(), seed),
+            None => self.draw_faults(seed).without_membership_conflicts(),
         }
     }
 
-    fn draw_trouble(&self, seed: u64) -> Drawn {
+    fn draw_faults(&self, seed: u64) -> Drawn {
         let mut random = Random::new(seed, "plan", 0);
         let shape = Shape::draw(&mut random, seed);
         let frames = random.chance(self.frames).then(|| FrameFaults::draw(&mut random));
@@ -272,7 +273,7 @@ impl Drawn {
     /// Disables faults that conflict with membership changes. The victim limit assumes the initial members,
     /// so runs with disk faults never have fewer voters and never lose an entire disk. No minority stays
     /// broken, because the final members are not known in advance.
-    fn without_what_changes_exclude(mut self) -> Self {
+    fn without_membership_conflicts(mut self) -> Self {
         let harmed = self.damage.is_some() || self.disk_errors.is_some() || self.full_disk.is_some();
         if let Some(changes) = &mut self.members {
             self.broken = false;
@@ -376,6 +377,7 @@ pub struct Shape {
     pub room_messages: u32,
     /// The maximum age of messages in seconds. Zero means unlimited.
     pub room_age_s: u32,
+    /// The number of idempotency keys that the shard remembers.
     pub keys: u32,
     /// The number of LSM runs of history that one compaction merges.
     pub fan_out: u32,
@@ -459,7 +461,9 @@ pub struct Crashes {
     pub power: Ppm,
     /// The share that hit all replicas at once (H22).
     pub all: Ppm,
+    /// The share that hit an edge.
     pub edges: Ppm,
+    /// The share that target the primary.
     pub at_primary: Ppm,
     /// The share that happen between two effects of a turn.
     pub mid_turn: Ppm,
@@ -467,6 +471,7 @@ pub struct Crashes {
     pub aimed: Ppm,
     /// The share that restart before any peer times out.
     pub at_once: Ppm,
+    /// The downtime of the others.
     pub down: RangeInclusive<Duration>,
     /// The share of partitions whose end crashes the primary.
     pub at_mend: Ppm,

@@ -112,7 +112,7 @@ impl Plan {
         ..Self::CALM
     };
 
-    /// An operator changes the members in every world, while primaries are cut off and disks are lost.
+    /// Membership changes in every run, while primaries are isolated and disks are lost.
     pub const MEMBERS: Self = Self {
         name: "members",
         partitions: 700_000,

@@ -251,13 +251,13 @@ impl Recipe {
                 ([], _) => Ok(()),
                 ([first, ..], _) if first.starts_with('#') => Ok(()),
                 (["world", rest @ ..], None) => begin(rest).map(|begun| recipe = Some(begun)),
-                (["world", ..], Some(_)) => Err("a second `world`; a file makes one".to_owned()),
-                (_, None) => Err("a recipe begins with: world plan=NAME seed=S".to_owned()),
+                (["world", ..], Some(_)) => Err("a second `world` line is not allowed".to_owned()),
+                (_, None) => Err("a recipe must begin with: world plan=NAME seed=S".to_owned()),
                 (words, Some(recipe)) => recipe.change(words),
             };
             read.map_err(|why| format!("line {number}: {why}"))?;
         }
-        recipe.ok_or_else(|| "a recipe begins with: world plan=NAME seed=S".to_owned())
+        recipe.ok_or_else(|| "a recipe must begin with: world plan=NAME seed=S".to_owned())
     }
 
     fn change(&mut self, words: &[&str]) -> Result<(), String> {
@@ -266,7 +266,7 @@ impl Recipe {
                 for name in names {
                     let known = OFF.iter().position(|switch| switch.name == *name);
                     let names = OFF.map(|switch| switch.name).join(", ");
-                    self.off.insert(known.ok_or(format!("there is no knob {name}; there are: {names}"))?);
+                    self.off.insert(known.ok_or(format!("unknown knob {name}; expected one of: {names}"))?);
                 }
             }
             ["only-aims", kept @ ..] => self.aims = Some(numbers(kept)?),
@@ -276,7 +276,7 @@ impl Recipe {
                 let at = known.ok_or_else(|| unknown(name))?;
                 let value = digits(value)?;
                 if value < NUMBERS[at].least {
-                    return Err(format!("{name} is at least {}, not {value}", NUMBERS[at].least));
+                    return Err(format!("{name} must be at least {}, not {value}", NUMBERS[at].least));
                 }
                 self.numbers[at] = Some(value);
             }
@@ -289,7 +289,7 @@ impl Recipe {
 
 fn unknown(name: &str) -> String {
     let names = NUMBERS.map(|number| number.name).join(" N, ");
-    format!("{name} is unknown; there are: without NAME ..., only-aims N ..., only-troubles N ..., {names} N")
+    format!("invalid {name} line; expected without NAME ..., only-aims N ..., only-troubles N ..., {names} N")
 }
 
 fn begin(words: &[&str]) -> Result<Recipe, String> {
@@ -298,11 +298,11 @@ fn begin(words: &[&str]) -> Result<Recipe, String> {
         match word.split_once('=') {
             Some(("plan", name)) => {
                 let known = Plan::ALL.map(|plan| plan.name).join(", ");
-                plan = Plan::named(name).ok_or(format!("there is no plan {name}; there are: {known}"))?;
+                plan = Plan::named(name).ok_or(format!("unknown plan {name}; expected one of: {known}"))?;
             }
             Some(("seed", value)) => seed = Some(digits(value)?),
             Some(("dice", value)) => dice = Some(digits(value)?),
-            _ => return Err(format!("{word} is none of plan=NAME, seed=S, dice=D")),
+            _ => return Err(format!("expected plan=NAME, seed=S or dice=D, not {word}")),
         }
     }
     let seed = seed.ok_or("seed=S is missing")?;
@@ -357,12 +357,12 @@ mod tests {
     #[test]
     fn nonsense_is_refused_with_its_line_and_what_there_is() {
         for (text, complaint) in [
-            ("", "begins with: world"),
-            ("users 3", "line 1: a recipe begins with"),
-            ("world seed=1\nwithout luck", "line 2: there is no knob luck; there are: frames,"),
-            ("world seed=1\n\nusers 0", "line 3: users is at least 1, not 0"),
-            ("world seed=1\nfrogs 3", "frogs is unknown; there are: without"),
-            ("world plan=none seed=1", "there is no plan none"),
+            ("", "must begin with: world"),
+            ("users 3", "line 1: a recipe must begin with"),
+            ("world seed=1\nwithout luck", "line 2: unknown knob luck; expected one of: frames,"),
+            ("world seed=1\n\nusers 0", "line 3: users must be at least 1, not 0"),
+            ("world seed=1\nfrogs 3", "invalid frogs line; expected without"),
+            ("world plan=none seed=1", "unknown plan none"),
             ("world plan=swarm", "seed=S is missing"),
             ("world seed=1\nworld seed=2", "a second"),
             ("world seed=1\nonly-troubles x", "x is not a number"),

@@ -26,6 +26,7 @@ pub enum Zone {
 }
 
 impl Zone {
+    /// The zone that holds this byte offset.
     #[must_use]
     pub fn of(layout: &Layout, offset: u64) -> Self {
         match offset {
@@ -49,10 +50,11 @@ pub enum Point {
     Receive(Command),
     /// A turn changes a replica's status. Before: none of its effects is carried out. After: all of them are.
     Become(Status),
-    /// The same: it leads a view from this turn on.
+    /// Like `Become`, for the turn in which a replica becomes primary.
     Lead,
 }
 
+/// Whether a fault is injected before or after its point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Side {
     Before,
@@ -99,7 +101,7 @@ const COMMANDS: [Command; 18] = [
 ];
 
 /// Commands that few runs send. `Reconfigure` is absent because its sender, an operator, is not a process.
-const SELDOM_SAID: [Command; 8] = [
+const RARE_COMMANDS: [Command; 8] = [
     Command::RequestBlocks,
     Command::Block,
     Command::RequestHeaders,
@@ -127,7 +129,8 @@ fn common() -> Vec<Pair> {
 
 /// The pairs whose points few runs pass.
 fn seldom() -> Vec<Pair> {
-    let frames = SELDOM_SAID.into_iter().flat_map(|command| [Point::Send(command), Point::Receive(command)]);
+    let frames =
+        RARE_COMMANDS.into_iter().flat_map(|command| [Point::Send(command), Point::Receive(command)]);
     let others = [Point::Receive(Command::Reconfigure), Point::Become(Status::RecoveringHead)];
     pairs_of(frames.chain(others))
 }
@@ -148,7 +151,7 @@ impl Point {
                 Command::Ping | Command::Pong | Command::PingClient | Command::PongClient => 200,
                 Command::Commit | Command::Committed | Command::Follow => 200,
                 Command::StartViewChange | Command::Query | Command::Answer => 20,
-                command if SELDOM_SAID.contains(&command) => 1,
+                command if RARE_COMMANDS.contains(&command) => 1,
                 _ => 4,
             },
             Self::Write(_) | Self::Durable(_) => 10,
@@ -181,7 +184,7 @@ pub struct Aim {
 /// Aims per seed at points that most runs pass.
 const AIMS: u64 = 6;
 /// Aims per seed at points that few runs pass. Most of them never trigger.
-const SELDOM_AIMS: u64 = 12;
+const RARE_AIMS: u64 = 12;
 /// The share of aims that trigger at the first pass, which is often the only one.
 const AT_ONCE: Ppm = 400_000;
 
@@ -189,7 +192,7 @@ const AT_ONCE: Ppm = 400_000;
 #[must_use]
 pub fn draw(seed: u64, random: &mut Random) -> Vec<Aim> {
     let mut aims = Vec::new();
-    for (pairs, each) in [(common(), AIMS), (seldom(), SELDOM_AIMS)] {
+    for (pairs, each) in [(common(), AIMS), (seldom(), RARE_AIMS)] {
         for turn in (0..each).map(|turn| seed.wrapping_mul(each).wrapping_add(turn)) {
             // A step coprime to the number of pairs visits all of them, and spreads out similar ones.
             let at = turn % pairs.len() as u64 * STEP % pairs.len() as u64;
@@ -233,7 +236,7 @@ impl CrashPoints {
 
 impl World<'_> {
     /// Injects the fault that is due at a point within a turn, if any. A crash takes effect through a trap.
-    pub(crate) fn meet(&mut self, place: Place, point: Point, side: Side) {
+    pub(crate) fn pass_point(&mut self, place: Place, point: Point, side: Side) {
         match self.pass(point, side) {
             Some(Strike::Isolation) => self.isolate(place),
             Some(strike) => self.set_trap(place, TrapAt::Effects(0), strike == Strike::PowerCut),
@@ -253,7 +256,7 @@ impl World<'_> {
                 return matches!(point, Point::Receive(_));
             }
             Some(strike) => {
-                self.fall(place, strike == Strike::PowerCut);
+                self.crash_and_restart(place, strike == Strike::PowerCut);
                 return true;
             }
             None => {}

@@ -33,31 +33,31 @@ pub(crate) struct Snapshot {
 
 impl World<'_> {
     /// Takes a snapshot, and later restores it once the atlas and the peers' state allow. At most once a run.
-    pub(crate) fn some_older_disk(&mut self) {
+    pub(crate) fn roll_back_disk(&mut self) {
         let Some(every) = self.drawn.older.filter(|_| self.lost.is_empty()) else { return };
         let Some(snapshot) = self.snapshot.take() else {
             self.make_snapshot();
-            return self.trouble_after(every, Trouble::Older);
+            return self.schedule_fault(every, Trouble::Older);
         };
         if !self.is_known_to_be_older(&snapshot) {
             self.snapshot = Some(snapshot);
-            return self.trouble_after(every, Trouble::Older);
+            return self.schedule_fault(every, Trouble::Older);
         }
         let place = snapshot.place;
         self.crash(place, true);
         self.lost.roll_back(place);
-        self.processes[place].disk.as_mut().expect("a replica's").put_back(snapshot.image);
+        self.processes[place].disk.as_mut().expect("replicas have disks").put_back(snapshot.image);
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);
     }
 
     fn make_snapshot(&mut self) {
-        let among = self.who_may_lose_its_disk();
+        let among = self.losable_disks();
         if among.is_empty() {
             return;
         }
         let place = *self.random.pick(&among);
-        let image = self.processes[place].disk.as_ref().expect("a replica's").image();
+        let image = self.processes[place].disk.as_ref().expect("replicas have disks").image();
         // A snapshot without a valid superblock is useless.
         if let Ok(superblock) = Superblock::open(&image.beginning(SUPERBLOCK_ZONE)) {
             self.snapshot = Some(Snapshot { place, superblock, image });
@@ -68,8 +68,7 @@ impl World<'_> {
     /// superblock.
     fn is_known_to_be_older(&self, snapshot: &Snapshot) -> bool {
         let Snapshot { place, superblock, .. } = snapshot;
-        let Some(members) = self.newest_members().filter(|_| self.who_may_lose_its_disk().contains(place))
-        else {
+        let Some(members) = self.newest_members().filter(|_| self.losable_disks().contains(place)) else {
             return false;
         };
         let heard = |other: Place| {
@@ -81,7 +80,7 @@ impl World<'_> {
 
     /// Removes a rolled-back disk that is not rejected yet, because a crash may have erased the peers'
     /// evidence.
-    pub(crate) fn take_older_disk_away(&mut self) {
+    pub(crate) fn remove_rolled_back_disk(&mut self) {
         if let Some(place) = self.lost.remove_rolled_back() {
             self.crash(place, true);
         }

@@ -38,7 +38,7 @@ pub(crate) fn draw(chance: Ppm, replicas: u8, seed: u64) -> Option<Apart> {
 impl World<'_> {
     pub(crate) fn set_edge_apart(&mut self) {
         let Some(Apart { every, lasting, .. }) = self.drawn.apart.clone() else { return };
-        self.trouble_after(every, Trouble::Apart);
+        self.schedule_fault(every, Trouble::Apart);
         let Some(primary) = self.primary() else { return };
         let edge = self.some_edge();
         let links = self.some_directions(edge, primary);

@@ -7,9 +7,9 @@
 //! | zone | replicas | limit at any one time |
 //! |---|---|---|
 //! | superblock | all | one copy of each pair, while the other durably holds the last write |
-//! | log | victims | none, except for lost writes |
+//! | log | victims | unlimited, except for lost writes |
 //! | log, lost write | victims | only in an otherwise intact log, of an entry that two later ones witness |
-//! | grid | victims | none |
+//! | grid | victims | unlimited |
 //!
 //! A lost write without a witness is indistinguishable from one that was never made. A misdirected write is a
 //! lost write at its target and corruption where it landed, so it must be allowed in both places.
@@ -270,7 +270,7 @@ fn send_astray(disk: &mut Disk, sealing: Option<&dyn Sealing>, layout: &Layout, 
 impl World<'_> {
     pub(crate) fn some_damage(&mut self) {
         let Some(knobs) = self.drawn.damage.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Damage);
+        self.schedule_fault(knobs.every, Trouble::Damage);
         let place = match knobs.victims.len() {
             0 => self.random.index(self.replicas()),
             victims => usize::from(knobs.victims[self.random.index(victims)]),
@@ -278,7 +278,7 @@ impl World<'_> {
         if !knobs.victims.is_empty() && self.drawn.somebody_falls() && self.random.chance(FOUND_AT_ONCE) {
             // A running replica rereads little of its data, whereas a restart finds and repairs the
             // corruption.
-            return self.fall_and_rise(place, false);
+            return self.crash_and_restart_now(place, false);
         }
         self.damage(place);
     }
@@ -357,7 +357,7 @@ impl World<'_> {
     /// Fills a disk for a while. It rejects either all writes or those that would grow the file.
     pub(crate) fn some_full_disk(&mut self) {
         let Some(knobs) = self.drawn.full_disk.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::FullDisk);
+        self.schedule_fault(knobs.every, Trouble::FullDisk);
         let place = self.random.index(self.replicas());
         let until = self.now.after(self.random.duration(&knobs.lasting));
         if !self.random.chance(knobs.shared) {
@@ -387,7 +387,7 @@ impl World<'_> {
     /// Stalls one disk, or all but the primary's.
     pub(crate) fn some_stall(&mut self) {
         let Some(knobs) = self.drawn.stalls.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Stall);
+        self.schedule_fault(knobs.every, Trouble::Stall);
         let (no_progress, unfit) = (self.drawn.shape.no_progress, self.drawn.shape.unfit);
         let lasting = self.random.duration(&knobs.lasting);
         let place = self.victim(knobs.at_primary);

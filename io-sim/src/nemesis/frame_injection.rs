@@ -58,7 +58,7 @@ const TRICKS: [Trick; 8] = [
 
 /// A frame recorded in transit.
 #[derive(Clone, Debug)]
-pub(crate) struct Overheard {
+pub(crate) struct RecordedFrame {
     from: Place,
     to: Place,
     bytes: Bytes,
@@ -66,8 +66,8 @@ pub(crate) struct Overheard {
 
 /// The frame being replayed, and the life in which its receiver last received it.
 #[derive(Clone, Debug)]
-struct Refrain {
-    frame: Overheard,
+struct Replay {
+    frame: RecordedFrame,
     heard_in: Option<u64>,
 }
 
@@ -82,8 +82,8 @@ const COVERED: std::ops::Range<usize> = 32..192;
 /// The outsider's recordings and results.
 #[derive(Debug, Default)]
 pub(crate) struct Outsider {
-    heard: VecDeque<Overheard>,
-    refrain: Option<Refrain>,
+    heard: VecDeque<RecordedFrame>,
+    replay: Option<Replay>,
     /// Present in runs with signed links.
     pub(super) attacker: Option<Attacker>,
     intrusions: u64,
@@ -123,15 +123,15 @@ impl Outsider {
         if self.heard.len() == REMEMBERED {
             self.heard.pop_front();
         }
-        self.heard.push_back(Overheard { from, to, bytes: bytes.clone() });
+        self.heard.push_back(RecordedFrame { from, to, bytes: bytes.clone() });
     }
 }
 
 impl World<'_> {
     /// Injects a frame into an idle process.
-    pub(crate) fn intrude(&mut self) {
+    pub(crate) fn run_outsider(&mut self) {
         let Some(every) = self.drawn.outsider else { return };
-        self.trouble_after(every, Trouble::Intrusion);
+        self.schedule_fault(every, Trouble::Intrusion);
         if let Some(mut attacker) = self.outsider.attacker.take() {
             Attack::ALL.iter().for_each(|attack| self.attack_link(*attack, &mut attacker));
             self.outsider.attacker = Some(attacker);
@@ -141,7 +141,7 @@ impl World<'_> {
             return;
         }
         if self.drawn.hears_once && self.random.chance(AGAIN) {
-            return self.say_again();
+            return self.replay_frame();
         }
         let heard = self.some_frame();
         let trick = *self.random.pick(&TRICKS);
@@ -156,53 +156,53 @@ impl World<'_> {
         else {
             return;
         };
-        if self.becomes_calm(place) {
-            self.say_forged(place, trick, bytes);
+        if self.drain_until_idle(place) {
+            self.inject_frame(place, trick, bytes);
         }
     }
 
-    fn some_frame(&mut self) -> Overheard {
+    fn some_frame(&mut self) -> RecordedFrame {
         self.outsider.heard[self.random.index(self.outsider.heard.len())].clone()
     }
 
     /// Replays a frame. The first delivery in each life of the receiver is not checked: the original may have
     /// been lost, or received by an earlier process.
-    fn say_again(&mut self) {
-        let refrain = self.outsider.refrain.take().filter(|_| !self.random.chance(ANOTHER));
-        let refrain = refrain.unwrap_or_else(|| Refrain { frame: self.some_frame(), heard_in: None });
-        let Refrain { frame: Overheard { from, to, bytes }, mut heard_in } = refrain.clone();
+    fn replay_frame(&mut self) {
+        let replay = self.outsider.replay.take().filter(|_| !self.random.chance(ANOTHER));
+        let replay = replay.unwrap_or_else(|| Replay { frame: self.some_frame(), heard_in: None });
+        let Replay { frame: RecordedFrame { from, to, bytes }, mut heard_in } = replay.clone();
         // A recovering replica ignores frames.
         let listens = self.view_of(to).is_none_or(|view| view.status != Status::Recovering);
-        if self.becomes_calm(to) && listens {
+        if self.drain_until_idle(to) && listens {
             let life = Some(self.processes[to].life);
             if heard_in == life {
-                self.say_forged(to, Trick::Again, bytes);
+                self.inject_frame(to, Trick::Again, bytes);
             } else {
                 self.inform(to, Inbound::Frame { from, bytes });
                 heard_in = life;
             }
         }
-        self.outsider.refrain = Some(Refrain { heard_in, ..refrain });
+        self.outsider.replay = Some(Replay { heard_in, ..replay });
     }
 
     /// Runs turns until the process has no work of its own. Checkpoint work continues in every turn, and
     /// resources that one turn releases may let the next begin something.
-    fn becomes_calm(&mut self, place: Place) -> bool {
+    fn drain_until_idle(&mut self, place: Place) -> bool {
         let mut calm_turns = 0;
         while calm_turns < CALM_TURNS {
             let acted = self.turn_now(place);
-            calm_turns = if acted && self.is_calm(place) { 0 } else { calm_turns + 1 };
+            calm_turns = if acted && self.is_idle(place) { 0 } else { calm_turns + 1 };
         }
-        self.is_calm(place)
+        self.is_idle(place)
     }
 
-    fn is_calm(&self, place: Place) -> bool {
+    fn is_idle(&self, place: Place) -> bool {
         let process = &self.processes[place];
         let waits = process.deadline().is_none_or(|deadline| deadline > self.now);
         process.is_up() && process.paused_until <= self.now && process.inbox.is_empty() && waits
     }
 
-    fn say_forged(&mut self, place: Place, trick: Trick, bytes: Bytes) {
+    fn inject_frame(&mut self, place: Place, trick: Trick, bytes: Bytes) {
         // A replay must not postpone a deadline either, or a dead primary would never be detected.
         let stands = |world: &Self| {
             (world.view_of(place), world.processes[place].deadline().filter(|_| trick == Trick::Again))
@@ -222,7 +222,8 @@ impl World<'_> {
         let goes_on = acts.iter().any(is_own);
         let after = stands(self);
         if wants || (before != after && !(goes_on && before.0 == after.0)) {
-            let what = format!("{trick:?} at process {place}: {acts:?}, {before:?} became {after:?}");
+            let what =
+                format!("{trick:?} at process {place}: effects {acts:?}, state {before:?} became {after:?}");
             self.outsider.report(what);
         }
         if goes_on {

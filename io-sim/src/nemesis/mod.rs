@@ -99,6 +99,38 @@ pub enum Trouble {
     Spring(Vec<(Place, Place)>, Vec<Place>),
 }
 
+impl Trouble {
+    /// The name of a recurring fault in traces.
+    fn label(&self) -> &'static str {
+        match self {
+            Self::Crash => "crash",
+            Self::Partition => "partition",
+            Self::Apart => "edge cut off from the primary",
+            Self::SlowLink => "slow link",
+            Self::Reset => "connection reset",
+            Self::ClockStep => "clock step",
+            Self::Pause => "process pause",
+            Self::SlowDisk => "slow disk",
+            Self::Damage => "disk corruption",
+            Self::Ambush => "quorum crash",
+            Self::Depose => "stale primary",
+            Self::Echo => "stale acknowledgement",
+            Self::Heirs => "abandoned view",
+            Self::Intrusion => "frame injection",
+            Self::HandOver => "leader transfer",
+            Self::FullDisk => "full disk",
+            Self::Stall => "disk stall",
+            Self::Operate => "membership change",
+            Self::Reformat => "disk reformat",
+            Self::Older => "disk rollback",
+            Self::Restart => "upgrade or rollback",
+            Self::Clear => "operator erasure",
+            Self::Keep => "retention change",
+            _ => "follow-up of a fault",
+        }
+    }
+}
+
 /// Commands after whose sending a crash may be placed.
 const AIMS: [Command; 12] = [
     Command::Prepare,
@@ -122,26 +154,26 @@ const RETURN: (Ppm, RangeInclusive<Duration>) =
 /// The longest time that a latecomer stays down.
 const LATE: Duration = Duration::from_secs(2);
 /// The longest time that a paced fault waits for progress.
-const PATIENCE: Duration = Duration::from_millis(600);
+const PROGRESS_WAIT: Duration = Duration::from_millis(600);
 /// The same in overtime, when faults have slowed the log so much that it has yet to wrap (`run.rs`).
-const OVERTIME_PATIENCE: Duration = Duration::from_secs(5);
+const OVERTIME_PROGRESS_WAIT: Duration = Duration::from_secs(5);
 /// The share of crashes aimed at a corruption victim, whose restart finds and repairs the corruption.
 const AT_VICTIMS: Ppm = 600_000;
 
 impl World<'_> {
     /// Schedules the first fault of each enabled kind.
-    pub(crate) fn begin_trouble(&mut self) {
+    pub(crate) fn begin_faults(&mut self) {
         self.crash_points.arm(&self.drawn.aims);
-        for (mean, trouble) in self.kinds_of_trouble() {
+        for (mean, trouble) in self.recurring_faults() {
             if let Some(mean) = mean {
-                self.trouble_after(mean, trouble);
+                self.schedule_fault(mean, trouble);
             }
         }
         self.begin_drill();
     }
 
     /// The recurring faults, each with its mean interval if it is enabled.
-    fn kinds_of_trouble(&self) -> [(Option<Duration>, Trouble); 23] {
+    fn recurring_faults(&self) -> [(Option<Duration>, Trouble); 23] {
         [
             (self.drawn.crashes.as_ref().map(|knob| knob.every), Trouble::Crash),
             (self.drawn.partitions.as_ref().map(|knob| knob.every), Trouble::Partition),
@@ -170,49 +202,49 @@ impl World<'_> {
     }
 
     /// The mean interval of a recurring fault; `None` for a follow-up event.
-    fn comes_every(&self, trouble: &Trouble) -> Option<Duration> {
+    fn mean_interval(&self, trouble: &Trouble) -> Option<Duration> {
         let kind = discriminant(trouble);
-        self.kinds_of_trouble().into_iter().find(|(_, known)| discriminant(known) == kind)?.0
+        self.recurring_faults().into_iter().find(|(_, known)| discriminant(known) == kind)?.0
     }
 
     /// Numbers a recurring fault. If the recipe leaves it out, schedules the next one of its kind.
     fn is_left_out(&mut self, trouble: &Trouble) -> bool {
-        let Some(mean) = self.comes_every(trouble) else { return false };
+        let Some(mean) = self.mean_interval(trouble) else { return false };
         let Some(number) = self.scheduler.admit() else {
-            self.trouble_after(mean, trouble.clone());
+            self.schedule_fault(mean, trouble.clone());
             return true;
         };
-        self.see(|| Sight::Trouble { number, kind: format!("{trouble:?}") });
+        self.see(|| Sight::Trouble { number, kind: trouble.label().to_owned() });
         false
     }
 
     /// Postpones a recurring fault, in paced runs, until ops have been committed since the last one.
-    fn is_put_off(&mut self, trouble: &Trouble) -> bool {
-        if !self.drawn.timing.patient || self.comes_every(trouble).is_none() {
+    fn is_postponed(&mut self, trouble: &Trouble) -> bool {
+        if !self.drawn.timing.patient || self.mean_interval(trouble).is_none() {
             return false;
         }
         if self.scheduler.is_ready(self.executed(), self.now) {
             let more = self.random.index(self.drawn.timing.progress);
-            let is_overtime = self.is_young() && self.now > Instant(0).after(self.drawn.faulty_for);
-            let patience = if is_overtime { OVERTIME_PATIENCE } else { PATIENCE };
+            let is_overtime = self.needs_more_wraps() && self.now > Instant(0).after(self.drawn.faulty_for);
+            let patience = if is_overtime { OVERTIME_PROGRESS_WAIT } else { PROGRESS_WAIT };
             self.scheduler.hold(self.executed() + more, self.now.after(patience));
             return false;
         }
-        let later = self.soon(PATIENCE / 30);
+        let later = self.soon(PROGRESS_WAIT / 30);
         self.schedule(later, Event::Trouble(trouble.clone()));
         true
     }
 
-    pub(crate) fn trouble_after(&mut self, mean: Duration, trouble: Trouble) {
+    pub(crate) fn schedule_fault(&mut self, mean: Duration, trouble: Trouble) {
         let at = self.now.after(self.random.waiting(mean));
         self.schedule(at, Event::Trouble(trouble));
     }
 
-    pub(crate) fn make_trouble(&mut self, trouble: Trouble) {
+    pub(crate) fn inject(&mut self, trouble: Trouble) {
         if let Trouble::Mend(links, _) | Trouble::Spring(links, _) | Trouble::Promote(links, ..) = &trouble {
             self.set_cut(links, false);
         }
-        if self.healed || self.is_put_off(&trouble) || self.is_left_out(&trouble) {
+        if self.healed || self.is_postponed(&trouble) || self.is_left_out(&trouble) {
             return;
         }
         match trouble {
@@ -237,28 +269,28 @@ impl World<'_> {
             Trouble::Damage => self.some_damage(),
             Trouble::FullDisk => self.some_full_disk(),
             Trouble::Stall => self.some_stall(),
-            Trouble::Depose => self.depose(),
-            Trouble::Doubt(since) => self.doubt(since),
-            Trouble::Desert(since) => self.desert(since),
-            Trouble::Redeem(since) => self.redeem(since),
+            Trouble::Depose => self.isolate_primary(),
+            Trouble::Doubt(since) => self.read_from_stale_primary(since),
+            Trouble::Desert(since) => self.detach_standbys(since),
+            Trouble::Redeem(since) => self.end_isolation(since),
             Trouble::Branch(place, whom, how) => self.strike_at_branch(place, whom, how),
-            Trouble::Echo => self.begin_echo(),
-            Trouble::EchoGoesOn(since) => self.go_on_with_echo(since),
-            Trouble::Heirs => self.look_for_heirs(),
-            Trouble::HeirsGoOn(since) => self.go_on_with_heirs(since),
-            Trouble::Drill => self.go_on_with_drill(),
-            Trouble::Intrusion => self.intrude(),
+            Trouble::Echo => self.begin_stale_ack(),
+            Trouble::EchoGoesOn(since) => self.advance_stale_ack(since),
+            Trouble::Heirs => self.begin_abandoned_view(),
+            Trouble::HeirsGoOn(since) => self.advance_abandoned_view(since),
+            Trouble::Drill => self.advance_drill(),
+            Trouble::Intrusion => self.run_outsider(),
             Trouble::Operate => self.operate(),
             Trouble::Reformat => self.some_reformat(),
-            Trouble::Older => self.some_older_disk(),
-            Trouble::Clear => self.clear_something(),
-            Trouble::Keep => self.keep_rules(),
+            Trouble::Older => self.roll_back_disk(),
+            Trouble::Clear => self.step_erase_operator(),
+            Trouble::Keep => self.step_retention_operator(),
             Trouble::HandOver => self.some_hand_over(),
             Trouble::Promote(links, target, until) => self.promote(links, target, until),
             Trouble::Restart => self.some_restart(),
             Trouble::Swap(place, binary) => self.swap(place, binary),
-            Trouble::Ambush => self.lay_ambush(),
-            Trouble::Spring(_, quorum) => self.spring_ambush(&quorum),
+            Trouble::Ambush => self.begin_quorum_crash(),
+            Trouble::Spring(_, quorum) => self.finish_quorum_crash(&quorum),
         }
     }
 
@@ -269,29 +301,29 @@ impl World<'_> {
         if self.random.chance(chance)
             && let Some(primary) = self.primary()
         {
-            self.fall(primary, false);
+            self.crash_and_restart(primary, false);
         }
     }
 
     fn some_crash(&mut self) {
         let Some(knobs) = self.drawn.crashes.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Crash);
+        self.schedule_fault(knobs.every, Trouble::Crash);
         let power = self.random.chance(knobs.power);
         if self.random.chance(knobs.all) {
             for place in 0..self.replicas() {
-                self.fall(place, power);
+                self.crash_and_restart(place, power);
             }
             return;
         }
         if self.random.chance(knobs.edges) {
             let edge = self.replicas() + self.random.index(self.edges());
-            return self.fall(edge, false);
+            return self.crash_and_restart(edge, false);
         }
         let place = if self.random.chance(AT_VICTIMS) { self.harmed_victim() } else { None };
         let place = place.unwrap_or_else(|| self.victim(knobs.at_primary));
         match self.point(&knobs) {
             Some(at) => self.set_trap(place, at, power),
-            None => self.fall(place, power),
+            None => self.crash_and_restart(place, power),
         }
     }
 
@@ -321,14 +353,14 @@ impl World<'_> {
     }
 
     /// Crashes a process and schedules its restart.
-    pub(crate) fn fall(&mut self, place: Place, power: bool) {
+    pub(crate) fn crash_and_restart(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.crash(place, power);
         if self.healed {
             return;
         }
         if was_up && place < self.replicas() {
-            self.harm_who_fell(place);
+            self.corrupt_after_crash(place);
         }
         if !self.drawn.somebody_falls() {
             return;
@@ -343,11 +375,11 @@ impl World<'_> {
     }
 
     /// Crashes a process and restarts it almost at once.
-    pub(crate) fn fall_and_rise(&mut self, place: Place, power: bool) {
+    pub(crate) fn crash_and_restart_now(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.crash(place, power);
         if was_up && place < self.replicas() {
-            self.harm_who_fell(place);
+            self.corrupt_after_crash(place);
         }
         let delay = Duration::from_micros(self.random.within(0..=3_000));
         self.start_after(place, delay);
@@ -360,7 +392,7 @@ impl World<'_> {
     }
 
     /// Corrupts the disk of a crashed replica, mostly the newest writes, which its restart reads and needs.
-    fn harm_who_fell(&mut self, place: Place) {
+    fn corrupt_after_crash(&mut self, place: Place) {
         let Some(damage) = self.drawn.damage.clone() else { return };
         if self.random.chance(damage.at_crash) {
             (0..self.random.within(2..=5)).for_each(|_| self.damage_newest(place));
@@ -369,7 +401,7 @@ impl World<'_> {
     }
 
     /// Starts a process, and sometimes sets it to crash during startup.
-    pub(crate) fn start_in_trouble(&mut self, place: Place) {
+    pub(crate) fn start_with_faults(&mut self, place: Place) {
         self.start(place);
         let Some(knobs) = self.drawn.crashes.clone().filter(|_| !self.healed) else { return };
         if self.now > Instant(100_000_000) && self.random.chance(knobs.at_start) {
@@ -385,17 +417,17 @@ impl World<'_> {
 
     fn some_clock_step(&mut self) {
         let Some(knobs) = self.clock_steps() else { return };
-        self.trouble_after(knobs.every, Trouble::ClockStep);
+        self.schedule_fault(knobs.every, Trouble::ClockStep);
         let place = self.random.index(self.processes.len());
         let by = self.random.duration(&(Duration::ZERO..=knobs.most));
         let back = self.random.chance(knobs.back);
         self.processes[place].skew.step(by, back);
-        self.tell_clock(place);
+        self.report_clock(place);
     }
 
     fn some_pause(&mut self) {
         let Some(knobs) = self.drawn.pauses.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Pause);
+        self.schedule_fault(knobs.every, Trouble::Pause);
         let place = self.random.index(self.processes.len());
         let end = self.now.after(self.random.duration(&knobs.lasting));
         self.processes[place].paused_until = end;
@@ -404,7 +436,7 @@ impl World<'_> {
     fn change_disk(&mut self, slow: bool) {
         let Some(knobs) = self.drawn.slow_disk.clone() else { return };
         let next = if slow { Trouble::FastDisk } else { Trouble::SlowDisk };
-        self.trouble_after(knobs.spell, next);
+        self.schedule_fault(knobs.spell, next);
         if let Some(disk) = &mut self.processes[usize::from(knobs.replica)].disk {
             disk.slowness = if slow { knobs.factor } else { 1 };
         }
@@ -419,7 +451,7 @@ impl World<'_> {
         let mut healthy: Vec<Place> = (0..replicas).filter(|place| !is_gone(place)).collect();
         // Replicas that are healthy except that their files cannot grow.
         let mut cramped = Vec::new();
-        if self.drawn.broken && self.has_begun() {
+        if self.drawn.broken && self.is_bootstrapped() {
             // In runs with corruption, the replicas that are not victims are needed for repair.
             let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone());
             let may_break = |place: &Place| {
@@ -434,7 +466,7 @@ impl World<'_> {
                 if self.random.below(3) == 0 {
                     cramped.push(lost);
                 } else {
-                    self.break_for_good(lost);
+                    self.break_permanently(lost);
                 }
             }
         }
@@ -449,7 +481,7 @@ impl World<'_> {
         }
         self.leave_edge_apart();
         self.connections.heal();
-        let late = self.somebody_late(quorum);
+        let late = self.choose_latecomer(quorum);
         for place in sound {
             let process = &mut self.processes[place];
             process.trap = None;
@@ -462,7 +494,7 @@ impl World<'_> {
                 // Invalidates any pending start.
                 self.processes[place].life += 1;
                 let goal = self.executed() + 2 * self.layout().wal_slots as usize;
-                self.look_for_latecomer(place, goal, self.now.after(LATE));
+                self.poll_latecomer(place, goal, self.now.after(LATE));
             } else if !up {
                 self.start(place);
             }
@@ -477,18 +509,18 @@ impl World<'_> {
     }
 
     /// A healed backup that the quorum can do without for a while.
-    fn somebody_late(&mut self, quorum: usize) -> Option<Place> {
+    fn choose_latecomer(&mut self, quorum: usize) -> Option<Place> {
         let may_be = self.drawn.timing.latecomer
             && self.core.len() > quorum
             && !self.is_drilling()
-            && self.has_begun();
+            && self.is_bootstrapped();
         let leads = self.primary();
         let others = self.core.iter().copied().filter(|place| Some(*place) != leads).collect();
         if may_be { self.pick_place(others) } else { None }
     }
 
     /// Starts the latecomer once the others are far enough ahead or have nothing left to do.
-    pub(crate) fn look_for_latecomer(&mut self, place: Place, goal: usize, until: Instant) {
+    pub(crate) fn poll_latecomer(&mut self, place: Place, goal: usize, until: Instant) {
         if self.executed() >= goal || self.now >= until || self.users.are_done() {
             self.start(place);
         } else {
@@ -501,7 +533,7 @@ impl World<'_> {
         (!among.is_empty()).then(|| *self.random.pick(&among))
     }
 
-    fn break_for_good(&mut self, place: Place) {
+    fn break_permanently(&mut self, place: Place) {
         match self.random.below(4) {
             0 => {
                 self.crash(place, true);

@@ -13,7 +13,7 @@ use crate::world::{Event, World};
 impl World<'_> {
     pub(crate) fn some_partition(&mut self) {
         let Some(knobs) = self.drawn.partitions.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Partition);
+        self.schedule_fault(knobs.every, Trouble::Partition);
         let links = self.partition(&knobs);
         self.set_cut(&links, true);
         let flaps = u32::from(self.random.chance(knobs.flapping)) * 6;
@@ -33,7 +33,7 @@ impl World<'_> {
     /// Slows down one direction of one link, or all links of a process, for a while.
     pub(crate) fn some_slow_link(&mut self) {
         let Some(knobs) = self.drawn.slow_links.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::SlowLink);
+        self.schedule_fault(knobs.every, Trouble::SlowLink);
         let until = self.now.after(self.random.duration(&knobs.lasting));
         let (one, other) = self.two_places();
         let all = self.random.chance(300_000);
@@ -47,7 +47,7 @@ impl World<'_> {
 
     pub(crate) fn some_reset(&mut self) {
         let Some(every) = self.drawn.resets else { return };
-        self.trouble_after(every, Trouble::Reset);
+        self.schedule_fault(every, Trouble::Reset);
         let (one, other) = self.two_places();
         self.network.reset(one, other);
     }

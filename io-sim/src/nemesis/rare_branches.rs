@@ -83,7 +83,7 @@ pub enum How {
 }
 
 /// The share of runs with such faults, among those with crashes.
-const WORLDS: Ppm = 500_000;
+const RUNS: Ppm = 500_000;
 /// The share of rare branches that trigger a fault in such a run.
 const STRUCK: Ppm = 600_000;
 /// The most faults per run. A shard that is always down tests nothing.
@@ -95,13 +95,13 @@ const LAST: Ppm = 250_000;
 /// The number of faults that this run may inject at rare branches.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> u64 {
     let random = &mut Random::new(seed, "branches", 0);
-    let drawn = random.chance(WORLDS) && random.chance(chance);
+    let drawn = random.chance(RUNS) && random.chance(chance);
     if drawn { random.within(1..=MOST) } else { 0 }
 }
 
 impl World<'_> {
     /// Takes the branches that a replica has reached since the last check, and may schedule a fault.
-    pub(crate) fn meet_branches(&mut self, place: Place, reached: Marks) {
+    pub(crate) fn target_branches(&mut self, place: Place, reached: Marks) {
         if self.drawn.branches == 0 || self.healed || reached == Marks::default() {
             return;
         }
@@ -118,7 +118,7 @@ impl World<'_> {
     }
 
     pub(crate) fn strike_at_branch(&mut self, place: Place, whom: Whom, how: How) {
-        let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.is_young();
+        let may_end = self.now > Instant(0).after(self.drawn.faulty_for / 3) && !self.needs_more_wraps();
         let last = may_end && self.random.chance(LAST);
         // A run that is healed here usually gets no fault, so the decision has to play out alone.
         if !last || self.random.chance(400_000) {
@@ -141,9 +141,9 @@ impl World<'_> {
                 // Isolating several replicas would leave no working shard.
                 How::Isolation if struck.len() == 1 => self.isolate(*one),
                 How::PowerCut | How::Crash if self.random.chance(500_000) => {
-                    self.fall(*one, how == How::PowerCut);
+                    self.crash_and_restart(*one, how == How::PowerCut);
                 }
-                _ => self.fall_and_rise(*one, how == How::PowerCut),
+                _ => self.crash_and_restart_now(*one, how == How::PowerCut),
             }
         }
     }

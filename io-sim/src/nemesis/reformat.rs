@@ -27,27 +27,29 @@ impl World<'_> {
     /// Loses and reformats a disk as soon as the atlas allows. At most once a run.
     pub(crate) fn some_reformat(&mut self) {
         let Some(every) = self.drawn.reformat.filter(|_| self.lost.is_empty()) else { return };
-        let among = self.who_may_lose_its_disk();
+        let among = self.losable_disks();
         if among.is_empty() {
-            return self.trouble_after(every, Trouble::Reformat);
+            return self.schedule_fault(every, Trouble::Reformat);
         }
         let place = *self.random.pick(&among);
         self.crash(place, true);
         self.lost.reformat(place);
-        self.format_anew(place);
+        self.reformat_disk(place);
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);
     }
 
     /// Replaces a replica's disk with a freshly formatted one.
-    pub(crate) fn format_anew(&mut self, place: Place) {
+    pub(crate) fn reformat_disk(&mut self, place: Place) {
         let zone = formatted(place, &self.config, &self.drawn, self.processes[place].sealing.as_deref());
-        self.processes[place].disk.as_mut().expect("a replica's").replace(&zone);
+        self.processes[place].disk.as_mut().expect("replicas have disks").replace(&zone);
     }
 
     /// The replicas that may lose their entire disk now.
-    pub(crate) fn who_may_lose_its_disk(&self) -> Vec<Place> {
-        let Some(members) = self.newest_members().filter(|_| self.has_begun()) else { return Vec::new() };
+    pub(crate) fn losable_disks(&self) -> Vec<Place> {
+        let Some(members) = self.newest_members().filter(|_| self.is_bootstrapped()) else {
+            return Vec::new();
+        };
         let first = 0..usize::from(self.drawn.shape.replicas);
         let is_voter =
             |place: &Place| members.is_voter(ReplicaId(u16::try_from(*place).expect("few replicas")));
@@ -61,9 +63,9 @@ impl World<'_> {
     /// Whether all initial voters have completed bootstrap; until then none may be lost permanently. Both the
     /// disk and the process must agree: an unflushed write may be lost, and a process that has not seen its
     /// write complete would still tell a new disk that the shard has no history.
-    pub(crate) fn has_begun(&self) -> bool {
+    pub(crate) fn is_bootstrapped(&self) -> bool {
         let is_born = |place: Place| {
-            let disk = self.processes[place].disk.as_ref().expect("a replica's");
+            let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
             let says_so = |zone: &[u8]| {
                 let mut copies = Superblock::read_copies(zone).into_iter().flatten().peekable();
                 copies.peek().is_some() && copies.all(|copy| copy.birth == Birth::Born)

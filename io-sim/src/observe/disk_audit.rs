@@ -26,7 +26,7 @@ impl World<'_> {
         if self.stopped || cycle > CYCLE_MOST {
             return;
         }
-        self.harm_what_nobody_reads();
+        self.corrupt_cold_data();
         self.run_until(self.now.after(cycle + REPAIRED));
         for place in self.core_members() {
             self.audit(place);
@@ -35,7 +35,7 @@ impl World<'_> {
 
     /// Injects corruption that only scrubbing can find, now that reads and compaction have all but stopped.
     /// Compaction tends to find earlier corruption by itself.
-    fn harm_what_nobody_reads(&mut self) {
+    fn corrupt_cold_data(&mut self) {
         let victims = self.drawn.damage.as_ref().map_or(Vec::new(), |damage| damage.victims.clone());
         let core = self.core_members();
         for place in victims.into_iter().map(usize::from).filter(|place| core.contains(place)) {

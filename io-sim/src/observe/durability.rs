@@ -33,13 +33,13 @@ pub(crate) struct Evidence {
     /// The on-disk identity of each executed op, from op 1.
     executed: Vec<Option<Trace>>,
     /// What each replica has claimed since it started.
-    said: Vec<Said>,
+    claims: Vec<Claims>,
     /// The view and op of each replica's latest acknowledgement, which binds it across restarts.
     bound: Vec<(u64, u64)>,
     /// The view in which each acknowledged entry was created, by op. Op and view identify an entry.
     bound_to: Vec<BTreeMap<u64, u64>>,
     /// What each replica is excused for missing.
-    had: Vec<Had>,
+    held: Vec<Excuse>,
     /// The number of the last checkpoint that each disk's superblock named.
     named: Vec<u64>,
     /// Each replica's checkpoint, and the highest op that it acknowledged on top of it.
@@ -63,7 +63,7 @@ impl Trace {
 
 /// What a replica held at its disk's last fault. It is excused for missing that, but nothing later.
 #[derive(Clone, Copy, Debug, Default)]
-struct Had {
+struct Excuse {
     /// The highest op that was ever in its log, or under its checkpoint.
     head: u64,
     /// The disk's fault count at the last check, and the head at the time of the last fault.
@@ -71,7 +71,7 @@ struct Had {
     at_last: u64,
 }
 
-impl Had {
+impl Excuse {
     /// Updates after a turn. A fault since the previous turn may have destroyed anything held before it.
     fn look(&mut self, wrongs: u64, head: u64, state_lost: bool) {
         (self.at_last, self.wrongs) = (self.may_miss(wrongs), wrongs);
@@ -95,7 +95,7 @@ type Covered = OnceCell<u64>;
 type Read = OnceCell<Option<Superblock>>;
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Said {
+struct Claims {
     incarnation: u64,
     view: u64,
     log_view: u64,
@@ -105,14 +105,14 @@ struct Said {
 
 impl Evidence {
     pub(crate) fn new(replicas: usize) -> Self {
-        let (said, had) = (vec![Said::default(); replicas], vec![Had::default(); replicas]);
+        let (claims, held) = (vec![Claims::default(); replicas], vec![Excuse::default(); replicas]);
         let bound = vec![(0, 0); replicas];
         Self {
             executed: Vec::new(),
-            said,
+            claims,
             bound,
             bound_to: vec![BTreeMap::new(); replicas],
-            had,
+            held,
             named: vec![0; replicas],
             leaned: vec![(0, 0); replicas],
         }
@@ -121,10 +121,10 @@ impl Evidence {
 
 impl World<'_> {
     /// Records a replica's head after its turn. For a lost disk, only the earlier head counts.
-    pub(crate) fn note_what_it_has(&mut self, place: Place) {
+    pub(crate) fn record_head(&mut self, place: Place) {
         let Some(ReplicaInfo { op, state_lost, .. }) = self.view_of(place) else { return };
         if let Some(disk) = self.processes[place].disk.as_ref().filter(|_| !self.lost.contains(place)) {
-            self.evidence.had[place].look(disk.wrongs(), op, state_lost);
+            self.evidence.held[place].look(disk.wrongs(), op, state_lost);
         }
     }
 
@@ -145,7 +145,7 @@ impl World<'_> {
         let again = newest / slots > known / slots;
         let first = if again { newest.saturating_sub(slots + 1) } else { known };
         let covered = vec![Covered::new(); self.replicas()];
-        (first + 1..=newest).for_each(|op| self.tell_holders(op, newest, &covered));
+        (first + 1..=newest).for_each(|op| self.report_holders(op, newest, &covered));
     }
 
     /// The number of ops that some replica has executed.
@@ -153,7 +153,7 @@ impl World<'_> {
         self.evidence.executed.len()
     }
 
-    fn tell_holders(&mut self, op: u64, newest: u64, covered: &[Covered]) {
+    fn report_holders(&mut self, op: u64, newest: u64, covered: &[Covered]) {
         let at = usize::try_from(op - 1).expect("few ops");
         let Some(trace) = self.evidence.executed[at] else { return };
         let (mut whole, mut harmed) = (Vec::new(), Vec::new());
@@ -192,10 +192,10 @@ impl World<'_> {
 
     /// The highest op that may be missing from a disk because of its faults or its loss.
     fn may_miss(&self, place: Place) -> u64 {
-        let had = &self.evidence.had[place];
+        let held = &self.evidence.held[place];
         match &self.processes[place].disk {
-            _ if self.lost.contains(place) => had.head,
-            Some(disk) if self.is_victim(place) => had.may_miss(disk.wrongs()),
+            _ if self.lost.contains(place) => held.head,
+            Some(disk) if self.is_victim(place) => held.may_miss(disk.wrongs()),
             _ => 0,
         }
     }
@@ -208,13 +208,16 @@ impl World<'_> {
 
     /// Reports the new claims of a frame between replicas. Frames to edges are exempt, because an edge uses
     /// the view only as a hint to find the primary.
-    pub(crate) fn hear_claim(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
-        let said = self.evidence.said.get(place).filter(|_| matches!(to, Address::Replica { .. }));
-        let Some(said) = said.copied() else { return };
+    pub(crate) fn check_claim(&mut self, place: Place, to: Address, command: Command, bytes: &[u8]) {
+        let claims = self.evidence.claims.get(place).filter(|_| matches!(to, Address::Replica { .. }));
+        let Some(claims) = claims.copied() else { return };
         let Ok((header, payload)) = FrameHeader::ref_from_prefix(bytes) else { return };
         let (incarnation, view) = (header.incarnation.get(), header.view.get());
-        let said =
-            if said.incarnation == incarnation { said } else { Said { incarnation, ..Said::default() } };
+        let claims = if claims.incarnation == incarnation {
+            claims
+        } else {
+            Claims { incarnation, ..Claims::default() }
+        };
         let log_view = match command {
             // The sender of these is normal in the view.
             Command::PrepareOk | Command::Commit | Command::StartView => view,
@@ -222,24 +225,25 @@ impl World<'_> {
             _ => 0,
         };
         let read = Read::new();
-        let mut now = Said { view: said.view.max(view), log_view: said.log_view.max(log_view), ..said };
+        let mut now =
+            Claims { view: claims.view.max(view), log_view: claims.log_view.max(log_view), ..claims };
         let missing = match command {
             Command::PrepareOk => {
                 now.acknowledged = (view, header.op.get());
                 self.evidence.bound[place] = self.evidence.bound[place].max(now.acknowledged);
-                self.note_bound_to(place, said.acknowledged, now.acknowledged);
+                self.note_bound_to(place, claims.acknowledged, now.acknowledged);
                 self.lean(place, self.watches[place].checkpoint(), header.op.get());
-                self.missing_of_log(place, said.acknowledged, now.acknowledged)
+                self.missing_of_log(place, claims.acknowledged, now.acknowledged)
             }
             Command::DoViewChange | Command::StartView => self.missing_of_suffix(place, payload, &read),
             _ => None,
         };
         // Always report a log that a view change may choose.
         let is_new =
-            command == Command::DoViewChange || (now.view, now.log_view) != (said.view, said.log_view);
+            command == Command::DoViewChange || (now.view, now.log_view) != (claims.view, claims.log_view);
         let denied =
             if command == Command::DoViewChange { self.denied(place, header, payload, &read) } else { None };
-        self.evidence.said[place] = now;
+        self.evidence.claims[place] = now;
         if is_new || missing.is_some() {
             let disk = self.superblock(place, &read).map(|superblock| (superblock.view, superblock.log_view));
             let replica = id_of(place);
@@ -271,7 +275,7 @@ impl World<'_> {
     }
 
     /// At the end of a run, reports the same for each replica's last checkpoint.
-    pub(crate) fn tell_leaned(&mut self) {
+    pub(crate) fn report_leaned(&mut self) {
         (0..self.replicas()).for_each(|place| self.lean(place, u64::MAX, 0));
     }
 
@@ -471,17 +475,17 @@ fn durable_superblock(disk: &Disk) -> Option<Superblock> {
     newest
 }
 
-/// Whether too few replicas can have acknowledged an entry in a log view for it to commit. `said` gives the
+/// Whether too few replicas can have acknowledged an entry in a log view for it to commit. `claims` gives the
 /// view on a replica's disk, and the view and op of its latest acknowledgement.
 fn can_not_be_committed(
     members: &Members,
     (log_view, op): (u64, u64),
-    said: impl Fn(ReplicaId) -> Option<(u64, (u64, u64))>,
+    claims: impl Fn(ReplicaId) -> Option<(u64, (u64, u64))>,
 ) -> bool {
     let never_will = |id: &ReplicaId| {
         // That view's primary counts its own copy without sending an acknowledgement.
         *id != members.primary_of(log_view)
-            && said(*id).is_some_and(|(view, bound)| view > log_view && bound < (log_view, op))
+            && claims(*id).is_some_and(|(view, bound)| view > log_view && bound < (log_view, op))
     };
     let quorums = members.quorums();
     members.voters().filter(never_will).count() > usize::from(quorums.replicas - quorums.replication)
@@ -515,12 +519,12 @@ mod tests {
         let mut world = World::new(drawn, 1, &mut observer);
         world.begin_users();
         world.run_until(Instant(150_000_000));
-        let had = world.view_of(2).expect("it is up").op;
+        let held = world.view_of(2).expect("it is up").op;
         harm(&mut world);
         world.crash(2, true);
         world.run_until(Instant(1_500_000_000));
         let executed = world.evidence.executed.iter().flatten();
-        let (before, later): (Vec<&Trace>, Vec<&Trace>) = executed.partition(|trace| trace.op <= had);
+        let (before, later): (Vec<&Trace>, Vec<&Trace>) = executed.partition(|trace| trace.op <= held);
         let left = |trace: &&Trace| world.left_of(2, trace, &Covered::new());
         assert!(before.len() > 5 && before.iter().all(|trace| left(trace) != Left::Nothing));
         assert!(later.len() > 5 && later.iter().all(|trace| left(trace) == Left::Nothing));
@@ -531,17 +535,17 @@ mod tests {
     #[test]
     fn an_entry_is_excused_only_where_no_quorum_can_have_it() {
         let members = Members::first(5, 3).unwrap();
-        let excused = |said: [(u64, (u64, u64)); 5]| {
-            can_not_be_committed(&members, (2, 7), |id| Some(said[usize::from(id.0)]))
+        let excused = |claims: [(u64, (u64, u64)); 5]| {
+            can_not_be_committed(&members, (2, 7), |id| Some(claims[usize::from(id.0)]))
         };
-        let (had, never) = ((3, (2, 7)), (3, (2, 6)));
+        let (held, never) = ((3, (2, 7)), (3, (2, 6)));
         assert!(
-            excused([never, never, never, had, never]),
+            excused([never, never, never, held, never]),
             "two copies at most: its primary's, and one more"
         );
-        assert!(!excused([never, never, never, had, had]), "its primary may be the third");
+        assert!(!excused([never, never, never, held, held]), "its primary may be the third");
         assert!(
-            !excused([never, never, never, had, (2, (2, 6))]),
+            !excused([never, never, never, held, (2, (2, 6))]),
             "who is still in that view may yet have it"
         );
     }
@@ -569,7 +573,8 @@ mod tests {
     #[test]
     fn a_disk_that_did_something_wrong_is_no_excuse_for_what_came_later() {
         others_go_on_after(|world| {
-            let (layout, disk) = (world.layout(), world.processes[2].disk.as_mut().expect("a replica's"));
+            let (layout, disk) =
+                (world.layout(), world.processes[2].disk.as_mut().expect("replicas have disks"));
             let first = usize::try_from(layout.slot_offset(1)).expect("small") / SECTOR;
             assert!(disk.rot(first, 0x301));
         });
@@ -585,7 +590,7 @@ mod tests {
 
     /// A checker finds nothing if its observations are never made.
     #[test]
-    fn disks_are_asked_in_every_world_and_read_as_a_whole_in_some() {
+    fn every_run_checks_durability_and_some_audit_disks() {
         let is_scrubbed = |recipe: &Recipe| {
             let drawn = recipe.drawn();
             drawn.shape.scrub_cycle <= crate::observe::disk_audit::CYCLE_MOST && drawn.drill.is_none()

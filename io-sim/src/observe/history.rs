@@ -25,6 +25,7 @@ pub struct Observation {
     pub what: What,
 }
 
+/// The content of an [`Observation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum What {
     /// A replica executed an op.
@@ -272,7 +273,7 @@ pub enum What {
         op: u64,
         holds: Vec<(String, u64)>,
     },
-    /// Faults have ended for a quorum core; everything outstanding must finish within the bound.
+    /// Faults have ended for the replicas in `core`, a quorum. All outstanding work must now finish in time.
     Healed {
         core: Vec<ReplicaId>,
     },
@@ -372,6 +373,7 @@ pub struct Final {
     pub connected: Vec<(String, Vec<String>)>,
 }
 
+/// One replica's state at the end of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FinalReplica {
     pub replica: ReplicaId,
@@ -381,6 +383,7 @@ pub struct FinalReplica {
     pub rooms: Vec<FinalRoom>,
 }
 
+/// One room on one replica at the end of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FinalRoom {
     pub room: String,

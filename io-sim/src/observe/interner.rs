@@ -14,7 +14,7 @@ use crate::world::World;
 
 /// The interned messages of a run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sights {
+pub(crate) struct Interner {
     /// The last message seen with each chain digest. Two share a digest only across an erasure or through a
     /// bug.
     known: BTreeMap<Digest, Arc<SeenMessage>>,
@@ -22,7 +22,7 @@ pub(crate) struct Sights {
     pushes: BTreeMap<Arc<[u8]>, (u64, Arc<SeenMessage>)>,
 }
 
-impl Sights {
+impl Interner {
     /// Returns the interned copy of a message.
     pub(crate) fn share(&mut self, message: SeenMessage) -> Arc<SeenMessage> {
         match self.known.get(&message.chain) {
@@ -51,7 +51,7 @@ impl World<'_> {
     pub(crate) fn on_push(&mut self, user: usize, push: client_codec::Push<'_>, payload: &[u8]) {
         if let Some(message) = push.event {
             let op = message.op;
-            let message = self.users.sights.hear(payload, op, message.seen(push.room));
+            let message = self.users.interner.hear(payload, op, message.seen(push.room));
             self.on_message(user, op, message);
         } else if push.resync.is_some() {
             self.end_subscription(user, push.room.to_owned());
@@ -96,20 +96,20 @@ mod tests {
 
     #[test]
     fn equal_messages_are_one_and_a_forged_one_stays_another() {
-        let mut sights = Sights::default();
-        let first = sights.share(message(1));
-        assert!(Arc::ptr_eq(&first, &sights.share(message(1))));
-        let forged = sights.share(SeenMessage { body: b"hello".to_vec(), ..message(1) });
+        let mut interner = Interner::default();
+        let first = interner.share(message(1));
+        assert!(Arc::ptr_eq(&first, &interner.share(message(1))));
+        let forged = interner.share(SeenMessage { body: b"hello".to_vec(), ..message(1) });
         assert_eq!((&forged.body[..], &first.body[..]), (&b"hello"[..], &b"Hello"[..]));
-        assert_eq!(*sights.share(message(1)), *first);
+        assert_eq!(*interner.share(message(1)), *first);
     }
 
     #[test]
     fn a_push_is_known_by_all_its_bytes() {
-        let mut sights = Sights::default();
-        let pushed = sights.hear(b"a push", 7, message(1));
-        let (op, again) = sights.heard(b"a push").expect("it came before");
+        let mut interner = Interner::default();
+        let pushed = interner.hear(b"a push", 7, message(1));
+        let (op, again) = interner.heard(b"a push").expect("it came before");
         assert!(op == 7 && Arc::ptr_eq(&pushed, &again));
-        assert_eq!((sights.heard(b"a pusH"), sights.heard(b"a pus")), (None, None));
+        assert_eq!((interner.heard(b"a pusH"), interner.heard(b"a pus")), (None, None));
     }
 }

@@ -35,7 +35,7 @@ fn kept_too_much(process: &Process) -> Option<String> {
     let may_keep = of_replicas.sum::<usize>() + usize::try_from(of_edge).expect("few connections");
     let kept = missing(&process.pool);
     let what = format!(
-        "{:?} keeps {kept} buffers at rest, and may keep {may_keep} and {passing} that pass: {:?}",
+        "{:?} holds {kept} buffers while idle, but the limit is {may_keep} plus {passing} in transit: {:?}",
         process.role, process.pool
     );
     (kept > may_keep + passing).then_some(what)
@@ -66,7 +66,7 @@ mod tests {
         assert_eq!(kept_too_much(process), None);
         let replica = process.node.as_ref().and_then(|node| node.replicas().next()).expect("it is up").1;
         let table: Vec<_> = (0..=replica.keeps_at_rest()).map(|_| process.pool.draft(1)).collect();
-        assert!(kept_too_much(process).is_some_and(|what| what.starts_with("Replica(ReplicaId(0)) keeps ")));
+        assert!(kept_too_much(process).is_some_and(|what| what.starts_with("Replica(ReplicaId(0)) holds ")));
         drop(table);
         assert_eq!(process.end(false), None);
     }

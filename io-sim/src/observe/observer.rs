@@ -24,7 +24,7 @@ use tigerchat_core::wire::entry::Digest;
 use crate::TENANT;
 use crate::disk::Disk;
 use crate::observe::history::{FinalReplica, FinalRoom, SeenMessage, What};
-use crate::observe::interner::Sights;
+use crate::observe::interner::Interner;
 use crate::world::{CLUSTER, SHARD};
 
 /// What was last seen of one replica.
@@ -237,7 +237,7 @@ pub(crate) fn final_of(
     id: ReplicaId,
     replica: &Replica<Chat>,
     disks: &mut DiskBlocks<'_>,
-    sights: &mut Sights,
+    interner: &mut Interner,
 ) -> FinalReplica {
     let chat = replica.machine();
     let mut encoded = Vec::new();
@@ -245,9 +245,9 @@ pub(crate) fn final_of(
     let mut blocks = AllBlocks { forest: chat.forest(), disks };
     let rooms = chat.rooms().map(|room| {
         let mut messages = Vec::new();
-        let mut see = |message: MessageEvent<'_>| messages.push(sights.share(seen(message)));
+        let mut see = |message: MessageEvent<'_>| messages.push(interner.share(seen(message)));
         let read = chat.messages(TENANT, room.name, &mut blocks, &mut see);
-        assert_eq!(read, Ok(()), "history of {} on replica {} is whole somewhere", room.name, id.0);
+        assert_eq!(read, Ok(()), "history of {} on replica {} must be intact on some disk", room.name, id.0);
         FinalRoom {
             room: room.name.to_owned(),
             epoch: room.epoch,

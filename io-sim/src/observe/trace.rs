@@ -75,7 +75,7 @@ pub enum Sight {
 pub type Tell<'a> = Box<dyn FnMut(Instant, Sight) + 'a>;
 
 /// The receiver of the trace, and the state last reported to it.
-pub(crate) struct Spectator<'a> {
+pub(crate) struct Tracer<'a> {
     tell: Tell<'a>,
     numbered: u64,
     processes: Vec<Seen>,
@@ -94,13 +94,13 @@ struct Seen {
     disk: DiskCounts,
 }
 
-impl fmt::Debug for Spectator<'_> {
+impl fmt::Debug for Tracer<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Spectator({} frames)", self.numbered)
     }
 }
 
-impl<'a> Spectator<'a> {
+impl<'a> Tracer<'a> {
     pub(crate) fn new(tell: Tell<'a>, processes: usize) -> Self {
         let seen = Seen { slowness: 1, ..Seen::default() };
         Self { tell, numbered: 0, processes: vec![seen; processes], cuts: vec![false; processes * processes] }
@@ -109,7 +109,7 @@ impl<'a> Spectator<'a> {
 
 impl World<'_> {
     /// Traces a sent frame. Returns its number, or 0 if tracing is off.
-    pub(crate) fn see_sent(
+    pub(crate) fn trace_sent(
         &mut self,
         (from, to): (Place, Place),
         command: Command,
@@ -117,42 +117,42 @@ impl World<'_> {
         (fate, arrives): (Fate, Option<Instant>),
     ) -> u64 {
         let now = self.now;
-        let Some(spectator) = &mut self.spectator else { return 0 };
-        spectator.numbered += 1;
-        let number = spectator.numbered;
-        (spectator.tell)(now, Sight::Sent { number, from, to, command, len, fate, arrives });
+        let Some(tracer) = &mut self.tracer else { return 0 };
+        tracer.numbered += 1;
+        let number = tracer.numbered;
+        (tracer.tell)(now, Sight::Sent { number, from, to, command, len, fate, arrives });
         number
     }
 
     pub(crate) fn see(&mut self, sight: impl FnOnce() -> Sight) {
         let now = self.now;
-        if let Some(spectator) = &mut self.spectator {
-            (spectator.tell)(now, sight());
+        if let Some(tracer) = &mut self.tracer {
+            (tracer.tell)(now, sight());
         }
     }
 
     /// Traces the state changes after an event.
-    pub(crate) fn look_around(&mut self) {
-        let Some(mut spectator) = self.spectator.take() else { return };
+    pub(crate) fn trace_changes(&mut self) {
+        let Some(mut tracer) = self.tracer.take() else { return };
         for place in 0..self.processes.len() {
-            self.look_at(place, &mut spectator);
+            self.look_at(place, &mut tracer);
             for to in (0..self.processes.len()).filter(|to| *to != place) {
                 let cut = !self.network.is_up(place, to);
-                let was = &mut spectator.cuts[place * self.processes.len() + to];
+                let was = &mut tracer.cuts[place * self.processes.len() + to];
                 if *was != cut {
                     *was = cut;
-                    (spectator.tell)(self.now, Sight::Link { from: place, to, cut });
+                    (tracer.tell)(self.now, Sight::Link { from: place, to, cut });
                 }
             }
         }
-        self.spectator = Some(spectator);
+        self.tracer = Some(tracer);
     }
 
-    fn look_at(&self, place: Place, spectator: &mut Spectator<'_>) {
+    fn look_at(&self, place: Place, tracer: &mut Tracer<'_>) {
         let process = &self.processes[place];
         let view = if place < self.replicas() { self.view_of(place) } else { None };
-        let seen = &mut spectator.processes[place];
-        let tell = &mut spectator.tell;
+        let seen = &mut tracer.processes[place];
+        let tell = &mut tracer.tell;
         let stance =
             |view: &Option<ReplicaInfo>| view.map(|it| (it.status, it.view, it.is_primary, it.checkpoint));
         if (seen.up, stance(&seen.view)) != (process.is_up(), stance(&view)) {

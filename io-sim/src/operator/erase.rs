@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::TENANT;
 use crate::observe::history::{CallId, UserId, What};
 use crate::operator::membership::id_of;
-use crate::operator::session::{Errand, Next};
+use crate::operator::session::{Next, OperatorSession};
 use crate::workload::erasures::{Erasure, Known};
 use crate::world::World;
 use crate::world::clock::wall;
@@ -32,11 +32,11 @@ const ERASES: Ppm = 300_000;
 /// two for the interval that holds the erasure.
 const INTERVALS: u64 = 21;
 /// Polling intervals: while a request is pending, and while the shard is idle.
-const LOOK: Duration = Duration::from_millis(2);
-const LOOK_AT_REST: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(2);
+const IDLE_POLL: Duration = Duration::from_millis(50);
 /// A longer scrub cycle is not waited for.
 const CYCLE_MOST: Duration = Duration::from_secs(15);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time allowed for the last entries to reach all replicas and users.
 const LAST_NEWS: Duration = Duration::from_secs(5);
 /// The prefix of users' message bodies. The user's number and the call's number follow.
@@ -44,36 +44,36 @@ const BEGINS: &[u8] = b"{\"text\":\"user";
 
 /// The state of the erasure operator.
 #[derive(Debug)]
-pub(crate) struct Clearing {
+pub(crate) struct EraseOperator {
     /// The pending request: an erasure with its command, or an empty request that advances the log.
     wanted: Option<(Option<Erasure>, Vec<u8>)>,
-    errand: Errand,
+    errand: OperatorSession,
     /// The op of the last erasure.
     erased: u64,
 }
 
-impl Default for Clearing {
+impl Default for EraseOperator {
     fn default() -> Self {
-        Self { wanted: None, errand: Errand::of(CLIENT), erased: 0 }
+        Self { wanted: None, errand: OperatorSession::of(CLIENT), erased: 0 }
     }
 }
 
-impl Clearing {
+impl EraseOperator {
     /// Uses the id that belongs to the operator's node key, in runs with signed links.
     pub(crate) fn use_id(&mut self, client: EdgeId) {
-        self.errand = Errand::of(client);
+        self.errand = OperatorSession::of(client);
     }
 }
 
 impl World<'_> {
     /// Takes one step during the fault phase.
-    pub(crate) fn clear_something(&mut self) {
+    pub(crate) fn step_erase_operator(&mut self) {
         let Some(every) = self.drawn.erasures.and_then(|erasures| erasures.operator) else { return };
-        self.trouble_after(every, crate::nemesis::Trouble::Clear);
-        if self.clearing.wanted.is_none() && self.users.erasers.random.chance(ERASES) {
+        self.schedule_fault(every, crate::nemesis::Trouble::Clear);
+        if self.erase_operator.wanted.is_none() && self.users.erasers.random.chance(ERASES) {
             self.want_erasure();
         }
-        self.step_of_clearing();
+        self.poll_erase_request();
     }
 
     /// Whether retention has removed a message on the primary. Its author is then no longer reported.
@@ -107,34 +107,34 @@ impl World<'_> {
         let (author, body) = (NAME.to_owned(), erasure.body());
         self.observe(What::Published { user: USER, call, room: room.clone(), author, key, parent: 0, body });
         self.observe(What::Erases { user: USER, call, room, seq });
-        self.clearing.wanted = Some((Some(erasure), command));
+        self.erase_operator.wanted = Some((Some(erasure), command));
     }
 
     /// Checks the outcome of the pending request, and sends it if it is not executed yet.
-    fn step_of_clearing(&mut self) {
-        let Some((_, command)) = self.clearing.wanted.clone() else { return };
+    fn poll_erase_request(&mut self) {
+        let Some((_, command)) = self.erase_operator.wanted.clone() else { return };
         let Some(primary) = self.primary() else { return };
-        let mut errand = std::mem::replace(&mut self.clearing.errand, Errand::of(CLIENT));
+        let mut errand = std::mem::replace(&mut self.erase_operator.errand, OperatorSession::of(CLIENT));
         let next = self.replica(primary).map(|replica| errand.next(replica.sessions()));
-        if let Some(Next::Say(kind, numbers)) = next {
+        if let Some(Next::Send(kind, numbers)) = next {
             let beside = self.replicas() + self.users.erasers.random.index(self.edges());
-            self.say_as(&errand, (beside, primary), (kind, numbers), &command);
+            self.send_operator_request(&errand, (beside, primary), (kind, numbers), &command);
         }
-        self.clearing.errand = errand;
+        self.erase_operator.errand = errand;
         if let Some(Next::Executed(outcomes)) = next {
             self.was_executed(&outcomes);
         }
     }
 
     fn was_executed(&mut self, outcomes: &[u8]) {
-        let Some((Some(erasure), command)) = self.clearing.wanted.take() else { return };
+        let Some((Some(erasure), command)) = self.erase_operator.wanted.take() else { return };
         let Ok(outcome) = Outcome::decode(&mut Reader::new(outcomes)) else { return };
         let Outcome { seq, op, index, time, chain, epoch, duplicate, error } = outcome;
         let call = erasure.call;
         match error {
             None => {
                 self.users.saw_head(&erasure.room, seq);
-                self.clearing.erased = op;
+                self.erase_operator.erased = op;
                 let user = USER;
                 self.observe(What::Acknowledged {
                     user,
@@ -149,57 +149,57 @@ impl World<'_> {
                 });
             }
             Some(error) if error.entry().temporary => {
-                self.clearing.wanted = Some((Some(erasure), command));
+                self.erase_operator.wanted = Some((Some(erasure), command));
             }
             Some(error) => self.observe(What::Refused { user: USER, call, error, again: false }),
         }
     }
 
     fn finish_request(&mut self, patience: Instant) {
-        while !self.stopped && self.clearing.wanted.is_some() && self.now < patience {
-            self.step_of_clearing();
-            self.run_until(self.now.after(LOOK));
+        while !self.stopped && self.erase_operator.wanted.is_some() && self.now < patience {
+            self.poll_erase_request();
+            self.run_until(self.now.after(POLL));
         }
     }
 
     /// At the end of a run: advances the log until all replicas report clean disks, and searches them. Then
     /// erases one more message and repeats.
-    pub(crate) fn clear_disks(&mut self) {
+    pub(crate) fn verify_erasures(&mut self) {
         if self.stopped || self.drawn.erasures.is_none_or(|erasures| erasures.operator.is_none()) {
             return;
         }
-        self.clear_all();
+        self.erase_and_search();
         // Let the last erasure reach everyone.
         let patience = self.now.after(LAST_NEWS);
         let is_over = |world: &Self| world.users.are_done() && world.has_converged();
         while !self.stopped && self.now < patience && !is_over(self) {
-            self.run_until(self.now.after(LOOK));
+            self.run_until(self.now.after(POLL));
         }
     }
 
-    fn clear_all(&mut self) {
-        self.finish_request(self.now.after(PATIENCE));
-        let (before, cycle) = (self.clearing.erased, self.drawn.shape.scrub_cycle);
+    fn erase_and_search(&mut self) {
+        self.finish_request(self.now.after(TIMEOUT));
+        let (before, cycle) = (self.erase_operator.erased, self.drawn.shape.scrub_cycle);
         if before > 0 && cycle <= CYCLE_MOST {
-            self.move_on(before);
+            self.advance_log(before);
             let end = self.now.after(cycle);
             while !self.stopped && self.now < end && !self.are_clean(before) {
-                self.run_until(self.now.after(LOOK_AT_REST));
+                self.run_until(self.now.after(IDLE_POLL));
             }
             self.look_at_disks(before);
         }
         self.want_erasure();
-        self.finish_request(self.now.after(PATIENCE));
-        let due = self.clearing.erased;
+        self.finish_request(self.now.after(TIMEOUT));
+        let due = self.erase_operator.erased;
         if due > before {
-            self.move_on(due);
+            self.advance_log(due);
             self.look_at_disks(due);
         }
     }
 
     /// Commits empty ops until all disks are clean or the documented bound is reached.
-    fn move_on(&mut self, due: u64) {
-        let patience = self.now.after(PATIENCE);
+    fn advance_log(&mut self, due: u64) {
+        let patience = self.now.after(TIMEOUT);
         let (begins, interval) = (self.highest_commit(), u64::from(self.drawn.shape.wal_slots / 2));
         // A message that was republished after its erasure, without effect, stays in the log for two more
         // intervals.
@@ -210,9 +210,9 @@ impl World<'_> {
         };
         while !self.stopped && self.now < patience && !is_over(self) {
             let empty = || (None, Vec::new());
-            self.clearing.wanted.get_or_insert_with(empty);
-            self.step_of_clearing();
-            self.run_until(self.now.after(LOOK));
+            self.erase_operator.wanted.get_or_insert_with(empty);
+            self.poll_erase_request();
+            self.run_until(self.now.after(POLL));
         }
         self.finish_request(patience);
     }

@@ -68,7 +68,7 @@ impl DataFile for Offline<'_> {
     fn write(&mut self, offset: u64, sectors: &[u8]) -> Result<(), DiskError> {
         self.left = self.left.checked_sub(1).ok_or(DiskError::Write)?;
         let sealed = offset < SUPERBLOCK_ZONE as u64 || self.sealing.sealed(sectors);
-        assert!(sealed, "a rotation writes in the clear at {offset}");
+        assert!(sealed, "key rotation writes unencrypted data at offset {offset}");
         self.disk.write_now(offset, sectors);
         Ok(())
     }
@@ -136,7 +136,7 @@ impl World<'_> {
                 }
             }
             // The atlas never corrupts all superblock copies at once, so this is a bug.
-            Err(error) => panic!("the key of replica {place} can't be changed: {error}"),
+            Err(error) => panic!("key rotation failed on replica {place}: {error}"),
         }
         drop(rotated);
         process.sealing = Some(Arc::new(both));
@@ -155,7 +155,7 @@ impl World<'_> {
         let process = &mut self.processes[place];
         let (Some(sealing), Some(disk)) = (&process.sealing, &process.disk) else { return };
         let zone = disk.beginning(SUPERBLOCK_ZONE);
-        let named = Superblock::open(&zone).expect("a superblock is there after any interruption").envelope;
+        let named = Superblock::open(&zone).expect("a superblock survives any interruption").envelope;
         let fits = sealing.so_far().find(|candidate| Some(candidate.envelope()) == named);
         let fits = fits.expect("the superblock names keys that the disk had");
         if sealing.before().is_some() && fits.before().is_none() && sealing.check() == fits.check() {

@@ -25,7 +25,7 @@ impl World<'_> {
     /// health.
     pub(crate) fn some_hand_over(&mut self) {
         let Some(every) = self.drawn.hand_overs else { return };
-        self.trouble_after(every, Trouble::HandOver);
+        self.schedule_fault(every, Trouble::HandOver);
         let target = self.random.index(self.replicas());
         let anybody = self.random.chance(ANYBODY);
         let falls = self.random.chance(TARGET_FALLS) && self.drawn.crashes.is_some();
@@ -34,7 +34,7 @@ impl World<'_> {
         }
         let begun = self.hand_over((!anybody).then_some(target)).is_ok();
         if begun && falls && !anybody {
-            self.fall(target, false);
+            self.crash_and_restart(target, false);
         }
     }
 

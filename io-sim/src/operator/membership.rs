@@ -23,7 +23,7 @@ const OPERATOR: Address = Address::Edge(EdgeId(2));
 impl World<'_> {
     pub(crate) fn operate(&mut self) {
         let Some(knobs) = self.drawn.members.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Operate);
+        self.schedule_fault(knobs.every, Trouble::Operate);
         let Some(primary) = self.primary() else { return };
         let Some(members) = self.newest_members().cloned() else { return };
         if self.random.chance(knobs.lost_disk) && self.may_lose_disk(&members) {
@@ -41,7 +41,7 @@ impl World<'_> {
     }
 
     /// Requests that a spare replica become a standby. Returns whether there is a spare.
-    pub(crate) fn admit_somebody(&mut self, primary: Place) -> bool {
+    pub(crate) fn request_standby(&mut self, primary: Place) -> bool {
         let Some(members) = self.newest_members().cloned() else { return false };
         let spare = self.spare(&members);
         if let Some(id) = spare {
@@ -51,7 +51,7 @@ impl World<'_> {
     }
 
     /// Requests the promotion of a standby.
-    pub(crate) fn promote_somebody(&mut self, primary: Place) {
+    pub(crate) fn request_promotion(&mut self, primary: Place) {
         let Some(members) = self.newest_members().cloned() else { return };
         let waiting = members.list().iter().find(|one| one.role == Role::Standby).map(|one| one.id);
         if let Some(id) = waiting {

@@ -1,7 +1,7 @@
 //! The retention operator: it changes retention rules during the fault phase, and frees space when a shard's
 //! grid is full (H35).
 //!
-//! Rules limit count or age, apply to a room or the tenant, and are also revoked. In half of these runs the
+//! Rules limit count or age, apply to a room or the tenant, and are also revoked. In most of these runs the
 //! grid is small enough for users to fill it. Their calls are then rejected until the operator lets old
 //! messages expire.
 //!
@@ -24,9 +24,9 @@ use crate::TENANT;
 use crate::faults::Shape;
 use crate::nemesis::Trouble;
 use crate::observe::history::{CallId, What};
-use crate::operator::session::{Errand, Next};
+use crate::operator::session::{Next, OperatorSession};
 use crate::workload::erasures::Erasures;
-use crate::workload::users::PATIENCE;
+use crate::workload::users::TIMEOUT;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
 
@@ -74,13 +74,13 @@ pub(crate) fn small_grid(limits: &Limits, layout: Layout, spare: u32) -> u32 {
     let empty = forest.blocks_wanted(0);
     // Even a little history may be spread over all uncompacted LSM runs, each with an index and a block.
     let runs = 2 * (limits.fan_out - 2);
-    u32::try_from(empty).expect("worlds are small") + runs + spare
+    u32::try_from(empty).expect("simulated grids are small") + runs + spare
 }
 
 /// The state of the retention operator.
 #[derive(Debug)]
-pub(crate) struct Keeper {
-    errand: Errand,
+pub(crate) struct RetentionOperator {
+    errand: OperatorSession,
     random: Random,
     /// The pending command.
     wanted: Option<Vec<u8>>,
@@ -88,44 +88,52 @@ pub(crate) struct Keeper {
     next: usize,
 }
 
-impl Keeper {
+impl RetentionOperator {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { errand: Errand::of(CLIENT), random: Random::new(seed, "keeper", 0), wanted: None, next: 0 }
+        Self {
+            errand: OperatorSession::of(CLIENT),
+            random: Random::new(seed, "keeper", 0),
+            wanted: None,
+            next: 0,
+        }
     }
 
     /// Uses the id that belongs to the operator's node key, in runs with signed links.
     pub(crate) fn use_id(&mut self, client: EdgeId) {
-        self.errand = Errand::of(client);
+        self.errand = OperatorSession::of(client);
     }
 }
 
 impl World<'_> {
     /// Takes one step during the fault phase.
-    pub(crate) fn keep_rules(&mut self) {
+    pub(crate) fn step_retention_operator(&mut self) {
         let Some(every) = self.drawn.keeping else { return };
-        self.trouble_after(every, Trouble::Keep);
-        if !self.make_room() && self.keeper.wanted.is_none() && self.keeper.random.chance(STEPS) {
+        self.schedule_fault(every, Trouble::Keep);
+        if !self.free_space()
+            && self.retention_operator.wanted.is_none()
+            && self.retention_operator.random.chance(STEPS)
+        {
             self.want_some_rule();
         }
-        self.step_of_keeping();
+        self.poll_retention_request();
     }
 
     /// Takes one step after healing, which only frees space.
-    pub(crate) fn keep_room(&mut self) {
+    pub(crate) fn step_retention_after_healing(&mut self) {
         if self.drawn.keeping.is_some() {
-            self.make_room();
-            self.step_of_keeping();
+            self.free_space();
+            self.poll_retention_request();
         }
     }
 
     /// If the shard is full, trims the next room to its newest messages. Returns whether it is full.
-    fn make_room(&mut self) -> bool {
+    fn free_space(&mut self) -> bool {
         let primary = self.primary().and_then(|place| self.replica(place));
         let is_full = primary.is_some_and(|replica| replica.machine().forest().is_full());
-        if is_full && self.keeper.wanted.is_none() {
-            let room = self.users.rooms[self.keeper.next % self.users.rooms.len()].clone();
-            self.keeper.next += 1;
-            let left = *self.keeper.random.pick(&LEFT);
+        if is_full && self.retention_operator.wanted.is_none() {
+            let room = self.users.rooms[self.retention_operator.next % self.users.rooms.len()].clone();
+            self.retention_operator.next += 1;
+            let left = *self.retention_operator.random.pick(&LEFT);
             self.want_rule(&room, Some(left), None);
         }
         is_full
@@ -133,14 +141,15 @@ impl World<'_> {
 
     /// Chooses a random rule. With a small grid it lifts a limit instead, or the grid would rarely fill.
     fn want_some_rule(&mut self) {
-        let keeper = &mut self.keeper.random;
+        let retention_operator = &mut self.retention_operator.random;
         if self.drawn.shape.spare_blocks > 0 {
-            let room = keeper.pick(&self.users.rooms).clone();
+            let room = retention_operator.pick(&self.users.rooms).clone();
             return self.want_rule(&room, Some(FOREVER), None);
         }
-        let of_a_room = keeper.below(3) > 0;
-        let room = if of_a_room { keeper.pick(&self.users.rooms).clone() } else { String::new() };
-        let (most, age_s, which) = (*keeper.pick(&MOST), *keeper.pick(&AGES), keeper.below(3));
+        let of_a_room = retention_operator.below(3) > 0;
+        let room = if of_a_room { retention_operator.pick(&self.users.rooms).clone() } else { String::new() };
+        let (most, age_s, which) =
+            (*retention_operator.pick(&MOST), *retention_operator.pick(&AGES), retention_operator.below(3));
         self.want_rule(&room, (which != 0).then_some(most), (which != 1).then_some(age_s));
     }
 
@@ -148,47 +157,47 @@ impl World<'_> {
         let retain = Retain { tenant: TENANT, room, user: "operator", messages, age_s };
         let mut command = Vec::new();
         ChatCommand::Retain(retain).encode(&mut command).expect("a Vec is never full");
-        self.keeper.wanted = Some(command);
+        self.retention_operator.wanted = Some(command);
         self.observe(What::Retains { room: room.to_owned(), messages, age_s });
     }
 
     /// Checks the outcome of the pending request, and sends it if it is not executed yet.
-    fn step_of_keeping(&mut self) {
-        let Some(command) = self.keeper.wanted.clone() else { return };
+    fn poll_retention_request(&mut self) {
+        let Some(command) = self.retention_operator.wanted.clone() else { return };
         let Some(primary) = self.primary() else { return };
-        let mut errand = std::mem::replace(&mut self.keeper.errand, Errand::of(CLIENT));
+        let mut errand = std::mem::replace(&mut self.retention_operator.errand, OperatorSession::of(CLIENT));
         let next = self.replica(primary).map(|replica| errand.next(replica.sessions()));
-        if let Some(Next::Say(kind, numbers)) = next {
-            let beside = self.replicas() + self.keeper.random.index(self.edges());
-            self.say_as(&errand, (beside, primary), (kind, numbers), &command);
+        if let Some(Next::Send(kind, numbers)) = next {
+            let beside = self.replicas() + self.retention_operator.random.index(self.edges());
+            self.send_operator_request(&errand, (beside, primary), (kind, numbers), &command);
         }
-        self.keeper.errand = errand;
+        self.retention_operator.errand = errand;
         if let Some(Next::Executed(outcomes)) = next
             && let Ok(outcome) = Outcome::decode(&mut Reader::new(&outcomes))
         {
             // A room may not be open yet.
             let time = outcome.error.is_none().then_some(outcome.time);
-            self.keeper.wanted = None;
+            self.retention_operator.wanted = None;
             self.observe(What::Retained { time });
         }
     }
 
     /// Handles a temporary error. Returns a backdated send time that makes the call time out when its retry
     /// is due.
-    pub(crate) fn put_off(&mut self, user: usize, call: CallId, error: ErrorCode) -> Instant {
+    pub(crate) fn postpone_call(&mut self, user: usize, call: CallId, error: ErrorCode) -> Instant {
         let again = match error {
             ErrorCode::StorageFull => {
-                self.note_no_room(user, call);
+                self.report_storage_full(user, call);
                 AGAIN
             }
             // Retried on the next reply, or after the normal timeout.
-            ErrorCode::TooManyInFlight => PATIENCE,
+            ErrorCode::TooManyInFlight => TIMEOUT,
             _ => RETRY_AFTER,
         };
-        self.now.before(PATIENCE - again)
+        self.now.before(TIMEOUT - again)
     }
 
-    fn note_no_room(&mut self, user: usize, call: CallId) {
+    fn report_storage_full(&mut self, user: usize, call: CallId) {
         let was_full = |place: &usize| {
             let disk = self.processes[*place].disk.as_ref();
             disk.map(|disk| disk.full_until)

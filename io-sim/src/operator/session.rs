@@ -18,7 +18,7 @@ use crate::world::{CLUSTER, SHARD, World};
 
 /// The progress of an operator's requests.
 #[derive(Debug)]
-pub(crate) struct Errand {
+pub(crate) struct OperatorSession {
     client: EdgeId,
     /// The session and request number of the pending request.
     asked: Option<(u64, u64)>,
@@ -30,12 +30,12 @@ pub(crate) struct Errand {
 #[derive(Debug)]
 pub(crate) enum Next {
     /// Send a request of this kind, with this session and request number.
-    Say(RequestKind, (u64, u64)),
+    Send(RequestKind, (u64, u64)),
     /// The request was executed. Holds its outcomes if the primary still has them.
     Executed(Vec<u8>),
 }
 
-impl Errand {
+impl OperatorSession {
     pub(crate) fn of(client: EdgeId) -> Self {
         Self { client, asked: None, done: None }
     }
@@ -43,7 +43,7 @@ impl Errand {
     /// Decides from the primary's session table.
     pub(crate) fn next(&mut self, sessions: &Sessions) -> Next {
         let Some(known) = sessions.of_client(self.client.0) else {
-            return Next::Say(RequestKind::Register, (0, 0));
+            return Next::Send(RequestKind::Register, (0, 0));
         };
         let (session, executed) = (known.session, known.number);
         let of_this =
@@ -57,15 +57,15 @@ impl Errand {
             );
         }
         self.asked = Some((session, number));
-        Next::Say(RequestKind::Commands, (session, number))
+        Next::Send(RequestKind::Commands, (session, number))
     }
 }
 
 impl World<'_> {
     /// Sends a request to the primary, over the links of the edge `beside` if that reaches it.
-    pub(crate) fn say_as(
+    pub(crate) fn send_operator_request(
         &mut self,
-        errand: &Errand,
+        errand: &OperatorSession,
         (beside, primary): (Place, Place),
         (kind, (session, number)): (RequestKind, (u64, u64)),
         commands: &[u8],

@@ -76,7 +76,7 @@ impl World<'_> {
     /// Upgrades or rolls back one replica.
     pub(crate) fn some_restart(&mut self) {
         let Some(knobs) = self.drawn.rolling.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Restart);
+        self.schedule_fault(knobs.every, Trouble::Restart);
         let blindly = self.random.chance(knobs.blindly);
         let back = blindly || self.random.chance(knobs.back) && !self.is_release_seen(NEW.newest);
         let (from, to) = if back { (NEW, OLD) } else { (OLD, NEW) };
@@ -109,7 +109,7 @@ impl World<'_> {
     }
 
     /// When the first entry of the new release appears in one log, sometimes rolls back other replicas.
-    pub(crate) fn meet_upgrade(&mut self, place: Place) {
+    pub(crate) fn target_upgrade(&mut self, place: Place) {
         if self.drawn.rolling.is_none() || self.upgrade.has_begun || self.healed {
             return;
         }
@@ -137,15 +137,15 @@ impl World<'_> {
     }
 
     /// Switches to the new binary after the old one exited or refused to start.
-    pub(crate) fn learn_release(&mut self, place: Place) {
+    pub(crate) fn upgrade_binary(&mut self, place: Place) {
         let old = self.drawn.rolling.is_some() && self.processes[place].binary == OLD;
-        assert!(old, "replica {place} refuses its log, and its binary is the newest");
+        assert!(old, "replica {place} rejects its log although it runs the newest binary");
         self.processes[place].binary = NEW;
     }
 
     /// Upgrades and restarts a process that exited because its binary is too old.
     pub(crate) fn end_of_old_binary(&mut self, place: Place) {
-        self.learn_release(place);
+        self.upgrade_binary(place);
         let read = self.random.duration(&(Duration::ZERO..=READ));
         self.start_after(place, read);
     }
@@ -165,13 +165,13 @@ impl World<'_> {
                 timeouts.scrub_cycle = timeouts.scrub_cycle.min(ROTATING_CYCLE);
             }
             let (binary, hears_once) = (process.binary, self.drawn.hears_once);
-            let file_size = process.disk.as_ref().expect("looked at").reach();
+            let file_size = process.disk.as_ref().expect("checked above").reach();
             let start = StartOptions { timeouts, binary, sealing, home: None, file_size, seed, hears_once };
             let mut effects = Effects::new();
             match Replica::open(&zone, machine, pool, start, now, &mut effects) {
                 Ok(replica) => return (replica, effects),
-                Err(OpenError::Release(_)) => self.learn_release(place),
-                Err(error) => panic!("replica {place} can't open: {error}"),
+                Err(OpenError::Release(_)) => self.upgrade_binary(place),
+                Err(error) => panic!("replica {place} cannot open its data file: {error}"),
             }
         }
     }
@@ -187,7 +187,7 @@ impl World<'_> {
 
     /// Whether all running replicas use the newest release. Not required if a missing replica may block the
     /// upgrade.
-    pub(crate) fn has_moved_on(&self) -> bool {
+    pub(crate) fn is_upgrade_complete(&self) -> bool {
         let waits = self.drawn.rolling.is_some()
             && !self.drawn.broken
             && self.drawn.members.is_none()

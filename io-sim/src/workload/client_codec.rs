@@ -156,12 +156,12 @@ pub(crate) struct Message<'a> {
 impl Message<'_> {
     pub(crate) fn seen(self, room: &str) -> SeenMessage {
         let is_whole = self.body.is_some();
-        assert_eq!((self.erased, self.content.is_some()), (!is_whole, !is_whole), "whole, or erased");
+        assert_eq!((self.erased, self.content.is_some()), (!is_whole, !is_whole), "has a body or is erased");
         let json = self.body.map_or("", RawValue::get);
         let body = if !is_whole || self.content_type == "application/json" {
             json.to_owned()
         } else {
-            serde_json::from_str(json).unwrap_or_else(|why| panic!("a body that is no string: {why}"))
+            serde_json::from_str(json).unwrap_or_else(|why| panic!("the body is not a string: {why}"))
         };
         SeenMessage {
             room: room.to_owned(),
@@ -185,7 +185,8 @@ impl Message<'_> {
 impl Refusal<'_> {
     /// The error code. Its name and `temporary` flag must match the registry.
     pub(crate) fn error(&self) -> ErrorCode {
-        let error = ErrorCode::from_code(self.code).unwrap_or_else(|| panic!("no error has {}", self.code));
+        let error =
+            ErrorCode::from_code(self.code).unwrap_or_else(|| panic!("unknown error code {}", self.code));
         assert_eq!((error.entry().name, error.entry().temporary), (self.name, self.temporary));
         error
     }
@@ -194,15 +195,14 @@ impl Refusal<'_> {
 /// Reads a frame's payload.
 pub(crate) fn read(payload: &[u8]) -> Frame<'_> {
     // Validating UTF-8 once is cheaper than doing it per string.
-    let text = std::str::from_utf8(payload).expect("edges say UTF-8");
-    serde_json::from_str(text)
-        .unwrap_or_else(|why| panic!("an edge said what nobody understands: {why}: {}", text))
+    let text = std::str::from_utf8(payload).expect("edges send UTF-8");
+    serde_json::from_str(text).unwrap_or_else(|why| panic!("an edge sent an invalid frame: {why}: {}", text))
 }
 
 /// The payload and end offset of the first complete WebSocket frame.
 pub(crate) fn first_frame(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let [kind, len, rest @ ..] = bytes else { return None };
-    assert_eq!(*kind, 0x81, "a server's frames are whole and hold text");
+    assert_eq!(*kind, 0x81, "a server's frames are unfragmented text frames");
     let (len, header) = match *len {
         126 => (usize::from(u16::from_be_bytes(*rest.first_chunk()?)), 4),
         127 => (usize::try_from(u64::from_be_bytes(*rest.first_chunk()?)).expect("fits"), 10),
@@ -224,7 +224,7 @@ fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D:
     let text = <&str>::deserialize(from)?;
     let mut bytes = [0; N];
     if text.len() != 2 * N {
-        return Err(serde::de::Error::custom("digits are missing"));
+        return Err(serde::de::Error::custom("wrong number of hex digits"));
     }
     let mut seen = 0;
     for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
@@ -232,7 +232,7 @@ fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D:
         *byte = high << 4 | low;
         seen |= high | low;
     }
-    if seen < 16 { Ok(bytes) } else { Err(serde::de::Error::custom("a digit is none")) }
+    if seen < 16 { Ok(bytes) } else { Err(serde::de::Error::custom("invalid hex digit")) }
 }
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";

@@ -16,7 +16,7 @@ use tigerchat_core::wire::chat::Key;
 use crate::faults::{Damage, Drawn, Shape};
 use crate::observe::history::{CallId, What};
 use crate::workload::client_codec::key_text;
-use crate::workload::users::{Message, Users, Wanted};
+use crate::workload::users::{Message, Request, Users};
 use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::random::{Ppm, Random};
@@ -49,8 +49,8 @@ impl Erasures {
         let every = Duration::from_millis(random.within(5..=60));
         let has_session = shape.sessions > u16::from(shape.edges) && shape.spare_blocks == 0;
         let operates = !shape.sealed && damage.is_none() && has_session;
-        let are_there = random.chance(if operates { WITH_OPERATOR } else { WITHOUT });
-        are_there.then_some(Self { operator: operates.then_some(every) })
+        let enabled = random.chance(if operates { WITH_OPERATOR } else { WITHOUT });
+        enabled.then_some(Self { operator: operates.then_some(every) })
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) struct Known {
 #[derive(Debug)]
 pub(crate) struct Erasers {
     pub(crate) random: Random,
-    are_there: bool,
+    enabled: bool,
     /// The messages that may be erased, in order of acknowledgement.
     pub(crate) known: Vec<Known>,
     /// Acknowledged erasures, with their users.
@@ -102,12 +102,12 @@ pub(crate) struct Erasers {
 impl Erasers {
     pub(crate) fn new(drawn: &Drawn, seed: u64) -> Self {
         let random = Random::new(seed, "erasers", 0);
-        Self { random, are_there: drawn.erasures.is_some(), known: Vec::new(), done: Vec::new() }
+        Self { random, enabled: drawn.erasures.is_some(), known: Vec::new(), done: Vec::new() }
     }
 
     /// A message was acknowledged, perhaps not for the first time.
     pub(crate) fn said(&mut self, user: usize, message: &Message, (epoch, seq): (u64, u64)) {
-        if self.are_there && !self.known.iter().rev().any(|known| known.call == message.call) {
+        if self.enabled && !self.known.iter().rev().any(|known| known.call == message.call) {
             let Message { call, room, key, .. } = message;
             self.known.push(Known { call: *call, user, room: room.clone(), epoch, seq, key: *key });
         }
@@ -149,27 +149,27 @@ impl Erasers {
 
 impl Users {
     /// Sometimes chooses an erasure as a user's next call.
-    pub(crate) fn some_erasure(&mut self, user: usize, now: Instant) -> Option<Wanted> {
+    pub(crate) fn some_erasure(&mut self, user: usize, now: Instant) -> Option<Request> {
         let Self { erasers, rooms, heads, next_call, .. } = self;
-        if !erasers.are_there || !erasers.random.chance(CALLS) {
+        if !erasers.enabled || !erasers.random.chance(CALLS) {
             return None;
         }
         let (room, seq) = erasers.target(user, rooms, heads)?;
         let key = Key::new(wall(now).0 / 1_000_000, erasers.random.bytes());
-        Some(Wanted::Erase(Erasure { call: CallId(*next_call), room, key, seq }))
+        Some(Request::Erase(Erasure { call: CallId(*next_call), room, key, seq }))
     }
 }
 
 impl World<'_> {
     /// Sometimes repeats an acknowledged erasure with the same key, which must have no effect.
     pub(crate) fn erase_again(&mut self, user: usize) -> bool {
-        let Erasers { random, are_there, done, .. } = &mut self.users.erasers;
-        if !*are_there || !random.chance(AGAIN * (CALLS / 1_000) / 1_000) {
+        let Erasers { random, enabled, done, .. } = &mut self.users.erasers;
+        if !*enabled || !random.chance(AGAIN * (CALLS / 1_000) / 1_000) {
             return false;
         }
         let own: Vec<&Erasure> = done.iter().filter(|(of, _)| *of == user).map(|(_, done)| done).collect();
         let Some(erasure) = own.get(random.index(own.len().max(1))).copied().cloned() else { return false };
-        self.repeat(user, erasure.call, Wanted::Erase(erasure));
+        self.repeat(user, erasure.call, Request::Erase(erasure));
         true
     }
 
@@ -184,7 +184,7 @@ impl World<'_> {
 
     /// Reports a subscription request. The edge's answer must reflect what the user knows now.
     pub(crate) fn observe_question(&mut self, user: usize, room: String) {
-        if self.users.erasers.are_there {
+        if self.users.erasers.enabled {
             let user = self.users.users[user].id;
             self.observe(What::Subscribes { user, room });
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::observe::history::{Asked, Ends, SeenMessage, Way};
-use crate::workload::users::{Kind, PAGE, User, Wanted};
+use crate::workload::users::{Kind, PAGE, Request, User};
 use crate::world::World;
 use crate::world::clock::BEGINNING;
 use crate::world::network::Place;
@@ -28,7 +28,7 @@ const TIMES: usize = 64;
 pub(crate) struct Readers {
     random: Random,
     /// Whether this run uses it.
-    are_there: bool,
+    enabled: bool,
     /// When messages were committed, by room.
     times: BTreeMap<String, Vec<u64>>,
 }
@@ -36,13 +36,13 @@ pub(crate) struct Readers {
 impl Readers {
     pub(crate) fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, "readers", 0);
-        let are_there = random.chance(500_000);
-        Self { random, are_there, times: BTreeMap::new() }
+        let enabled = random.chance(500_000);
+        Self { random, enabled, times: BTreeMap::new() }
     }
 
     /// The parent of the next message, or 0.
     pub(crate) fn parent(&mut self, head: u64) -> u64 {
-        if !self.are_there || head == 0 || !self.random.chance(REPLIES) {
+        if !self.enabled || head == 0 || !self.random.chance(REPLIES) {
             return 0;
         }
         self.parent_near(head)
@@ -56,7 +56,7 @@ impl Readers {
 
     /// Records the commit time of an acknowledged message.
     pub(crate) fn saw(&mut self, room: &str, time: u64) {
-        if self.are_there {
+        if self.enabled {
             let times = self.times.entry(room.to_owned()).or_default();
             if times.len() < TIMES {
                 times.push(time);
@@ -69,7 +69,7 @@ impl Readers {
 
     /// Sometimes chooses a page request in place of a plain read from a sequence number.
     pub(crate) fn page(&mut self, room: &str, head: u64) -> Option<Asked> {
-        if !self.are_there || !self.random.chance(PAGES) {
+        if !self.enabled || !self.random.chance(PAGES) {
             return None;
         }
         let thread = if head > 0 && self.random.chance(THREADS) { self.parent_near(head) } else { 0 };
@@ -119,18 +119,18 @@ pub(crate) fn said(asked: &Asked) -> String {
 pub(crate) fn scripted(words: &[&str]) -> Result<Asked, String> {
     let mut asked = Asked { thread: 0, way: Way::Newest, limit: PAGE };
     for word in words {
-        let (what, number) = word.split_once('=').ok_or("a page is asked for by KEY=NUMBER")?;
+        let (what, number) = word.split_once('=').ok_or("expected a page option as KEY=NUMBER")?;
         let number: u64 = number.parse().map_err(|_| format!("{what} is not a number"))?;
         match (what, asked.way) {
             ("thread", _) => asked.thread = number,
-            ("limit", _) => asked.limit = number.try_into().map_err(|_| "a smaller limit")?,
+            ("limit", _) => asked.limit = number.try_into().map_err(|_| "the limit is too large")?,
             ("from", _) => asked.way = Way::From(number),
             ("before", _) => asked.way = Way::Before(number),
             ("around", _) => asked.way = Way::Around(number),
             ("since", _) => asked.way = Way::Since(number),
             ("until", Way::Since(since)) => asked.way = Way::Between(since, number),
             ("until", _) => asked.way = Way::Until(number),
-            _ => return Err(format!("no page by {what}")),
+            _ => return Err(format!("unknown page option: {what}")),
         }
     }
     Ok(asked)
@@ -157,7 +157,7 @@ pub(crate) fn told(ends: &Ends, messages: &[Arc<SeenMessage>]) -> String {
 
 impl World<'_> {
     /// Makes a user of this edge read a room's newest messages linearizably.
-    pub(crate) fn somebody_reads(&mut self, edge: Place) {
+    pub(crate) fn read_through_edge(&mut self, edge: Place) {
         let served = |user: &User| {
             let home = user.home.as_ref().filter(|home| home.open && user.kind == Kind::App);
             home.and_then(|home| self.connections.edge_of(home.connection)) == Some(edge)
@@ -168,6 +168,6 @@ impl World<'_> {
         let Some(user) = users.users.iter().position(served).filter(|_| !rooms.is_empty()) else { return };
         let room = (*self.random.pick(&rooms)).clone();
         let asked = Asked { thread: 0, way: Way::Newest, limit: PAGE };
-        self.set_out(user, Wanted::History { room, asked, linearizable: true });
+        self.make_call(user, Request::History { room, asked, linearizable: true });
     }
 }

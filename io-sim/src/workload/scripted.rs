@@ -4,7 +4,7 @@ use tigerchat_core::wire::chat::Key;
 
 use crate::observe::history::{Asked, CallId};
 use crate::workload::client_codec::json_body;
-use crate::workload::users::{Kind, Message, Mode, User, Wanted};
+use crate::workload::users::{Kind, Message, Mode, Request, User};
 use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
@@ -18,18 +18,18 @@ impl World<'_> {
     }
 
     pub(crate) fn user_opens(&mut self, user: usize, room: &str) {
-        self.set_out(user, Wanted::Open(room.to_owned()));
+        self.make_call(user, Request::Open(room.to_owned()));
     }
 
     pub(crate) fn user_publishes(&mut self, user: usize, room: &str, parent: u64, text: &str) {
         let key = Key::new(wall(self.now).0 / 1_000_000, self.users.random.bytes());
         let call = CallId(self.users.next_call);
         let body = json_body(text).into_bytes();
-        self.set_out(user, Wanted::Publish(Message { call, room: room.to_owned(), key, parent, body }));
+        self.make_call(user, Request::Publish(Message { call, room: room.to_owned(), key, parent, body }));
     }
 
     pub(crate) fn user_reads(&mut self, user: usize, room: &str, asked: Asked) {
-        self.set_out(user, Wanted::History { room: room.to_owned(), asked, linearizable: false });
+        self.make_call(user, Request::History { room: room.to_owned(), asked, linearizable: false });
     }
 
     pub(crate) fn user_subscribes(&mut self, user: usize, room: &str, since: Option<u64>, last: Option<u64>) {
@@ -38,11 +38,11 @@ impl World<'_> {
             (None, Some(count)) => Mode::Last(count),
             (None, None) => Mode::Now,
         };
-        self.set_out(user, Wanted::Subscribe { room: room.to_owned(), mode });
+        self.make_call(user, Request::Subscribe { room: room.to_owned(), mode });
     }
 
     pub(crate) fn user_unsubscribes(&mut self, user: usize, room: &str) {
-        self.set_out(user, Wanted::Unsubscribe(room.to_owned()));
+        self.make_call(user, Request::Unsubscribe(room.to_owned()));
     }
 
     /// Resends all unanswered calls.
@@ -63,7 +63,7 @@ impl World<'_> {
         if let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) {
             self.hang_up(connection);
         }
-        self.leave_home(user);
+        self.on_disconnect(user);
         self.settle(user, home);
     }
 }

@@ -4,19 +4,20 @@
 //! timeout, a lost connection or a move to another edge, the user retries with it, and the history shows one
 //! call.
 
+mod replies;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Transport;
 use tigerchat_core::types::{ConnectionId, Instant};
 use tigerchat_core::wire::chat::Key;
 
 use crate::faults::{Drawn, Work};
-use crate::observe::history::{Asked, CallId, Ends, UserId, Way, What};
-use crate::observe::interner::Sights;
+use crate::observe::history::{Asked, CallId, UserId, Way, What};
+use crate::observe::interner::Interner;
 use crate::workload::calls::ByCall;
-use crate::workload::client_codec::{self, Frame, key_text};
+use crate::workload::client_codec::{self, key_text};
 use crate::workload::erasures::{Erasers, Erasure};
 use crate::workload::reads::Readers;
 use crate::world::clock::wall;
@@ -26,7 +27,7 @@ use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
 /// The timeout after which a user retries a call.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(400);
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(400);
 /// The most unanswered calls per user.
 pub(crate) const IN_FLIGHT_MAX: u32 = 24;
 /// Acknowledged publishes that a user keeps, to resend one much later.
@@ -54,7 +55,7 @@ pub struct Users {
     pub(crate) heads: BTreeMap<String, u64>,
     /// The generator of replies and page requests.
     readers: Readers,
-    pub(crate) sights: Sights,
+    pub(crate) interner: Interner,
     pub(crate) erasers: Erasers,
     pub(crate) random: Random,
     pub operations: u64,
@@ -128,7 +129,7 @@ pub(crate) struct Message {
 #[derive(Clone, Debug)]
 struct Call {
     user: usize,
-    what: Wanted,
+    what: Request,
     asked: Instant,
     attempts: u32,
     /// It was sent on the current connection and is not answered yet.
@@ -139,7 +140,7 @@ struct Call {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum Request {
     Open(String),
     Publish(Message),
     Erase(Erasure),
@@ -157,7 +158,7 @@ pub(crate) enum Wanted {
     Unsubscribe(String),
 }
 
-impl Wanted {
+impl Request {
     /// Edges limit reads and commands separately.
     fn is_read(&self) -> bool {
         matches!(self, Self::History { .. })
@@ -217,7 +218,7 @@ impl Users {
             lines: work.operations / 6,
             heads: BTreeMap::new(),
             readers: Readers::new(seed),
-            sights: Sights::default(),
+            interner: Interner::default(),
             erasers: Erasers::new(drawn, seed),
             random: Random::new(seed, "users", 1),
             operations: 0,
@@ -276,7 +277,7 @@ impl Users {
     }
 
     /// Begins a call, which is sent once there is a connection.
-    fn begin(&mut self, user: usize, what: Wanted, now: Instant) -> CallId {
+    fn begin(&mut self, user: usize, what: Request, now: Instant) -> CallId {
         let call = CallId(self.next_call);
         self.next_call += 1;
         let new = Call { user, what, asked: now, attempts: 0, owed: false, waits: false, answered: false };
@@ -286,7 +287,7 @@ impl Users {
     }
 
     /// Completes a call, if its user is still waiting for it.
-    fn finish(&mut self, user: usize, call: CallId) -> Option<Wanted> {
+    fn finish(&mut self, user: usize, call: CallId) -> Option<Request> {
         let in_flight = &mut self.users[user].in_flight;
         let at = in_flight.iter().position(|one| *one == call)?;
         in_flight.remove(at);
@@ -295,26 +296,28 @@ impl Users {
             |other: &&CallId| self.calls[*other].waits && self.calls[*other].what.is_read() == what.is_read();
         if let Some(next) = self.users[user].in_flight.iter().find(waits).copied() {
             // Each reply releases a different throttled call.
-            self.calls.get_mut(&next).expect("looked at").waits = false;
+            self.calls.get_mut(&next).expect("checked above").waits = false;
             self.turn.push(next);
         }
-        if !answered && !matches!(what, Wanted::Resume(_)) {
+        if !answered && !matches!(what, Request::Resume(_)) {
             self.operations += 1;
         }
         Some(what)
     }
 
     /// Chooses a user's next call.
-    fn choose(&mut self, user: usize, now: Instant) -> Wanted {
+    fn choose(&mut self, user: usize, now: Instant) -> Request {
         let room = self.random.pick(&self.rooms).clone();
         let subscribed = self.users[user].subscriptions.contains_key(&room);
         let busy = self.users[user].in_flight.iter().any(|call| match &self.calls[call].what {
-            Wanted::Subscribe { room: of, .. } | Wanted::Resume(of) | Wanted::Unsubscribe(of) => *of == room,
+            Request::Subscribe { room: of, .. } | Request::Resume(of) | Request::Unsubscribe(of) => {
+                *of == room
+            }
             _ => false,
         });
         let head = self.heads.get(&room).copied().unwrap_or(0);
         match self.random.below(100) {
-            0..70 => Wanted::Publish(self.message(user, room, now)),
+            0..70 => Request::Publish(self.message(user, room, now)),
             70..85 => self.read(room, head),
             85..97 if !subscribed && !busy => {
                 let mode = match self.random.below(3) {
@@ -322,19 +325,19 @@ impl Users {
                     1 => Mode::Since(self.random.within(0..=head)),
                     _ => Mode::Last(self.random.within(1..=10)),
                 };
-                Wanted::Subscribe { room, mode }
+                Request::Subscribe { room, mode }
             }
-            97.. if subscribed && !busy => Wanted::Unsubscribe(room),
+            97.. if subscribed && !busy => Request::Unsubscribe(room),
             _ => self.read(room, 0),
         }
     }
 
-    fn read(&mut self, room: String, head: u64) -> Wanted {
+    fn read(&mut self, room: String, head: u64) -> Request {
         let (from, linearizable) = (self.random.within(0..=head), self.random.chance(LINEARIZABLE));
         let plain = Asked { thread: 0, way: Way::From(from), limit: PAGE };
         let known = self.heads.get(&room).copied().unwrap_or(0);
         let asked = self.readers.page(&room, known).unwrap_or(plain);
-        Wanted::History { room, asked, linearizable }
+        Request::History { room, asked, linearizable }
     }
 
     fn message(&mut self, user: usize, room: String, now: Instant) -> Message {
@@ -354,19 +357,19 @@ impl Users {
         let Call { user, what, .. } = &self.calls[&call];
         let id = call.0;
         match what {
-            Wanted::Open(room) => format!(r#"{{"id":{id},"room_open":{{"room":"{room}"}}}}"#),
-            Wanted::Publish(Message { room, key, parent, body, .. }) => {
+            Request::Open(room) => format!(r#"{{"id":{id},"room_open":{{"room":"{room}"}}}}"#),
+            Request::Publish(Message { room, key, parent, body, .. }) => {
                 let (key, body) = (key_text(*key), String::from_utf8_lossy(body));
                 let of = if *parent > 0 { format!(r#","parent":"{parent}""#) } else { String::new() };
                 format!(r#"{{"id":{id},"publish":{{"room":"{room}","key":"{key}"{of},"body":{body}}}}}"#)
             }
-            Wanted::Erase(erasure) => erasure.said(),
-            Wanted::History { room, asked, linearizable } => {
+            Request::Erase(erasure) => erasure.said(),
+            Request::History { room, asked, linearizable } => {
                 let how = if *linearizable { r#","consistency":"linearizable""# } else { "" };
                 let page = crate::workload::reads::said(asked);
                 format!(r#"{{"id":{id},"history":{{"room":"{room}"{page}{how}}}}}"#)
             }
-            Wanted::Subscribe { room, mode } => {
+            Request::Subscribe { room, mode } => {
                 let from = match mode {
                     Mode::Now => String::new(),
                     Mode::Since(seq) => format!(r#","since":{{"seq":"{seq}"}}"#),
@@ -374,14 +377,14 @@ impl Users {
                 };
                 format!(r#"{{"id":{id},"subscribe":{{"room":"{room}"{from}}}}}"#)
             }
-            Wanted::Resume(room) => {
+            Request::Resume(room) => {
                 let Subscription { epoch, next, .. } = self.users[*user].subscriptions[room];
                 let seq = next - 1;
                 format!(
                     r#"{{"id":{id},"subscribe":{{"room":"{room}","since":{{"epoch":"{epoch}","seq":"{seq}"}}}}}}"#
                 )
             }
-            Wanted::Unsubscribe(room) => format!(r#"{{"id":{id},"unsubscribe":{{"room":"{room}"}}}}"#),
+            Request::Unsubscribe(room) => format!(r#"{{"id":{id},"unsubscribe":{{"room":"{room}"}}}}"#),
         }
     }
 }
@@ -404,18 +407,18 @@ impl World<'_> {
         let again = self.now.after(pause + Duration::from_micros(1));
         self.schedule(again, Event::User(user));
         if self.users.users[user].breaks_at.is_some_and(|at| at <= self.now) {
-            self.break_home(user);
+            self.break_user_connection(user);
         }
         match (&self.users.users[user].home, self.users.users[user].kind) {
-            (None, _) => self.find_home(user),
+            (None, _) => self.connect_to_any_edge(user),
             (Some(Home { open: false, .. }), _) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
-            (Some(_), Kind::Hostile) => self.say_garbage(user),
+            (Some(_), Kind::Hostile) => self.send_garbage(user),
         }
     }
 
-    fn break_home(&mut self, user: usize) {
+    fn break_user_connection(&mut self, user: usize) {
         let mean = self.drawn.breaks.filter(|_| !self.healed);
         let next = mean.map(|mean| self.now.after(self.users.random.waiting(mean)));
         self.users.users[user].breaks_at = next;
@@ -427,7 +430,7 @@ impl World<'_> {
         }
     }
 
-    fn find_home(&mut self, user: usize) {
+    fn connect_to_any_edge(&mut self, user: usize) {
         let edges = self.replicas()..self.processes.len();
         let up: Vec<Place> = edges.filter(|place| self.processes[*place].is_up()).collect();
         if !up.is_empty() {
@@ -445,7 +448,7 @@ impl World<'_> {
     }
 
     /// Handles the loss of the connection, which ends all live subscriptions.
-    pub(crate) fn leave_home(&mut self, user: usize) {
+    pub(crate) fn on_disconnect(&mut self, user: usize) {
         self.users.users[user].home = None;
         let id = self.users.users[user].id;
         let mut lost = Vec::new();
@@ -462,10 +465,10 @@ impl World<'_> {
             let Some(Call { what, owed, .. }) = self.users.calls.get_mut(&call) else { continue };
             *owed = false;
             match what.clone() {
-                Wanted::Resume(_) => {
+                Request::Resume(_) => {
                     self.users.finish(user, call);
                 }
-                Wanted::Unsubscribe(room) => {
+                Request::Unsubscribe(room) => {
                     self.users.finish(user, call);
                     self.users.users[user].subscriptions.remove(&room);
                 }
@@ -485,7 +488,7 @@ impl World<'_> {
                 home.open = true;
                 self.greet(user, connection);
             }
-            Heard::Closed => self.leave_home(user),
+            Heard::Closed => self.on_disconnect(user),
             Heard::Bytes(bytes) => {
                 let rest = if home.heard.is_empty() {
                     self.listen(user, bytes)
@@ -513,12 +516,12 @@ impl World<'_> {
                 self.say(connection, connect.into_bytes());
                 if first_time {
                     for room in self.users.rooms.clone() {
-                        self.users.begin(user, Wanted::Open(room), self.now);
+                        self.users.begin(user, Request::Open(room), self.now);
                     }
                 }
                 let rooms: Vec<String> = self.users.users[user].subscriptions.keys().cloned().collect();
                 for room in rooms {
-                    self.users.begin(user, Wanted::Resume(room), self.now);
+                    self.users.begin(user, Request::Resume(room), self.now);
                 }
                 self.users.users[user].in_flight.clone().into_iter().for_each(|call| self.ask(call));
             }
@@ -527,164 +530,8 @@ impl World<'_> {
                 self.say(connection, login.into_bytes());
                 self.type_line(user);
             }
-            Kind::Hostile => self.say_garbage(user),
+            Kind::Hostile => self.send_garbage(user),
         }
-    }
-
-    /// Handles all complete frames or lines, and returns the remaining bytes.
-    fn listen(&mut self, user: usize, mut heard: &[u8]) -> Vec<u8> {
-        match self.users.users[user].kind {
-            Kind::App => {
-                while let Some((payload, end)) = client_codec::first_frame(heard) {
-                    self.on_frame(user, payload);
-                    heard = &heard[end..];
-                }
-                std::mem::take(&mut self.users.turn).into_iter().for_each(|call| self.ask(call));
-            }
-            Kind::Line => {
-                while let Some(end) = heard.iter().position(|byte| *byte == b'\n') {
-                    if let Some(home) = &mut self.users.users[user].home {
-                        home.joined |= heard.starts_with(b"* joined ");
-                        home.joined &= !client_codec::is_out(&heard[..end]);
-                    }
-                    heard = &heard[end + 1..];
-                }
-            }
-            Kind::Hostile => heard = &[],
-        }
-        heard.to_vec()
-    }
-
-    fn on_frame(&mut self, user: usize, payload: &[u8]) {
-        if payload == b"{}" {
-            // A ping.
-            if let Some(home) = &self.users.users[user].home {
-                self.say(home.connection, b"{}".to_vec());
-            }
-            return;
-        }
-        if let Some((op, message)) = self.users.sights.heard(payload) {
-            return self.on_message(user, op, message);
-        }
-        let Frame { id, error, push, publish, erase, subscribe, history, room_open, unsubscribe, connect } =
-            client_codec::read(payload);
-        let call = CallId(id.into());
-        if let Some(push) = push {
-            self.on_push(user, *push, payload);
-        } else if let Some(error) = error {
-            self.on_error(user, call, error.error());
-        } else if let Some(published) = publish.or(erase) {
-            self.on_published(user, call, &published);
-        } else if let Some(subscribed) = subscribe {
-            self.on_subscribed(user, call, &subscribed);
-        } else if let Some(page) = history {
-            self.on_page(user, call, *page);
-        } else if let Some(client_codec::Opened { op }) = room_open {
-            self.saw(user, op);
-            if self.users.finish(user, call).is_some() && self.users.users[user].in_flight.is_empty() {
-                self.users.users[user].opened = true;
-            }
-        } else if unsubscribe.is_some() {
-            if let Some(Wanted::Unsubscribe(room)) = self.users.finish(user, call) {
-                self.end_subscription(user, room);
-            }
-        } else {
-            assert!(connect.is_some(), "a frame that says nothing");
-        }
-    }
-
-    pub(crate) fn end_subscription(&mut self, user: usize, room: String) {
-        self.users.users[user].subscriptions.remove(&room);
-        let user = self.users.users[user].id;
-        self.observe(What::Unsubscribed { user, room: room.clone() });
-        self.observe(What::Left { user, room });
-    }
-
-    pub(crate) fn saw(&mut self, user: usize, op: u64) {
-        self.users.users[user].floor = op.max(self.users.users[user].floor);
-    }
-
-    fn on_error(&mut self, user: usize, call: CallId, error: ErrorCode) {
-        if error.entry().temporary {
-            let asked = self.put_off(user, call, error);
-            if let Some(call) = self.users.calls.get_mut(&call) {
-                (call.owed, call.asked, call.waits) = (false, asked, error == ErrorCode::TooManyInFlight);
-            }
-            return;
-        }
-        let id = self.users.users[user].id;
-        let again = self.users.calls.get(&call).is_some_and(|call| call.attempts > 1);
-        let refused = What::Refused { user: id, call, error, again };
-        match self.users.finish(user, call) {
-            Some(
-                Wanted::Publish(_) | Wanted::Erase(_) | Wanted::History { .. } | Wanted::Subscribe { .. },
-            ) => self.observe(refused),
-            // A scenario may make calls that random users never do, such as with an invalid room name.
-            Some(_) if self.users.are_scripted() => self.observe(refused),
-            // The subscription had already ended, and the user was notified.
-            Some(Wanted::Unsubscribe(_)) if error == ErrorCode::NotSubscribed => {}
-            // The shard no longer keeps what the user missed.
-            Some(Wanted::Resume(room)) if error == ErrorCode::PositionGone => {
-                self.end_subscription(user, room);
-            }
-            Some(Wanted::Resume(room)) => panic!("user {} can't go on in {room}: {error:?}", id.0),
-            Some(other) => panic!("{other:?} was refused: {error:?}"),
-            None => assert!(call.0 > 0, "user {} was told {error:?} for nothing", id.0),
-        }
-    }
-
-    fn on_published(&mut self, user: usize, call: CallId, published: &client_codec::Published) {
-        let client_codec::Published { seq, op, index, time, epoch, chain, duplicate } = *published;
-        let Some(wanted) = self.users.finish(user, call) else { return };
-        self.saw(user, op);
-        match wanted {
-            Wanted::Publish(message) => {
-                self.users.saw_head(&message.room, seq);
-                self.users.readers.saw(&message.room, time);
-                self.users.erasers.said(user, &message, (epoch, seq));
-                let remembered = &mut self.users.users[user].remembered;
-                if remembered.len() < REMEMBERED && !remembered.iter().any(|other| other.call == call) {
-                    remembered.push(message);
-                }
-            }
-            Wanted::Erase(erasure) => {
-                self.users.saw_head(&erasure.room, seq);
-                self.users.erasers.erased(user, erasure);
-            }
-            other => panic!("{other:?} was answered as what is published"),
-        }
-        let user = self.users.users[user].id;
-        self.observe(What::Acknowledged { user, call, seq, op, index, time, chain, epoch, duplicate });
-    }
-
-    fn on_subscribed(&mut self, user: usize, call: CallId, subscribed: &client_codec::Subscribed) {
-        let client_codec::Subscribed { op, epoch, next } = *subscribed;
-        self.saw(user, op);
-        let Some(Wanted::Subscribe { room, .. } | Wanted::Resume(room)) = self.users.finish(user, call)
-        else {
-            return;
-        };
-        let one = &mut self.users.users[user];
-        let id = one.id;
-        // A resumed subscription must continue at the user's position, whatever the edge replies.
-        let next = one.subscriptions.get(&room).map_or(next, |before| before.next);
-        one.subscriptions.insert(room.clone(), Subscription { epoch, next, live: true });
-        self.observe(What::Entered { user: id, room: room.clone() });
-        self.observe(What::Subscribed { user: id, room, epoch, next });
-    }
-
-    fn on_page(&mut self, user: usize, call: CallId, page: client_codec::Page<'_>) {
-        let Some(Wanted::History { room, asked, .. }) = self.users.finish(user, call) else { return };
-        let parent = page.thread.as_ref().map_or(0, |thread| thread.parent);
-        assert_eq!(parent, asked.thread, "a page is of the thread that was asked for");
-        let (first, head) = (page.first, page.head);
-        let thread = page.thread.map(|thread| (thread.first, thread.head));
-        let ends = Ends { older: page.older, newer: page.newer, thread };
-        self.saw(user, page.op);
-        let sights = &mut self.users.sights;
-        let messages = page.messages.into_iter().map(|message| sights.share(message.seen(&room))).collect();
-        let user = self.users.users[user].id;
-        self.observe(What::HistoryRead { user, call, room, first, head, ends, messages });
     }
 
     /// Sends or resends a call.
@@ -692,7 +539,7 @@ impl World<'_> {
         let Some(user) = self.users.calls.get(&call).map(|call| call.user) else { return };
         let Some(home) = self.users.users[user].home.as_ref().filter(|home| home.open) else { return };
         let (connection, said) = (home.connection, self.users.said(call));
-        if let Some(Call { what: Wanted::Subscribe { room, .. } | Wanted::Resume(room), .. }) =
+        if let Some(Call { what: Request::Subscribe { room, .. } | Request::Resume(room), .. }) =
             self.users.calls.get(&call)
         {
             self.observe_question(user, room.clone());
@@ -708,8 +555,9 @@ impl World<'_> {
         let overdue = |call: &&CallId| {
             let Some(Call { what, asked, owed, .. }) = self.users.calls.get(call) else { return false };
             // Never resend a subscription request on the same connection: the duplicate would be rejected.
-            let once = matches!(what, Wanted::Subscribe { .. } | Wanted::Resume(_) | Wanted::Unsubscribe(_));
-            self.now.since(*asked) > PATIENCE && !(once && *owed)
+            let once =
+                matches!(what, Request::Subscribe { .. } | Request::Resume(_) | Request::Unsubscribe(_));
+            self.now.since(*asked) > TIMEOUT && !(once && *owed)
         };
         let overdue: Vec<CallId> = self.users.users[user].in_flight.iter().filter(overdue).copied().collect();
         overdue.into_iter().for_each(|call| self.ask(call));
@@ -733,16 +581,16 @@ impl World<'_> {
         }
         let wanted = self.users.some_erasure(user, now);
         let wanted = wanted.unwrap_or_else(|| self.users.choose(user, now));
-        self.set_out(user, wanted);
+        self.make_call(user, wanted);
     }
 
     /// Resends a publish that was acknowledged long ago, as the same call with the same key.
     pub(crate) fn send_again(&mut self, user: usize) {
         let message = self.users.random.pick(&self.users.users[user].remembered).clone();
-        self.repeat(user, message.call, Wanted::Publish(message));
+        self.repeat(user, message.call, Request::Publish(message));
     }
 
-    pub(crate) fn repeat(&mut self, user: usize, call: CallId, what: Wanted) {
+    pub(crate) fn repeat(&mut self, user: usize, call: CallId, what: Request) {
         let again =
             Call { user, what, asked: self.now, attempts: 0, owed: false, waits: false, answered: true };
         self.users.calls.insert(call, again);
@@ -753,15 +601,15 @@ impl World<'_> {
         self.ask(call);
     }
 
-    pub(crate) fn set_out(&mut self, user: usize, wanted: Wanted) {
+    pub(crate) fn make_call(&mut self, user: usize, wanted: Request) {
         let call = self.users.begin(user, wanted.clone(), self.now);
         let (id, author) = (self.users.users[user].id, self.users.users[user].name.clone());
         match wanted {
-            Wanted::Erase(erasure) => self.observe_erasure(user, &erasure),
-            Wanted::Publish(Message { room, key, parent, body, .. }) => {
+            Request::Erase(erasure) => self.observe_erasure(user, &erasure),
+            Request::Publish(Message { room, key, parent, body, .. }) => {
                 self.observe(What::Published { user: id, call, room, author, key, parent, body });
             }
-            Wanted::History { room, asked, linearizable } => {
+            Request::History { room, asked, linearizable } => {
                 self.observe(What::HistoryCalled { user: id, call, room, asked, linearizable });
             }
             _ => {}
@@ -790,7 +638,7 @@ impl World<'_> {
     }
 
     /// Sends an invalid request, which must not affect any user.
-    fn say_garbage(&mut self, user: usize) {
+    fn send_garbage(&mut self, user: usize) {
         let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) else {
             return;
         };

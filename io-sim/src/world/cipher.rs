@@ -37,6 +37,7 @@ pub struct Ledger {
 /// Counts of key rotations in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rotated {
+    /// Completed by the tool.
     pub whole: u64,
     /// Interrupted, so that the replica started with both keys. `power_lost` counts those ended by a power
     /// cut.
@@ -67,7 +68,7 @@ impl Ledger {
     /// If this key was already used with this nonce.
     fn note(&self, key: Key, nonce: u32) {
         let new = self.used.lock().expect("one thread").insert((key, nonce));
-        assert!(new, "I31: the key of a write of node {} met nonce {nonce} twice", key.0);
+        assert!(new, "I31: a write under file key {} reused nonce {nonce}", key.0);
     }
 
     fn knows(&self, key: Key, nonce: u32) -> bool {

@@ -29,11 +29,11 @@ pub struct Crossing {
 #[derive(Debug)]
 enum Crosses {
     /// To the edge.
-    Knock,
+    Connect,
     Said(Vec<u8>),
     HungUp,
     /// To the user.
-    Welcome,
+    Accepted,
     Bytes(Vec<u8>),
     Closed,
 }
@@ -138,7 +138,7 @@ impl World<'_> {
             last_to_user: self.now,
         };
         self.connections.open.insert(id, connection);
-        self.send_to_edge(id, Crosses::Knock);
+        self.send_to_edge(id, Crosses::Connect);
         id
     }
 
@@ -157,7 +157,7 @@ impl World<'_> {
     }
 
     /// Sends bytes from an edge to a client.
-    pub(crate) fn say_to_user(&mut self, place: Place, id: ConnectionId, bytes: Vec<u8>) {
+    pub(crate) fn write_to_user(&mut self, place: Place, id: ConnectionId, bytes: Vec<u8>) {
         if self.connections.open.get(&id).is_some_and(|connection| connection.edge == place) {
             self.send_to_user(id, Crosses::Bytes(bytes));
         }
@@ -201,8 +201,8 @@ impl World<'_> {
     pub(crate) fn cross(&mut self, crossing: Crossing) {
         let Crossing { connection: id, what } = crossing;
         match what {
-            Crosses::Knock | Crosses::Said(_) | Crosses::HungUp => self.arrive_at_edge(id, what),
-            Crosses::Welcome | Crosses::Bytes(_) | Crosses::Closed => self.arrive_at_user(id, what),
+            Crosses::Connect | Crosses::Said(_) | Crosses::HungUp => self.arrive_at_edge(id, what),
+            Crosses::Accepted | Crosses::Bytes(_) | Crosses::Closed => self.arrive_at_user(id, what),
         }
         self.connections.drop_if_unheld(id);
     }
@@ -212,15 +212,15 @@ impl World<'_> {
         let place = connection.edge;
         let listens = self.processes[place].is_up() && self.processes[place].life == connection.life;
         match what {
-            Crosses::Knock if connection.broken => {}
-            Crosses::Knock if listens => {
+            Crosses::Connect if connection.broken => {}
+            Crosses::Connect if listens => {
                 connection.edge_holds = true;
                 let transport = connection.transport;
                 self.inform(place, Inbound::Opened { connection: id, transport });
-                self.send_to_user(id, Crosses::Welcome);
+                self.send_to_user(id, Crosses::Accepted);
             }
             // The edge is down, so the connection is refused.
-            Crosses::Knock => self.send_to_user(id, Crosses::Closed),
+            Crosses::Connect => self.send_to_user(id, Crosses::Closed),
             Crosses::Said(bytes) if connection.edge_holds && !connection.broken && listens => {
                 self.inform(place, Inbound::Said { connection: id, bytes });
             }
@@ -239,7 +239,7 @@ impl World<'_> {
         let (user, place) = (connection.user, connection.edge);
         let listens = self.processes[place].is_up() && self.processes[place].life == connection.life;
         match what {
-            Crosses::Welcome if connection.user_holds && !connection.broken => {
+            Crosses::Accepted if connection.user_holds && !connection.broken => {
                 self.hear(user, id, Heard::Opened);
             }
             Crosses::Bytes(mut bytes) if connection.user_holds => {

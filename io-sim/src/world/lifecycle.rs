@@ -52,7 +52,7 @@ impl World<'_> {
         if let Role::Replica(replica) = self.processes[place].role {
             self.watches[place].restarted();
             self.observe(What::Started { replica });
-            self.tell_clock(place);
+            self.report_clock(place);
         }
         self.after_turn(place, acts);
         self.plan_turn(place, self.now);
@@ -71,13 +71,13 @@ impl World<'_> {
             Role::Edge(_) => self.edge_gone(place),
         }
         for other in 0..self.processes.len() {
-            // A machine without power resets nobody's connections.
+            // A machine that has lost power sends no connection resets.
             if other != place && !power && self.processes[other].is_up() && self.network.is_up(place, other) {
                 let at = self.soon(Duration::from_millis(2));
                 self.schedule(at, Event::Reset { place: other, peer: place, address });
             }
         }
-        self.take_older_disk_away();
+        self.remove_rolled_back_disk();
     }
 
     /// Sets a process to crash at a point in its next turns.

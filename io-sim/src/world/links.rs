@@ -303,8 +303,8 @@ impl World<'_> {
     pub(crate) fn sign_links(&mut self, seed: u64) {
         let roles = self.processes.iter().map(|process| process.role);
         let links = Links::new(roles, self.layout().entry_max(), Random::new(seed, "link keys", 0));
-        self.clearing.use_id(links.operator_id(Operator::Erasure));
-        self.keeper.use_id(links.operator_id(Operator::Retention));
+        self.erase_operator.use_id(links.operator_id(Operator::Erasure));
+        self.retention_operator.use_id(links.operator_id(Operator::Retention));
         self.links = Some(links);
         self.outsider.attack_links(seed);
     }

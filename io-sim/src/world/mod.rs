@@ -40,16 +40,16 @@ use crate::nemesis::disk_rollback::Snapshot;
 use crate::nemesis::frame_injection::Outsider;
 use crate::nemesis::lost_disks::LostDisks;
 use crate::nemesis::scheduler::FaultScheduler;
-use crate::nemesis::staged::abandoned_view::Heirs;
+use crate::nemesis::staged::abandoned_view::AbandonedView;
 use crate::nemesis::staged::quorum_crash::NewViews;
-use crate::nemesis::staged::stale_ack::Echo;
-use crate::nemesis::staged::stale_primary::Deposed;
+use crate::nemesis::staged::stale_ack::StaleAck;
+use crate::nemesis::staged::stale_primary::StalePrimary;
 use crate::observe::durability::Evidence;
 use crate::observe::history::{Final, Observation, What};
 use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
-use crate::observe::trace::{Sight, Spectator, Tell};
-use crate::operator::erase::Clearing;
-use crate::operator::retention::Keeper;
+use crate::observe::trace::{Sight, Tell, Tracer};
+use crate::operator::erase::EraseOperator;
+use crate::operator::retention::RetentionOperator;
 use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
 use crate::workload::users::Users;
@@ -64,7 +64,9 @@ use crate::world::queue::Queue;
 use crate::world::random::Random;
 use crate::world::setup::{edge_classes, replica_process, shard_config};
 
+/// The id of the simulated cluster.
 pub const CLUSTER: ClusterId = ClusterId(0x7167_6572_c4a7);
+/// The id of its only shard.
 pub const SHARD: ShardId = ShardId(1);
 /// The polling interval for a write that a drill holds back.
 const HELD: Duration = Duration::from_millis(1);
@@ -123,8 +125,11 @@ pub enum Event {
 
 /// The entire state of one simulation run.
 pub struct World<'a> {
+    /// The current virtual time.
     pub now: Instant,
+    /// The configuration of the run.
     pub drawn: Drawn,
+    /// Indexed by [`Place`].
     pub processes: Vec<Process>,
     pub network: Network,
     /// Present in runs with signed links.
@@ -148,17 +153,18 @@ pub struct World<'a> {
     pub struck: Struck,
     /// The branches that any replica has reached in any of its lives.
     pub marks: Marks,
-    pub(crate) deposed: Option<Deposed>,
-    pub(crate) echo: Option<Echo>,
+    pub(crate) stale_primary: Option<StalePrimary>,
+    pub(crate) stale_ack: Option<StaleAck>,
     pub(crate) drill: Drill,
-    pub(crate) heirs: Option<Heirs>,
+    pub(crate) abandoned_view: Option<AbandonedView>,
     pub(crate) outsider: Outsider,
-    pub(crate) clearing: Clearing,
-    pub(crate) keeper: Keeper,
+    pub(crate) erase_operator: EraseOperator,
+    pub(crate) retention_operator: RetentionOperator,
     /// Views in which some replica was normal.
     pub views: BTreeSet<u64>,
     pub(crate) new_views: NewViews,
     pub(crate) upgrade: UpgradeWatch,
+    /// The first buffer leak that was found.
     pub leak: Option<String>,
     /// The observer has stopped the run.
     pub stopped: bool,
@@ -170,7 +176,7 @@ pub struct World<'a> {
     edge_watches: Vec<EdgeWatch>,
     pub(crate) queue: Queue,
     arrivals: Vec<Arriving>,
-    pub(crate) spectator: Option<Spectator<'a>>,
+    pub(crate) tracer: Option<Tracer<'a>>,
     observer: &'a mut Observer<'a>,
 }
 
@@ -218,13 +224,13 @@ impl<'a> World<'a> {
             disk_work: 0,
             struck: Struck::default(),
             marks: Marks::default(),
-            deposed: None,
-            echo: None,
+            stale_primary: None,
+            stale_ack: None,
             drill: Drill::default(),
-            heirs: None,
+            abandoned_view: None,
             outsider: Outsider::default(),
-            clearing: Clearing::default(),
-            keeper: Keeper::new(seed),
+            erase_operator: EraseOperator::default(),
+            retention_operator: RetentionOperator::new(seed),
             views: BTreeSet::new(),
             new_views: NewViews::default(),
             upgrade: UpgradeWatch::default(),
@@ -238,7 +244,7 @@ impl<'a> World<'a> {
             edge_watches: std::iter::repeat_with(EdgeWatch::default).take(places - replicas).collect(),
             queue: Queue::new(places),
             arrivals: Vec::new(),
-            spectator: None,
+            tracer: None,
             observer,
         };
         let binary = Self::first_binary(world.drawn.rolling.as_ref());
@@ -252,7 +258,7 @@ impl<'a> World<'a> {
 
     /// Sends trace events to `tell`.
     pub fn show(&mut self, tell: Tell<'a>) {
-        self.spectator = Some(Spectator::new(tell, self.processes.len()));
+        self.tracer = Some(Tracer::new(tell, self.processes.len()));
     }
 
     /// Handles events up to `end`, or until the observer stops the run.
@@ -262,11 +268,12 @@ impl<'a> World<'a> {
         {
             self.now = at;
             self.happen(event);
-            self.look_around();
+            self.trace_changes();
         }
         self.now = self.now.max(end);
     }
 
+    /// Queues an event for `at`, or for now if that is in the past.
     pub fn schedule(&mut self, at: Instant, event: Event) {
         self.queue.push(at.max(self.now), event);
     }
@@ -315,7 +322,7 @@ impl<'a> World<'a> {
         let first = commits.next().flatten();
         first.is_some_and(|(op, commit)| op == commit)
             && commits.all(|other| other == first)
-            && self.has_moved_on()
+            && self.is_upgrade_complete()
     }
 
     /// Whether the run is at rest: the healed replicas have converged under a healed primary, edges are idle
@@ -331,11 +338,11 @@ impl<'a> World<'a> {
             && self.has_sound_primary()
             && self.edges_know_their_sessions()
             && edges.all(|edge| edge.is_idle())
-            && self.disks_go_on()
+            && self.no_disk_is_stalled()
             && members.all(|one| one.sessions().iter().all(|session| is_there(session.client)))
     }
 
-    fn disks_go_on(&self) -> bool {
+    fn no_disk_is_stalled(&self) -> bool {
         let disks = self.core_members().into_iter().filter_map(|place| self.processes[place].disk.as_ref());
         disks.into_iter().all(|disk| disk.stalled_until <= self.now)
     }
@@ -355,9 +362,9 @@ impl<'a> World<'a> {
     /// What the given replicas hold, and which users are connected to which rooms.
     #[must_use]
     pub fn end(&self, places: &BTreeSet<Place>) -> Final {
-        let (mut blocks, mut sights) = (self.all_blocks(), self.users.sights.clone());
+        let (mut blocks, mut interner) = (self.all_blocks(), self.users.interner.clone());
         let replicas = places.iter().filter_map(|place| match self.processes[*place].role {
-            Role::Replica(id) => Some(final_of(id, self.replica(*place)?, &mut blocks, &mut sights)),
+            Role::Replica(id) => Some(final_of(id, self.replica(*place)?, &mut blocks, &mut interner)),
             Role::Edge(_) => None,
         });
         Final { replicas: replicas.collect(), connected: self.users.connected(&self.connections) }
@@ -373,7 +380,7 @@ impl<'a> World<'a> {
     }
 
     /// Reports what each replica is waiting for, to diagnose a stalled run.
-    pub(crate) fn tell_what_all_wait_for(&mut self) {
+    pub(crate) fn report_waits(&mut self) {
         for place in 0..self.replicas() {
             let Role::Replica(replica) = self.processes[place].role else { continue };
             let what = self.replica(place).map_or_else(|| "down".to_owned(), Replica::waits_for);
@@ -421,10 +428,10 @@ impl<'a> World<'a> {
             Event::Start { place, life } => {
                 if !self.processes[place].is_up() && self.processes[place].life == life {
                     self.count(5, place as u64, life);
-                    self.start_in_trouble(place);
+                    self.start_with_faults(place);
                 }
             }
-            Event::Latecomer { place, goal, until } => self.look_for_latecomer(place, goal, until),
+            Event::Latecomer { place, goal, until } => self.poll_latecomer(place, goal, until),
             Event::Crossing(crossing) => {
                 self.count(6, crossing.connection.0, 0);
                 self.cross(crossing);
@@ -435,7 +442,7 @@ impl<'a> World<'a> {
             }
             Event::Trouble(trouble) => {
                 self.count(8, 0, 0);
-                self.make_trouble(trouble);
+                self.inject(trouble);
             }
         }
     }
@@ -496,7 +503,7 @@ impl<'a> World<'a> {
     ) {
         // In production, the receiver of a longer frame closes the connection.
         let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
-        assert!(payload <= most, "{command:?} carries {payload} bytes, and peers take {most}");
+        assert!(payload <= most, "{command:?} has a payload of {payload} bytes, but the limit is {most}");
         self.drill.hear(from, to, command, &bytes);
         let Some(to) = self.place_of(to).filter(|_| !self.drill.loses(command)) else {
             return self.network.lost(command);
@@ -508,14 +515,14 @@ impl<'a> World<'a> {
             self.outsider.hear(from, to, &bytes);
         }
         let bytes = signed.as_ref().map_or(bytes, |signed| signed.bytes.clone());
-        self.remember_for_echo((from, to), command, &bytes, signed.as_ref());
+        self.record_stale_ack((from, to), command, &bytes, signed.as_ref());
         let mut arrivals = std::mem::take(&mut self.arrivals);
         let len = bytes.len();
         if let Some(fate) = self.network.send(self.now, (from, to), command, bytes, &mut arrivals) {
-            self.see_sent((from, to), command, len, (fate, None));
+            self.trace_sent((from, to), command, len, (fate, None));
         }
         for Arriving { at, bytes, connection, fate } in arrivals.drain(..) {
-            let number = self.see_sent((from, to), command, bytes.len(), (fate, Some(at)));
+            let number = self.trace_sent((from, to), command, bytes.len(), (fate, Some(at)));
             let event = match signed.clone().map(Box::new) {
                 Some(sent) => Event::SignedArrival { from, sent, bytes, connection, number },
                 None => Event::Arrival { from, to, command, bytes, connection, number },
@@ -560,7 +567,7 @@ impl<'a> World<'a> {
     }
 
     /// Reports the offset of a replica's wall clock.
-    pub(crate) fn tell_clock(&mut self, place: Place) {
+    pub(crate) fn report_clock(&mut self, place: Place) {
         if let Role::Replica(replica) = self.processes[place].role {
             let shown = self.processes[place].skew.read(self.now).wall;
             let ahead = i128::from(shown.0) - i128::from(wall(self.now).0);

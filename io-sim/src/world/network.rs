@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_seldom_said_is_hurt_more_often() {
+    fn rare_commands_get_more_faults() {
         let mut hurt = [0; Fate::ALL.len()];
         for seed in 0..100 {
             let mut network = network(Some(faults()));

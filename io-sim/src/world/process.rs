@@ -146,7 +146,7 @@ impl Process {
         if let (Some(sealing), DiskOp::Write { data, offset, .. }) = (&self.sealing, op)
             && zone != Some(Zone::Superblock)
         {
-            assert!(sealing.sealed(data), "{:?} writes in the clear at {offset}", self.role);
+            assert!(sealing.sealed(data), "{:?} writes unencrypted data at offset {offset}", self.role);
         }
     }
 
@@ -218,7 +218,9 @@ impl Process {
             if power { disk.power_lost() } else { disk.process_ended() }
         }
         let leaked = !self.pool.is_full();
-        leaked.then(|| format!("{:?} ended and its pool is not full: {:?}", self.role, self.pool))
+        leaked.then(|| {
+            format!("{:?} ended without returning all buffers to its pool: {:?}", self.role, self.pool)
+        })
     }
 }
 

@@ -47,7 +47,7 @@ impl Queue {
     }
 
     fn key(&mut self, at: Instant, place: usize) -> Key {
-        self.sequence = self.sequence.checked_add(1).expect("a world has less than 2^32 events");
+        self.sequence = self.sequence.checked_add(1).expect("a run has fewer than 2^32 events");
         Key(u128::from(at.0) << 64 | u128::from(self.sequence) << 32 | place as u128)
     }
 

@@ -52,9 +52,9 @@ impl World<'_> {
 
     pub(crate) fn after_turn(&mut self, place: Place, acts: Vec<Act>) {
         let became = self.watch(place);
-        became.iter().for_each(|point| self.meet(place, *point, Side::Before));
+        became.iter().for_each(|point| self.pass_point(place, *point, Side::Before));
         self.carry_out(place, acts);
-        became.iter().for_each(|point| self.meet(place, *point, Side::After));
+        became.iter().for_each(|point| self.pass_point(place, *point, Side::After));
         self.turn_is_over(place);
         if let Some(deadline) = self.processes[place].deadline() {
             // A deadline that stays in the past must not stop virtual time.
@@ -83,11 +83,11 @@ impl World<'_> {
             }
         }
         seen.into_iter().for_each(|what| self.observe(what));
-        self.note_what_it_has(place);
+        self.record_head(place);
         self.look_for_executed(place);
-        self.perhaps_ambush_new_view();
-        self.meet_upgrade(place);
-        self.meet_branches(place, reached);
+        self.target_new_view();
+        self.target_upgrade(place);
+        self.target_branches(place, reached);
         became(before, self.watches[place].stance())
     }
 
@@ -112,12 +112,12 @@ impl World<'_> {
                 break;
             }
             let point = self.point_of(&act);
-            if point.is_some_and(|point| self.springs_at(place, point, Side::Before)) {
+            if point.is_some_and(|point| self.crashes_at(place, point, Side::Before)) {
                 break;
             }
-            let sprung = self.spring(place, &act);
+            let sprung = self.advance_trap(place, &act);
             self.carry_out_one(place, act, batches.next().flatten());
-            if sprung || point.is_some_and(|point| self.springs_at(place, point, Side::After)) {
+            if sprung || point.is_some_and(|point| self.crashes_at(place, point, Side::After)) {
                 break;
             }
         }
@@ -125,23 +125,23 @@ impl World<'_> {
     }
 
     /// Whether the process crashes at this point.
-    fn springs_at(&mut self, place: Place, point: Point, side: Side) -> bool {
-        self.meet(place, point, side);
+    fn crashes_at(&mut self, place: Place, point: Point, side: Side) -> bool {
+        self.pass_point(place, point, side);
         self.processes[place].trap.is_some_and(|trap| trap.at == TrapAt::Effects(0))
     }
 
     /// Passes the points after the turn's inputs, and crashes the process if its trap has fired.
     fn turn_is_over(&mut self, place: Place) {
         for point in std::mem::take(&mut self.processes[place].handled) {
-            self.meet(place, point, Side::After);
+            self.pass_point(place, point, Side::After);
         }
         if let Some(trap) = self.processes[place].trap.filter(|trap| trap.at == TrapAt::Effects(0)) {
-            self.fall(place, trap.power);
+            self.crash_and_restart(place, trap.power);
         }
     }
 
     /// Counts an effect against the process's trap. Returns whether the trap fires after it.
-    fn spring(&mut self, place: Place, act: &Act) -> bool {
+    fn advance_trap(&mut self, place: Place, act: &Act) -> bool {
         let Some(trap) = &mut self.processes[place].trap else { return false };
         let is_write = matches!(act, Act::Submit(DiskOp::Write { .. }));
         let left = match &mut trap.at {
@@ -163,10 +163,10 @@ impl World<'_> {
     fn carry_out_one(&mut self, place: Place, act: Act, signed: Option<SignedFrame>) {
         match act {
             Act::Send { to, command, bytes } => {
-                self.hear_claim(place, to, command, &bytes);
+                self.check_claim(place, to, command, &bytes);
                 self.transmit(place, to, command, bytes, signed);
                 if command == Command::Reply {
-                    self.answered(place);
+                    self.on_reply_sent(place);
                 }
             }
             Act::Submit(op) => {
@@ -180,7 +180,7 @@ impl World<'_> {
             }
             // A flush begins when its writes complete.
             Act::Flush => {}
-            Act::Client { to, bytes } => self.say_to_user(place, to, bytes),
+            Act::Client { to, bytes } => self.write_to_user(place, to, bytes),
             Act::Close { to } => self.close_from_edge(place, to),
             Act::Stop(why) => self.stop(place, why),
         }

@@ -22,7 +22,7 @@ use crate::world::{Event, World};
 
 /// An abandoned view in progress.
 #[derive(Debug)]
-pub(crate) struct Heirs {
+pub(crate) struct AbandonedView {
     since: Instant,
     view: u64,
     primary: Place,
@@ -35,11 +35,11 @@ pub(crate) struct Heirs {
 }
 
 /// How long to wait for a commit that the holders do not know of yet.
-const ALONE: Duration = Duration::from_millis(40);
+const ISOLATED_MAX: Duration = Duration::from_millis(40);
 /// The attempt is given up if the new view takes longer than this.
-const PATIENCE: Duration = Duration::from_millis(400);
+const TIMEOUT: Duration = Duration::from_millis(400);
 /// The polling interval for the new view, shorter than the time to repair an entry.
-const LOOK: Duration = Duration::from_micros(150);
+const POLL: Duration = Duration::from_micros(150);
 
 /// The mean time between abandoned views, if this run has any.
 pub(crate) fn draw(chance: Ppm, shape: &Shape, seed: u64) -> Option<Duration> {
@@ -49,11 +49,11 @@ pub(crate) fn draw(chance: Ppm, shape: &Shape, seed: u64) -> Option<Duration> {
 }
 
 impl World<'_> {
-    pub(crate) fn look_for_heirs(&mut self) {
+    pub(crate) fn begin_abandoned_view(&mut self) {
         let Some(every) = self.drawn.heirs else { return };
-        self.trouble_after(every, Trouble::Heirs);
+        self.schedule_fault(every, Trouble::Heirs);
         let (replicas, quorums) = (self.replicas(), self.drawn.shape.quorums());
-        let Some(primary) = self.primary().filter(|_| self.heirs.is_none()) else { return };
+        let Some(primary) = self.primary().filter(|_| self.abandoned_view.is_none()) else { return };
         let Some(view) = self.view_of(primary).map(|view| view.view) else { return };
         // The holders precede the primary in view order. The replicas after the next primary lack the
         // entries.
@@ -69,50 +69,51 @@ impl World<'_> {
         let links = self.links_between(&alone);
         self.set_cut(&links, true);
         let (since, leader) = (self.now, (primary + 1) % replicas);
-        self.heirs = Some(Heirs { since, view, primary, leader, holders, links, parted: false });
+        self.abandoned_view =
+            Some(AbandonedView { since, view, primary, leader, holders, links, parted: false });
         let lasting = Duration::from_millis(self.random.within(2..=10));
         self.schedule(self.now.after(lasting), Event::Trouble(Trouble::HeirsGoOn(since)));
     }
 
-    pub(crate) fn go_on_with_heirs(&mut self, since: Instant) {
-        let Some(mut heirs) = self.heirs.take_if(|heirs| heirs.since == since) else { return };
+    pub(crate) fn advance_abandoned_view(&mut self, since: Instant) {
+        let Some(mut fault) = self.abandoned_view.take_if(|fault| fault.since == since) else { return };
         let alone = self.now.since(since);
-        if !heirs.parted && self.holders_know_all(&heirs) && alone < ALONE {
+        if !fault.parted && self.holders_know_all(&fault) && alone < ISOLATED_MAX {
             // Wait: no replica discards an entry that it knows to be committed.
-        } else if !heirs.parted {
-            self.set_cut(&heirs.links, false);
-            heirs.links = self.links_between(&heirs.holders);
-            self.set_cut(&heirs.links, true);
-            heirs.parted = true;
-            self.crash(heirs.primary, false);
-            self.start_after(heirs.primary, Duration::from_micros(100));
-        } else if self.has_heir(&heirs) || self.now.since(since) > PATIENCE {
-            let falls = self.now.since(since) <= PATIENCE;
-            for place in [heirs.primary, heirs.leader].into_iter().filter(|_| falls) {
+        } else if !fault.parted {
+            self.set_cut(&fault.links, false);
+            fault.links = self.links_between(&fault.holders);
+            self.set_cut(&fault.links, true);
+            fault.parted = true;
+            self.crash(fault.primary, false);
+            self.start_after(fault.primary, Duration::from_micros(100));
+        } else if self.new_view_has_started(&fault) || self.now.since(since) > TIMEOUT {
+            let falls = self.now.since(since) <= TIMEOUT;
+            for place in [fault.primary, fault.leader].into_iter().filter(|_| falls) {
                 // A power cut resets no connections, which gives the holders time to hear from the survivor.
                 self.crash(place, true);
                 let away = Duration::from_millis(self.random.within(200..=500));
                 self.start_after(place, away);
             }
-            return self.set_cut(&heirs.links, false);
+            return self.set_cut(&fault.links, false);
         }
-        self.heirs = Some(heirs);
-        self.schedule(self.now.after(LOOK), Event::Trouble(Trouble::HeirsGoOn(since)));
+        self.abandoned_view = Some(fault);
+        self.schedule(self.now.after(POLL), Event::Trouble(Trouble::HeirsGoOn(since)));
     }
 
     /// Whether some holder knows the primary's commit number.
-    fn holders_know_all(&self, heirs: &Heirs) -> bool {
-        let executed = self.view_of(heirs.primary).map_or(0, |view| view.commit);
-        let mut holders = heirs.holders.iter().filter_map(|place| self.view_of(*place));
+    fn holders_know_all(&self, fault: &AbandonedView) -> bool {
+        let executed = self.view_of(fault.primary).map_or(0, |view| view.commit);
+        let mut holders = fault.holders.iter().filter_map(|place| self.view_of(*place));
         holders.any(|view| view.commit_max >= executed)
     }
 
     /// Whether a replica that never had the entries is normal in the new view.
-    fn has_heir(&self, heirs: &Heirs) -> bool {
+    fn new_view_has_started(&self, fault: &AbandonedView) -> bool {
         let known =
-            |place: &Place| [heirs.primary, heirs.leader].contains(place) || heirs.holders.contains(place);
+            |place: &Place| [fault.primary, fault.leader].contains(place) || fault.holders.contains(place);
         let mut others =
             (0..self.replicas()).filter(|place| !known(place)).filter_map(|place| self.view_of(place));
-        others.any(|view| view.view > heirs.view && view.status == Status::Normal)
+        others.any(|view| view.view > fault.view && view.status == Status::Normal)
     }
 }

@@ -32,30 +32,30 @@ impl NewViews {
 
 impl World<'_> {
     /// Cuts off a replication quorum from the other replicas: the primary, then victims, then any others.
-    pub(crate) fn lay_ambush(&mut self) {
+    pub(crate) fn begin_quorum_crash(&mut self) {
         let Some(every) = self.drawn.ambushes else { return };
-        self.trouble_after(every, Trouble::Ambush);
+        self.schedule_fault(every, Trouble::Ambush);
         let lasting = Duration::from_millis(self.random.within(20..=250));
-        self.ambush(lasting);
+        self.isolate_quorum(lasting);
     }
 
     /// Targets a view that has just started, when the end of its log is uncommitted and on few replicas.
-    pub(crate) fn perhaps_ambush_new_view(&mut self) {
+    pub(crate) fn target_new_view(&mut self) {
         if !self.new_views.has_grown(self.views.len()) {
             return;
         }
         if self.drawn.ambushes.is_some() && !self.healed && self.random.chance(AT_NEW_VIEW) {
             let lasting = Duration::from_micros(self.random.within(500..=40_000));
-            self.ambush(lasting);
+            self.isolate_quorum(lasting);
         }
         if self.drawn.members.is_some() && !self.healed {
             self.operate_at_new_view();
         }
     }
 
-    fn ambush(&mut self, lasting: Duration) {
+    fn isolate_quorum(&mut self, lasting: Duration) {
         let Some(primary) = self.primary() else { return };
-        let quorum = self.alone_with_the_newest(primary);
+        let quorum = self.choose_quorum(primary);
         let others: Vec<Place> = (0..self.replicas()).filter(|place| !quorum.contains(place)).collect();
         let links: Vec<(Place, Place)> = quorum
             .iter()
@@ -65,7 +65,7 @@ impl World<'_> {
         self.schedule(self.now.after(lasting), crate::world::Event::Trouble(Trouble::Spring(links, quorum)));
     }
 
-    fn alone_with_the_newest(&mut self, primary: Place) -> Vec<Place> {
+    fn choose_quorum(&mut self, primary: Place) -> Vec<Place> {
         let size = usize::from(self.drawn.shape.quorums().replication);
         let mut quorum = vec![primary];
         let victims = self.drawn.damage.as_ref().map_or(Vec::new(), |damage| damage.victims.clone());
@@ -81,12 +81,12 @@ impl World<'_> {
 
     /// Usually crashes the primary, which stays down for a while, and the rest of the quorum, which restarts
     /// at once.
-    pub(crate) fn spring_ambush(&mut self, quorum: &[Place]) {
+    pub(crate) fn finish_quorum_crash(&mut self, quorum: &[Place]) {
         let power = self.drawn.crashes.as_ref().is_some_and(|crashes| crashes.power > 0);
         for place in quorum.iter().skip(1) {
             if self.random.chance(800_000) {
                 let power = power && self.random.chance(500_000);
-                self.fall_and_rise(*place, power);
+                self.crash_and_restart_now(*place, power);
                 if self.random.chance(AT_THE_NEWEST) {
                     self.damage_newest(*place);
                 }
@@ -94,7 +94,7 @@ impl World<'_> {
         }
         if self.random.chance(900_000) {
             let power = power && self.random.chance(500_000);
-            self.fall(quorum[0], power);
+            self.crash_and_restart(quorum[0], power);
         }
     }
 }

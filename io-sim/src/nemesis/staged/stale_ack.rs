@@ -33,7 +33,7 @@ enum Stage {
 
 /// A stale acknowledgement in progress.
 #[derive(Debug)]
-pub(crate) struct Echo {
+pub(crate) struct StaleAck {
     since: Instant,
     stage: Stage,
     primary: Place,
@@ -41,42 +41,42 @@ pub(crate) struct Echo {
     /// The view in which the witness acknowledges.
     view: u64,
     links: Vec<(Place, Place)>,
-    said: Vec<(Bytes, Option<SignedFrame>)>,
+    acks: Vec<(Bytes, Option<SignedFrame>)>,
 }
 
 /// The share of runs with this fault.
-const WORLDS: Ppm = 300_000;
+const RUNS: Ppm = 300_000;
 /// The attempt is given up if the view change and leader transfer take longer than this.
-const PATIENCE: Duration = Duration::from_millis(600);
+const TIMEOUT: Duration = Duration::from_millis(600);
 /// The polling interval for the current primary.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL: Duration = Duration::from_millis(2);
 /// The number of acknowledgements recorded: enough for all entries in flight.
 const REMEMBERED: usize = 8;
 
 /// The mean time between stale acknowledgements, if this run has any.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
     let random = &mut Random::new(seed, "echoes", 0);
-    let drawn = random.chance(WORLDS) && random.chance(chance);
+    let drawn = random.chance(RUNS) && random.chance(chance);
     drawn.then(|| Duration::from_millis(random.within(150..=700)))
 }
 
 impl World<'_> {
     /// Needs a fixed membership, because otherwise the next primary is not predictable.
-    pub(crate) fn begin_echo(&mut self) {
+    pub(crate) fn begin_stale_ack(&mut self) {
         let Some(every) = self.drawn.echoes else { return };
-        self.trouble_after(every, Trouble::Echo);
+        self.schedule_fault(every, Trouble::Echo);
         let replicas = self.replicas();
         let fixed = replicas == usize::from(self.drawn.shape.replicas) && replicas > 2;
-        let possible = fixed && self.echo.is_none() && self.drawn.shape.quorums().replication > 1;
+        let possible = fixed && self.stale_ack.is_none() && self.drawn.shape.quorums().replication > 1;
         let Some(primary) = self.primary().filter(|_| possible) else { return };
         let Some(view) = self.view_of(primary).map(|view| view.view) else { return };
         // The witness must not be the next primary, or the view change would wait for it.
         let witness = (primary + 2 + self.random.index(replicas - 2)) % replicas;
         let links = self.links_between(&[primary, witness]);
         self.set_cut(&links, true);
-        self.stall(primary, PATIENCE);
-        let (since, said) = (self.now, Vec::new());
-        self.echo = Some(Echo { since, stage: Stage::Alone, primary, witness, view, links, said });
+        self.stall(primary, TIMEOUT);
+        let (since, acks) = (self.now, Vec::new());
+        self.stale_ack = Some(StaleAck { since, stage: Stage::Alone, primary, witness, view, links, acks });
         let lasting = Duration::from_millis(self.random.within(3..=15));
         self.schedule(self.now.after(lasting), Event::Trouble(Trouble::EchoGoesOn(since)));
     }
@@ -88,99 +88,99 @@ impl World<'_> {
     }
 
     /// Records an outgoing frame if it is one of the witness's acknowledgements.
-    pub(crate) fn remember_for_echo(
+    pub(crate) fn record_stale_ack(
         &mut self,
         (from, to): (Place, Place),
         command: Command,
         bytes: &Bytes,
         signed: Option<&SignedFrame>,
     ) {
-        let Some(echo) = &mut self.echo else { return };
-        let meant = command == Command::PrepareOk && (from, to) == (echo.witness, echo.primary);
-        if meant && echo.stage == Stage::Alone {
-            if echo.said.len() == REMEMBERED {
-                echo.said.remove(0);
+        let Some(fault) = &mut self.stale_ack else { return };
+        let meant = command == Command::PrepareOk && (from, to) == (fault.witness, fault.primary);
+        if meant && fault.stage == Stage::Alone {
+            if fault.acks.len() == REMEMBERED {
+                fault.acks.remove(0);
             }
-            echo.said.push((bytes.clone(), signed.cloned()));
+            fault.acks.push((bytes.clone(), signed.cloned()));
         }
     }
 
-    pub(crate) fn go_on_with_echo(&mut self, since: Instant) {
-        let Some(mut echo) = self.echo.take_if(|echo| echo.since == since) else { return };
-        let next = match echo.stage {
-            Stage::Alone => Some(self.primary_returns(&mut echo)),
-            Stage::Returns => self.primary_leads_again(&mut echo),
-            Stage::Leads => Some(self.witness_is_heard_again(&mut echo)),
+    pub(crate) fn advance_stale_ack(&mut self, since: Instant) {
+        let Some(mut fault) = self.stale_ack.take_if(|fault| fault.since == since) else { return };
+        let next = match fault.stage {
+            Stage::Alone => Some(self.primary_returns(&mut fault)),
+            Stage::Returns => self.primary_leads_again(&mut fault),
+            Stage::Leads => Some(self.replay_witness_acks(&mut fault)),
             Stage::Falls => {
-                self.crash(echo.primary, false);
+                self.crash(fault.primary, false);
                 let away = Duration::from_millis(self.random.within(150..=400));
-                self.start_after(echo.primary, away);
+                self.start_after(fault.primary, away);
                 None
             }
         };
         match next {
             Some(after) => {
-                self.echo = Some(echo);
+                self.stale_ack = Some(fault);
                 self.schedule(self.now.after(after), Event::Trouble(Trouble::EchoGoesOn(since)));
             }
-            None => self.set_cut(&echo.links, false),
+            None => self.set_cut(&fault.links, false),
         }
     }
 
     /// Restarts the primary without its unwritten entries. Edges are cut off from the other replicas until it
     /// is primary again, so that no other entries are created.
-    fn primary_returns(&mut self, echo: &mut Echo) -> Duration {
-        self.set_cut(&echo.links, false);
-        self.crash(echo.primary, true);
-        self.stall(echo.primary, Duration::ZERO);
-        self.start_after(echo.primary, Duration::from_micros(100));
-        echo.links = self.links_between(&[echo.witness]);
+    fn primary_returns(&mut self, fault: &mut StaleAck) -> Duration {
+        self.set_cut(&fault.links, false);
+        self.crash(fault.primary, true);
+        self.stall(fault.primary, Duration::ZERO);
+        self.start_after(fault.primary, Duration::from_micros(100));
+        fault.links = self.links_between(&[fault.witness]);
         let edges = self.replicas()..self.processes.len();
-        let others = (0..self.replicas()).filter(|place| *place != echo.primary);
-        echo.links.extend(
+        let others = (0..self.replicas()).filter(|place| *place != fault.primary);
+        fault.links.extend(
             others.flat_map(|place| edges.clone().flat_map(move |edge| [(place, edge), (edge, place)])),
         );
-        self.set_cut(&echo.links, true);
-        echo.stage = Stage::Returns;
-        LOOK
+        self.set_cut(&fault.links, true);
+        fault.stage = Stage::Returns;
+        POLL
     }
 
-    fn primary_leads_again(&mut self, echo: &mut Echo) -> Option<Duration> {
-        if self.now.since(echo.since) > PATIENCE {
+    fn primary_leads_again(&mut self, fault: &mut StaleAck) -> Option<Duration> {
+        if self.now.since(fault.since) > TIMEOUT {
             return None;
         }
-        let newer = |place: &Place| self.view_of(*place).is_some_and(|view| view.view > echo.view);
+        let newer = |place: &Place| self.view_of(*place).is_some_and(|view| view.view > fault.view);
         match self.primary().filter(newer) {
-            Some(place) if place == echo.primary => {
-                self.set_cut(&echo.links, false);
-                echo.links = self.links_between(&[echo.primary]);
-                self.set_cut(&echo.links, true);
-                echo.stage = Stage::Leads;
+            Some(place) if place == fault.primary => {
+                self.set_cut(&fault.links, false);
+                fault.links = self.links_between(&[fault.primary]);
+                self.set_cut(&fault.links, true);
+                fault.stage = Stage::Leads;
                 Some(Duration::from_millis(self.random.within(3..=15)))
             }
             // The transfer is rejected until the primary has executed the ops of earlier views, so retry.
             Some(_) => {
-                let _ = self.hand_over(Some(echo.primary));
-                Some(LOOK)
+                let _ = self.hand_over(Some(fault.primary));
+                Some(POLL)
             }
-            None => Some(LOOK),
+            None => Some(POLL),
         }
     }
 
-    fn witness_is_heard_again(&mut self, echo: &mut Echo) -> Duration {
-        let (from, to, command) = (echo.witness, echo.primary, Command::PrepareOk);
+    fn replay_witness_acks(&mut self, fault: &mut StaleAck) -> Duration {
+        let (from, to, command) = (fault.witness, fault.primary, Command::PrepareOk);
         self.set_cut(&[(from, to)], false);
-        echo.links.retain(|link| *link != (from, to));
-        for (bytes, signed) in echo.said.drain(..) {
+        fault.links.retain(|link| *link != (from, to));
+        for (bytes, signed) in fault.acks.drain(..) {
             let at = self.soon(Duration::from_millis(1));
-            let number = self.see_sent((from, to), command, bytes.len(), (Fate::Replayed, Some(at)));
+            let number = self.trace_sent((from, to), command, bytes.len(), (Fate::Replayed, Some(at)));
             let event = match signed.map(Box::new) {
                 Some(sent) => Event::SignedArrival { from, sent, bytes, connection: None, number },
                 None => Event::Arrival { from, to, command, bytes, connection: None, number },
             };
             self.schedule(at, event);
         }
-        echo.stage = Stage::Falls;
+        fault.stage = Stage::Falls;
         Duration::from_millis(self.random.within(3..=10))
     }
 }

@@ -22,7 +22,7 @@ use crate::world::{Event, World};
 
 /// A primary that is isolated from its peers until its successor has sent `replies` replies.
 #[derive(Clone, Debug)]
-pub(crate) struct Deposed {
+pub(crate) struct StalePrimary {
     links: Vec<(Place, Place)>,
     since: Instant,
     place: Place,
@@ -37,45 +37,46 @@ pub(crate) struct Deposed {
 }
 
 /// It is reconnected after this long even without a successor.
-const PATIENCE: Duration = Duration::from_millis(700);
+const TIMEOUT: Duration = Duration::from_millis(700);
 /// The chance that an edge stays with the stale primary, if there are at least two.
 const LOYAL: Ppm = 500_000;
 /// The chance that its disk stalls meanwhile, in runs with stalls.
 const STALLS: Ppm = 500_000;
 /// The chance that the standbys stay with it, in runs with membership changes. Sampled again on each retry.
-const COURT: Ppm = 850_000;
+const WITH_STANDBYS: Ppm = 850_000;
 /// This many standbys and the primary are a quorum of five. With fewer, the fault is retried soon.
-const COURTIERS: usize = 2;
+const STANDBYS_NEEDED: usize = 2;
 const SOON: Duration = Duration::from_millis(60);
 /// How long the standbys stay, and how long the primary is isolated in that case.
-const COURT_LASTS: Duration = Duration::from_millis(25);
-const LONG_PATIENCE: Duration = Duration::from_millis(1_500);
+const STANDBYS_STAY: Duration = Duration::from_millis(25);
+const LONG_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time for a reply to reach its user, and for the read that must be rejected to be sent.
-const A_WHILE: Duration = Duration::from_millis(8);
+const REPLY_DELAY: Duration = Duration::from_millis(8);
 
 /// The standbys that stay with an isolated primary.
-enum Court {
+enum Followers {
     Of(Vec<Place>),
     /// Another standby has to join first.
-    Gathers,
+    TooFew,
 }
 
 impl World<'_> {
     /// Cuts the primary off from its peers. Edges still reach it.
-    pub(crate) fn depose(&mut self) {
+    pub(crate) fn isolate_primary(&mut self) {
         let Some(every) = self.drawn.depositions else { return };
-        self.trouble_after(every, Trouble::Depose);
-        let Some(place) = self.primary().filter(|_| self.deposed.is_none() && self.replicas() > 2) else {
+        self.schedule_fault(every, Trouble::Depose);
+        let Some(place) = self.primary().filter(|_| self.stale_primary.is_none() && self.replicas() > 2)
+        else {
             return;
         };
-        let court = match self.some_court(place) {
-            Court::Gathers => return self.schedule(self.now.after(SOON), Event::Trouble(Trouble::Depose)),
-            Court::Of(court) => court,
+        let followers = match self.choose_standbys(place) {
+            Followers::TooFew => return self.schedule(self.now.after(SOON), Event::Trouble(Trouble::Depose)),
+            Followers::Of(followers) => followers,
         };
-        let others = (0..self.replicas()).filter(|other| *other != place && !court.contains(other));
+        let others = (0..self.replicas()).filter(|other| *other != place && !followers.contains(other));
         let loyal = (self.edges() > 1 && self.random.chance(LOYAL))
             .then(|| self.replicas() + self.random.index(self.edges()));
-        let cut_off = || [place].into_iter().chain(loyal).chain(court.iter().copied());
+        let cut_off = || [place].into_iter().chain(loyal).chain(followers.iter().copied());
         let links: Vec<_> =
             others.flat_map(|other| cut_off().flat_map(move |one| [(one, other), (other, one)])).collect();
         self.set_cut(&links, true);
@@ -83,72 +84,80 @@ impl World<'_> {
         let replies = self.random.within(1..=3);
         let stalls = self.drawn.stalls.is_some() && self.random.chance(STALLS);
         if stalls {
-            self.stall(place, PATIENCE);
+            self.stall(place, TIMEOUT);
         }
-        self.deposed =
-            Some(Deposed { links, since: self.now, place, view, replies, loyal, stalls, until: 0 });
-        let patience = if court.is_empty() {
-            PATIENCE
+        self.stale_primary =
+            Some(StalePrimary { links, since: self.now, place, view, replies, loyal, stalls, until: 0 });
+        let patience = if followers.is_empty() {
+            TIMEOUT
         } else {
-            self.schedule(self.now.after(COURT_LASTS), Event::Trouble(Trouble::Desert(self.now)));
-            LONG_PATIENCE
+            self.schedule(self.now.after(STANDBYS_STAY), Event::Trouble(Trouble::Desert(self.now)));
+            LONG_TIMEOUT
         };
         self.schedule(self.now.after(patience), Event::Trouble(Trouble::Redeem(self.now)));
     }
 
     /// Chooses the standbys, in runs that may promote them. If there are too few, requests another first.
-    fn some_court(&mut self, primary: Place) -> Court {
-        if self.drawn.members.is_none() || !self.random.chance(COURT) {
-            return Court::Of(Vec::new());
+    fn choose_standbys(&mut self, primary: Place) -> Followers {
+        if self.drawn.members.is_none() || !self.random.chance(WITH_STANDBYS) {
+            return Followers::Of(Vec::new());
         }
         let members = self.newest_members().into_iter().flat_map(|members| members.list());
         let standbys = members.filter(|one| one.role == Role::Standby);
         let standbys: Vec<Place> = standbys.map(|one| usize::from(one.id.0)).collect();
-        if standbys.len() < COURTIERS && self.admit_somebody(primary) {
-            return Court::Gathers;
+        if standbys.len() < STANDBYS_NEEDED && self.request_standby(primary) {
+            return Followers::TooFew;
         }
-        Court::Of(standbys)
+        Followers::Of(standbys)
     }
 
     /// Moves the standbys from the side of the primary isolated at `since` to that of the other replicas.
-    pub(crate) fn desert(&mut self, since: Instant) {
-        let Some(mut deposed) = self.deposed.take_if(|deposed| deposed.since == since) else { return };
-        self.set_cut(&deposed.links, false);
-        let (place, loyal) = (deposed.place, deposed.loyal);
+    pub(crate) fn detach_standbys(&mut self, since: Instant) {
+        let Some(mut stale_primary) =
+            self.stale_primary.take_if(|stale_primary| stale_primary.since == since)
+        else {
+            return;
+        };
+        self.set_cut(&stale_primary.links, false);
+        let (place, loyal) = (stale_primary.place, stale_primary.loyal);
         let others = (0..self.replicas()).filter(|other| *other != place);
         let cut_off = || [place].into_iter().chain(loyal);
-        deposed.links =
+        stale_primary.links =
             others.flat_map(|other| cut_off().flat_map(move |one| [(one, other), (other, one)])).collect();
-        self.set_cut(&deposed.links, true);
+        self.set_cut(&stale_primary.links, true);
         let is_standby = |one: &&Member| one.role == Role::Standby;
-        deposed.until = self.newest_members().map_or(0, |members| {
+        stale_primary.until = self.newest_members().map_or(0, |members| {
             let standbys = members.list().iter().filter(is_standby).count();
             members.number + u32::try_from(standbys.min(2)).expect("at most 2")
         });
-        self.deposed = Some(deposed);
+        self.stale_primary = Some(stale_primary);
     }
 
     /// Called for each reply. Crashes or isolates the stale primary's successor after a few.
-    pub(crate) fn answered(&mut self, place: Place) {
+    pub(crate) fn on_reply_sent(&mut self, place: Place) {
         let Some(view) = self.view_of(place).map(|view| view.view) else { return };
-        let Some(deposed) = self.deposed.as_mut().filter(|deposed| deposed.view < view) else { return };
-        if deposed.place == place {
+        let Some(stale_primary) =
+            self.stale_primary.as_mut().filter(|stale_primary| stale_primary.view < view)
+        else {
+            return;
+        };
+        if stale_primary.place == place {
             return;
         }
-        let until = deposed.until;
+        let until = stale_primary.until;
         if self.newest_members().is_some_and(|members| members.number < until) {
-            return self.promote_somebody(place);
+            return self.request_promotion(place);
         }
-        let Some(deposed) = &mut self.deposed else { return };
-        deposed.replies = deposed.replies.saturating_sub(1);
-        if deposed.replies == 0 {
-            if deposed.loyal.is_some() {
+        let Some(stale_primary) = &mut self.stale_primary else { return };
+        stale_primary.replies = stale_primary.replies.saturating_sub(1);
+        if stale_primary.replies == 0 {
+            if stale_primary.loyal.is_some() {
                 // Only once, and only after the reply has reached its user.
-                deposed.replies = u64::MAX;
-                let since = deposed.since;
-                return self.schedule(self.now.after(A_WHILE), Event::Trouble(Trouble::Doubt(since)));
+                stale_primary.replies = u64::MAX;
+                let since = stale_primary.since;
+                return self.schedule(self.now.after(REPLY_DELAY), Event::Trouble(Trouble::Doubt(since)));
             }
-            self.mend_deposed();
+            self.reconnect_stale_primary();
             if self.healed {
                 return;
             }
@@ -161,28 +170,29 @@ impl World<'_> {
     }
 
     /// Reads the newest message through the edge that stayed with the stale primary.
-    pub(crate) fn doubt(&mut self, since: Instant) {
-        let Some(edge) = self.deposed.as_ref().filter(|one| one.since == since).and_then(|one| one.loyal)
+    pub(crate) fn read_from_stale_primary(&mut self, since: Instant) {
+        let Some(edge) =
+            self.stale_primary.as_ref().filter(|one| one.since == since).and_then(|one| one.loyal)
         else {
             return;
         };
-        self.somebody_reads(edge);
-        self.schedule(self.now.after(A_WHILE), Event::Trouble(Trouble::Redeem(since)));
+        self.read_through_edge(edge);
+        self.schedule(self.now.after(REPLY_DELAY), Event::Trouble(Trouble::Redeem(since)));
     }
 
     /// Reconnects the primary that was isolated at `since`, if it still is.
-    pub(crate) fn redeem(&mut self, since: Instant) {
-        if self.deposed.as_ref().is_some_and(|deposed| deposed.since == since) {
-            self.mend_deposed();
+    pub(crate) fn end_isolation(&mut self, since: Instant) {
+        if self.stale_primary.as_ref().is_some_and(|stale_primary| stale_primary.since == since) {
+            self.reconnect_stale_primary();
         }
     }
 
-    fn mend_deposed(&mut self) {
-        if let Some(deposed) = self.deposed.take() {
-            self.set_cut(&deposed.links, false);
-            if deposed.stalls {
+    fn reconnect_stale_primary(&mut self) {
+        if let Some(stale_primary) = self.stale_primary.take() {
+            self.set_cut(&stale_primary.links, false);
+            if stale_primary.stalls {
                 let lasting = Duration::from_millis(self.random.within(1..=30));
-                self.stall(deposed.place, lasting);
+                self.stall(stale_primary.place, lasting);
             }
         }
     }

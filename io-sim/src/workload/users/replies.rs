@@ -1,0 +1,166 @@
+//! The handling of the replies and pushes that users receive.
+
+use tigerchat_core::errors::ErrorCode;
+
+use super::{Kind, REMEMBERED, Request, Subscription};
+use crate::observe::history::{CallId, Ends, What};
+use crate::workload::client_codec::{self, Frame};
+use crate::world::World;
+
+impl World<'_> {
+    /// Handles all complete frames or lines, and returns the remaining bytes.
+    pub(super) fn listen(&mut self, user: usize, mut heard: &[u8]) -> Vec<u8> {
+        match self.users.users[user].kind {
+            Kind::App => {
+                while let Some((payload, end)) = client_codec::first_frame(heard) {
+                    self.on_frame(user, payload);
+                    heard = &heard[end..];
+                }
+                std::mem::take(&mut self.users.turn).into_iter().for_each(|call| self.ask(call));
+            }
+            Kind::Line => {
+                while let Some(end) = heard.iter().position(|byte| *byte == b'\n') {
+                    if let Some(home) = &mut self.users.users[user].home {
+                        home.joined |= heard.starts_with(b"* joined ");
+                        home.joined &= !client_codec::is_out(&heard[..end]);
+                    }
+                    heard = &heard[end + 1..];
+                }
+            }
+            Kind::Hostile => heard = &[],
+        }
+        heard.to_vec()
+    }
+
+    fn on_frame(&mut self, user: usize, payload: &[u8]) {
+        if payload == b"{}" {
+            // A ping.
+            if let Some(home) = &self.users.users[user].home {
+                self.say(home.connection, b"{}".to_vec());
+            }
+            return;
+        }
+        if let Some((op, message)) = self.users.interner.heard(payload) {
+            return self.on_message(user, op, message);
+        }
+        let Frame { id, error, push, publish, erase, subscribe, history, room_open, unsubscribe, connect } =
+            client_codec::read(payload);
+        let call = CallId(id.into());
+        if let Some(push) = push {
+            self.on_push(user, *push, payload);
+        } else if let Some(error) = error {
+            self.on_error(user, call, error.error());
+        } else if let Some(published) = publish.or(erase) {
+            self.on_published(user, call, &published);
+        } else if let Some(subscribed) = subscribe {
+            self.on_subscribed(user, call, &subscribed);
+        } else if let Some(page) = history {
+            self.on_page(user, call, *page);
+        } else if let Some(client_codec::Opened { op }) = room_open {
+            self.saw(user, op);
+            if self.users.finish(user, call).is_some() && self.users.users[user].in_flight.is_empty() {
+                self.users.users[user].opened = true;
+            }
+        } else if unsubscribe.is_some() {
+            if let Some(Request::Unsubscribe(room)) = self.users.finish(user, call) {
+                self.end_subscription(user, room);
+            }
+        } else {
+            assert!(connect.is_some(), "an edge sent an empty frame");
+        }
+    }
+
+    pub(crate) fn end_subscription(&mut self, user: usize, room: String) {
+        self.users.users[user].subscriptions.remove(&room);
+        let user = self.users.users[user].id;
+        self.observe(What::Unsubscribed { user, room: room.clone() });
+        self.observe(What::Left { user, room });
+    }
+
+    pub(crate) fn saw(&mut self, user: usize, op: u64) {
+        self.users.users[user].floor = op.max(self.users.users[user].floor);
+    }
+
+    fn on_error(&mut self, user: usize, call: CallId, error: ErrorCode) {
+        if error.entry().temporary {
+            let asked = self.postpone_call(user, call, error);
+            if let Some(call) = self.users.calls.get_mut(&call) {
+                (call.owed, call.asked, call.waits) = (false, asked, error == ErrorCode::TooManyInFlight);
+            }
+            return;
+        }
+        let id = self.users.users[user].id;
+        let again = self.users.calls.get(&call).is_some_and(|call| call.attempts > 1);
+        let refused = What::Refused { user: id, call, error, again };
+        match self.users.finish(user, call) {
+            Some(
+                Request::Publish(_) | Request::Erase(_) | Request::History { .. } | Request::Subscribe { .. },
+            ) => self.observe(refused),
+            // A scenario may make calls that random users never do, such as with an invalid room name.
+            Some(_) if self.users.are_scripted() => self.observe(refused),
+            // The subscription had already ended, and the user was notified.
+            Some(Request::Unsubscribe(_)) if error == ErrorCode::NotSubscribed => {}
+            // The shard no longer keeps what the user missed.
+            Some(Request::Resume(room)) if error == ErrorCode::PositionGone => {
+                self.end_subscription(user, room);
+            }
+            Some(Request::Resume(room)) => panic!("user {} cannot resume {room}: {error:?}", id.0),
+            Some(other) => panic!("{other:?} was rejected: {error:?}"),
+            None => assert!(call.0 > 0, "user {} received {error:?} without a call", id.0),
+        }
+    }
+
+    fn on_published(&mut self, user: usize, call: CallId, published: &client_codec::Published) {
+        let client_codec::Published { seq, op, index, time, epoch, chain, duplicate } = *published;
+        let Some(wanted) = self.users.finish(user, call) else { return };
+        self.saw(user, op);
+        match wanted {
+            Request::Publish(message) => {
+                self.users.saw_head(&message.room, seq);
+                self.users.readers.saw(&message.room, time);
+                self.users.erasers.said(user, &message, (epoch, seq));
+                let remembered = &mut self.users.users[user].remembered;
+                if remembered.len() < REMEMBERED && !remembered.iter().any(|other| other.call == call) {
+                    remembered.push(message);
+                }
+            }
+            Request::Erase(erasure) => {
+                self.users.saw_head(&erasure.room, seq);
+                self.users.erasers.erased(user, erasure);
+            }
+            other => panic!("{other:?} received a publish reply"),
+        }
+        let user = self.users.users[user].id;
+        self.observe(What::Acknowledged { user, call, seq, op, index, time, chain, epoch, duplicate });
+    }
+
+    fn on_subscribed(&mut self, user: usize, call: CallId, subscribed: &client_codec::Subscribed) {
+        let client_codec::Subscribed { op, epoch, next } = *subscribed;
+        self.saw(user, op);
+        let Some(Request::Subscribe { room, .. } | Request::Resume(room)) = self.users.finish(user, call)
+        else {
+            return;
+        };
+        let one = &mut self.users.users[user];
+        let id = one.id;
+        // A resumed subscription must continue at the user's position, whatever the edge replies.
+        let next = one.subscriptions.get(&room).map_or(next, |before| before.next);
+        one.subscriptions.insert(room.clone(), Subscription { epoch, next, live: true });
+        self.observe(What::Entered { user: id, room: room.clone() });
+        self.observe(What::Subscribed { user: id, room, epoch, next });
+    }
+
+    fn on_page(&mut self, user: usize, call: CallId, page: client_codec::Page<'_>) {
+        let Some(Request::History { room, asked, .. }) = self.users.finish(user, call) else { return };
+        let parent = page.thread.as_ref().map_or(0, |thread| thread.parent);
+        assert_eq!(parent, asked.thread, "a page must belong to the requested thread");
+        let (first, head) = (page.first, page.head);
+        let thread = page.thread.map(|thread| (thread.first, thread.head));
+        let ends = Ends { older: page.older, newer: page.newer, thread };
+        self.saw(user, page.op);
+        let interner = &mut self.users.interner;
+        let messages = page.messages.into_iter().map(|message| interner.share(message.seen(&room))).collect();
+        let user = self.users.users[user].id;
+        self.observe(What::HistoryRead { user, call, room, first, head, ends, messages });
+    }
+}
