@@ -1,27 +1,31 @@
-//! Scripted worlds: a text of commands, and below each command what came of it.
+//! Scenarios: scripted runs, written as commands with their output below them.
 //!
-//! A scenario is a list of steps, divided by blank lines. A step is lines of commands, a line `----`, and the lines
-//! that they printed. Lines that begin with `#` are for people. Playing a scenario gives the same text again with
-//! what was really printed: a test compares, `UPDATE_SCENARIOS=1 cargo test -p io-sim` rewrites.
+//! A scenario is a list of steps, separated by blank lines. A step consists of commands, a line `----`, and
+//! their output. Lines that begin with `#` are comments. Playing a scenario returns the same text with the
+//! actual output. A test compares the two, and `UPDATE_SCENARIOS=1 cargo test -p io-sim` rewrites the files.
 //!
-//! The one law: **nothing happens but what the text says.** No fault is drawn; only `run` lets time pass.
+//! Invariant: only the script's commands happen. There are no random faults, and only `run`
+//! advances time once the cluster has started.
 //!
-//! | command | |
+//! | command | meaning |
 //! |---|---|
-//! | `cluster replicas=3 edges=2` | first of all; `seed=7` for other draws |
-//! | `user alice edge=0` | a user who is served by that edge |
-//! | `alice open general`, `history`, `subscribe ROOM now\|since=3\|last=2`, `unsubscribe` | calls |
-//! | `alice publish general some text` | |
-//! | `alice retry`, `alice again`, `alice move edge=1` | asks again what is unanswered; sends her last answered message once more; goes to another edge |
-//! | `run 100ms` | lets time pass |
-//! | `crash r0`, `crash e1`, `power-cut r0`, `power-cut all` | now |
-//! | `crash r0 after=prepare count=2`, `crash r0 before-flush`, `power-cut r1 effects=5` | at a point of its coming turns |
-//! | `restart r0`, `restart all` | everything that is down |
-//! | `upgrade r0` | stops it in order and starts it as the binary of the next release |
-//! | `isolate r0`, `cut r0->r1`, `heal` | links |
-//! | `slow r0 50` | that disk takes 50 times as long |
-//! | `status`, `messages general`, `present general` | where replicas stand; what they hold |
-//! | `expect committed 3` | on every replica that is up, at least |
+//! | `cluster replicas=3 edges=2` | comes first; `seed=7` changes the random choices |
+//! | `user alice edge=0` | adds a user connected to that edge |
+//! | `alice open general`, `history`, `subscribe ROOM now\|since=3\|last=2`, `unsubscribe` | makes a call |
+//! | `alice publish general some text` | publishes a message |
+//! | `alice retry` | resends unanswered calls |
+//! | `alice again` | resends the last acknowledged message |
+//! | `alice move edge=1` | reconnects to another edge |
+//! | `run 100ms` | advances time |
+//! | `crash r0`, `crash e1`, `power-cut r0`, `power-cut all` | crashes now |
+//! | `crash r0 after=prepare count=2`, `crash r0 before-flush`, `power-cut r1 effects=5` | crashes at a point in the next turns |
+//! | `restart r0`, `restart all` | starts processes that are down |
+//! | `upgrade r0` | stops a replica gracefully and starts it with the next release |
+//! | `hand-over r1` | requests a leader transfer |
+//! | `isolate r0`, `cut r0->r1`, `heal` | cuts or restores links |
+//! | `slow r0 50` | multiplies that disk's latency by 50 |
+//! | `status`, `messages general`, `present general` | prints the replicas' state |
+//! | `expect committed 3` | fails unless every running replica has committed this op |
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -41,12 +45,15 @@ use crate::world::World;
 use crate::world::network::Place;
 use crate::world::process::TrapAt;
 
-/// Plays a scenario and returns its text with what was really printed. Errors name the line that can't be obeyed.
+/// Plays a scenario and returns its text with the actual output.
+///
+/// # Errors
+/// A message that names the invalid or failed command, or describes a buffer leak.
 pub fn play(text: &str, listener: &mut dyn FnMut(&Observation)) -> Result<String, String> {
     play_before(text, listener, None)
 }
 
-/// The same, perhaps with somebody who watches.
+/// Like [`play`], and sends trace events to `tell` if it is given.
 pub fn play_before(
     text: &str,
     listener: &mut dyn FnMut(&Observation),
@@ -54,7 +61,7 @@ pub fn play_before(
 ) -> Result<String, String> {
     let steps = parse(text);
     let drawn = steps.iter().flat_map(|step| &step.commands).find_map(|command| cluster(command));
-    let (drawn, seed) = drawn.ok_or("a scenario begins with: cluster replicas=N edges=N")??;
+    let (drawn, seed) = drawn.ok_or("a scenario must begin with: cluster replicas=N edges=N")??;
     let seen = Rc::new(RefCell::new(Vec::new()));
     let noted = Rc::clone(&seen);
     let mut observer = |observation: &Observation| {
@@ -73,7 +80,7 @@ pub fn play_before(
         for command in &step.commands {
             played.push_str(command);
             played.push('\n');
-            let told = stage.obey(command).map_err(|why| format!("{command}: {why}"))?;
+            let told = stage.execute(command).map_err(|why| format!("{command}: {why}"))?;
             for observation in seen.borrow_mut().drain(..) {
                 if let Some(line) = stage.tell(&observation.what) {
                     printed.push_str(&line);
@@ -95,13 +102,13 @@ pub fn play_before(
     Ok(played.trim_end().to_owned() + "\n")
 }
 
-/// The longest time that one command lets pass, virtual milliseconds: an hour.
+/// The longest `run` command, in virtual milliseconds: one hour.
 const RUN_MAX_MS: u64 = 3_600_000;
 
-/// Bytes of a command: whatever it says fits a client's frame.
+/// The longest command in bytes, so that any call fits a client frame.
 const COMMAND_MAX: usize = 500;
 
-/// Commands that print together.
+/// Commands whose output is printed together.
 #[derive(Debug, Default)]
 struct Step {
     comments: String,
@@ -147,12 +154,12 @@ fn cluster(command: &str) -> Option<Result<(Drawn, u64), String>> {
         let edges = number(&words, "edges", 1)?;
         let quorum = number(&words, "quorum", replicas / 2 + 1)?;
         if !(1..=7).contains(&replicas) || !(1..=3).contains(&edges) {
-            return Err("1 to 7 replicas and 1 to 3 edges".to_owned());
+            return Err("a cluster must have 1 to 7 replicas and 1 to 3 edges".to_owned());
         }
         let small = |number: u64| u8::try_from(number).map_err(|error| error.to_string());
         let (replicas, replication_quorum) = (small(replicas)?, small(quorum)?);
         if Quorums::of(replicas, replication_quorum).is_none() {
-            return Err(format!("a quorum of {quorum} of {replicas} is not safe"));
+            return Err(format!("a replication quorum of {quorum} is not safe with {replicas} replicas"));
         }
         let shape = Shape {
             replicas,
@@ -182,7 +189,7 @@ fn cluster(command: &str) -> Option<Result<(Drawn, u64), String>> {
     })
 }
 
-/// A world in which nothing goes wrong by itself and everything takes its fixed time.
+/// A configuration without random faults and with fixed latencies.
 fn still(shape: Shape) -> Drawn {
     let us = |micros| Duration::from_micros(micros)..=Duration::from_micros(micros);
     let think = Duration::from_millis(1);
@@ -223,18 +230,18 @@ fn text_of(body: &[u8]) -> String {
 
 struct Stage<'a> {
     world: World<'a>,
-    /// Users in the order of their coming.
+    /// User names, in order of creation.
     names: Vec<String>,
 }
 
 impl Stage<'_> {
-    fn obey(&mut self, command: &str) -> Result<String, String> {
+    fn execute(&mut self, command: &str) -> Result<String, String> {
         if command.len() > COMMAND_MAX {
-            return Err(format!("a command has at most {COMMAND_MAX} bytes, this has {}", command.len()));
+            return Err(format!("a command may have at most {COMMAND_MAX} bytes, not {}", command.len()));
         }
-        // Names and texts become JSON as they are: what would have to be escaped there is not for scripts.
+        // Names and texts are inserted into JSON verbatim, so reject characters that need escaping.
         if let Some(bad) = command.chars().find(|char| char.is_control() || matches!(char, '"' | '\\')) {
-            return Err(format!("no {bad:?} in a command"));
+            return Err(format!("{bad:?} is not allowed in a command"));
         }
         let words: Vec<&str> = command.split_whitespace().collect();
         match words.as_slice() {
@@ -250,7 +257,7 @@ impl Stage<'_> {
             ["upgrade", who] => {
                 let place = self.place(who)?;
                 if place >= self.world.replicas() {
-                    return Err("only replicas run the log".to_owned());
+                    return Err("only replicas can be upgraded".to_owned());
                 }
                 self.world.restart_as(place, upgrade::NEW);
                 Ok(String::new())
@@ -266,7 +273,7 @@ impl Stage<'_> {
                 Ok(String::new())
             }
             ["cut", link] => {
-                let (from, to) = link.split_once("->").ok_or("cut FROM->TO")?;
+                let (from, to) = link.split_once("->").ok_or("expected cut FROM->TO")?;
                 let (from, to) = (self.place(from)?, self.place(to)?);
                 self.world.network.set_cut(from, to, true);
                 Ok(String::new())
@@ -286,14 +293,14 @@ impl Stage<'_> {
     }
 
     fn place(&self, who: &str) -> Result<Place, String> {
-        let (kind, digits) = who.split_at_checked(1).ok_or("name a process: r0 or e0")?;
-        let at: usize = digits.parse().map_err(|_| format!("no process: {who}"))?;
+        let (kind, digits) = who.split_at_checked(1).ok_or("expected a process, such as r0 or e0")?;
+        let at: usize = digits.parse().map_err(|_| format!("unknown process: {who}"))?;
         let (first, count) = match kind {
             "r" => (0, self.world.replicas()),
             "e" => (self.world.replicas(), self.world.edges()),
-            _ => return Err(format!("no process: {who}")),
+            _ => return Err(format!("unknown process: {who}")),
         };
-        if at < count { Ok(first + at) } else { Err(format!("no process: {who}")) }
+        if at < count { Ok(first + at) } else { Err(format!("unknown process: {who}")) }
     }
 
     fn user(&mut self, name: &str, rest: &[&str]) -> Result<String, String> {
@@ -310,11 +317,11 @@ impl Stage<'_> {
     fn run(&mut self, time: &str) -> Result<String, String> {
         let (digits, unit) = match time.strip_suffix("ms") {
             Some(digits) => (digits, 1),
-            None => (time.strip_suffix('s').ok_or("run 100ms or run 2s")?, 1000),
+            None => (time.strip_suffix('s').ok_or("expected a duration, such as 100ms or 2s")?, 1000),
         };
-        let time: u64 = digits.parse().map_err(|_| "run 100ms or run 2s")?;
+        let time: u64 = digits.parse().map_err(|_| "expected a duration, such as 100ms or 2s")?;
         let time = time.checked_mul(unit).filter(|time| *time <= RUN_MAX_MS);
-        let time = time.ok_or_else(|| format!("run at most {RUN_MAX_MS} ms at a time"))?;
+        let time = time.ok_or_else(|| format!("the duration must be at most {RUN_MAX_MS} ms"))?;
         let end = self.world.now.after(Duration::from_millis(time));
         self.world.run_until(end);
         Ok(String::new())
@@ -337,7 +344,7 @@ impl Stage<'_> {
         } else if point.is_empty() {
             self.world.crash(place, power);
         } else {
-            return Err("after=COMMAND count=N, before-flush, effects=N, or nothing".to_owned());
+            return Err("expected after=COMMAND count=N, before-flush, effects=N, or nothing".to_owned());
         }
         Ok(String::new())
     }
@@ -359,7 +366,7 @@ impl Stage<'_> {
 
     fn slow(&mut self, who: &str, factor: &str) -> Result<String, String> {
         let place = self.place(who)?;
-        let factor = factor.parse().map_err(|_| "a number of times")?;
+        let factor = factor.parse().map_err(|_| "the slowdown factor must be a number")?;
         self.world.processes[place].disk.as_mut().ok_or("only replicas have disks")?.slowness = factor;
         Ok(String::new())
     }
@@ -412,25 +419,25 @@ impl Stage<'_> {
     }
 
     fn expect_committed(&self, op: &str) -> Result<String, String> {
-        let wanted: u64 = op.parse().map_err(|_| "expect committed OP")?;
+        let wanted: u64 = op.parse().map_err(|_| "expected an op number")?;
         for place in 0..self.world.replicas() {
             if let Some(view) = self.world.view_of(place)
                 && view.commit < wanted
             {
-                return Err(format!("r{place} has committed only {}", view.commit));
+                return Err(format!("r{place} has committed only up to op {}", view.commit));
             }
         }
         Ok("ok\n".to_owned())
     }
 
     fn call(&mut self, name: &str, call: &[&str]) -> Result<String, String> {
-        let user = self.names.iter().position(|known| known == name).ok_or("no such user or command")?;
+        let user = self.names.iter().position(|known| known == name).ok_or("unknown user or command")?;
         match call {
             ["publish", room, text @ ..] => {
                 self.world.user_publishes(user, room, 0, &text.join(" "));
             }
             ["reply", room, parent, text @ ..] => {
-                let parent = parent.parse().map_err(|_| "reply ROOM SEQ TEXT")?;
+                let parent = parent.parse().map_err(|_| "expected reply ROOM SEQ TEXT")?;
                 self.world.user_publishes(user, room, parent, &text.join(" "));
             }
             ["open", room] => self.world.user_opens(user, room),
@@ -439,8 +446,10 @@ impl Stage<'_> {
                 self.world.user_reads(user, room, asked);
             }
             ["subscribe", room, mode @ ..] => {
-                let since = value(mode, "since").map(str::parse).transpose().map_err(|_| "since=SEQ")?;
-                let last = value(mode, "last").map(str::parse).transpose().map_err(|_| "last=COUNT")?;
+                let since =
+                    value(mode, "since").map(str::parse).transpose().map_err(|_| "expected since=SEQ")?;
+                let last =
+                    value(mode, "last").map(str::parse).transpose().map_err(|_| "expected last=COUNT")?;
                 self.world.user_subscribes(user, room, since, last);
             }
             ["unsubscribe", room] => self.world.user_unsubscribes(user, room),
@@ -450,12 +459,12 @@ impl Stage<'_> {
                 let edge = self.edge(rest)?;
                 self.world.user_moves(user, edge);
             }
-            _ => return Err("no such call".to_owned()),
+            _ => return Err("unknown call".to_owned()),
         }
         Ok(String::new())
     }
 
-    /// What of an observation belongs into a transcript.
+    /// The transcript line for an observation, if it has one.
     fn tell(&self, what: &What) -> Option<String> {
         let name = |user: &crate::observe::history::UserId| &self.names[user.0 as usize];
         let line = match what {
@@ -487,7 +496,7 @@ impl Stage<'_> {
     }
 }
 
-/// A frame's command by its name in `docs/formats.md`.
+/// Looks up a command by its name in `docs/reference/wire-format.md`.
 fn named(name: &str) -> Result<Command, String> {
     let snake = |command: &Command| {
         let mut snake = String::new();
@@ -502,5 +511,5 @@ fn named(name: &str) -> Result<Command, String> {
     Command::ALL
         .into_iter()
         .find(|command| snake(command) == name)
-        .ok_or(format!("no frame is called {name}"))
+        .ok_or(format!("unknown frame command: {name}"))
 }

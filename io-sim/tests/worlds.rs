@@ -1,4 +1,4 @@
-//! Whole runs: the same every time, busy enough to be worth something, and without a buffer lost.
+//! Tests of entire runs: they are deterministic, do enough work to be useful, and leak no buffers.
 
 use std::cell::RefCell;
 use std::ops::ControlFlow;
@@ -24,14 +24,14 @@ fn h60_one_seed_is_one_history_bit_for_bit() {
 }
 
 #[test]
-fn every_plan_ends_in_quiet_and_with_all_buffers_home() {
+fn every_plan_becomes_quiet_and_leaks_no_buffer() {
     for plan in Plan::ALL {
         for seed in 0..3 {
             let report = ran(&plan, seed);
             assert_eq!(report.leak, None, "plan {}, seed {seed}", plan.name);
             assert_eq!(report.harm, None, "plan {}, seed {seed}", plan.name);
             assert!(report.end.is_some(), "plan {}, seed {seed} never became quiet", plan.name);
-            // A hard story takes as long as it takes.
+            // A drill's workload ends soon after its script.
             let least = if plan.name == "drills" { 50 } else { 200 };
             assert!(report.operations >= least, "plan {}, seed {seed}: {}", plan.name, report.operations);
         }
@@ -55,7 +55,7 @@ fn h33_logs_of_long_worlds_wrap_dozens_of_times_before_the_healing() {
     assert!(wraps.iter().all(|wraps| *wraps >= 24), "{wraps:?}");
 }
 
-/// Views change when something is wrong, and nothing is (H17, H18, H19).
+/// Without faults there must be no view change (H17, H18, H19).
 #[test]
 fn calm_worlds_stay_in_their_first_view() {
     for seed in 0..30 {
@@ -64,7 +64,7 @@ fn calm_worlds_stay_in_their_first_view() {
 }
 
 #[test]
-fn an_outsider_is_heard_and_changes_nothing() {
+fn injected_frames_change_nothing() {
     let reports: Vec<RunReport> = (0..8).map(|seed| ran(&Plan::NETWORK, seed)).collect();
     assert!(reports.iter().map(|report| report.intrusions).sum::<u64>() > 100);
     assert!(reports.iter().all(|report| report.harm.is_none()));
@@ -97,7 +97,7 @@ fn an_observer_who_has_had_enough_ends_the_run() {
     assert!(report.stopped && report.end.is_none());
 }
 
-/// A world's report, and everything that there was to see.
+/// A run's report and its trace.
 fn watched(recipe: &Recipe) -> (RunReport, Vec<Sight>) {
     let sights = Rc::new(RefCell::new(Vec::new()));
     let noted = Rc::clone(&sights);
@@ -107,7 +107,7 @@ fn watched(recipe: &Recipe) -> (RunReport, Vec<Sight>) {
 }
 
 #[test]
-fn whoever_watches_changes_nothing_and_sees_every_frame_and_crash() {
+fn tracing_changes_nothing_and_shows_every_frame_and_crash() {
     let recipe = Recipe::of(&Plan::SWARM, 3);
     let (report, sights) = watched(&recipe);
     assert_eq!(report, ran(&Plan::SWARM, 3));
@@ -115,7 +115,7 @@ fn whoever_watches_changes_nothing_and_sees_every_frame_and_crash() {
     let seen = sights.iter().filter(|sight| matches!(sight, Sight::Sent { .. })).count() as u64;
     assert!(sent > 1_000 && seen >= sent, "{seen} of {sent} frames");
     let falls = sights.iter().filter(|sight| matches!(sight, Sight::Stands { up: false, .. })).count() as u64;
-    // One that falls while it starts was never seen up.
+    // A process that crashes during startup is never traced as up.
     assert!(falls > 0 && falls <= report.crashes, "{falls} of {} crashes", report.crashes);
 }
 
@@ -136,7 +136,8 @@ fn trouble_that_a_recipe_leaves_out_does_not_happen() {
     assert!(of(&watched(&recipe).1).is_empty());
 }
 
-/// What lies on the disks is no part of what happens: a sealed world is the same world, but for what rotations write anew.
+/// Disk contents do not affect events, so encryption changes nothing except through the writes of key
+/// rotation.
 #[test]
 fn sealing_changes_no_event_of_a_world() {
     let switch = |name| OFF.iter().position(|switch| switch.name == name).expect("a switch");

@@ -1,5 +1,5 @@
-//! The sectors of a disk, each in all its versions. A world writes a small part of what its files may grow to: the rest takes
-//! no memory.
+//! The sectors of a disk with all their versions. A run writes a small part of a file's maximum size, and the
+//! rest takes no memory.
 
 use std::ops::{Index, IndexMut};
 
@@ -8,10 +8,10 @@ use crate::disk::sector::Sector;
 #[derive(Debug, Default)]
 pub(super) struct Cell {
     pub(super) durable: Option<Sector>,
-    /// What was durable before that.
+    /// The previous durable version.
     pub(super) before: Option<Sector>,
-    /// What reads see instead, and no flush writes.
-    pub(super) forsaken: Option<Sector>,
+    /// A version left by a failed flush: reads see it, but no flush writes it.
+    pub(super) unwritten: Option<Sector>,
     /// Newer versions by the number of their write, ascending.
     pub(super) cached: Vec<(u64, Sector)>,
 }
@@ -21,10 +21,10 @@ impl Cell {
         self.durable.is_some() || !self.cached.is_empty()
     }
 
-    /// What a read finds.
+    /// The version that a read returns.
     pub(super) fn shown(&self) -> Option<&Sector> {
         let newest = self.cached.last().map(|(_, sector)| sector);
-        newest.or(self.forsaken.as_ref()).or(self.durable.as_ref())
+        newest.or(self.unwritten.as_ref()).or(self.durable.as_ref())
     }
 
     pub(super) fn is_shown_as(&self, sector: &Sector) -> bool {
@@ -32,7 +32,7 @@ impl Cell {
     }
 }
 
-static BLANK: Cell = Cell { durable: None, before: None, forsaken: None, cached: Vec::new() };
+static BLANK: Cell = Cell { durable: None, before: None, unwritten: None, cached: Vec::new() };
 
 #[derive(Debug)]
 pub(super) struct Cells {
@@ -50,12 +50,12 @@ impl Cells {
         self.len
     }
 
-    /// From the first one on; all behind these are blank.
+    /// The cells from the first to the last one changed. All later ones are blank.
     pub(super) fn touched(&self) -> impl Iterator<Item = &Cell> {
         self.touched.iter()
     }
 
-    /// None is written from this one on.
+    /// The index after the last written sector.
     pub(super) fn reach(&self) -> usize {
         self.touched.iter().rposition(Cell::is_written).map_or(0, |last| last + 1)
     }
@@ -65,14 +65,14 @@ impl Index<usize> for Cells {
     type Output = Cell;
 
     fn index(&self, at: usize) -> &Cell {
-        assert!(at < self.len, "nothing is read behind the end");
+        assert!(at < self.len, "read past the end of the disk");
         self.touched.get(at).unwrap_or(&BLANK)
     }
 }
 
 impl IndexMut<usize> for Cells {
     fn index_mut(&mut self, at: usize) -> &mut Cell {
-        assert!(at < self.len, "nothing is written behind the end");
+        assert!(at < self.len, "write past the end of the disk");
         if at >= self.touched.len() {
             self.touched.resize_with(at + 1, Cell::default);
         }

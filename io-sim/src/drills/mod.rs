@@ -1,11 +1,11 @@
-//! Hard stories, played on purpose: each world of a drill has one, and nothing else goes wrong in it.
+//! Drills: scripted sequences of faults. A run plays one script and has no other faults.
 //!
-//! What takes five things in a row is met by chance in one world of ten thousand, or in none. Most of these stories were bugs
-//! once, found by such a world, by enumeration or by reading. Here links, disks and processes follow the story, step by step,
-//! while latencies, disks, users and what is on its way at each moment are as chance has them.
+//! Random faults produce a sequence of five specific steps in one run in 10,000, if at all. Most scripts
+//! reproduce past bugs, found by such runs, by enumeration or by review. The script controls links, disks and
+//! processes, while latencies, the workload and the frames in flight stay random.
 //!
-//! The one law: **a drill decides what happens to replicas, and never what they make of it.** A step that waits for something
-//! that does not come ends the story: the world is healed, and judged like any other.
+//! Invariant: a drill controls what happens to replicas, never how they react. If a step times out, the
+//! script ends, and the run is healed and checked like any other.
 
 mod malformed_edge;
 mod scripts;
@@ -32,69 +32,69 @@ use crate::world::process::Bytes;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
-use malformed_edge::Stranger;
-use scripts::STORIES;
+use malformed_edge::ForeignEdge;
+use scripts::SCRIPTS;
 
-/// In a story, from this number on: edges.
+/// In a script, places from this number on are edges.
 const EDGE: Place = 100;
 
-/// Something that happens, or that the story waits for. Places are numbers of replicas: 0 leads as the story begins.
+/// An action or a wait. Places are replica numbers, and replica 0 is primary when the script begins.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// No frame from the first to the second.
+    /// Cuts each link from the first process to the second.
     Cut(&'static [(Place, Place)]),
-    /// Nothing between these and those.
-    Part(&'static [Place], &'static [Place]),
-    /// All links are there again.
-    Join,
-    /// Frames of these commands are lost, and of no others.
-    Lose(&'static [Command]),
-    /// Writes to this zone do not end on these disks.
+    /// Cuts all links between the two groups.
+    Partition(&'static [Place], &'static [Place]),
+    /// Restores all links.
+    Reconnect,
+    /// Drops frames of exactly these commands from now on.
+    DropFrames(&'static [Command]),
+    /// Holds back writes to this zone on these disks.
     Hold(Zone, &'static [Place]),
-    /// They end up in the disk's cache, and no further.
+    /// Like `Hold`, but the writes reach the page cache.
     HoldFlush(Zone, &'static [Place]),
-    /// All writes go on.
-    LetGo,
-    /// This disk fails to read, once each, the entries behind the one so many behind the one that was noted.
-    FailBehind(Place, u64, Once),
-    Fall(&'static [Place]),
+    /// Releases all held writes.
+    Release,
+    /// Fails one read of each entry after the noted op plus this offset.
+    FailReadsAfter(Place, u64, Once),
+    Crash(&'static [Place]),
     PowerCut(Place),
-    Rise(&'static [Place]),
-    /// It does not come back, whatever happens.
-    Away(Place),
-    /// Another disk takes the place of its own, made to join.
+    Start(&'static [Place]),
+    /// Crashes a replica permanently.
+    CrashForever(Place),
+    /// Replaces its disk with one that is formatted to join.
     Replace(Place),
-    /// Remembers where a replica stands.
+    /// Notes a replica's op and view.
     Note(Place),
-    /// The disk lost the write of the entry so many behind the one that was noted.
+    /// Loses the write of the entry at the noted op plus this offset.
     LoseEntry(Place, u64),
-    /// The same entry rots.
-    RotEntry(Place, u64),
-    /// So many blocks rot that a start finds no state.
-    RotState(Place),
-    /// The last frame of this command from the first to the second is remembered,
-    Remember(Command, Place, Place),
-    /// and heard again.
-    Again,
-    /// An operator asks for it until the members are others.
+    /// Flips bits in the entry at the noted op plus this offset.
+    CorruptEntry(Place, u64),
+    /// Corrupts so many blocks that a restart cannot load the checkpoint.
+    CorruptState(Place),
+    /// Records the latest frame of this command from the first replica to the second.
+    Record(Command, Place, Place),
+    /// Replays the recorded frame.
+    ReplayRecorded,
+    /// Requests a membership change until it takes effect.
     Change(To),
-    /// An operator asks for it until it is under way.
+    /// Requests a membership change until it is in progress.
     Propose(To),
-    /// Somebody is to lead, and is asked until it does.
+    /// Requests a leader transfer until this replica is primary.
     Lead(Place),
-    /// Somebody is to lead, and is asked once.
+    /// Requests a leader transfer once.
     Offer(Place),
-    /// Somebody at this edge reads what is newest.
+    /// A user of this edge reads the newest messages.
     Read(Place),
-    /// An edge of another make says something.
-    Strange,
-    /// Connections between processes break, links are slow, and others lead: so many times.
+    /// The foreign edge sends a request.
+    SendMalformed,
+    /// Injects brief crashes, cuts, slow links and leader transfers, until the drill has had this many.
     Shake(u32),
-    /// The same steps, so many times.
-    Often(u32, &'static [Step]),
+    /// Repeats steps this many times.
+    Repeat(u32, &'static [Step]),
     Until(Sight),
-    /// At least and at most so many milliseconds.
-    Pass(u64, u64),
+    /// Waits between this minimum and maximum, in milliseconds.
+    Wait(u64, u64),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -102,50 +102,50 @@ enum To {
     Standby(u16),
     Promote(u16),
     Remove(u16),
-    /// The second takes the place of the first, which is gone, as the operator thinks.
+    /// The second replaces the first, which the operator believes to be lost.
     Replace(u16, u16),
 }
 
-/// What a story waits for; "noted" is what the last [`Step::Note`] saw.
+/// A condition that a script waits for. Offsets are relative to the op of the last [`Step::Note`].
 #[derive(Clone, Copy, Debug)]
 enum Sight {
-    /// Its log reaches so far behind the noted op.
+    /// Its log reaches this offset.
     Head(Place, u64),
-    /// So much behind the noted op is committed, as somebody knows.
+    /// Some replica has committed up to this offset.
     Committed(u64),
-    /// It knows that so much is committed.
+    /// It knows that this offset is committed.
     Knows(Place, u64),
-    /// Somebody leads a newer view than the noted one.
+    /// A view newer than the noted one has a primary.
     NewLeader,
-    /// It is on its way to a newer view, or in it.
+    /// It is in or changing to a newer view.
     Beyond(Place),
-    /// It takes part, and its log reaches so far.
-    Told(Place, u64),
-    /// It has executed the last op of an interval, and has nothing behind it.
+    /// It is normal, and its log reaches this offset.
+    NormalAt(Place, u64),
+    /// It has executed the last op of a checkpoint interval, and has no later op.
     AtEnd(Place),
     /// Its checkpoint is newer than that of the other one.
     Ahead(Place, Place),
-    /// It takes over a checkpoint.
+    /// It is in a state transfer.
     Transferring(Place),
-    /// It has heard of newer members than there were before the last change.
+    /// It uses a newer membership than the noted one.
     Members(Place),
 }
 
-/// See the module.
-struct Story {
+/// The script of a drill.
+struct Script {
     name: &'static str,
-    /// What the world has to be like.
+    /// Adjusts the run's configuration.
     shape: fn(&mut Drawn),
-    /// Whose disk may be damaged.
+    /// The replica whose disk may be corrupted.
     victim: Option<u8>,
     steps: &'static [Step],
 }
 
-/// A story under way.
+/// A drill in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Drill {
     number: usize,
-    /// Those that are left, the next one last.
+    /// The remaining steps, in reverse order.
     steps: Vec<Step>,
     /// When the step began.
     since: Instant,
@@ -156,8 +156,8 @@ pub(crate) struct Drill {
     unflushed: Vec<(Place, Zone)>,
     away: BTreeSet<Place>,
     shaken: u32,
-    stranger: Stranger,
-    refrain: Option<Refrain>,
+    foreign_edge: ForeignEdge,
+    replay: Option<Replay>,
     is_whole: bool,
 }
 
@@ -168,41 +168,41 @@ struct Noted {
     members: u32,
 }
 
-/// A frame that is to be heard again.
+/// A frame to replay.
 #[derive(Debug)]
-struct Refrain {
+struct Replay {
     command: Command,
     from: Place,
     to: Place,
     said: Option<Bytes>,
 }
 
-/// How often it is looked whether something has come, and for how long it is waited for.
-const LOOK: Duration = Duration::from_micros(300);
-const PATIENCE: Duration = Duration::from_millis(2_500);
-/// Calls that follow a story: whether the world goes on.
+/// The polling interval of a wait. `TIMEOUT` is its timeout.
+const POLL: Duration = Duration::from_micros(300);
+const TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Calls made after the script, to check that the shard still serves.
 const AFTERWARDS: u32 = 60;
-/// Ops that everybody has executed as a story begins.
+/// Ops that every voter must have executed before a script begins.
 const BEGUN: u64 = 6;
-/// How often an operator asks again.
+/// The operator's retry interval.
 const AGAIN: Duration = Duration::from_millis(3);
-/// After so long in the mean something that was not drawn would come by itself: never, in a world.
+/// A mean interval so long that the fault never recurs within a run.
 const NEVER: Duration = Duration::from_secs(1_000_000);
 
-/// Of all stories.
+/// The names of all drills.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    STORIES.iter().map(|story| story.name)
+    SCRIPTS.iter().map(|story| story.name)
 }
 
-/// Which story a world plays, if it plays one.
+/// The drill of this run, if it has one.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<usize> {
     let mut random = Random::new(seed, "drill", 0);
-    random.chance(chance).then(|| random.index(STORIES.len()))
+    random.chance(chance).then(|| random.index(SCRIPTS.len()))
 }
 
-/// A world for a story: small, calm, and busy for as long as it takes.
+/// Configures a run for a drill: a small cluster, no random faults, and enough work to outlast the script.
 pub(crate) fn set_up(mut calm: Drawn, number: usize) -> Drawn {
-    let story = &STORIES[number];
+    let story = &SCRIPTS[number];
     calm.drill = Some(number);
     calm.faulty_for = Duration::from_secs(8);
     let Work { think, burst, users, line, hostile, operations, .. } = &mut calm.work;
@@ -220,7 +220,7 @@ pub(crate) fn set_up(mut calm: Drawn, number: usize) -> Drawn {
     calm
 }
 
-/// Members that a story changes.
+/// Adds spare replicas for a script that changes the membership.
 fn with_spares(drawn: &mut Drawn, spares: u8) {
     drawn.members = Some(Changes { every: NEVER, spares, lost_disk: 0, least_voters: 1 });
 }
@@ -230,19 +230,19 @@ impl Drill {
         self.away.contains(&place)
     }
 
-    /// A frame leaves, perhaps for somebody who has no process.
+    /// Inspects an outgoing frame, whose receiver may have no process.
     pub(crate) fn hear(&mut self, from: Place, to: Address, command: Command, bytes: &Bytes) {
-        self.stranger.hear(to, command, bytes);
-        let Some(refrain) = &mut self.refrain else { return };
-        let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(refrain.to));
-        // What names its object means the same at any time.
+        self.foreign_edge.hear(to, command, bytes);
+        let Some(replay) = &mut self.replay else { return };
+        let is_to = matches!(to, Address::Replica { replica, .. } if replica == id_of(replay.to));
+        // Record only frames that identify their entry, since those mean the same at any time.
         let names = FrameHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| match command {
             Command::RequestPrepare => header.entry_digest() != 0,
             Command::HandOver => header.transfer_head() != 0,
             _ => true,
         });
-        if names && is_to && (from, command) == (refrain.from, refrain.command) {
-            refrain.said = Some(bytes.clone());
+        if names && is_to && (from, command) == (replay.from, replay.command) {
+            replay.said = Some(bytes.clone());
         }
     }
 
@@ -250,12 +250,12 @@ impl Drill {
         self.lost.contains(&command)
     }
 
-    /// The story, and whether every step of it was taken.
+    /// The drill's name, and whether it completed every step.
     pub(crate) fn told(&self) -> Option<(&'static str, bool)> {
-        (self.since > Instant(0)).then(|| (STORIES[self.number].name, self.is_whole))
+        (self.since > Instant(0)).then(|| (SCRIPTS[self.number].name, self.is_whole))
     }
 
-    /// Whether a write to this zone, which its disk has in its cache or not, is to wait.
+    /// Whether a write to this zone is held back.
     pub(crate) fn holds(&self, place: Place, zone: Option<Zone>, is_cached: impl Fn() -> bool) -> bool {
         let is_in = |list: &[(Place, Zone)]| zone.is_some_and(|zone| list.contains(&(place, zone)));
         is_in(&self.held) || (is_in(&self.unflushed) && is_cached())
@@ -266,32 +266,29 @@ impl World<'_> {
     pub(crate) fn begin_drill(&mut self) {
         if let Some(number) = self.drawn.drill {
             self.drill.number = number;
-            self.drill.steps = STORIES[number].steps.iter().rev().copied().collect();
-            self.see(|| trace::Sight::Trouble {
-                number: 0,
-                kind: format!("the story {}", STORIES[number].name),
-            });
+            self.drill.steps = SCRIPTS[number].steps.iter().rev().copied().collect();
+            self.see(|| trace::Sight::Trouble { number: 0, kind: format!("drill {}", SCRIPTS[number].name) });
             let at = self.now.after(Duration::from_millis(self.random.within(50..=150)));
             self.schedule(at, Event::Trouble(Trouble::Drill));
         }
     }
 
-    /// The next steps, until one has to wait.
-    pub(crate) fn go_on_with_drill(&mut self) {
+    /// Takes steps until one has to wait.
+    pub(crate) fn advance_drill(&mut self) {
         if self.drill.since == Instant(0) {
-            if !self.is_served_by_the_first() && self.now < Instant(0).after(PATIENCE) {
-                return self.schedule(self.now.after(LOOK), Event::Trouble(Trouble::Drill));
+            if !self.is_ready_for_drill() && self.now < Instant(0).after(TIMEOUT) {
+                return self.schedule(self.now.after(POLL), Event::Trouble(Trouble::Drill));
             }
             self.drill.since = self.now;
         }
         while let Some(step) = self.drill.steps.last().copied() {
-            if let Step::Often(times, steps) = step {
+            if let Step::Repeat(times, steps) = step {
                 self.drill.steps.pop();
                 (0..times).for_each(|_| self.drill.steps.extend(steps.iter().rev()));
                 continue;
             }
             let waits = self.take(step);
-            let is_late = waits.is_some() && self.now.since(self.drill.since) > PATIENCE;
+            let is_late = waits.is_some() && self.now.since(self.drill.since) > TIMEOUT;
             if waits.is_none() || is_late {
                 self.observe(What::Step { step: format!("{step:?}"), taken: !is_late });
             }
@@ -309,80 +306,80 @@ impl World<'_> {
         self.end_drill();
     }
 
-    /// Everybody has executed something, and replica 0 leads.
-    fn is_served_by_the_first(&self) -> bool {
+    /// Whether replica 0 is primary and every voter has executed a few ops.
+    fn is_ready_for_drill(&self) -> bool {
         let mut voters = (0..usize::from(self.drawn.shape.replicas)).map(|place| self.view_of(place));
         self.primary() == Some(0) && voters.all(|view| view.is_some_and(|view| view.commit >= BEGUN))
     }
 
-    /// What was held, cut and silenced goes on; then all is healed.
+    /// Ends all of the script's faults and heals the run.
     fn end_drill(&mut self) {
         self.join();
         self.drill.lost = &[];
-        self.let_go();
+        self.release_writes();
         self.users.left = self.users.left.min(AFTERWARDS);
         self.heal();
     }
 
-    /// Takes a step. Says after how long it is to be looked at again, unless it is over.
+    /// Takes a step. Returns the delay until it is polled again, or `None` if it is complete.
     fn take(&mut self, step: Step) -> Option<Duration> {
         match step {
             Step::Cut(links) => {
                 let links: Vec<_> = links.iter().map(|(from, to)| (self.who(*from), self.who(*to))).collect();
                 self.cut_for_drill(links);
             }
-            Step::Part(these, those) => {
+            Step::Partition(these, those) => {
                 let pairs = these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other)));
                 let pairs = pairs.map(|(one, other)| (self.who(one), self.who(other)));
                 let links = pairs.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
                 self.cut_for_drill(links);
             }
-            Step::Join => self.join(),
-            Step::Lose(commands) => self.drill.lost = commands,
+            Step::Reconnect => self.join(),
+            Step::DropFrames(commands) => self.drill.lost = commands,
             Step::Hold(zone, places) => self.drill.held.extend(places.iter().map(|place| (*place, zone))),
             Step::HoldFlush(zone, places) => {
                 self.drill.unflushed.extend(places.iter().map(|place| (*place, zone)));
             }
-            Step::LetGo => self.let_go(),
-            Step::FailBehind(place, behind, how) => {
+            Step::Release => self.release_writes(),
+            Step::FailReadsAfter(place, behind, how) => {
                 self.fail_behind(place, self.drill.noted.op + behind, how);
             }
-            Step::Fall(places) => places.iter().for_each(|place| self.crash(*place, false)),
+            Step::Crash(places) => places.iter().for_each(|place| self.crash(*place, false)),
             Step::PowerCut(place) => self.crash(place, true),
-            Step::Rise(places) => places.iter().for_each(|place| self.rise(*place)),
-            Step::Away(place) => {
+            Step::Start(places) => places.iter().for_each(|place| self.rise(*place)),
+            Step::CrashForever(place) => {
                 self.crash(place, false);
                 self.drill.away.insert(place);
             }
             Step::Replace(place) => self.replace_disk(place),
             Step::Note(place) => {
-                let Some(view) = self.view_of(place) else { return Some(LOOK) };
+                let Some(view) = self.view_of(place) else { return Some(POLL) };
                 let members = self.newest_members().map_or(0, |members| members.number);
                 self.drill.noted = Noted { op: view.op, view: view.view, members };
             }
             Step::LoseEntry(place, behind) => self.lose_entry(place, self.drill.noted.op + behind),
-            Step::RotEntry(place, behind) => self.rot_entry(place, self.drill.noted.op + behind),
-            Step::RotState(place) => self.rot_state(place),
-            Step::Remember(command, from, to) => {
-                self.drill.refrain = Some(Refrain { command, from, to, said: None });
+            Step::CorruptEntry(place, behind) => self.rot_entry(place, self.drill.noted.op + behind),
+            Step::CorruptState(place) => self.rot_state(place),
+            Step::Record(command, from, to) => {
+                self.drill.replay = Some(Replay { command, from, to, said: None });
             }
-            Step::Again => self.say_refrain(),
-            Step::Read(edge) => self.somebody_reads(self.who(edge)),
+            Step::ReplayRecorded => self.replay_recorded(),
+            Step::Read(edge) => self.read_through_edge(self.who(edge)),
             Step::Change(to) => return self.change_members(to),
             Step::Propose(to) => return self.propose(to),
             Step::Lead(place) => return self.let_lead(place),
-            // Whether anything comes of it is for the steps that follow.
+            // Later steps check the outcome.
             Step::Offer(place) => drop(self.hand_over(Some(place))),
-            Step::Strange => self.hear_stranger(),
+            Step::SendMalformed => self.step_foreign_edge(),
             Step::Shake(times) => return self.shake(times),
-            Step::Often(..) => unreachable!("its steps are taken"),
-            Step::Until(sight) => return (!self.is_so(sight)).then_some(LOOK),
-            Step::Pass(least, most) => {
-                // Asked anew as long as it lasts: so about the mean, and chance has its part.
+            Step::Repeat(..) => unreachable!("its steps are taken"),
+            Step::Until(sight) => return (!self.is_met(sight)).then_some(POLL),
+            Step::Wait(least, most) => {
+                // Sampled at each poll, so the wait ends at a random time within the range.
                 let passed = self.now.since(self.drill.since);
                 let (least, most) = (Duration::from_millis(least), Duration::from_millis(most));
-                let goes_on = passed < least || (passed < most && self.random.chance(PASSES_ON));
-                return goes_on.then(|| (most / 16).max(LOOK));
+                let goes_on = passed < least || (passed < most && self.random.chance(KEEP_WAITING));
+                return goes_on.then(|| (most / 16).max(POLL));
             }
         }
         None
@@ -402,7 +399,7 @@ impl World<'_> {
         self.set_cut(&links, false);
     }
 
-    fn let_go(&mut self) {
+    fn release_writes(&mut self) {
         self.drill.held.clear();
         self.drill.unflushed.clear();
     }
@@ -413,7 +410,7 @@ impl World<'_> {
         }
     }
 
-    fn is_so(&self, sight: Sight) -> bool {
+    fn is_met(&self, sight: Sight) -> bool {
         let Noted { op, view, .. } = self.drill.noted;
         let of = |place: Place| self.view_of(place);
         let is = |place: Place, is: &dyn Fn(tigerchat_core::vsr::replica::ReplicaInfo) -> bool| {
@@ -427,7 +424,7 @@ impl World<'_> {
             Sight::Knows(place, behind) => is(place, &|now| now.commit_max >= op + behind),
             Sight::NewLeader => self.primary().is_some_and(|place| is(place, &|now| now.view > view)),
             Sight::Beyond(place) => is(place, &|now| now.view > view),
-            Sight::Told(place, behind) => {
+            Sight::NormalAt(place, behind) => {
                 is(place, &|now| now.status == Status::Normal && now.op >= op + behind)
             }
             Sight::AtEnd(place) => {
@@ -448,7 +445,7 @@ impl World<'_> {
         if self.primary() == Some(place) {
             return None;
         }
-        // Refused as long as it can't be.
+        // Rejected until the transfer is possible.
         let _ = self.hand_over(Some(place));
         Some(AGAIN)
     }
@@ -461,7 +458,7 @@ impl World<'_> {
         if now > self.drill.noted.members {
             return None;
         }
-        self.ask_whoever_leads(to);
+        self.ask_primary(to);
         Some(AGAIN)
     }
 
@@ -471,11 +468,11 @@ impl World<'_> {
         if self.primary().is_some_and(is_changing) {
             return None;
         }
-        self.ask_whoever_leads(to);
-        Some(LOOK)
+        self.ask_primary(to);
+        Some(POLL)
     }
 
-    fn ask_whoever_leads(&mut self, to: To) {
+    fn ask_primary(&mut self, to: To) {
         let change = match to {
             To::Standby(id) => Change::Standby { id: ReplicaId(id), address: Vec::new() },
             To::Promote(id) => Change::Promote { id: ReplicaId(id) },
@@ -489,22 +486,21 @@ impl World<'_> {
         }
     }
 
-    fn say_refrain(&mut self) {
-        let Some(Refrain { command, from, to, said: Some(bytes) }) = &self.drill.refrain else { return };
+    fn replay_recorded(&mut self) {
+        let Some(Replay { command, from, to, said: Some(bytes) }) = &self.drill.replay else { return };
         let (command, from, to, bytes) = (*command, *from, *to, bytes.clone());
         self.schedule(self.now, Event::Arrival { from, to, command, bytes, connection: None, number: 0 });
     }
 
-    /// An operator puts a new disk in the place of a lost one, under the same id.
+    /// Replaces a replica's disk with a new one under the same id.
     fn replace_disk(&mut self, place: Place) {
         self.crash(place, true);
-        self.lost.insert(place);
-        self.anew = Some(place);
-        self.format_anew(place);
+        self.lost.reformat(place);
+        self.reformat_disk(place);
         self.observe(What::Replaced { replica: id_of(place) });
     }
 
-    /// Something small goes wrong between replicas, and is over soon.
+    /// Injects one brief random fault.
     fn shake(&mut self, times: u32) -> Option<Duration> {
         if self.drill.shaken == times {
             return None;
@@ -515,8 +511,8 @@ impl World<'_> {
         let (one, other) = (self.random.index(replicas), self.random.index(replicas));
         let soon = self.now.after(Duration::from_millis(self.random.within(2..=40)));
         match self.random.below(7) {
-            5 => self.fall_and_rise(one, false),
-            6 => self.fall_and_rise(one, true),
+            5 => self.crash_and_restart_now(one, false),
+            6 => self.crash_and_restart_now(one, true),
             0 => {
                 let _ = self.hand_over(Some(one));
             }
@@ -533,8 +529,8 @@ impl World<'_> {
     }
 }
 
-/// Of the looks at a time that has lasted long enough.
-const PASSES_ON: Ppm = 850_000;
+/// The chance that a wait continues at each poll after its minimum.
+const KEEP_WAITING: Ppm = 850_000;
 
 #[cfg(test)]
 mod tests {
@@ -543,11 +539,11 @@ mod tests {
     use super::*;
     use crate::{Plan, Recipe};
 
-    /// A story that waits for what never comes shows nothing. One in eight is to get to its end; where few of ten did, that may
-    /// be chance, so more worlds are asked before the story is blamed.
+    /// A script that times out tests nothing, so one run in eight must complete it. A low count in ten runs
+    /// may be chance, so more are tried before the test fails.
     #[test]
     fn every_story_is_played_to_its_end_by_some_worlds() {
-        for (number, story) in STORIES.iter().enumerate() {
+        for (number, story) in SCRIPTS.iter().enumerate() {
             let recipes = (0..).map(|seed| Recipe::of(&Plan::DRILLS, seed));
             let (mut worlds, mut whole) = (0, 0);
             for recipe in recipes.filter(|recipe| recipe.drawn().drill == Some(number)).take(50) {
@@ -559,7 +555,7 @@ mod tests {
                     break;
                 }
             }
-            assert!(whole * 8 >= worlds, "{}: {whole} of {worlds} worlds got to the end", story.name);
+            assert!(whole * 8 >= worlds, "{}: {whole} of {worlds} runs completed it", story.name);
         }
     }
 }

@@ -1,8 +1,9 @@
-//! An operator's other mistake: an older state of a replica's disk is put back in its place, as a snapshot of its volume (H23).
+//! Disk rollback: an operator restores an older snapshot of a replica's volume (H23).
 //!
-//! The one law: **whose disk is older is let in by nobody who heard more of it.** It ends as soon as it is told, and counts as
-//! lost from then on, like [a disk that was formatted anew](crate::nemesis::reformat). The others remember in memory alone, so the
-//! mistake is made when all of them do; and who notices it in time takes the disk away: as soon as one of them falls.
+//! Invariant: no peer that has seen a newer state of the replica lets it rejoin. The replica exits when the
+//! rollback check fails and counts as lost from then on, like one with [a reformatted
+//! disk](crate::nemesis::reformat). Peers keep that knowledge only in memory, so the rollback is injected
+//! when all of them have it, and the disk is removed as soon as any process crashes.
 
 use std::time::Duration;
 
@@ -16,13 +17,13 @@ use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 
-/// How long after a snapshot it is put back in the mean, in a world that has one.
+/// The mean time from snapshot to rollback, if this run has one.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
     let mut random = Random::new(seed, "older", 0);
     random.chance(chance).then(|| Duration::from_millis(random.within(50..=500)))
 }
 
-/// A disk as it was.
+/// An earlier state of a replica's disk.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     place: Place,
@@ -31,44 +32,43 @@ pub(crate) struct Snapshot {
 }
 
 impl World<'_> {
-    /// Makes a snapshot; then puts it back, once in a world, and as soon as the atlas and the others allow it.
-    pub(crate) fn some_older_disk(&mut self) {
+    /// Takes a snapshot, and later restores it once the atlas and the peers' state allow. At most once a run.
+    pub(crate) fn roll_back_disk(&mut self) {
         let Some(every) = self.drawn.older.filter(|_| self.lost.is_empty()) else { return };
         let Some(snapshot) = self.snapshot.take() else {
             self.make_snapshot();
-            return self.trouble_after(every, Trouble::Older);
+            return self.schedule_fault(every, Trouble::Older);
         };
         if !self.is_known_to_be_older(&snapshot) {
             self.snapshot = Some(snapshot);
-            return self.trouble_after(every, Trouble::Older);
+            return self.schedule_fault(every, Trouble::Older);
         }
         let place = snapshot.place;
         self.crash(place, true);
-        self.lost.insert(place);
-        (self.anew, self.put_back) = (Some(place), true);
-        self.processes[place].disk.as_mut().expect("a replica's").put_back(snapshot.image);
+        self.lost.roll_back(place);
+        self.processes[place].disk.as_mut().expect("replicas have disks").put_back(snapshot.image);
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);
     }
 
     fn make_snapshot(&mut self) {
-        let among = self.who_may_lose_its_disk();
+        let among = self.losable_disks();
         if among.is_empty() {
             return;
         }
         let place = *self.random.pick(&among);
-        let image = self.processes[place].disk.as_ref().expect("a replica's").image();
-        // A disk that holds none at this moment is not worth a snapshot.
+        let image = self.processes[place].disk.as_ref().expect("replicas have disks").image();
+        // A snapshot without a valid superblock is useless.
         if let Ok(superblock) = Superblock::open(&image.beginning(SUPERBLOCK_ZONE)) {
             self.snapshot = Some(Snapshot { place, superblock, image });
         }
     }
 
-    /// Whether every other voter is up and heard more of its replica than the superblock of the snapshot has.
+    /// Whether every other voter is up and has seen a newer state of the replica than the snapshot's
+    /// superblock.
     fn is_known_to_be_older(&self, snapshot: &Snapshot) -> bool {
         let Snapshot { place, superblock, .. } = snapshot;
-        let Some(members) = self.newest_members().filter(|_| self.who_may_lose_its_disk().contains(place))
-        else {
+        let Some(members) = self.newest_members().filter(|_| self.losable_disks().contains(place)) else {
             return false;
         };
         let heard = |other: Place| {
@@ -78,9 +78,10 @@ impl World<'_> {
         members.voters().map(|id| usize::from(id.0)).filter(|other| other != place).all(heard)
     }
 
-    /// A process has fallen, and maybe what it remembered: a disk that was put back and is not refused yet is taken away.
-    pub(crate) fn take_older_disk_away(&mut self) {
-        if let Some(place) = self.anew.take_if(|_| self.put_back) {
+    /// Removes a rolled-back disk that is not rejected yet, because a crash may have erased the peers'
+    /// evidence.
+    pub(crate) fn remove_rolled_back_disk(&mut self) {
+        if let Some(place) = self.lost.remove_rolled_back() {
             self.crash(place, true);
         }
     }

@@ -1,11 +1,11 @@
-//! Somebody on the network who holds no key: it hears frames, and says others to anybody.
+//! The outsider: an attacker on the network that holds no key, records frames and injects altered ones.
 //!
-//! The one law: **what an outsider says changes nothing**: the process that hears it wants nothing done and stands
-//! where it stood. The tricks here are those that replicas and edges reject without signatures. In runs with signed links,
-//! the outsider attacks the links instead (`link_attacks`).
+//! Invariant: an injected frame causes no effects and no state change in its receiver. The tricks here are
+//! those that replicas and edges reject without signatures. In runs with signed links, the outsider attacks
+//! the links instead (`link_attacks`).
 //!
-//! Where replicas and edges hear each frame once, as they do outside, it also says a true one again to whom it was for: the
-//! same one for as long as there is trouble, or until it takes to another.
+//! In runs with replay windows, as in production, it also replays a genuine frame to its original receiver.
+//! It repeats the same frame until it picks another or the fault phase ends.
 
 use std::collections::VecDeque;
 
@@ -25,26 +25,26 @@ use crate::world::network::Place;
 use crate::world::process::{Act, Bytes, Inbound, Role};
 use crate::world::random::{Ppm, Random};
 
-/// What an outsider does with a true frame that it heard.
+/// What the outsider does with a recorded frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trick {
-    /// Says it to somebody else.
+    /// Sends it to a different process.
     OtherReceiver,
-    /// Says it to its own sender.
+    /// Sends it back to its sender.
     Reflection,
     OtherCluster,
     OtherShard,
-    /// In the name of a replica that there is not.
+    /// Claims a sender that is not a member.
     UnknownMember,
-    /// In the name of the receiver.
+    /// Claims the receiver as its sender.
     OwnName,
     FlippedBit,
     CutShort,
-    /// Says it again, as it was.
+    /// Replays it unchanged.
     Again,
 }
 
-/// All but the last, which has a way of its own.
+/// All tricks but the replay, which is handled separately.
 const TRICKS: [Trick; 8] = [
     Trick::OtherReceiver,
     Trick::Reflection,
@@ -56,42 +56,59 @@ const TRICKS: [Trick; 8] = [
     Trick::CutShort,
 ];
 
-/// A frame that was on its way from one to another.
+/// A frame recorded in transit.
 #[derive(Clone, Debug)]
-pub(crate) struct Overheard {
+pub(crate) struct RecordedFrame {
     from: Place,
     to: Place,
     bytes: Bytes,
 }
 
-/// What it says again, and in which life of its receiver that has heard it.
+/// The frame being replayed, and the life in which its receiver last received it.
 #[derive(Clone, Debug)]
-struct Refrain {
-    frame: Overheard,
+struct Replay {
+    frame: RecordedFrame,
     heard_in: Option<u64>,
 }
 
-/// How often it says a frame again, instead of a forged one; and how often it takes to another one.
+/// The chance of a replay instead of a forgery, and the chance of switching to another frame.
 const AGAIN: Ppm = 500_000;
 const ANOTHER: Ppm = 100_000;
-/// Frames that it remembers.
+/// The number of recorded frames kept.
 const REMEMBERED: usize = 64;
 /// What the header's digest covers.
 const COVERED: std::ops::Range<usize> = 32..192;
 
-/// What an outsider heard, and what it did.
+/// The outsider's recordings and results.
 #[derive(Debug, Default)]
 pub(crate) struct Outsider {
-    heard: VecDeque<Overheard>,
-    refrain: Option<Refrain>,
+    heard: VecDeque<RecordedFrame>,
+    replay: Option<Replay>,
     /// Present in runs with signed links.
     pub(super) attacker: Option<Attacker>,
-    pub(crate) intrusions: u64,
-    /// Something that a forged frame changed, or a wrong verdict of a signed link: an error.
-    pub(crate) harm: Option<String>,
+    intrusions: u64,
+    /// The first forged frame that had an effect, or the first wrong verdict of a signed link.
+    violation: Option<String>,
 }
 
 impl Outsider {
+    pub(crate) fn intrusions(&self) -> u64 {
+        self.intrusions
+    }
+
+    pub(super) fn count_intrusion(&mut self) {
+        self.intrusions += 1;
+    }
+
+    /// Records a violation. Only the first one of a run is kept.
+    pub(crate) fn report(&mut self, violation: String) {
+        self.violation.get_or_insert(violation);
+    }
+
+    pub(crate) fn take_violation(&mut self) -> Option<String> {
+        self.violation.take()
+    }
+
     pub(crate) fn attack_links(&mut self, seed: u64) {
         self.attacker = Some(Attacker::new(seed));
     }
@@ -106,15 +123,15 @@ impl Outsider {
         if self.heard.len() == REMEMBERED {
             self.heard.pop_front();
         }
-        self.heard.push_back(Overheard { from, to, bytes: bytes.clone() });
+        self.heard.push_back(RecordedFrame { from, to, bytes: bytes.clone() });
     }
 }
 
 impl World<'_> {
-    /// The outsider says something, to a process that has nothing else to do.
-    pub(crate) fn intrude(&mut self) {
+    /// Injects a frame into an idle process.
+    pub(crate) fn run_outsider(&mut self) {
         let Some(every) = self.drawn.outsider else { return };
-        self.trouble_after(every, Trouble::Intrusion);
+        self.schedule_fault(every, Trouble::Intrusion);
         if let Some(mut attacker) = self.outsider.attacker.take() {
             Attack::ALL.iter().for_each(|attack| self.attack_link(*attack, &mut attacker));
             self.outsider.attacker = Some(attacker);
@@ -124,7 +141,7 @@ impl World<'_> {
             return;
         }
         if self.drawn.hears_once && self.random.chance(AGAIN) {
-            return self.say_again();
+            return self.replay_frame();
         }
         let heard = self.some_frame();
         let trick = *self.random.pick(&TRICKS);
@@ -139,53 +156,54 @@ impl World<'_> {
         else {
             return;
         };
-        if self.becomes_calm(place) {
-            self.say_forged(place, trick, bytes);
+        if self.drain_until_idle(place) {
+            self.inject_frame(place, trick, bytes);
         }
     }
 
-    fn some_frame(&mut self) -> Overheard {
+    fn some_frame(&mut self) -> RecordedFrame {
         self.outsider.heard[self.random.index(self.outsider.heard.len())].clone()
     }
 
-    /// The frame may never have come to whom it was for, or a newer process has not heard it: the first time is for that.
-    fn say_again(&mut self) {
-        let refrain = self.outsider.refrain.take().filter(|_| !self.random.chance(ANOTHER));
-        let refrain = refrain.unwrap_or_else(|| Refrain { frame: self.some_frame(), heard_in: None });
-        let Refrain { frame: Overheard { from, to, bytes }, mut heard_in } = refrain.clone();
-        // Who reads its disk hears nothing.
+    /// Replays a frame. The first delivery in each life of the receiver is not checked: the original may have
+    /// been lost, or received by an earlier process.
+    fn replay_frame(&mut self) {
+        let replay = self.outsider.replay.take().filter(|_| !self.random.chance(ANOTHER));
+        let replay = replay.unwrap_or_else(|| Replay { frame: self.some_frame(), heard_in: None });
+        let Replay { frame: RecordedFrame { from, to, bytes }, mut heard_in } = replay.clone();
+        // A recovering replica ignores frames.
         let listens = self.view_of(to).is_none_or(|view| view.status != Status::Recovering);
-        if self.becomes_calm(to) && listens {
+        if self.drain_until_idle(to) && listens {
             let life = Some(self.processes[to].life);
             if heard_in == life {
-                self.say_forged(to, Trick::Again, bytes);
+                self.inject_frame(to, Trick::Again, bytes);
             } else {
                 self.inform(to, Inbound::Frame { from, bytes });
                 heard_in = life;
             }
         }
-        self.outsider.refrain = Some(Refrain { heard_in, ..refrain });
+        self.outsider.replay = Some(Replay { heard_in, ..replay });
     }
 
-    /// Whatever a process would do by itself it does first: the work of a checkpoint goes on in each turn, and what one turn
-    /// gives up may let the next one begin something.
-    fn becomes_calm(&mut self, place: Place) -> bool {
+    /// Runs turns until the process has no work of its own. Checkpoint work continues in every turn, and
+    /// resources that one turn releases may let the next begin something.
+    fn drain_until_idle(&mut self, place: Place) -> bool {
         let mut calm_turns = 0;
         while calm_turns < CALM_TURNS {
             let acted = self.turn_now(place);
-            calm_turns = if acted && self.is_calm(place) { 0 } else { calm_turns + 1 };
+            calm_turns = if acted && self.is_idle(place) { 0 } else { calm_turns + 1 };
         }
-        self.is_calm(place)
+        self.is_idle(place)
     }
 
-    fn is_calm(&self, place: Place) -> bool {
+    fn is_idle(&self, place: Place) -> bool {
         let process = &self.processes[place];
         let waits = process.deadline().is_none_or(|deadline| deadline > self.now);
         process.is_up() && process.paused_until <= self.now && process.inbox.is_empty() && waits
     }
 
-    fn say_forged(&mut self, place: Place, trick: Trick, bytes: Bytes) {
-        // What was heard again puts nothing off either: a primary that is gone would never be missed.
+    fn inject_frame(&mut self, place: Place, trick: Trick, bytes: Bytes) {
+        // A replay must not postpone a deadline either, or a dead primary would never be detected.
         let stands = |world: &Self| {
             (world.view_of(place), world.processes[place].deadline().filter(|_| trick == Trick::Again))
         };
@@ -196,22 +214,24 @@ impl World<'_> {
         self.processes[place].inbox.push(Inbound::Frame { from: place, bytes });
         let acts = self.processes[place].turn(self.now);
         self.processes[place].refused.clear();
-        // The work of a checkpoint, and what reads the grid, may go on in any turn; but not because of such a frame.
+        // Checkpoint work and grid reads may continue in any turn, but must not be caused by the forged
+        // frame.
         let layout = self.layout();
         let is_own = |act: &Act| !of_blocks && matches!(act, Act::Submit(op) if is_of_the_grid(&layout, op));
         let wants = acts.iter().any(|act| !is_harmless(trick, act) && !is_own(act));
         let goes_on = acts.iter().any(is_own);
         let after = stands(self);
         if wants || (before != after && !(goes_on && before.0 == after.0)) {
-            let what = format!("{trick:?} at process {place}: {acts:?}, {before:?} became {after:?}");
-            self.outsider.harm.get_or_insert(what);
+            let what =
+                format!("{trick:?} at process {place}: effects {acts:?}, state {before:?} became {after:?}");
+            self.outsider.report(what);
         }
         if goes_on {
             self.after_turn(place, acts);
         } else {
             self.processes[place].recycle(acts);
         }
-        self.outsider.intrusions += 1;
+        self.outsider.count_intrusion();
     }
 }
 
@@ -224,8 +244,9 @@ fn is_of_the_grid(layout: &Layout, op: &DiskOp) -> bool {
     }
 }
 
-/// Somebody unknown whose config number differs may be a member of another configuration (H57): who the members are is
-/// told and asked. And who asks where it stands may be an older process, which has to be told (H23). That is one frame for one.
+/// Whether a reply is allowed, at one frame per injected frame. An unknown sender with a different config
+/// number may belong to another configuration, so members are exchanged (H57). A replayed ping may come from
+/// an older process, which needs the pong for its rollback check (H23).
 fn is_harmless(trick: Trick, act: &Act) -> bool {
     let Act::Send { command, .. } = act else { return matches!(act, Act::Flush) };
     match trick {
@@ -235,17 +256,17 @@ fn is_harmless(trick: Trick, act: &Act) -> bool {
     }
 }
 
-/// The frame as the outsider says it; `None` where the trick is none.
+/// The frame as the outsider sends it, or `None` if the trick does not apply.
 fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Random) -> Option<Bytes> {
     let mut bytes = frame.to_vec();
     let header = FrameHeader::mut_from_prefix(&mut bytes).ok()?.0;
     match (trick, role) {
-        // True news of the members are true whoever brings them.
+        // A genuine member list is valid from any sender.
         (Trick::UnknownMember, _) if header.command() == Command::Members => return None,
         (Trick::OtherReceiver | Trick::Reflection | Trick::Again, _) => return Some(frame.clone()),
         (Trick::FlippedBit, _) => {
-            // Not in the reserved bytes, which the digest does not cover; nor in an entry, which has a digest of its own
-            // and is asked for again.
+            // Skip the reserved bytes, which the digest does not cover, and entries, which have their own
+            // digest and would be requested again.
             let end = if header.command().carries_entry() { FRAME_HEADER } else { frame.len() };
             let covered = (0..COVERED.end).chain(FRAME_HEADER..end);
             let at = covered.clone().nth(random.index(covered.count()))?;
@@ -268,9 +289,8 @@ fn forged(trick: Trick, frame: &Bytes, to: Place, role: &Role, random: &mut Rand
     Some(bytes.into())
 }
 
-/// Turns in a row in which a process does nothing by itself, before something is said to it: the work of a checkpoint
-/// pauses for a turn or two.
+/// Consecutive idle turns required before a frame is injected. Checkpoint work pauses for a turn or two.
 const CALM_TURNS: u32 = 4;
 
-/// The kind of an address that is a replica's.
+/// The address kind of a replica.
 const REPLICA: u8 = 1;

@@ -75,7 +75,7 @@ impl Attack {
 const FORGED: [Command; 3] = [Command::StartViewChange, Command::PrepareOk, Command::Prepare];
 /// The header of a batch of one frame on a link without signatures.
 const UNSIGNED: [u8; 4] = [1, 0, 0, 0];
-/// The flag of a prepare whose entry belongs to the log of its view (`docs/formats.md`).
+/// The flag of a prepare whose entry belongs to the log of its view (`docs/reference/wire-format.md`).
 const OF_THE_VIEW: u16 = 2;
 
 /// What the outsider has recorded.
@@ -162,8 +162,10 @@ impl World<'_> {
         self.links = Some(links);
         let Some(outcome) = outcome else { return };
         self.network.count_attack(attack);
-        self.outsider.intrusions += 1;
-        self.outsider.harm = self.outsider.harm.take().or_else(|| outcome.violation(attack));
+        self.outsider.count_intrusion();
+        if let Some(violation) = outcome.violation(attack) {
+            self.outsider.report(violation);
+        }
     }
 
     fn is_running(&self, node: NodeId) -> bool {
@@ -383,7 +385,7 @@ mod tests {
         wait(&mut world, 2_000);
         let primary = world.primary().expect("the shard has a primary");
         test(&mut world, primary);
-        assert_eq!(world.outsider.harm, None);
+        assert_eq!(world.outsider.take_violation(), None);
     }
 
     fn wait(world: &mut World<'_>, ms: u64) {

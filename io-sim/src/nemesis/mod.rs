@@ -1,7 +1,7 @@
-//! What goes wrong over time: crashes, partitions, pauses, slow disks; and the end of it.
+//! Fault injection over time (crashes, partitions, pauses, disk faults), and the healing that ends it.
 //!
-//! The one law: **trouble comes as events, and after the healing none comes to the core any more**, while the rest
-//! of the world stays as broken as it is.
+//! Invariant: faults are events. After healing none hits the core, the set of healed replicas, while the
+//! other replicas may stay broken.
 
 pub mod crash_points;
 pub(crate) mod disk_rollback;
@@ -9,9 +9,11 @@ pub mod edge_partition;
 pub mod fault_atlas;
 pub(crate) mod frame_injection;
 pub mod link_attacks;
+pub(crate) mod lost_disks;
 pub(crate) mod partition;
 pub mod rare_branches;
 pub(crate) mod reformat;
+pub(crate) mod scheduler;
 pub(crate) mod staged;
 
 use std::collections::BTreeSet;
@@ -33,15 +35,15 @@ use crate::world::process::TrapAt;
 use crate::world::random::Ppm;
 use crate::world::{Event, World};
 
-/// Something goes wrong, or right again.
+/// An event that injects a fault, advances it or ends it.
 #[derive(Clone, Debug)]
 pub enum Trouble {
     Crash,
     Partition,
-    /// Links that are cut come back, and go again so many times.
+    /// Cut links are restored, and then flap this many more times.
     Mend(Vec<(Place, Place)>, u32),
     Flap(Vec<(Place, Place)>, u32),
-    /// An edge is cut off from whoever leads.
+    /// An edge is cut off from the primary.
     Apart,
     SlowLink,
     Reset,
@@ -54,50 +56,82 @@ pub enum Trouble {
     Stall,
     /// The primary is cut off from its peers.
     Depose,
-    /// At an edge that hears of nobody else somebody asks for the newest message.
+    /// A user reads the newest message through an edge that reaches only the stale primary.
     Doubt(Instant),
-    /// The standbys leave the one who was cut off then.
+    /// The standbys are cut off from the primary that was isolated at this time.
     Desert(Instant),
-    /// The one who was cut off then comes back, if it has not yet.
+    /// The primary that was isolated at this time is reconnected, unless it already is.
     Redeem(Instant),
-    /// An acknowledgement is to be heard again when it stands for another entry.
+    /// Begins the replay of an acknowledgement after its op has been reused for another entry.
     Echo,
-    /// The next step of the one that began then.
+    /// The next step of the stale acknowledgement that began at this time.
     EchoGoesOn(Instant),
-    /// A view is to be left by those who made it.
+    /// Begins a view that its founders abandon at once.
     Heirs,
-    /// The next step of the one that began then.
+    /// The next step of the abandoned view that began at this time.
     HeirsGoOn(Instant),
-    /// The next steps of a hard story.
+    /// The next steps of a drill.
     Drill,
-    /// The outsider says something.
+    /// The outsider injects a frame.
     Intrusion,
-    /// The operator looks after the members.
+    /// An operator requests a membership change.
     Operate,
-    /// A lost disk is formatted anew under its old id.
+    /// A lost disk is reformatted under its old replica id.
     Reformat,
-    /// An older state of a disk is kept, or put back.
+    /// A disk snapshot is taken or restored.
     Older,
     /// An operator erases messages.
     Clear,
-    /// An operator looks after rules and room.
+    /// An operator changes retention rules or frees space.
     Keep,
-    /// An operator moves the lead.
+    /// An operator requests a leader transfer.
     HandOver,
-    /// Links that were cut come back, and the one who missed something is to lead.
+    /// Cut links are restored, and leadership is transferred to the replica that fell behind.
     Promote(Vec<(Place, Place)>, Place, Instant),
     /// A process restarts into another release.
     Restart,
-    /// The end of one: it comes back as that binary.
+    /// Completes such a restart, with this binary.
     Swap(Place, Releases),
-    /// A replica came to a rare branch a moment ago.
+    /// A replica has just taken a rare branch.
     Branch(Place, Whom, How),
     Ambush,
-    /// The end of an ambush: the links that were cut, and the quorum that was alone.
+    /// Ends a quorum crash: the links that were cut, and the quorum that was isolated.
     Spring(Vec<(Place, Place)>, Vec<Place>),
 }
 
-/// Points of the protocol at which a crash is told apart by what had left before it.
+impl Trouble {
+    /// The name of a recurring fault in traces.
+    fn label(&self) -> &'static str {
+        match self {
+            Self::Crash => "crash",
+            Self::Partition => "partition",
+            Self::Apart => "edge cut off from the primary",
+            Self::SlowLink => "slow link",
+            Self::Reset => "connection reset",
+            Self::ClockStep => "clock step",
+            Self::Pause => "process pause",
+            Self::SlowDisk => "slow disk",
+            Self::Damage => "disk corruption",
+            Self::Ambush => "quorum crash",
+            Self::Depose => "stale primary",
+            Self::Echo => "stale acknowledgement",
+            Self::Heirs => "abandoned view",
+            Self::Intrusion => "frame injection",
+            Self::HandOver => "leader transfer",
+            Self::FullDisk => "full disk",
+            Self::Stall => "disk stall",
+            Self::Operate => "membership change",
+            Self::Reformat => "disk reformat",
+            Self::Older => "disk rollback",
+            Self::Restart => "upgrade or rollback",
+            Self::Clear => "operator erasure",
+            Self::Keep => "retention change",
+            _ => "follow-up of a fault",
+        }
+    }
+}
+
+/// Commands after whose sending a crash may be placed.
 const AIMS: [Command; 12] = [
     Command::Prepare,
     Command::PrepareOk,
@@ -113,33 +147,33 @@ const AIMS: [Command; 12] = [
     Command::Pong,
 ];
 
-/// Who falls where crashes were not drawn comes back: how often at once, and otherwise when.
+/// Restarts in runs without the crash knob: the chance of an immediate one, and otherwise the downtime.
 const RETURN: (Ppm, RangeInclusive<Duration>) =
     (300_000, Duration::from_millis(5)..=Duration::from_millis(400));
 
-/// So long nobody waits for a latecomer.
+/// The longest time that a latecomer stays down.
 const LATE: Duration = Duration::from_secs(2);
-/// So long trouble waits, where it does.
-const PATIENCE: Duration = Duration::from_millis(600);
-/// The same where the time is over and the log has yet to wrap (`run.rs`): that much trouble has let it go on too slowly.
-const OVERTIME_PATIENCE: Duration = Duration::from_secs(5);
-/// How often a crash looks for somebody whose disk may be harmed: what is wrong there is found, and repaired, at the start.
+/// The longest time that a paced fault waits for progress.
+const PROGRESS_WAIT: Duration = Duration::from_millis(600);
+/// The same in overtime, when faults have slowed the log so much that it has yet to wrap (`run.rs`).
+const OVERTIME_PROGRESS_WAIT: Duration = Duration::from_secs(5);
+/// The share of crashes aimed at a corruption victim, whose restart finds and repairs the corruption.
 const AT_VICTIMS: Ppm = 600_000;
 
 impl World<'_> {
-    /// The first trouble of each kind that was drawn.
-    pub(crate) fn begin_trouble(&mut self) {
-        self.aims.clone_from(&self.drawn.aims);
-        for (mean, trouble) in self.kinds_of_trouble() {
+    /// Schedules the first fault of each enabled kind.
+    pub(crate) fn begin_faults(&mut self) {
+        self.crash_points.arm(&self.drawn.aims);
+        for (mean, trouble) in self.recurring_faults() {
             if let Some(mean) = mean {
-                self.trouble_after(mean, trouble);
+                self.schedule_fault(mean, trouble);
             }
         }
         self.begin_drill();
     }
 
-    /// What comes by itself, and how long after the one before in the mean, if it was drawn.
-    fn kinds_of_trouble(&self) -> [(Option<Duration>, Trouble); 23] {
+    /// The recurring faults, each with its mean interval if it is enabled.
+    fn recurring_faults(&self) -> [(Option<Duration>, Trouble); 23] {
         [
             (self.drawn.crashes.as_ref().map(|knob| knob.every), Trouble::Crash),
             (self.drawn.partitions.as_ref().map(|knob| knob.every), Trouble::Partition),
@@ -167,53 +201,50 @@ impl World<'_> {
         ]
     }
 
-    /// How long after the one before trouble like this comes by itself, in the mean; none if it follows from something else.
-    fn comes_every(&self, trouble: &Trouble) -> Option<Duration> {
+    /// The mean interval of a recurring fault; `None` for a follow-up event.
+    fn mean_interval(&self, trouble: &Trouble) -> Option<Duration> {
         let kind = discriminant(trouble);
-        self.kinds_of_trouble().into_iter().find(|(_, known)| discriminant(known) == kind)?.0
+        self.recurring_faults().into_iter().find(|(_, known)| discriminant(known) == kind)?.0
     }
 
-    /// Numbers trouble that comes by itself. Where a recipe leaves it out, the next of its kind comes in its time.
+    /// Numbers a recurring fault. If the recipe leaves it out, schedules the next one of its kind.
     fn is_left_out(&mut self, trouble: &Trouble) -> bool {
-        let Some(mean) = self.comes_every(trouble) else { return false };
-        let number = self.troubles;
-        self.troubles += 1;
-        if self.only_troubles.as_ref().is_some_and(|only| !only.contains(&number)) {
-            self.trouble_after(mean, trouble.clone());
+        let Some(mean) = self.mean_interval(trouble) else { return false };
+        let Some(number) = self.scheduler.admit() else {
+            self.schedule_fault(mean, trouble.clone());
             return true;
-        }
-        self.see(|| Sight::Trouble { number, kind: format!("{trouble:?}") });
+        };
+        self.see(|| Sight::Trouble { number, kind: trouble.label().to_owned() });
         false
     }
 
-    /// Whether trouble that comes by itself waits, until something was committed since the last.
-    fn is_put_off(&mut self, trouble: &Trouble) -> bool {
-        if !self.drawn.timing.patient || self.comes_every(trouble).is_none() {
+    /// Postpones a recurring fault, in paced runs, until ops have been committed since the last one.
+    fn is_postponed(&mut self, trouble: &Trouble) -> bool {
+        if !self.drawn.timing.patient || self.mean_interval(trouble).is_none() {
             return false;
         }
-        let (executed, until) = self.calm;
-        if self.executed() > executed || self.now >= until {
+        if self.scheduler.is_ready(self.executed(), self.now) {
             let more = self.random.index(self.drawn.timing.progress);
-            let is_overtime = self.is_young() && self.now > Instant(0).after(self.drawn.faulty_for);
-            let patience = if is_overtime { OVERTIME_PATIENCE } else { PATIENCE };
-            self.calm = (self.executed() + more, self.now.after(patience));
+            let is_overtime = self.needs_more_wraps() && self.now > Instant(0).after(self.drawn.faulty_for);
+            let patience = if is_overtime { OVERTIME_PROGRESS_WAIT } else { PROGRESS_WAIT };
+            self.scheduler.hold(self.executed() + more, self.now.after(patience));
             return false;
         }
-        let later = self.soon(PATIENCE / 30);
+        let later = self.soon(PROGRESS_WAIT / 30);
         self.schedule(later, Event::Trouble(trouble.clone()));
         true
     }
 
-    pub(crate) fn trouble_after(&mut self, mean: Duration, trouble: Trouble) {
+    pub(crate) fn schedule_fault(&mut self, mean: Duration, trouble: Trouble) {
         let at = self.now.after(self.random.waiting(mean));
         self.schedule(at, Event::Trouble(trouble));
     }
 
-    pub(crate) fn make_trouble(&mut self, trouble: Trouble) {
+    pub(crate) fn inject(&mut self, trouble: Trouble) {
         if let Trouble::Mend(links, _) | Trouble::Spring(links, _) | Trouble::Promote(links, ..) = &trouble {
             self.set_cut(links, false);
         }
-        if self.healed || self.is_put_off(&trouble) || self.is_left_out(&trouble) {
+        if self.healed || self.is_postponed(&trouble) || self.is_left_out(&trouble) {
             return;
         }
         match trouble {
@@ -238,65 +269,65 @@ impl World<'_> {
             Trouble::Damage => self.some_damage(),
             Trouble::FullDisk => self.some_full_disk(),
             Trouble::Stall => self.some_stall(),
-            Trouble::Depose => self.depose(),
-            Trouble::Doubt(since) => self.doubt(since),
-            Trouble::Desert(since) => self.desert(since),
-            Trouble::Redeem(since) => self.redeem(since),
+            Trouble::Depose => self.isolate_primary(),
+            Trouble::Doubt(since) => self.read_from_stale_primary(since),
+            Trouble::Desert(since) => self.detach_standbys(since),
+            Trouble::Redeem(since) => self.end_isolation(since),
             Trouble::Branch(place, whom, how) => self.strike_at_branch(place, whom, how),
-            Trouble::Echo => self.begin_echo(),
-            Trouble::EchoGoesOn(since) => self.go_on_with_echo(since),
-            Trouble::Heirs => self.look_for_heirs(),
-            Trouble::HeirsGoOn(since) => self.go_on_with_heirs(since),
-            Trouble::Drill => self.go_on_with_drill(),
-            Trouble::Intrusion => self.intrude(),
+            Trouble::Echo => self.begin_stale_ack(),
+            Trouble::EchoGoesOn(since) => self.advance_stale_ack(since),
+            Trouble::Heirs => self.begin_abandoned_view(),
+            Trouble::HeirsGoOn(since) => self.advance_abandoned_view(since),
+            Trouble::Drill => self.advance_drill(),
+            Trouble::Intrusion => self.run_outsider(),
             Trouble::Operate => self.operate(),
             Trouble::Reformat => self.some_reformat(),
-            Trouble::Older => self.some_older_disk(),
-            Trouble::Clear => self.clear_something(),
-            Trouble::Keep => self.keep_rules(),
+            Trouble::Older => self.roll_back_disk(),
+            Trouble::Clear => self.step_erase_operator(),
+            Trouble::Keep => self.step_retention_operator(),
             Trouble::HandOver => self.some_hand_over(),
             Trouble::Promote(links, target, until) => self.promote(links, target, until),
             Trouble::Restart => self.some_restart(),
             Trouble::Swap(place, binary) => self.swap(place, binary),
-            Trouble::Ambush => self.lay_ambush(),
-            Trouble::Spring(_, quorum) => self.spring_ambush(&quorum),
+            Trouble::Ambush => self.begin_quorum_crash(),
+            Trouble::Spring(_, quorum) => self.finish_quorum_crash(&quorum),
         }
     }
 
-    /// As a partition ends, whoever leads may die: what the other side wrote meanwhile then meets what a deposed
-    /// primary wrote alone, before anybody has told it to forget that (H01).
+    /// Sometimes crashes the primary as a partition ends. Its log then competes with what a deposed primary
+    /// wrote in isolation, before that has been truncated (H01).
     fn perhaps_lose_leader(&mut self) {
         let chance = self.drawn.crashes.as_ref().map_or(0, |knobs| knobs.at_mend);
         if self.random.chance(chance)
             && let Some(primary) = self.primary()
         {
-            self.fall(primary, false);
+            self.crash_and_restart(primary, false);
         }
     }
 
     fn some_crash(&mut self) {
         let Some(knobs) = self.drawn.crashes.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Crash);
+        self.schedule_fault(knobs.every, Trouble::Crash);
         let power = self.random.chance(knobs.power);
         if self.random.chance(knobs.all) {
             for place in 0..self.replicas() {
-                self.fall(place, power);
+                self.crash_and_restart(place, power);
             }
             return;
         }
         if self.random.chance(knobs.edges) {
             let edge = self.replicas() + self.random.index(self.edges());
-            return self.fall(edge, false);
+            return self.crash_and_restart(edge, false);
         }
         let place = if self.random.chance(AT_VICTIMS) { self.harmed_victim() } else { None };
         let place = place.unwrap_or_else(|| self.victim(knobs.at_primary));
         match self.point(&knobs) {
             Some(at) => self.set_trap(place, at, power),
-            None => self.fall(place, power),
+            None => self.crash_and_restart(place, power),
         }
     }
 
-    /// Where in its coming turns a process is to crash; `None`: at once.
+    /// The point in its next turns at which a process crashes; `None` means now.
     fn point(&mut self, knobs: &Crashes) -> Option<TrapAt> {
         let few = |most, random: &mut crate::world::random::Random| {
             u32::try_from(random.within(1..=most)).expect("a small number")
@@ -321,15 +352,15 @@ impl World<'_> {
         self.primary().filter(|_| wanted).unwrap_or(any)
     }
 
-    /// Crashes a process and says when it comes back.
-    pub(crate) fn fall(&mut self, place: Place, power: bool) {
+    /// Crashes a process and schedules its restart.
+    pub(crate) fn crash_and_restart(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.crash(place, power);
         if self.healed {
             return;
         }
         if was_up && place < self.replicas() {
-            self.harm_who_fell(place);
+            self.corrupt_after_crash(place);
         }
         if !self.drawn.somebody_falls() {
             return;
@@ -343,26 +374,25 @@ impl World<'_> {
         self.start_after(place, delay);
     }
 
-    /// Crashes a process that comes back at once.
-    pub(crate) fn fall_and_rise(&mut self, place: Place, power: bool) {
+    /// Crashes a process and restarts it almost at once.
+    pub(crate) fn crash_and_restart_now(&mut self, place: Place, power: bool) {
         let was_up = self.processes[place].is_up();
         self.crash(place, power);
         if was_up && place < self.replicas() {
-            self.harm_who_fell(place);
+            self.corrupt_after_crash(place);
         }
         let delay = Duration::from_micros(self.random.within(0..=3_000));
         self.start_after(place, delay);
     }
 
-    /// One of those whose disks may lose what they like.
+    /// A random corruption victim.
     fn harmed_victim(&mut self) -> Option<Place> {
         let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone())?;
         (!victims.is_empty()).then(|| usize::from(*self.random.pick(&victims)))
     }
 
-    /// What a disk did to what it held is found at the next start: most of all what was written last, because that is read
-    /// then, and missed.
-    fn harm_who_fell(&mut self, place: Place) {
+    /// Corrupts the disk of a crashed replica, mostly the newest writes, which its restart reads and needs.
+    fn corrupt_after_crash(&mut self, place: Place) {
         let Some(damage) = self.drawn.damage.clone() else { return };
         if self.random.chance(damage.at_crash) {
             (0..self.random.within(2..=5)).for_each(|_| self.damage_newest(place));
@@ -370,8 +400,8 @@ impl World<'_> {
         }
     }
 
-    /// A process starts; perhaps it will not get far.
-    pub(crate) fn start_in_trouble(&mut self, place: Place) {
+    /// Starts a process, and sometimes sets it to crash during startup.
+    pub(crate) fn start_with_faults(&mut self, place: Place) {
         self.start(place);
         let Some(knobs) = self.drawn.crashes.clone().filter(|_| !self.healed) else { return };
         if self.now > Instant(100_000_000) && self.random.chance(knobs.at_start) {
@@ -387,17 +417,17 @@ impl World<'_> {
 
     fn some_clock_step(&mut self) {
         let Some(knobs) = self.clock_steps() else { return };
-        self.trouble_after(knobs.every, Trouble::ClockStep);
+        self.schedule_fault(knobs.every, Trouble::ClockStep);
         let place = self.random.index(self.processes.len());
         let by = self.random.duration(&(Duration::ZERO..=knobs.most));
         let back = self.random.chance(knobs.back);
         self.processes[place].skew.step(by, back);
-        self.tell_clock(place);
+        self.report_clock(place);
     }
 
     fn some_pause(&mut self) {
         let Some(knobs) = self.drawn.pauses.clone() else { return };
-        self.trouble_after(knobs.every, Trouble::Pause);
+        self.schedule_fault(knobs.every, Trouble::Pause);
         let place = self.random.index(self.processes.len());
         let end = self.now.after(self.random.duration(&knobs.lasting));
         self.processes[place].paused_until = end;
@@ -406,23 +436,23 @@ impl World<'_> {
     fn change_disk(&mut self, slow: bool) {
         let Some(knobs) = self.drawn.slow_disk.clone() else { return };
         let next = if slow { Trouble::FastDisk } else { Trouble::SlowDisk };
-        self.trouble_after(knobs.spell, next);
+        self.schedule_fault(knobs.spell, next);
         if let Some(disk) = &mut self.processes[usize::from(knobs.replica)].disk {
             disk.slowness = if slow { knobs.factor } else { 1 };
         }
     }
 
-    /// A quorum of replicas and all edges are made whole for good. In some worlds the others stay broken.
+    /// Permanently heals a quorum of replicas and all edges. In some runs the other replicas stay broken.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         let replicas = self.replicas();
         let quorum = usize::from(self.drawn.shape.replicas - self.drawn.shape.quorums().tolerated());
-        let is_gone = |place: &Place| self.lost.contains(place) || self.drill.keeps_away(*place);
+        let is_gone = |place: &Place| self.lost.contains(*place) || self.drill.keeps_away(*place);
         let mut healthy: Vec<Place> = (0..replicas).filter(|place| !is_gone(place)).collect();
-        // Whole in everything, but that their files can't grow any more.
+        // Replicas that are healthy except that their files cannot grow.
         let mut cramped = Vec::new();
-        if self.drawn.broken && self.has_begun() {
-            // Where disks are damaged, the others are needed.
+        if self.drawn.broken && self.is_bootstrapped() {
+            // In runs with corruption, the replicas that are not victims are needed for repair.
             let victims = self.drawn.damage.as_ref().map(|damage| damage.victims.clone());
             let may_break = |place: &Place| {
                 victims
@@ -436,7 +466,7 @@ impl World<'_> {
                 if self.random.below(3) == 0 {
                     cramped.push(lost);
                 } else {
-                    self.break_for_good(lost);
+                    self.break_permanently(lost);
                 }
             }
         }
@@ -451,7 +481,7 @@ impl World<'_> {
         }
         self.leave_edge_apart();
         self.connections.heal();
-        let late = self.somebody_late(quorum);
+        let late = self.choose_latecomer(quorum);
         for place in sound {
             let process = &mut self.processes[place];
             process.trap = None;
@@ -461,10 +491,10 @@ impl World<'_> {
             self.calm_disk(place);
             if late == Some(place) {
                 self.crash(place, true);
-                // Whoever was about to start it finds another life.
+                // Invalidates any pending start.
                 self.processes[place].life += 1;
                 let goal = self.executed() + 2 * self.layout().wal_slots as usize;
-                self.look_for_latecomer(place, goal, self.now.after(LATE));
+                self.poll_latecomer(place, goal, self.now.after(LATE));
             } else if !up {
                 self.start(place);
             }
@@ -478,19 +508,19 @@ impl World<'_> {
         self.observe(What::Healed { core });
     }
 
-    /// One of the healed whom the others can do without for a while.
-    fn somebody_late(&mut self, quorum: usize) -> Option<Place> {
+    /// A healed backup that the quorum can do without for a while.
+    fn choose_latecomer(&mut self, quorum: usize) -> Option<Place> {
         let may_be = self.drawn.timing.latecomer
             && self.core.len() > quorum
             && !self.is_drilling()
-            && self.has_begun();
+            && self.is_bootstrapped();
         let leads = self.primary();
         let others = self.core.iter().copied().filter(|place| Some(*place) != leads).collect();
         if may_be { self.pick_place(others) } else { None }
     }
 
-    /// Starts it if the others have gone on for long enough, or have nothing more to do.
-    pub(crate) fn look_for_latecomer(&mut self, place: Place, goal: usize, until: Instant) {
+    /// Starts the latecomer once the others are far enough ahead or have nothing left to do.
+    pub(crate) fn poll_latecomer(&mut self, place: Place, goal: usize, until: Instant) {
         if self.executed() >= goal || self.now >= until || self.users.are_done() {
             self.start(place);
         } else {
@@ -503,14 +533,14 @@ impl World<'_> {
         (!among.is_empty()).then(|| *self.random.pick(&among))
     }
 
-    fn break_for_good(&mut self, place: Place) {
+    fn break_permanently(&mut self, place: Place) {
         match self.random.below(4) {
             0 => {
                 self.crash(place, true);
-                // Whoever was about to start it finds another life.
+                // Invalidates any pending start.
                 self.processes[place].life += 1;
             }
-            // It hears nobody, nobody hears it, or both.
+            // Cuts its incoming links, its outgoing links, or both.
             direction => {
                 for other in (0..self.processes.len()).filter(|other| *other != place) {
                     if direction != 1 {

@@ -1,8 +1,8 @@
-//! An operator's mistake: a disk is lost, and another one is formatted in its place under the old id (H23).
+//! Reformatting: an operator replaces a lost disk with a fresh one under the old replica id (H23).
 //!
-//! The one law: **who was formatted anew is let in by nobody.** It ends as soon as it hears of a history, and stays away,
-//! or is replaced by the operator who changes members. That it takes part in nothing is seen by the checkers: whatever it
-//! said of its position would be behind what its id said before.
+//! Invariant: no peer lets the reformatted replica rejoin. It exits when it learns that the shard has a
+//! history, and stays down or is replaced by the membership operator. The checkers would detect any
+//! participation, because its position would be behind what its id reported earlier.
 
 use std::time::Duration;
 
@@ -17,38 +17,39 @@ use crate::world::network::Place;
 use crate::world::random::{Ppm, Random};
 use crate::world::setup::formatted;
 
-/// When the mistake is made in a world that has one.
+/// The mean time until the reformat, if this run has one.
 pub(crate) fn draw(chance: Ppm, seed: u64) -> Option<Duration> {
     let mut random = Random::new(seed, "reformat", 0);
     random.chance(chance).then(|| Duration::from_millis(random.within(100..=1_000)))
 }
 
 impl World<'_> {
-    /// A disk is lost and formatted anew, once in a world, and as soon as the atlas allows it.
+    /// Loses and reformats a disk as soon as the atlas allows. At most once a run.
     pub(crate) fn some_reformat(&mut self) {
         let Some(every) = self.drawn.reformat.filter(|_| self.lost.is_empty()) else { return };
-        let among = self.who_may_lose_its_disk();
+        let among = self.losable_disks();
         if among.is_empty() {
-            return self.trouble_after(every, Trouble::Reformat);
+            return self.schedule_fault(every, Trouble::Reformat);
         }
         let place = *self.random.pick(&among);
         self.crash(place, true);
-        self.lost.insert(place);
-        self.anew = Some(place);
-        self.format_anew(place);
+        self.lost.reformat(place);
+        self.reformat_disk(place);
         let delay = self.random.duration(&(Duration::ZERO..=Duration::from_millis(50)));
         self.start_after(place, delay);
     }
 
-    /// Another disk is where its own was.
-    pub(crate) fn format_anew(&mut self, place: Place) {
+    /// Replaces a replica's disk with a freshly formatted one.
+    pub(crate) fn reformat_disk(&mut self, place: Place) {
         let zone = formatted(place, &self.config, &self.drawn, self.processes[place].sealing.as_deref());
-        self.processes[place].disk.as_mut().expect("a replica's").replace(&zone);
+        self.processes[place].disk.as_mut().expect("replicas have disks").replace(&zone);
     }
 
-    /// Whose disk may be lost as a whole now.
-    pub(crate) fn who_may_lose_its_disk(&self) -> Vec<Place> {
-        let Some(members) = self.newest_members().filter(|_| self.has_begun()) else { return Vec::new() };
+    /// The replicas that may lose their entire disk now.
+    pub(crate) fn losable_disks(&self) -> Vec<Place> {
+        let Some(members) = self.newest_members().filter(|_| self.is_bootstrapped()) else {
+            return Vec::new();
+        };
         let first = 0..usize::from(self.drawn.shape.replicas);
         let is_voter =
             |place: &Place| members.is_voter(ReplicaId(u16::try_from(*place).expect("few replicas")));
@@ -59,11 +60,12 @@ impl World<'_> {
         }
     }
 
-    /// Whether all first voters were born: before, none of them may be missing for good. What is on its way to a disk may be
-    /// lost, and what has got there its process may not know yet: that would still tell a new disk that nothing had begun.
-    pub(crate) fn has_begun(&self) -> bool {
+    /// Whether all initial voters have completed bootstrap; until then none may be lost permanently. Both the
+    /// disk and the process must agree: an unflushed write may be lost, and a process that has not seen its
+    /// write complete would still tell a new disk that the shard has no history.
+    pub(crate) fn is_bootstrapped(&self) -> bool {
         let is_born = |place: Place| {
-            let disk = self.processes[place].disk.as_ref().expect("a replica's");
+            let disk = self.processes[place].disk.as_ref().expect("replicas have disks");
             let says_so = |zone: &[u8]| {
                 let mut copies = Superblock::read_copies(zone).into_iter().flatten().peekable();
                 copies.peek().is_some() && copies.all(|copy| copy.birth == Birth::Born)

@@ -1,7 +1,7 @@
-//! Messages as users see them: one that many see, on several pages and at the end on each replica, is kept once.
+//! An interner for observed messages, so that one seen by many users, pages and replicas is stored once.
 //!
-//! The one law: **only what is equal, to the last field, is taken for the same.** Whoever compares two sights then finds most
-//! of them in one place, and has nothing to read; a message that differs anywhere remains one of its own.
+//! Invariant: messages are shared only if every field is equal. Most comparisons then reduce to pointer
+//! equality, and a message that differs anywhere stays distinct.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +12,18 @@ use crate::observe::history::{SeenMessage, What};
 use crate::workload::client_codec;
 use crate::world::World;
 
-/// See the module.
+/// The interned messages of a run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sights {
-    /// What was seen last under each chain value, which hardly ever stands for two messages: for one before and after its
-    /// erasure, or where something is wrong.
+pub(crate) struct Interner {
+    /// The last message seen with each chain digest. Two share a digest only across an erasure or through a
+    /// bug.
     known: BTreeMap<Digest, Arc<SeenMessage>>,
-    /// By their bytes, pushes with a message as they were understood, and its op. Each goes to all who follow a room, now or
-    /// when they catch up.
+    /// Parsed message pushes and their ops, by payload. Every subscriber of a room receives the same bytes.
     pushes: BTreeMap<Arc<[u8]>, (u64, Arc<SeenMessage>)>,
 }
 
-impl Sights {
-    /// The one that is known already, if it is equal.
+impl Interner {
+    /// Returns the interned copy of a message.
     pub(crate) fn share(&mut self, message: SeenMessage) -> Arc<SeenMessage> {
         match self.known.get(&message.chain) {
             Some(known) if **known == message => known.clone(),
@@ -36,7 +35,7 @@ impl Sights {
         }
     }
 
-    /// The message of a push that came before in these very bytes, and its op.
+    /// The op and message of an earlier push with exactly this payload.
     pub(crate) fn heard(&self, payload: &[u8]) -> Option<(u64, Arc<SeenMessage>)> {
         self.pushes.get(payload).cloned()
     }
@@ -52,7 +51,7 @@ impl World<'_> {
     pub(crate) fn on_push(&mut self, user: usize, push: client_codec::Push<'_>, payload: &[u8]) {
         if let Some(message) = push.event {
             let op = message.op;
-            let message = self.users.sights.hear(payload, op, message.seen(push.room));
+            let message = self.users.interner.hear(payload, op, message.seen(push.room));
             self.on_message(user, op, message);
         } else if push.resync.is_some() {
             self.end_subscription(user, push.room.to_owned());
@@ -97,20 +96,20 @@ mod tests {
 
     #[test]
     fn equal_messages_are_one_and_a_forged_one_stays_another() {
-        let mut sights = Sights::default();
-        let first = sights.share(message(1));
-        assert!(Arc::ptr_eq(&first, &sights.share(message(1))));
-        let forged = sights.share(SeenMessage { body: b"hello".to_vec(), ..message(1) });
+        let mut interner = Interner::default();
+        let first = interner.share(message(1));
+        assert!(Arc::ptr_eq(&first, &interner.share(message(1))));
+        let forged = interner.share(SeenMessage { body: b"hello".to_vec(), ..message(1) });
         assert_eq!((&forged.body[..], &first.body[..]), (&b"hello"[..], &b"Hello"[..]));
-        assert_eq!(*sights.share(message(1)), *first);
+        assert_eq!(*interner.share(message(1)), *first);
     }
 
     #[test]
     fn a_push_is_known_by_all_its_bytes() {
-        let mut sights = Sights::default();
-        let pushed = sights.hear(b"a push", 7, message(1));
-        let (op, again) = sights.heard(b"a push").expect("it came before");
+        let mut interner = Interner::default();
+        let pushed = interner.hear(b"a push", 7, message(1));
+        let (op, again) = interner.heard(b"a push").expect("it came before");
         assert!(op == 7 && Arc::ptr_eq(&pushed, &again));
-        assert_eq!((sights.heard(b"a pusH"), sights.heard(b"a pus")), (None, None));
+        assert_eq!((interner.heard(b"a pusH"), interner.heard(b"a pus")), (None, None));
     }
 }

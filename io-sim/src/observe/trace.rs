@@ -1,7 +1,9 @@
-//! What a person sees of a run: the way of every frame, who stands where, which links are cut, what disks do.
+//! Trace events for human readers: every frame's path, replica states, cut links and disk faults.
 //!
-//! Checkers are given what users and replicas may know ([`crate::observe::history`]); a drawing wants more, and its cost is
-//! paid only where somebody watches. The one law: **watching changes nothing**: no draw, no event, no order.
+//! Checkers get only what users and replicas may know ([`crate::observe::history`]). A diagram needs more,
+//! and that cost is paid only when tracing is on.
+//!
+//! Invariant: tracing changes no random sample, no event and no ordering.
 
 use std::fmt;
 
@@ -14,10 +16,10 @@ use crate::report::Fate;
 use crate::world::World;
 use crate::world::network::Place;
 
-/// Something to be seen.
+/// A trace event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sight {
-    /// A frame left. It will come to its receiver then; `None`: it never will.
+    /// A frame was sent. `arrives` is `None` if it was dropped.
     Sent {
         number: u64,
         from: Place,
@@ -27,17 +29,17 @@ pub enum Sight {
         fate: Fate,
         arrives: Option<Instant>,
     },
-    /// The frame of that number came, and nobody heard it.
+    /// The frame with this number reached its destination but was not delivered.
     Unheard {
         number: u64,
     },
-    /// A process is up or down; a replica that has read its disk stands somewhere.
+    /// A process went up or down, or a replica's status, view, role or checkpoint changed.
     Stands {
         place: Place,
         up: bool,
         view: Option<ReplicaInfo>,
     },
-    /// A process stands still until then.
+    /// A process is paused until this time.
     Paused {
         place: Place,
         until: Instant,
@@ -47,33 +49,33 @@ pub enum Sight {
         to: Place,
         cut: bool,
     },
-    /// Everything on this disk takes so many times as long.
+    /// The latency of a disk is multiplied by `factor`.
     Slow {
         place: Place,
         factor: u32,
     },
-    /// A disk takes no writes until then.
+    /// A disk is full until this time.
     Full {
         place: Place,
         until: Instant,
     },
-    /// What was added to the counts of a disk.
+    /// An increase in a disk's counters.
     Disk {
         place: Place,
         more: DiskCounts,
     },
-    /// Trouble of a kind begins. Recipes name it by its number ([`crate::faults::recipe`]).
+    /// A recurring fault begins. Recipes refer to it by its number ([`crate::faults::recipe`]).
     Trouble {
         number: u32,
         kind: String,
     },
 }
 
-/// Is told what is seen.
+/// A receiver of trace events.
 pub type Tell<'a> = Box<dyn FnMut(Instant, Sight) + 'a>;
 
-/// Somebody who watches, and what they saw last.
-pub(crate) struct Spectator<'a> {
+/// The receiver of the trace, and the state last reported to it.
+pub(crate) struct Tracer<'a> {
     tell: Tell<'a>,
     numbered: u64,
     processes: Vec<Seen>,
@@ -92,13 +94,13 @@ struct Seen {
     disk: DiskCounts,
 }
 
-impl fmt::Debug for Spectator<'_> {
+impl fmt::Debug for Tracer<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Spectator({} frames)", self.numbered)
     }
 }
 
-impl<'a> Spectator<'a> {
+impl<'a> Tracer<'a> {
     pub(crate) fn new(tell: Tell<'a>, processes: usize) -> Self {
         let seen = Seen { slowness: 1, ..Seen::default() };
         Self { tell, numbered: 0, processes: vec![seen; processes], cuts: vec![false; processes * processes] }
@@ -106,8 +108,8 @@ impl<'a> Spectator<'a> {
 }
 
 impl World<'_> {
-    /// Tells of a frame that left. Its number is zero where nobody watches.
-    pub(crate) fn see_sent(
+    /// Traces a sent frame. Returns its number, or 0 if tracing is off.
+    pub(crate) fn trace_sent(
         &mut self,
         (from, to): (Place, Place),
         command: Command,
@@ -115,42 +117,42 @@ impl World<'_> {
         (fate, arrives): (Fate, Option<Instant>),
     ) -> u64 {
         let now = self.now;
-        let Some(spectator) = &mut self.spectator else { return 0 };
-        spectator.numbered += 1;
-        let number = spectator.numbered;
-        (spectator.tell)(now, Sight::Sent { number, from, to, command, len, fate, arrives });
+        let Some(tracer) = &mut self.tracer else { return 0 };
+        tracer.numbered += 1;
+        let number = tracer.numbered;
+        (tracer.tell)(now, Sight::Sent { number, from, to, command, len, fate, arrives });
         number
     }
 
     pub(crate) fn see(&mut self, sight: impl FnOnce() -> Sight) {
         let now = self.now;
-        if let Some(spectator) = &mut self.spectator {
-            (spectator.tell)(now, sight());
+        if let Some(tracer) = &mut self.tracer {
+            (tracer.tell)(now, sight());
         }
     }
 
-    /// After each event: tells what is other than before.
-    pub(crate) fn look_around(&mut self) {
-        let Some(mut spectator) = self.spectator.take() else { return };
+    /// Traces the state changes after an event.
+    pub(crate) fn trace_changes(&mut self) {
+        let Some(mut tracer) = self.tracer.take() else { return };
         for place in 0..self.processes.len() {
-            self.look_at(place, &mut spectator);
+            self.look_at(place, &mut tracer);
             for to in (0..self.processes.len()).filter(|to| *to != place) {
                 let cut = !self.network.is_up(place, to);
-                let was = &mut spectator.cuts[place * self.processes.len() + to];
+                let was = &mut tracer.cuts[place * self.processes.len() + to];
                 if *was != cut {
                     *was = cut;
-                    (spectator.tell)(self.now, Sight::Link { from: place, to, cut });
+                    (tracer.tell)(self.now, Sight::Link { from: place, to, cut });
                 }
             }
         }
-        self.spectator = Some(spectator);
+        self.tracer = Some(tracer);
     }
 
-    fn look_at(&self, place: Place, spectator: &mut Spectator<'_>) {
+    fn look_at(&self, place: Place, tracer: &mut Tracer<'_>) {
         let process = &self.processes[place];
         let view = if place < self.replicas() { self.view_of(place) } else { None };
-        let seen = &mut spectator.processes[place];
-        let tell = &mut spectator.tell;
+        let seen = &mut tracer.processes[place];
+        let tell = &mut tracer.tell;
         let stance =
             |view: &Option<ReplicaInfo>| view.map(|it| (it.status, it.view, it.is_primary, it.checkpoint));
         if (seen.up, stance(&seen.view)) != (process.is_up(), stance(&view)) {

@@ -1,11 +1,12 @@
-//! An operator who changes for how long messages are kept, while everything goes wrong; and who makes room where the grid
-//! of a shard is full (H35).
+//! The retention operator: it changes retention rules during the fault phase, and frees space when a shard's
+//! grid is full (H35).
 //!
-//! Rules go by number and by age, are of a room or of the tenant, and are taken back. In half of these worlds the grid is so
-//! small that what users say fills it: then they are refused until old messages go, and it is he who lets them go.
+//! Rules limit count or age, apply to a room or the tenant, and are also revoked. In most of these runs the
+//! grid is small enough for users to fill it. Their calls are then rejected until the operator lets old
+//! messages expire.
 //!
-//! The one law: **whoever waits for room gets some**: in the time of trouble as the operator comes by, after the healing
-//! as soon as he sees it. That service comes back then, and that nobody is refused without need, checkers of `vopr` say.
+//! Invariant: a full shard always gets space freed, at the operator's next step during the fault phase and at
+//! once after healing. `vopr` checkers verify that service resumes and that no call is rejected needlessly.
 
 use std::time::Duration;
 
@@ -23,42 +24,42 @@ use crate::TENANT;
 use crate::faults::Shape;
 use crate::nemesis::Trouble;
 use crate::observe::history::{CallId, What};
-use crate::operator::session::{Errand, Next};
+use crate::operator::session::{Next, OperatorSession};
 use crate::workload::erasures::Erasures;
-use crate::workload::users::PATIENCE;
+use crate::workload::users::TIMEOUT;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
 
 const CLIENT: EdgeId = EdgeId(4);
-/// Worlds in which rules change, of those whose grid is not small: in these they always do.
+/// The share of runs with rule changes. Runs with a small grid always have them.
 const CHANGES: Ppm = 150_000;
-/// Worlds with a small grid, of those in which an operator finds a session.
+/// The share of runs with a small grid, among those with a free session for the operator.
 const SMALL: Ppm = 300_000;
-/// Blocks of a small grid beyond those that an empty shard needs. A shard that holds hardly anything any more still needs some
-/// of them, for its tables.
+/// Blocks of a small grid beyond an empty shard's needs. A nearly empty shard needs some of them for its
+/// tables.
 const SPARE: [u32; 3] = [60, 70, 85];
-/// A step in which nothing is under way changes a rule so often.
+/// The chance that an idle step changes a rule.
 const STEPS: Ppm = 400_000;
-/// What rules say: how many messages stay, and for how many seconds.
+/// The values of rules: messages to keep, and their maximum age in seconds.
 const MOST: [u32; 6] = [INHERITED, 5, 20, 50, 100, FOREVER];
 const AGES: [u32; 5] = [INHERITED, 1, 2, 4, FOREVER];
-/// Of a room that has to make room so many messages stay.
+/// Messages that a room keeps when space must be freed.
 const LEFT: [u32; 3] = [1, 4, 10];
-/// Who was refused for want of room asks again after this.
+/// The retry delay after a full-storage error.
 const AGAIN: Duration = Duration::from_millis(100);
-/// What edges say with every other error that passes (`retry_after_ms`).
+/// The `retry_after_ms` that edges send with other temporary errors.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// A disk that was full may be the reason of a refusal for so long: edges and connections are slow to tell.
+/// How long a full disk can explain a rejection afterwards, since errors take time to reach users.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 
-/// How many blocks a grid has beyond those that an empty shard needs; zero: more than any world fills.
+/// The grid's blocks beyond an empty shard's needs. Zero means more than any run fills.
 pub(crate) fn draw_spare(seed: u64, sessions: u16, edges: u8) -> u32 {
     let mut random = Random::new(seed, "small grid", 0);
     let has_session = sessions > u16::from(edges);
     if has_session && random.chance(SMALL) { *random.pick(&SPARE) } else { 0 }
 }
 
-/// How often the operator comes by in the mean, if there is one: his session must not take the place of an edge's.
+/// The mean time between the operator's steps, if there is one. Its session must not evict an edge's.
 pub(crate) fn draw(seed: u64, shape: &Shape, erasures: Option<&Erasures>) -> Option<Duration> {
     let mut random = Random::new(seed, "keeping", 0);
     let every = Duration::from_millis(random.within(5..=60));
@@ -67,74 +68,88 @@ pub(crate) fn draw(seed: u64, shape: &Shape, erasures: Option<&Erasures>) -> Opt
     (shape.spare_blocks > 0 || has_session && random.chance(CHANGES)).then_some(every)
 }
 
-/// The blocks of a grid that has so many beyond those that an empty shard needs.
+/// The total blocks of a grid with `spare` blocks beyond an empty shard's needs.
 pub(crate) fn small_grid(limits: &Limits, layout: Layout, spare: u32) -> u32 {
     let forest = Forest::new(forest_shape(limits, &layout));
     let empty = forest.blocks_wanted(0);
-    // What little is left of history lies in as many runs as are not merged yet, each with an index and a block.
+    // Even a little history may be spread over all uncompacted LSM runs, each with an index and a block.
     let runs = 2 * (limits.fan_out - 2);
-    u32::try_from(empty).expect("worlds are small") + runs + spare
+    u32::try_from(empty).expect("simulated grids are small") + runs + spare
 }
 
-/// See the module.
+/// The state of the retention operator.
 #[derive(Debug)]
-pub(crate) struct Keeper {
-    pub(crate) errand: Errand,
+pub(crate) struct RetentionOperator {
+    errand: OperatorSession,
     random: Random,
-    /// The change that he wants executed, until it is.
+    /// The pending command.
     wanted: Option<Vec<u8>>,
-    /// The room that has to make room next.
+    /// The room to trim next.
     next: usize,
 }
 
-impl Keeper {
+impl RetentionOperator {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { errand: Errand::of(CLIENT), random: Random::new(seed, "keeper", 0), wanted: None, next: 0 }
+        Self {
+            errand: OperatorSession::of(CLIENT),
+            random: Random::new(seed, "keeper", 0),
+            wanted: None,
+            next: 0,
+        }
+    }
+
+    /// Uses the id that belongs to the operator's node key, in runs with signed links.
+    pub(crate) fn use_id(&mut self, client: EdgeId) {
+        self.errand = OperatorSession::of(client);
     }
 }
 
 impl World<'_> {
-    /// He comes by in the time of trouble.
-    pub(crate) fn keep_rules(&mut self) {
+    /// Takes one step during the fault phase.
+    pub(crate) fn step_retention_operator(&mut self) {
         let Some(every) = self.drawn.keeping else { return };
-        self.trouble_after(every, Trouble::Keep);
-        if !self.make_room() && self.keeper.wanted.is_none() && self.keeper.random.chance(STEPS) {
+        self.schedule_fault(every, Trouble::Keep);
+        if !self.free_space()
+            && self.retention_operator.wanted.is_none()
+            && self.retention_operator.random.chance(STEPS)
+        {
             self.want_some_rule();
         }
-        self.step_of_keeping();
+        self.poll_retention_request();
     }
 
-    /// After the healing he looks after those who wait for room.
-    pub(crate) fn keep_room(&mut self) {
+    /// Takes one step after healing, which only frees space.
+    pub(crate) fn step_retention_after_healing(&mut self) {
         if self.drawn.keeping.is_some() {
-            self.make_room();
-            self.step_of_keeping();
+            self.free_space();
+            self.poll_retention_request();
         }
     }
 
-    /// Where the shard is full, of one room after the other only the newest messages are to stay.
-    fn make_room(&mut self) -> bool {
+    /// If the shard is full, trims the next room to its newest messages. Returns whether it is full.
+    fn free_space(&mut self) -> bool {
         let primary = self.primary().and_then(|place| self.replica(place));
         let is_full = primary.is_some_and(|replica| replica.machine().forest().is_full());
-        if is_full && self.keeper.wanted.is_none() {
-            let room = self.users.rooms[self.keeper.next % self.users.rooms.len()].clone();
-            self.keeper.next += 1;
-            let left = *self.keeper.random.pick(&LEFT);
+        if is_full && self.retention_operator.wanted.is_none() {
+            let room = self.users.rooms[self.retention_operator.next % self.users.rooms.len()].clone();
+            self.retention_operator.next += 1;
+            let left = *self.retention_operator.random.pick(&LEFT);
             self.want_rule(&room, Some(left), None);
         }
         is_full
     }
 
-    /// Where the grid is small, what was to go may stay again: otherwise it would hardly become full.
+    /// Chooses a random rule. With a small grid it lifts a limit instead, or the grid would rarely fill.
     fn want_some_rule(&mut self) {
-        let keeper = &mut self.keeper.random;
+        let retention_operator = &mut self.retention_operator.random;
         if self.drawn.shape.spare_blocks > 0 {
-            let room = keeper.pick(&self.users.rooms).clone();
+            let room = retention_operator.pick(&self.users.rooms).clone();
             return self.want_rule(&room, Some(FOREVER), None);
         }
-        let of_a_room = keeper.below(3) > 0;
-        let room = if of_a_room { keeper.pick(&self.users.rooms).clone() } else { String::new() };
-        let (most, age_s, which) = (*keeper.pick(&MOST), *keeper.pick(&AGES), keeper.below(3));
+        let of_a_room = retention_operator.below(3) > 0;
+        let room = if of_a_room { retention_operator.pick(&self.users.rooms).clone() } else { String::new() };
+        let (most, age_s, which) =
+            (*retention_operator.pick(&MOST), *retention_operator.pick(&AGES), retention_operator.below(3));
         self.want_rule(&room, (which != 0).then_some(most), (which != 1).then_some(age_s));
     }
 
@@ -142,46 +157,47 @@ impl World<'_> {
         let retain = Retain { tenant: TENANT, room, user: "operator", messages, age_s };
         let mut command = Vec::new();
         ChatCommand::Retain(retain).encode(&mut command).expect("a Vec is never full");
-        self.keeper.wanted = Some(command);
+        self.retention_operator.wanted = Some(command);
         self.observe(What::Retains { room: room.to_owned(), messages, age_s });
     }
 
-    /// Looks what became of his last request, and asks for what he wants now.
-    fn step_of_keeping(&mut self) {
-        let Some(command) = self.keeper.wanted.clone() else { return };
+    /// Checks the outcome of the pending request, and sends it if it is not executed yet.
+    fn poll_retention_request(&mut self) {
+        let Some(command) = self.retention_operator.wanted.clone() else { return };
         let Some(primary) = self.primary() else { return };
-        let mut errand = std::mem::replace(&mut self.keeper.errand, Errand::of(CLIENT));
+        let mut errand = std::mem::replace(&mut self.retention_operator.errand, OperatorSession::of(CLIENT));
         let next = self.replica(primary).map(|replica| errand.next(replica.sessions()));
-        if let Some(Next::Say(kind, numbers)) = next {
-            let beside = self.replicas() + self.keeper.random.index(self.edges());
-            self.say_as(&errand, (beside, primary), (kind, numbers), &command);
+        if let Some(Next::Send(kind, numbers)) = next {
+            let beside = self.replicas() + self.retention_operator.random.index(self.edges());
+            self.send_operator_request(&errand, (beside, primary), (kind, numbers), &command);
         }
-        self.keeper.errand = errand;
+        self.retention_operator.errand = errand;
         if let Some(Next::Executed(outcomes)) = next
             && let Ok(outcome) = Outcome::decode(&mut Reader::new(&outcomes))
         {
             // A room may not be open yet.
             let time = outcome.error.is_none().then_some(outcome.time);
-            self.keeper.wanted = None;
+            self.retention_operator.wanted = None;
             self.observe(What::Retained { time });
         }
     }
 
-    /// A user is told to ask again later. Says when the call counts as asked.
-    pub(crate) fn put_off(&mut self, user: usize, call: CallId, error: ErrorCode) -> Instant {
+    /// Handles a temporary error. Returns a backdated send time that makes the call time out when its retry
+    /// is due.
+    pub(crate) fn postpone_call(&mut self, user: usize, call: CallId, error: ErrorCode) -> Instant {
         let again = match error {
             ErrorCode::StorageFull => {
-                self.note_no_room(user, call);
+                self.report_storage_full(user, call);
                 AGAIN
             }
-            // With the next answer, or as if nothing had been heard.
-            ErrorCode::TooManyInFlight => PATIENCE,
+            // Retried on the next reply, or after the normal timeout.
+            ErrorCode::TooManyInFlight => TIMEOUT,
             _ => RETRY_AFTER,
         };
-        self.now.before(PATIENCE - again)
+        self.now.before(TIMEOUT - again)
     }
 
-    fn note_no_room(&mut self, user: usize, call: CallId) {
+    fn report_storage_full(&mut self, user: usize, call: CallId) {
         let was_full = |place: &usize| {
             let disk = self.processes[*place].disk.as_ref();
             disk.map(|disk| disk.full_until)

@@ -1,8 +1,6 @@
-//! What users and edges say to each other, byte by byte: written and read here by a hand of its own, apart from the
-//! code under test.
+//! The client protocol, implemented independently of the code under test.
 //!
-//! The one law: **whatever an edge says is understood, or the run fails.** An edge that writes a frame or a reply
-//! that is none panics here.
+//! Invariant: everything that an edge sends must parse. A malformed frame or reply panics and fails the run.
 
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -13,7 +11,7 @@ use tigerchat_core::wire::entry::Digest;
 use crate::observe::history::SeenMessage;
 use crate::world::random::Random;
 
-/// A frame of an edge: a reply to a command, or a push.
+/// A frame from an edge: a reply to a command, or a push.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Frame<'a> {
@@ -136,14 +134,14 @@ pub(crate) struct Message<'a> {
     parent: u64,
     #[serde(default, deserialize_with = "big")]
     thread_seq: u64,
-    /// Of what a page says of threads below it: a sum that the history can't tell exactly.
+    /// A page's summary of the message's thread, which the observed history cannot predict exactly.
     #[serde(rename = "replies")]
     _replies: Option<&'a str>,
     #[serde(rename = "last_reply")]
     _last_reply: Option<&'a str>,
     #[serde(deserialize_with = "digest")]
     chain: Digest,
-    /// Of a message whose content is gone, in place of salt and body.
+    /// An erased message has this and `content` in place of salt and body.
     #[serde(default)]
     erased: bool,
     #[serde(default, deserialize_with = "some_digest")]
@@ -158,12 +156,12 @@ pub(crate) struct Message<'a> {
 impl Message<'_> {
     pub(crate) fn seen(self, room: &str) -> SeenMessage {
         let is_whole = self.body.is_some();
-        assert_eq!((self.erased, self.content.is_some()), (!is_whole, !is_whole), "whole, or erased");
+        assert_eq!((self.erased, self.content.is_some()), (!is_whole, !is_whole), "has a body or is erased");
         let json = self.body.map_or("", RawValue::get);
         let body = if !is_whole || self.content_type == "application/json" {
             json.to_owned()
         } else {
-            serde_json::from_str(json).unwrap_or_else(|why| panic!("a body that is no string: {why}"))
+            serde_json::from_str(json).unwrap_or_else(|why| panic!("the body is not a string: {why}"))
         };
         SeenMessage {
             room: room.to_owned(),
@@ -185,9 +183,10 @@ impl Message<'_> {
 }
 
 impl Refusal<'_> {
-    /// The error of the registry; its name and its kind must be the registry's too.
+    /// The error code. Its name and `temporary` flag must match the registry.
     pub(crate) fn error(&self) -> ErrorCode {
-        let error = ErrorCode::from_code(self.code).unwrap_or_else(|| panic!("no error has {}", self.code));
+        let error =
+            ErrorCode::from_code(self.code).unwrap_or_else(|| panic!("unknown error code {}", self.code));
         assert_eq!((error.entry().name, error.entry().temporary), (self.name, self.temporary));
         error
     }
@@ -195,16 +194,15 @@ impl Refusal<'_> {
 
 /// Reads a frame's payload.
 pub(crate) fn read(payload: &[u8]) -> Frame<'_> {
-    // Looked at once as a whole: cheaper than string by string.
-    let text = std::str::from_utf8(payload).expect("edges say UTF-8");
-    serde_json::from_str(text)
-        .unwrap_or_else(|why| panic!("an edge said what nobody understands: {why}: {}", text))
+    // Validating UTF-8 once is cheaper than doing it per string.
+    let text = std::str::from_utf8(payload).expect("edges send UTF-8");
+    serde_json::from_str(text).unwrap_or_else(|why| panic!("an edge sent an invalid frame: {why}: {}", text))
 }
 
-/// Takes the payload of the first whole WebSocket frame from what has come; says where it ends.
+/// The payload and end offset of the first complete WebSocket frame.
 pub(crate) fn first_frame(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let [kind, len, rest @ ..] = bytes else { return None };
-    assert_eq!(*kind, 0x81, "a server's frames are whole and hold text");
+    assert_eq!(*kind, 0x81, "a server's frames are unfragmented text frames");
     let (len, header) = match *len {
         126 => (usize::from(u16::from_be_bytes(*rest.first_chunk()?)), 4),
         127 => (usize::try_from(u64::from_be_bytes(*rest.first_chunk()?)).expect("fits"), 10),
@@ -226,7 +224,7 @@ fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D:
     let text = <&str>::deserialize(from)?;
     let mut bytes = [0; N];
     if text.len() != 2 * N {
-        return Err(serde::de::Error::custom("digits are missing"));
+        return Err(serde::de::Error::custom("wrong number of hex digits"));
     }
     let mut seen = 0;
     for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
@@ -234,11 +232,11 @@ fn hex<'de, D: Deserializer<'de>, const N: usize>(from: D) -> Result<[u8; N], D:
         *byte = high << 4 | low;
         seen |= high | low;
     }
-    if seen < 16 { Ok(bytes) } else { Err(serde::de::Error::custom("a digit is none")) }
+    if seen < 16 { Ok(bytes) } else { Err(serde::de::Error::custom("invalid hex digit")) }
 }
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-/// Of each byte as a digit; more than 15 where it is none.
+/// The value of each byte as a hex digit, or more than 15 if it is not one.
 static VALUES: [u8; 256] = {
     let (mut values, mut value) = ([u8::MAX; 256], 0);
     while value < 16 {
@@ -256,17 +254,17 @@ fn some_digest<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Digest>, D::
     digest(from).map(Some)
 }
 
-/// Whether a line tells who types that it is no longer in its room: history went on without it.
+/// Whether a line reports that the user was dropped from its room because its position has expired.
 pub(crate) fn is_out(line: &[u8]) -> bool {
     line.starts_with(b"!") && line.starts_with(format!("! {} ", ErrorCode::PositionGone.code()).as_bytes())
 }
 
-/// What users say in messages.
+/// The JSON body of a user's message.
 pub(crate) fn json_body(text: &str) -> String {
     format!(r#"{{"text":"{text}"}}"#)
 }
 
-/// What no client should send.
+/// A random invalid request.
 pub(crate) fn garbage(random: &mut Random) -> Vec<u8> {
     match random.below(8) {
         0 => random.bytes::<40>().to_vec(),
