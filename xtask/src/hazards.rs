@@ -1,61 +1,73 @@
-//! `docs/hazards.md` names a test for each hazard: that test exists, in the file that is named, and so do the bugs; and there
-//! is no bug in `vopr/bugs` that no row names.
+//! The check that ties `docs/internals/hazards.md` to the tests and the planted bugs.
 //!
-//! A hazard of replication, of storage, of clients or of these tests themselves has a test with its number (`h14_…`). Another row may say
-//! `not yet`, that a checker of the swarm is the test, or that a construction is.
+//! A test belongs to a hazard by its prefix (`h14_…`), a planted bug by its `Hazard:` header. Every hazard
+//! needs a test unless it is in [`UNTESTED`], and every test and bug must name a listed hazard.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::ops::RangeInclusive;
 use std::path::Path;
 
 use crate::repository::{Outcome, files, root, verdict};
 
-const TABLE: &str = "docs/hazards.md";
+const TABLE: &str = "docs/internals/hazards.md";
 
-/// What has a test with its number.
-const TESTED: [RangeInclusive<u32>; 3] = [1..=50, 57..=58, 60..=60];
+/// The highest hazard number. Every number up to it needs a row, so a row cannot vanish with its tests.
+const LAST: u32 = 60;
+
+/// Hazards that may lack a test. Their rows must then contain [`COVERED`] or [`NOT_YET`], and a reason.
+const UNTESTED: [&str; 2] = ["H56", "H59"];
+const COVERED: &str = "Covered by: ";
+const NOT_YET: &str = "Not yet: ";
 
 pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     if !arguments.is_empty() {
         return Err("hazards takes no argument".into());
     }
     let root = root();
-    let sources = Sources::of(&root)?;
     let table = fs::read_to_string(root.join(TABLE))?;
-    let mut complaints = judge(&table, &sources);
-    complaints.extend(bugs_without_a_row(&table, &sources));
-    Ok(verdict("hazards", &complaints))
+    Ok(verdict("hazards", &check(&table, &References::of(&root)?, LAST)))
 }
 
-/// What can be named.
+/// Everything that names a hazard, as (hazard, location).
 #[derive(Debug, Default)]
-struct Sources {
-    /// (file, function) of each test; both are names as the table has them.
-    tests: BTreeSet<(String, String)>,
-    files: BTreeSet<String>,
-    bugs: BTreeSet<String>,
+struct References {
+    tests: Vec<(String, String)>,
+    bugs: Vec<(String, String)>,
 }
 
-impl Sources {
+impl References {
     fn of(root: &Path) -> Outcome<Self> {
-        let mut sources = Self::default();
+        let mut references = Self::default();
         for name in files(root)? {
-            if let Some(bug) = name.strip_prefix("vopr/bugs/").and_then(|bug| bug.strip_suffix(".patch")) {
-                sources.bugs.insert(bug.to_owned());
-            }
-            if name.ends_with(".rs") {
-                let text = fs::read_to_string(root.join(&name))?;
-                sources.tests.extend(tests(&text).map(|test| (name.clone(), test.to_owned())));
-                sources.files.insert(name);
+            if name.starts_with("vopr/bugs/") && name.ends_with(".patch") {
+                references.add_bug(&name, &fs::read_to_string(root.join(&name))?);
+            } else if name.ends_with(".rs") {
+                references.add_tests(&name, &fs::read_to_string(root.join(&name))?);
             }
         }
-        Ok(sources)
+        Ok(references)
+    }
+
+    fn add_bug(&mut self, file: &str, patch: &str) {
+        let header = patch.lines().find_map(|line| line.strip_prefix("Hazard:"));
+        self.bugs.push((header.unwrap_or_default().trim().to_owned(), file.to_owned()));
+    }
+
+    fn add_tests(&mut self, file: &str, source: &str) {
+        let reference = |test| Some((hazard_of(test)?, format!("{file}: {test}")));
+        self.tests.extend(tests(source).filter_map(reference));
     }
 }
 
-/// The functions that stand below `#[test]`, or below another attribute or a comment that stands below it. Tests of
-/// proptest begin the same way.
+/// `H14` for a test named `h14_…`.
+fn hazard_of(test: &str) -> Option<String> {
+    let (number, _) = test.strip_prefix('h')?.split_once('_')?;
+    let is_number = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| format!("H{number}"))
+}
+
+/// The names of the functions marked `#[test]`, including those in `proptest!`. Other attributes and comments
+/// may come between the attribute and the function.
 fn tests(text: &str) -> impl Iterator<Item = &str> {
     let mut is_test = false;
     text.lines().map(str::trim).filter_map(move |line| {
@@ -72,134 +84,98 @@ fn tests(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn judge(table: &str, sources: &Sources) -> Vec<String> {
-    let mut complaints = Vec::new();
-    let mut rows = BTreeSet::new();
+/// All problems with the table, which must list the hazards from 1 to `last`.
+fn check(table: &str, references: &References, last: u32) -> Vec<String> {
+    let mut problems = Vec::new();
+    let mut listed = BTreeSet::new();
     for (line, number) in table.lines().zip(1..).filter(|(line, _)| line.starts_with("| H")) {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-        if !rows.insert(cells[0]) {
-            complaints.push(format!("{TABLE}:{number}: a second row of {}", cells[0]));
+        let problem =
+            if listed.insert(cells[0]) { check_row(&cells, references) } else { Some("duplicate row") };
+        problems.extend(problem.map(|problem| format!("{TABLE}:{number}: {}: {problem}", cells[0])));
+    }
+    let missing = (1..=last).map(|number| format!("H{number:02}")).filter(|it| !listed.contains(it.as_str()));
+    problems.extend(missing.map(|hazard| format!("{TABLE}: {hazard} has no row")));
+    for (hazard, location) in references.tests.iter().chain(&references.bugs) {
+        if !listed.contains(hazard.as_str()) {
+            problems.push(format!("{location}: hazard `{hazard}` is not listed in {TABLE}"));
         }
-        let [hazard, _, cited, planted] = cells.as_slice() else {
-            complaints.push(format!("{TABLE}:{number}: expected four cells, found {}", cells.len()));
-            continue;
-        };
-        let mut found = wrong_tests(cited, sources);
-        let bugs = quoted(planted).filter(|bug| !sources.bugs.contains(*bug));
-        found.extend(bugs.map(|bug| format!("there is no vopr/bugs/{bug}.patch")));
-        found.extend(lacks_its_test(hazard, cited));
-        complaints.extend(found.into_iter().map(|what| format!("{TABLE}:{number}: {hazard}: {what}")));
     }
-    if rows.is_empty() {
-        complaints.push(format!("{TABLE}: expected rows that begin with `| H`, found none"));
-    }
-    complaints
+    problems
 }
 
-/// Whether a row does without a test where it may not.
-fn lacks_its_test(hazard: &str, cited: &str) -> Option<String> {
-    let number = hazard.strip_prefix('H').and_then(|number| number.parse().ok());
-    let Some(_) = number.filter(|number| TESTED.iter().any(|range| range.contains(number))) else {
-        let other = ["swarm (", "not yet", "by construction"];
-        let excused = quoted(cited).next().is_some() || other.iter().any(|words| cited.contains(words));
-        return (!excused).then(|| "names no test".to_owned());
-    };
-    let prefix = format!("{}_", hazard.to_lowercase());
-    if !quoted(cited).any(|name| name.starts_with(&prefix)) {
-        return Some(format!("expected a test {prefix}…, found none"));
+fn check_row(cells: &[&str], references: &References) -> Option<&'static str> {
+    let [hazard, _, definition] = cells else { return Some("expected three cells") };
+    if definition.is_empty() {
+        return Some("the definition is empty");
     }
-    cited.contains("not yet").then(|| "says `not yet`".to_owned())
-}
-
-/// Bugs that the swarm hunts, and of which nobody reads what they are for.
-fn bugs_without_a_row(table: &str, sources: &Sources) -> Vec<String> {
-    let rows = table.lines().filter(|line| line.starts_with("| H"));
-    let named: BTreeSet<&str> = rows.flat_map(quoted).collect();
-    let unnamed = sources.bugs.iter().filter(|bug| !named.contains(bug.as_str()));
-    unnamed.map(|bug| format!("{TABLE}: no row names vopr/bugs/{bug}.patch")).collect()
-}
-
-/// What is wrong with the tests of a cell: names in backticks, divided by semicolons and commas, and behind one or more
-/// of them the file in brackets.
-fn wrong_tests(cell: &str, sources: &Sources) -> Vec<String> {
-    let mut wrong = Vec::new();
-    for group in cell.split(';') {
-        let file = group.rsplit_once('(').and_then(|(_, file)| file.trim().strip_suffix(')'));
-        let file = file.filter(|file| file.ends_with(".rs"));
-        for name in quoted(group).filter(|name| !name.ends_with(".rs")) {
-            match file {
-                None => wrong.push(format!("expected `{name}` (FILE), found no file")),
-                Some(file) if !sources.files.contains(file) => wrong.push(format!("there is no {file}")),
-                Some(file) if !sources.tests.contains(&(file.to_owned(), name.to_owned())) => {
-                    wrong.push(format!("there is no test {name} in {file}"));
-                }
-                Some(_) => {}
-            }
-        }
-        // A path that is quoted stands for itself.
-        let paths = quoted(group).filter(|path| path.ends_with(".rs") && !sources.files.contains(*path));
-        wrong.extend(paths.map(|path| format!("there is no {path}")));
+    if references.tests.iter().any(|(tested, _)| tested == hazard) {
+        return definition.contains(NOT_YET).then_some("has a test, but its row says `Not yet:`");
     }
-    wrong
-}
-
-/// What stands in backticks.
-fn quoted(text: &str) -> impl Iterator<Item = &str> {
-    text.split('`').skip(1).step_by(2)
+    if !UNTESTED.contains(hazard) {
+        return Some("no test name starts with this number");
+    }
+    let is_explained = definition.contains(COVERED) || definition.contains(NOT_YET);
+    (!is_explained).then_some("has no test, so its row must say `Covered by: …` or `Not yet: …`")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn judged(row: &str) -> Vec<String> {
-        let text = "#[test]\n/// Why.\nfn h01_is_noticed() {\n}\nfn helper() {}\n    #[test]\n    fn other(x in 0..3) {}\n";
-        let tests = tests(text).map(|test| ("core/a.rs".to_owned(), test.to_owned())).collect();
-        let sources =
-            Sources { tests, files: ["core/a.rs".to_owned()].into(), bugs: ["flaw".to_owned()].into() };
-        judge(row, &sources)
+    const ROW: &str = "| H01 | name | Definition. |";
+
+    fn references() -> References {
+        let source = "#[test]\n/// Why.\nfn h01_is_noticed() {\n}\nfn h02_helper() {}\n    #[test]\n    fn has_x(x in 0..3) {}\n";
+        let mut references = References::default();
+        references.add_tests("core/a.rs", source);
+        references.add_bug("flaw.patch", "Hazard: H01\nBug: A flaw.\n");
+        references
+    }
+
+    fn with_row(row: &str) -> Vec<String> {
+        check(&format!("{ROW}\n{row}"), &references(), 1)
     }
 
     #[test]
-    fn what_exists_is_fine() {
-        assert_eq!(
-            judged("| H01 | a | `h01_is_noticed`, `other` (core/a.rs); swarm (liveness) | `flaw` |"),
-            [""; 0]
-        );
-        assert_eq!(judged("| H56 | a | not yet: later | |"), [""; 0]);
-        assert_eq!(judged("| H56 | a | by construction, in `core/a.rs` | |"), [""; 0]);
-    }
-
-    #[test]
-    fn what_is_missing_is_named_with_its_row() {
-        let gone = judged("text\n| H01 | a | `h01_was_renamed` (core/a.rs) | |");
-        assert_eq!(gone, ["docs/hazards.md:2: H01: there is no test h01_was_renamed in core/a.rs"]);
-        assert_eq!(judged("| H56 | a | `helper` (core/a.rs) | |").len(), 1, "a function that is no test");
-        assert_eq!(judged("| H56 | a | `other` (core/b.rs) | |").len(), 1, "another file");
-        assert_eq!(judged("| H56 | a | `other` | |").len(), 1, "no file");
-        assert_eq!(judged("| H56 | a | swarm (agreement) | `typo` |").len(), 1, "no such bug");
-        assert_eq!(judged("| H56 | a | it is tested | |").len(), 1, "no test");
-        assert_eq!(judged("| H01 | a | |\n").len(), 1, "too few cells");
-        assert_eq!(judged("no rows").len(), 1);
-        let row = "| H56 | a | not yet | |";
-        assert_eq!(judged(&format!("{row}\n{row}")).len(), 1, "twice");
-    }
-
-    #[test]
-    fn some_hazards_have_a_test_with_their_number_whatever_else_there_is() {
-        for instead in ["swarm (agreement)", "not yet: later", "`other` (core/a.rs)", "by construction"] {
-            assert_eq!(judged(&format!("| H42 | a | {instead} | |")).len(), 1, "{instead}");
+    fn a_tested_or_explained_hazard_passes() {
+        for row in ["", "| H56 | a | B. Not yet: later. |", "| H59 | a | B. Covered by: the swarm. |"] {
+            assert_eq!(with_row(row), [""; 0], "{row}");
         }
-        let tested = "`h01_is_noticed` (core/a.rs); swarm (agreement)";
-        assert_eq!(judged(&format!("| H01 | a | {tested} | |")), [""; 0]);
-        assert_eq!(judged(&format!("| H01 | a | {tested}; not yet: the rest | |")).len(), 1);
     }
 
     #[test]
-    fn a_bug_that_no_row_names_is_found() {
-        let sources = Sources { bugs: ["flaw".to_owned()].into(), ..Sources::default() };
-        assert_eq!(bugs_without_a_row("| H56 | a | by construction | `flaw` |", &sources), [""; 0]);
-        let elsewhere = "`flaw` is found\n| H56 | a | by construction | `other` |";
-        assert_eq!(bugs_without_a_row(elsewhere, &sources).len(), 1);
+    fn only_an_exempt_hazard_may_lack_a_test_and_it_needs_a_reason() {
+        for definition in ["B.", "B. Not yet: later.", "B. Covered by: the swarm."] {
+            let expected = format!("{TABLE}:2: H02: no test name starts with this number");
+            assert_eq!(
+                with_row(&format!("| H02 | a | {definition} |")),
+                [expected],
+                "a helper is not a test"
+            );
+        }
+        assert_eq!(with_row("| H56 | a | It is tested. |").len(), 1);
+        assert_eq!(with_row("| H56 | a | B. Not yet: |").len(), 1);
+    }
+
+    #[test]
+    fn malformed_duplicate_stale_and_missing_rows_are_reported() {
+        assert_eq!(with_row(ROW), [format!("{TABLE}:2: H01: duplicate row")]);
+        for table in ["| H01 | a |", "| H01 | a | |", "| H01 | a | B. Not yet: later. |"] {
+            assert_eq!(check(table, &references(), 1).len(), 1, "{table}");
+        }
+        assert_eq!(check(ROW, &references(), 2), [format!("{TABLE}: H02 has no row")]);
+        assert_eq!(check("no rows", &References::default(), 1).len(), 1);
+    }
+
+    #[test]
+    fn tests_and_bugs_must_name_a_listed_hazard() {
+        let mut references = references();
+        references.add_tests("core/b.rs", "#[test]\nfn h77_typo() {}\n#[test]\nfn h1_short() {}\n");
+        references.add_bug("typo.patch", "Hazard: H78\n");
+        references.add_bug("bare.patch", "Bug: No header.\n");
+        let problems = check(ROW, &references, 1);
+        assert_eq!(problems[0], format!("core/b.rs: h77_typo: hazard `H77` is not listed in {TABLE}"));
+        assert_eq!(problems.len(), 4, "{problems:?}");
     }
 }
