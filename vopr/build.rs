@@ -1,13 +1,13 @@
-//! Names the build: a seed is one history in these sources, and another one in others.
+//! The build identifier printed in reports. A seed reproduces a run only with the same sources.
 //!
-//! The commit is for people, and may be an older one in which these sources are the same; the digest tells whether two
-//! builds have the same worlds and checkers, whatever the profile and the machine.
+//! The commit is informational, and may be an older one with the same sources. The digest shows whether two
+//! builds have the same simulator and checkers, whatever the profile or machine.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What a world and its verdict follow from.
+/// Everything that a run and its verdict depend on.
 const SOURCES: [&str; 4] = ["../core/src", "../io-sim/src", "src", "../Cargo.lock"];
 
 fn main() {
@@ -30,7 +30,7 @@ fn gather(at: &Path, files: &mut Vec<PathBuf>) {
     folder.map_while(Result::ok).for_each(|entry| gather(&entry.path(), files));
 }
 
-/// Nothing outside of a repository, also in a copy that lies somewhere in another one.
+/// `None` outside a git checkout, including in a copy that sits inside another repository.
 fn commit() -> Option<String> {
     let git = |words: &[&str]| {
         let output = Command::new("git").args(words).output().ok()?;
@@ -44,7 +44,7 @@ fn commit() -> Option<String> {
     Some(format!("{commit}{}, ", if changed { " with changes" } else { "" }))
 }
 
-/// FNV-1a, with the length of each part: names need no more, and a build script no dependency.
+/// FNV-1a over each part and its length. That is enough for an identifier, and needs no dependency.
 struct Digest(u64);
 
 impl Default for Digest {

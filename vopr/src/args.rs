@@ -1,4 +1,4 @@
-//! What a person may ask of the swarm.
+//! The command-line arguments.
 
 use std::path::PathBuf;
 
@@ -6,115 +6,115 @@ use clap::Parser;
 
 const EXAMPLES: &str = "\
 Examples:
-  vopr                                 a thousand worlds on all cores
-  vopr --seeds 30000                   the nightly gate
-  vopr --minutes 10 --stop-at-first    as many worlds as ten minutes hold, up to the first failure
-  vopr --seed 4711                     one world, told event by event
-  vopr --seed 4711 --trace run.html    the same as a drawing, for a browser
-  vopr --seed 4711 --shrink            the smallest world that fails like it
-  vopr --seeds 50 --check-determinism  each world twice: both runs must be the same, bit for bit
-  vopr --seeds 50 --digests > here     what another build must print too
+  vopr                                 run 1000 seeds on all cores
+  vopr --seeds 30000                   run as many seeds as the nightly job
+  vopr --minutes 10 --stop-at-first    run for ten minutes, or until the first failure
+  vopr --seed 4711                     run one seed and print every event
+  vopr --seed 4711 --trace run.html    write the run as an HTML timeline
+  vopr --seed 4711 --shrink            minimize a failing run
+  vopr --seeds 50 --check-determinism  run each seed twice and compare
+  vopr --seeds 50 --digests > digests  print event digests, to compare two builds
   vopr --scenario scenarios/normal-commit.txt
   vopr --seeds 1000 --json > swarm.json
   vopr --seeds 1000 --junit swarm.xml
 
 Plans:
-  swarm     everything, each with its chance: the gate, and the only plan with coverage
-  safety    crashes, aimed faults, power cuts and damaged disks in every world; all is healed at the end
-  liveness  partitions, bad links and pauses in every world; a minority stays broken at the end
-  storage   crashes, power cuts, slow and damaged disks; the network is sound
-  long      the trouble of the swarm, while tiny logs wrap dozens of times; a seed costs eight times as much
-  network   frames, partitions, links, pauses; no process ends
-  members   an operator changes the members in every world, while primaries are cut off
-  edge      edges end, connections of users break, some users send garbage
-  drills    a hard story in every world, known from a bug, and else nothing goes wrong
-  calm      nothing goes wrong
+  swarm     all kinds of fault, each with its own probability; the only plan that enforces coverage
+  safety    crashes, crash points, power loss and disk corruption in every run; everything heals at the end
+  liveness  partitions, bad links and pauses in every run; a minority stays broken at the end
+  storage   crashes, power loss, slow and corrupt disks; no network faults
+  long      the faults of swarm while tiny logs wrap dozens of times; eight times the cost per seed
+  network   frame faults, partitions, bad links and pauses
+  members   membership changes in every run, while primaries are cut off
+  edge      edge crashes, broken client connections and malformed client input
+  drills    one scripted fault sequence per run, mostly from past bugs; no other faults
+  calm      no faults
 
-A seed is a world: a cluster, users, faults, and everything that happens. The same seed of the same build gives
-the same history on every machine, so a failure is replayed by its number alone, in the build that its report names.
+A seed determines a whole run: cluster, workload and faults. The same seed and build give the same history
+on every machine, so the seed is enough to replay a failure in the build that the report names.
 
-Exit code: 0 all promises held, 1 one was broken (or the worlds did too little), 2 bad arguments.";
+Exit code: 0 all checks passed, 1 a violation or too little activity or coverage, 2 bad arguments.";
 
-/// Runs TigerChat in simulated worlds in which nearly everything breaks, and checks every promise in each.
+/// Run TigerChat in a deterministic simulator with fault injection, and check its guarantees.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "vopr", version, after_help = EXAMPLES, max_term_width = 110)]
 pub struct Args {
-    /// How many worlds to run [default: 1000; with --minutes: as many as fit]
+    /// Number of seeds to run [default: 1000; unlimited with --minutes]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
 
-    /// The first seed
+    /// First seed
     #[arg(long, value_name = "S", default_value_t = 0)]
     pub start: u64,
 
-    /// Run this one world and tell what happens in it
+    /// Run only this seed and print its events
     #[arg(long, value_name = "S", conflicts_with_all = ["seeds", "start", "minutes", "jobs"])]
     pub seed: Option<u64>,
 
-    /// Run the world of this file: a script, or what --shrink wrote
+    /// Run a scenario script, or a recipe written by --shrink
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "start", "seed", "minutes", "jobs", "plan"])]
     pub scenario: Option<PathBuf>,
 
-    /// Draw the run as one page that any browser shows, and tell no events
+    /// Write the run as a self-contained HTML timeline instead of printing its events
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "start", "minutes", "jobs", "shrink"])]
     pub trace: Option<PathBuf>,
 
-    /// Take faults, work and processes from the failing world of --seed or --scenario while it still breaks the same
-    /// promise, and write the smallest (at most 3,000 runs, 5 minutes)
+    /// Minimize the failing run of --seed or --scenario: remove faults, calls and processes while the same
+    /// checker still fails, then write a recipe (at most 3,000 runs or 5 minutes)
     #[arg(long, conflicts_with_all = ["seeds", "start", "minutes", "jobs", "check_determinism", "json"])]
     pub shrink: bool,
 
-    /// Where --shrink writes [default: seed-S.txt]
+    /// Output file for --shrink [default: seed-S.txt]
     #[arg(long, value_name = "FILE", requires = "shrink")]
     pub out: Option<PathBuf>,
 
-    /// Worlds at a time [default: one for each core]
+    /// Number of parallel runs [default: one per core]
     #[arg(long, value_name = "J", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub jobs: Option<u16>,
 
-    /// Start no further world after this many minutes
+    /// Start no new run after this many minutes
     #[arg(long, value_name = "M", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub minutes: Option<u64>,
 
-    /// Which kinds of faults and work the worlds draw from: see the plans below
+    /// Fault and workload mix; see "Plans" below
     #[arg(long, value_name = "NAME", default_value = "swarm")]
     pub plan: String,
 
-    /// Run each world twice and compare the digests of all events
+    /// Run each seed twice and compare the event digests
     #[arg(long)]
     pub check_determinism: bool,
 
-    /// Print each seed with the digest of all its events instead of the report: two builds of the same sources, on
-    /// whatever machine, must print the same
+    /// Print each seed's event digest instead of the report; all builds of the same sources must print the
+    /// same
     #[arg(long, conflicts_with_all = ["seed", "scenario", "json", "shrink"])]
     pub digests: bool,
 
-    /// Start no further world after the first failure
+    /// Start no new run after the first failure
     #[arg(long)]
     pub stop_at_first: bool,
 
-    /// Report as JSON on standard output
+    /// Print the report as JSON
     #[arg(long)]
     pub json: bool,
 
-    /// Write the report as JUnit XML too: a test case for each failing seed, one for the work that the median seed
-    /// did, one for coverage
+    /// Also write the report as JUnit XML: one test case per failing seed, one for minimum activity and one
+    /// for coverage
     #[arg(long, value_name = "FILE", conflicts_with = "scenario")]
     pub junit: Option<PathBuf>,
 }
 
-/// Worlds of a swarm unless told otherwise.
+/// The default number of seeds.
 pub const SEEDS: u64 = 1000;
 
 impl Args {
-    /// The seeds to run: from the first up to (not including) the last.
+    /// The seeds to run.
     #[must_use]
     pub fn range(&self) -> std::ops::Range<u64> {
         let many = self.seeds.unwrap_or(if self.minutes.is_some() { u64::MAX } else { SEEDS });
         self.start..self.start.saturating_add(many)
     }
 
-    /// The command that runs one seed of this swarm again.
+    /// The command that replays one seed of this swarm.
     #[must_use]
     pub fn replay(&self, seed: u64) -> String {
         if let Some(file) = &self.scenario {

@@ -1,4 +1,4 @@
-//! Which fault struck at which point of the protocol: what a swarm must have tried before it may say anything.
+//! Crash point coverage: which fault was injected at which point of the protocol.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,16 +7,16 @@ use io_sim::nemesis::crash_points::{Pair, Point, Side, Strike, pairs};
 use serde::{Serialize, Serializer};
 use tigerchat_core::wire::frame::Command;
 
-/// How often each pair of point and strike happened.
+/// The number of injections for each combination of point, side and fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Boundaries {
     struck: BTreeMap<Pair, u64>,
 }
 
-/// From so many seeds on, a pair that never happened fails the swarm.
+/// The swarm size from which an uncovered combination is a failure.
 pub const JUDGED_FROM: usize = 1_000;
 
-/// Points that few worlds pass: their pairs are judged from [`SELDOM_JUDGED_FROM`] seeds on.
+/// Points that few runs reach. They are required only from [`SELDOM_JUDGED_FROM`] seeds on.
 pub const SELDOM_PASSED: &[Point] = &[
     Point::Send(Command::RequestHeaders),
     Point::Receive(Command::RequestHeaders),
@@ -44,7 +44,7 @@ impl Boundaries {
         }
     }
 
-    /// The pairs that never happened in so many seeds, each in a few words.
+    /// The uncovered combinations that a swarm of `seeds` seeds must cover.
     #[must_use]
     pub fn missing(&self, seeds: usize) -> Vec<String> {
         let judged = |(point, ..): &Pair| {
@@ -68,7 +68,7 @@ impl Boundaries {
 }
 
 impl Serialize for Boundaries {
-    /// A map from each pair, in words, to its count.
+    /// A map from each combination's description to its count.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let told = self.struck.iter().map(|((point, side, strike), count)| {
             (format!("{strike:?} {side:?} {point}").to_lowercase(), count)
@@ -79,7 +79,7 @@ impl Serialize for Boundaries {
 
 impl fmt::Display for Boundaries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:<28}", "struck")?;
+        write!(f, "{:<28}", "crash point")?;
         for side in ["before", "after"] {
             write!(f, "{:>14}{:>10}{:>10}", format!("{side}: crash"), "power", "isolated")?;
         }

@@ -1,4 +1,4 @@
-//! Which fault met which message: a fault that never happened was not tested.
+//! Message coverage: which network fault hit which message type.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,18 +8,18 @@ use tigerchat_core::wire::frame::Command;
 
 use crate::attacks::Attacks;
 
-/// What may happen to a message, in the order of the table's columns.
+/// The possible outcomes for a message, in column order.
 pub const FATES: [&str; 8] =
     ["sent", "dropped", "duplicated", "delayed", "replayed", "corrupted", "truncated", "overflowed"];
 
-/// Messages that no world sends, each with the reason. One that is sent after all fails a swarm: then the reason is
+/// Commands that no run sends, with the reason. Sending one fails the swarm, because the reason is then
 /// wrong.
 pub const NEVER_SENT: &[(Command, &str)] = &[
-    (Command::RequestReply, "a reply that was lost comes again when the request does"),
-    (Command::Signal, "signals need no frame yet"),
+    (Command::RequestReply, "a lost reply is resent when the request is retried"),
+    (Command::Signal, "signals do not use a frame yet"),
 ];
 
-/// Messages that are said in few worlds only: their faults are judged from so many seeds on.
+/// Commands that few runs send, with the swarm size from which their faults are required.
 pub const SELDOM_SENT: &[(Command, usize)] = &[
     (Command::RequestHeaders, 10_000),
     (Command::Headers, 10_000),
@@ -27,10 +27,10 @@ pub const SELDOM_SENT: &[(Command, usize)] = &[
     (Command::Members, 10_000),
 ];
 
-/// From so many seeds on, what never happened fails a swarm.
+/// The swarm size from which an empty cell is a failure.
 pub const JUDGED_FROM: usize = 1_000;
 
-/// Message types by what happened to them, and the attacks on signed links.
+/// Counts by message type and outcome, and the attacks on signed links.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Coverage {
@@ -41,12 +41,12 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Counts one message type's fates, in the order of [`FATES`].
+    /// Adds the counts of one message type, in the order of [`FATES`].
     pub fn add(&mut self, message: &str, fates: [u64; FATES.len()]) {
         if !self.counts.contains_key(message) {
             self.counts.insert(message.into(), [0; FATES.len()]);
         }
-        let known = self.counts.get_mut(message).expect("it was just put there");
+        let known = self.counts.get_mut(message).expect("inserted above");
         known.iter_mut().zip(fates).for_each(|(known, more)| *known += more);
     }
 
@@ -55,8 +55,8 @@ impl Coverage {
         self.attacks.merge(&other.attacks);
     }
 
-    /// After so many seeds: every fault that never met a message, and every message that was sent though it is listed
-    /// as one that is not.
+    /// The coverage failures of a swarm of `seeds` seeds: faults that never hit a message type, and messages
+    /// that were sent although [`NEVER_SENT`] lists them.
     #[must_use]
     pub fn missing(&self, seeds: usize) -> Vec<String> {
         if seeds < JUDGED_FROM {
@@ -70,7 +70,7 @@ impl Coverage {
         Command::ALL.into_iter().flat_map(|command| self.missing_of(command, judged(command))).collect()
     }
 
-    /// Of the first so many fates.
+    /// Checks only the first `judged` outcomes.
     fn missing_of(&self, command: Command, judged: usize) -> Vec<String> {
         let message = name_of(command);
         let fates = self.counts.get(&message).copied().unwrap_or_default();
@@ -96,13 +96,13 @@ fn reason(command: Command) -> Option<&'static str> {
     NEVER_SENT.iter().find(|(never, _)| *never == command).map(|(_, why)| *why)
 }
 
-/// A command as the wire's documentation writes it.
+/// The command's name as in the wire format reference, such as `prepare_ok`.
 #[must_use]
 pub fn name_of(command: Command) -> String {
     snake(&format!("{command:?}"))
 }
 
-/// A name of the code as a person reads it.
+/// Converts `CamelCase` to `snake_case`.
 pub(crate) fn snake(name: &str) -> String {
     let mut snake = String::new();
     for letter in name.chars() {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_seldom_said_is_judged_later() {
+    fn rare_commands_are_required_only_in_larger_swarms() {
         let mut coverage = all();
         for (command, from) in SELDOM_SENT {
             coverage.counts.remove(&name_of(*command));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_sent_against_its_reason_is_told() {
+    fn sending_a_command_listed_as_never_sent_is_reported() {
         for (command, why) in NEVER_SENT {
             let mut coverage = all();
             let message = name_of(*command);

@@ -1,13 +1,13 @@
-//! How a number is distributed: quantiles, and a histogram that a terminal can show.
+//! Quantiles and a text histogram.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// Characters of the longest bar.
+/// The width of the longest bar, in characters.
 const BAR: u64 = 40;
 
-/// Of some values; of none all is zero.
+/// A summary of some values. All fields are zero if there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Distribution {
     pub count: usize,
@@ -15,11 +15,11 @@ pub struct Distribution {
     pub p90: u64,
     pub p99: u64,
     pub most: u64,
-    /// Ascending; the last holds the greatest value.
+    /// In ascending order; the last holds the maximum.
     pub bins: Vec<Bin>,
 }
 
-/// Values above the bin before, up to `up_to`.
+/// The number of values above the previous bin, up to and including `up_to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Bin {
     pub up_to: u64,
@@ -27,7 +27,7 @@ pub struct Bin {
 }
 
 impl Distribution {
-    /// Quantiles by nearest rank: the least value that so many percent of all do not exceed.
+    /// Computes quantiles by the nearest-rank method.
     #[must_use]
     pub fn of(values: impl IntoIterator<Item = u64>) -> Self {
         let mut values: Vec<u64> = values.into_iter().collect();
@@ -38,20 +38,20 @@ impl Distribution {
         Self { count: values.len(), median, p90, p99, most, bins: bins(&values) }
     }
 
-    /// Lines for a person: `what` with its unit, the quantiles, then a bar for each bin.
+    /// Formats the quantiles and the histogram under the label `what`, which should include the unit.
     #[must_use]
     pub fn told<'a>(&'a self, what: &'a str) -> impl fmt::Display + 'a {
         Told { what, distribution: self }
     }
 }
 
-/// Bins end at 1, 2, 5, 10, 20, 50, ...: as wide as their values are large.
+/// Logarithmic bins, ending at 1, 2, 5, 10, 20, 50, ...
 fn bins(ascending: &[u64]) -> Vec<Bin> {
     let mut bins: Vec<Bin> = Vec::new();
     let mut ends = (0..19).flat_map(|power| [1, 2, 5].map(|digit: u64| digit * 10_u64.pow(power))).peekable();
     for value in ascending {
         while ends.next_if(|end| end < value).is_some_and(|end| {
-            // Before the first value there is nothing to show; a gap between two is part of the picture.
+            // Skip empty bins before the first value, but show those between values.
             if bins.last().is_some_and(|last| last.up_to < end) {
                 bins.push(Bin { up_to: end, count: 0 });
             }
@@ -75,7 +75,7 @@ impl fmt::Display for Told<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Distribution { count, median, p90, p99, most, bins } = self.distribution;
         let what = self.what;
-        writeln!(f, "{what}: {count} values, median {median}, p90 {p90}, p99 {p99}, most {most}")?;
+        writeln!(f, "{what}: {count} values, median {median}, p90 {p90}, p99 {p99}, max {most}")?;
         let highest = bins.iter().map(|bin| bin.count).max().unwrap_or(0).max(1);
         for Bin { up_to, count } in bins {
             let bar = "#".repeat(usize::try_from((count * BAR).div_ceil(highest)).unwrap_or(0));
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn a_distribution_is_drawn_with_bars() {
         let told = Distribution::of([30, 40, 90]).told("view changes, ms").to_string();
-        let expected = "view changes, ms: 3 values, median 40, p90 90, p99 90, most 90\n  \
+        let expected = "view changes, ms: 3 values, median 40, p90 90, p99 90, max 90\n  \
                         up to        50         2  ########################################\n  \
                         up to       100         1  ####################\n";
         assert_eq!(told, expected);

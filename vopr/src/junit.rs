@@ -1,13 +1,13 @@
-//! The report as JUnit XML, for machines that gather test results.
+//! The report as JUnit XML.
 //!
-//! Seeds that passed are not listed, only counted: thousands of them would say nothing. What is listed are the seeds
-//! that failed, and what the swarm as a whole must come to.
+//! Passing seeds are only counted. There is a test case for each failing seed and for each requirement on the
+//! swarm as a whole.
 
 use std::fmt::Write as _;
 
 use crate::report::Report;
 
-/// The whole document.
+/// The complete XML document.
 #[must_use]
 pub fn document(report: &Report) -> String {
     let mut cases = String::new();
@@ -20,7 +20,7 @@ pub fn document(report: &Report) -> String {
     }
     for (name, kind, complaints) in [
         ("the median seed did enough", "work", &report.below),
-        ("everything that is listed was met", "coverage", &report.missed),
+        ("coverage is complete", "coverage", &report.missed),
     ] {
         let text = complaints.join("\n");
         let first = complaints.first().map(|first| format!("{first} ({} in all)", complaints.len()));
@@ -42,7 +42,7 @@ pub fn document(report: &Report) -> String {
     )
 }
 
-/// One test case; with kind, message and text when it failed.
+/// Appends one test case. `failure` is (type, message, text).
 fn case(cases: &mut String, name: &str, failure: Option<(&str, &str, &str)>) {
     let name = escape(name);
     // Writing to a string can't fail.
@@ -59,8 +59,8 @@ fn case(cases: &mut String, name: &str, failure: Option<(&str, &str, &str)>) {
     };
 }
 
-/// Text as XML may hold it, in attributes too. Characters that XML 1.0 knows no way to say become U+FFFD: users of
-/// simulated worlds send garbage, and it comes back in what a failure says.
+/// Escapes text for XML content and attributes. Characters that XML 1.0 cannot represent become U+FFFD:
+/// simulated users send garbage, which can appear in failure messages.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {
@@ -70,7 +70,7 @@ fn escape(text: &str) -> String {
             '>' => escaped.push_str("&gt;"),
             '"' => escaped.push_str("&quot;"),
             '\'' => escaped.push_str("&apos;"),
-            // As they are, an attribute would hold spaces in their place.
+            // A parser would normalize these to spaces in an attribute.
             '\n' => escaped.push_str("&#10;"),
             '\r' => escaped.push_str("&#13;"),
             '\t' => escaped.push_str("&#9;"),

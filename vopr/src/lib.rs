@@ -1,10 +1,10 @@
-//! Seeds in swarms: runs simulated worlds by the thousand and holds every promise of the project against each.
+//! The simulator's driver: runs many seeds (a swarm) and checks every guarantee in each run.
 //!
-//! The one law: **a seed is a run.** What a swarm reports about a seed depends on that seed and this build alone,
-//! never on the number of threads, the order in which they finish, or the clock.
+//! Invariant: the result for a seed depends only on the seed and the build, never on the number of threads,
+//! their scheduling or the clock.
 #![forbid(unsafe_code)]
 
-/// The commit and the sources that the seeds of this program belong to (`build.rs`).
+/// The commit and source digest of this build (see `build.rs`). Seeds are valid only for the same digest.
 pub const BUILD: &str = env!("VOPR_BUILD");
 
 pub mod args;

@@ -1,4 +1,4 @@
-//! The command line of the swarm.
+//! The `vopr` command.
 #![forbid(unsafe_code)]
 
 use std::io::Write as _;
@@ -20,8 +20,8 @@ use vopr::swarm::{self, Failure, Harvest, Orders};
 use vopr::tell::tell;
 use vopr::trace::{Heading, Recorder};
 
-/// Worlds allocate small things all the time, and touch tens of megabytes without any order: this one is quick at the first, and
-/// asks for large pages.
+/// Runs make many small allocations and access tens of megabytes at random. mimalloc is fast at the former
+/// and uses huge pages.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -29,14 +29,14 @@ fn main() -> ExitCode {
     let args = Args::parse();
     let Some(plan) = Plan::named(&args.plan) else {
         let known: Vec<_> = Plan::ALL.iter().map(|plan| plan.name).collect();
-        let complaint = format!("there is no plan {}; there are: {}", args.plan, known.join(", "));
+        let complaint = format!("unknown plan {}; expected one of: {}", args.plan, known.join(", "));
         Args::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit();
     };
     if let Some(file) = &args.junit
         && let Err(error) = std::fs::write(file, "")
     {
-        // Before the swarm, not after its hours.
-        let complaint = format!("--junit {}: the report can't be written there: {error}", file.display());
+        // Fail now rather than after hours of simulation.
+        let complaint = format!("--junit {}: cannot write the report: {error}", file.display());
         Args::command().error(clap::error::ErrorKind::Io, complaint).exit();
     }
     catch_panics();
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
         (Some(file), _) => from_file(&args, file),
         (None, Some(seed)) => one(&args, &Recipe::of(&plan, seed)),
         (None, None) if args.shrink || args.trace.is_some() => {
-            let complaint = "--trace and --shrink need one world: --seed S or --scenario FILE";
+            let complaint = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
             Args::command().error(clap::error::ErrorKind::MissingRequiredArgument, complaint).exit()
         }
         (None, None) => many(&args, &plan),
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// A swarm, then its report.
+/// Runs a swarm and prints its report.
 fn many(args: &Args, plan: &Plan) -> bool {
     let orders = orders(args);
     let mut progress = Progress::new(&orders);
@@ -60,7 +60,7 @@ fn many(args: &Args, plan: &Plan) -> bool {
     let harvest = swarm::run(&orders, &one, |harvest, result| progress.update(harvest, result));
     progress.finish();
     let report = Report::new(args, &harvest, Floors::of(plan.name), progress.elapsed());
-    say(&match (args.digests, args.json) {
+    print(&match (args.digests, args.json) {
         (true, _) => digests(&harvest),
         (_, true) => format!("{}\n", report.to_json()),
         _ => report.to_string(),
@@ -68,7 +68,7 @@ fn many(args: &Args, plan: &Plan) -> bool {
     write_junit(args, &report) && report.passed()
 }
 
-/// A line for each seed.
+/// One line per seed.
 fn digests(harvest: &Harvest) -> String {
     let digest =
         |digest: &Option<_>| digest.map_or_else(|| "panic".to_owned(), |digest: Digest| digest.to_string());
@@ -85,21 +85,21 @@ fn orders(args: &Args) -> Orders {
     }
 }
 
-/// One world, told event by event (unless a machine reads the report, or it is drawn), or made small.
+/// Runs or shrinks one recipe. Prints every event, unless `--json` or `--trace` is given.
 fn one(args: &Args, recipe: &Recipe) -> bool {
     if args.shrink {
-        return make_small(args, recipe);
+        return shrink_to_file(args, recipe);
     }
     let (began, seed, drawn) = (Instant::now(), recipe.seed, recipe.drawn());
     let (replicas, edges) = (drawn.replicas(), usize::from(drawn.shape.edges));
     let recorder = args.trace.is_some().then(|| Recorder::new(replicas, edges));
     let telling = !args.json && recorder.is_none();
     if telling {
-        say(&format!("{drawn:#?}\n\n"));
+        print(&format!("{drawn:#?}\n\n"));
     }
     let mut listener = |seen: &_| {
         if telling {
-            say(&format!("{}\n", tell(seen)));
+            print(&format!("{}\n", tell(seen)));
         }
         if let Some(recorder) = &recorder {
             recorder.hear(seen);
@@ -130,10 +130,10 @@ fn one(args: &Args, recipe: &Recipe) -> bool {
     }
     let report = Report::new(args, &harvest, Floors::default(), began.elapsed());
     if args.json {
-        say(&format!("{}\n", report.to_json()));
+        print(&format!("{}\n", report.to_json()));
     } else {
-        let digest = digest.map_or_else(String::new, |digest| format!("digest of all events: {digest}\n"));
-        say(&format!("\n{report}{digest}"));
+        let digest = digest.map_or_else(String::new, |digest| format!("event digest: {digest}\n"));
+        print(&format!("\n{report}{digest}"));
     }
     write_junit(args, &report) && drawn && report.passed()
 }
@@ -143,19 +143,19 @@ fn title_of(args: &Args, seed: u64) -> String {
     file.map_or_else(|| format!("seed {seed}"), |name| name.to_string_lossy().into_owned())
 }
 
-/// Draws the run where `--trace` says; says whether the drawing is there.
+/// Writes the `--trace` file, if requested. Returns false if that fails.
 fn write_trace(args: &Args, recorder: Option<&Recorder>, heading: &Heading<'_>) -> bool {
     let (Some(file), Some(recorder)) = (&args.trace, recorder) else { return true };
     let written = std::fs::write(file, recorder.page(heading));
     match &written {
-        Ok(()) => eprintln!("drawn: {} (open it in a browser)", file.display()),
-        Err(error) => eprintln!("--trace {}: the drawing can't be written there: {error}", file.display()),
+        Ok(()) => eprintln!("wrote {} (open it in a browser)", file.display()),
+        Err(error) => eprintln!("--trace {}: cannot write the trace: {error}", file.display()),
     }
     written.is_ok()
 }
 
-/// Writes the smallest world that fails like this one. A world that does not fail has none.
-fn make_small(args: &Args, recipe: &Recipe) -> bool {
+/// Shrinks a failing run and writes its recipe. Returns false if the run passes or the write fails.
+fn shrink_to_file(args: &Args, recipe: &Recipe) -> bool {
     let (began, mut last) = (Instant::now(), Instant::now());
     let mut progress = |runs: u32, best: &Recipe, broken: &vopr::shrink::Broken| {
         if last.elapsed() >= Duration::from_secs(2) {
@@ -165,26 +165,25 @@ fn make_small(args: &Args, recipe: &Recipe) -> bool {
             let (most, seconds) = (Limits::USUAL.runs, began.elapsed().as_secs());
             eprintln!(
                 "run {runs} of at most {most}, {seconds} s: {replicas} replicas, {users} users, {calls} calls, {} knobs \
-                 off, {troubles} troubles, {sights} things to see",
+                 off, {troubles} faults, {sights} trace events",
                 best.off.len()
             );
         }
     };
     let Some(shrunk) = shrink(recipe, Limits::USUAL, &mut judge, &mut progress) else {
-        eprintln!("{} breaks no promise in this build: there is nothing to shrink", args.replay(recipe.seed));
+        eprintln!("{} passes in this build: nothing to shrink", args.replay(recipe.seed));
         return false;
     };
     let file = args.out.clone().unwrap_or_else(|| format!("seed-{}.txt", recipe.seed).into());
     let text = shrunk.file(&args.replay(recipe.seed));
     if let Err(error) = std::fs::write(&file, &text) {
-        eprintln!("{}: the world can't be written there: {error}", file.display());
-        say(&text);
+        eprintln!("{}: cannot write the recipe: {error}", file.display());
+        print(&text);
         return false;
     }
-    let end =
-        if shrunk.finished { "everything was tried" } else { "the limit was reached, more may be possible" };
-    say(&format!(
-        "{text}\n{} runs in {} s ({end}): {} things to see became {}, {} troubles {}\nwritten: {}\n  replay: cargo run -p \
+    let end = if shrunk.finished { "search complete" } else { "limit reached; it may shrink further" };
+    print(&format!(
+        "{text}\n{} runs in {} s ({end}): trace events {} -> {}, faults {} -> {}\nwrote {}\n  replay: cargo run -p \
          vopr -- --scenario {}\n",
         shrunk.runs,
         began.elapsed().as_secs(),
@@ -198,17 +197,17 @@ fn make_small(args: &Args, recipe: &Recipe) -> bool {
     true
 }
 
-/// Writes the report where `--junit` says; says whether it is there.
+/// Writes the `--junit` file, if requested. Returns false if that fails.
 fn write_junit(args: &Args, report: &Report) -> bool {
     let Some(file) = &args.junit else { return true };
     let written = std::fs::write(file, junit::document(report));
     if let Err(error) = &written {
-        eprintln!("--junit {}: the report can't be written there: {error}", file.display());
+        eprintln!("--junit {}: cannot write the report: {error}", file.display());
     }
     written.is_ok()
 }
 
-/// The world of a file: a script, or a recipe that `--shrink` wrote.
+/// Runs a scenario script, or a recipe written by `--shrink`.
 fn from_file(args: &Args, file: &Path) -> bool {
     let refuse = |why: String| -> ! {
         let complaint = format!("{}: {why}", file.display());
@@ -219,12 +218,12 @@ fn from_file(args: &Args, file: &Path) -> bool {
         return one(args, &Recipe::parse(&text).unwrap_or_else(|why| refuse(why)));
     }
     if args.shrink {
-        refuse("--shrink takes a world apart that a seed drew; this one is a script".to_owned());
+        refuse("--shrink needs a seed or a recipe, but this file is a script".to_owned());
     }
     scripted(args, &text).unwrap_or_else(|why| refuse(why))
 }
 
-/// A scripted world: prints what really happened, and passes when that is what the file says.
+/// Runs a script and prints the actual transcript. Passes if that equals the file and no checker fails.
 fn scripted(args: &Args, text: &str) -> Result<bool, String> {
     let (replicas, edges) = (asked_for(text, "replicas=", 3), asked_for(text, "edges=", 1));
     let recorder = args.trace.is_some().then(|| Recorder::new(replicas, edges));
@@ -242,20 +241,20 @@ fn scripted(args: &Args, text: &str) -> Result<bool, String> {
     let (title, command) = (title_of(args, 0), args.replay(0));
     let heading = Heading { title: &title, command: &command, replicas, edges, failure: failure.as_ref() };
     let drawn = write_trace(args, recorder.as_ref(), &heading);
-    say(&played.transcript);
+    print(&played.transcript);
     if let Err(violation) = &played.verdict {
-        say(&format!("\nFAILED: {}: {}\n", violation.checker, violation.what));
+        print(&format!("\nFAILED: {}: {}\n", violation.checker, violation.what));
     }
     let differs = text.lines().zip(played.transcript.lines()).position(|(told, really)| told != really);
     let same = text == played.transcript;
     if !same {
         let line = differs.unwrap_or(text.lines().count().min(played.transcript.lines().count())) + 1;
-        say(&format!("\nFAILED: from line {line} on the file tells another story\n"));
+        print(&format!("\nFAILED: the transcript differs from the file at line {line}\n"));
     }
     Ok(same && drawn && played.verdict.is_ok())
 }
 
-/// Writes to standard output. Whoever reads may have heard enough (`| head`): that is no failure of the run.
-fn say(text: &str) {
+/// Writes to standard output. A closed pipe (`| head`) is not a failure.
+fn print(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }

@@ -1,18 +1,18 @@
-//! Which rare branches of replication a swarm reached: a branch that no seed came to was not tested.
+//! Branch coverage: which rare branches of replication (marks) a swarm reached.
 
 use std::fmt;
 
 use serde::{Serialize, Serializer};
 use tigerchat_core::vsr::diagnostics::marks::{Mark, Marks};
 
-/// Marks that no seed can reach, each with the reason. Reaching one fails a swarm too: then the reason is wrong.
+/// Marks that no seed can reach, with the reason. Reaching one fails the swarm: the reason is then wrong.
 pub const UNREACHABLE: &[(Mark, &str)] = &[
-    (Mark::PrepareUnlinked, "the log of a backup that is normal in a view is a prefix of its primary's"),
-    (Mark::StateDiffers, "all replicas execute the log alike: the checker of checkpoints says the same"),
-    (Mark::TransferWrong, "checkpoints of one op are equal, and each block is what its digest says"),
+    (Mark::PrepareUnlinked, "a backup in normal status has a prefix of its primary's log"),
+    (Mark::StateDiffers, "execution is deterministic, as the checkpoint checker verifies"),
+    (Mark::TransferWrong, "checkpoints of one op are equal, and every block is verified by digest"),
 ];
 
-/// Marks that few seeds reach: they are judged from so many seeds on.
+/// Marks that few seeds reach, with the swarm size from which they are required.
 pub const SELDOM_REACHED: &[(Mark, usize)] = &[
     (Mark::PrepareOfAnotherLog, 10_000),
     (Mark::ChoiceWaits, 10_000),
@@ -36,10 +36,10 @@ pub const SELDOM_REACHED: &[(Mark, usize)] = &[
     (Mark::TransferForLog, 30_000),
 ];
 
-/// Marks that so many of a hundred seeds must reach at least: what swarms are for can't be left to a few of them.
+/// Marks that at least this percentage of seeds must reach, because they need more than occasional testing.
 pub const OFTEN_REACHED: &[(Mark, u64)] = &[(Mark::TransferDone, 33)];
 
-/// From so many seeds on, what never happened fails a swarm.
+/// The swarm size from which an unreached mark is a failure.
 pub const JUDGED_FROM: usize = 1_000;
 
 /// How many seeds reached each mark.
@@ -55,7 +55,7 @@ impl Default for Reached {
 }
 
 impl Reached {
-    /// What one seed reached.
+    /// The marks of one run.
     #[must_use]
     pub fn by_one(marks: Marks) -> Self {
         Self { seeds: Mark::ALL.iter().map(|mark| u64::from(marks.has(*mark))).collect() }
@@ -65,7 +65,8 @@ impl Reached {
         self.seeds.iter_mut().zip(&other.seeds).for_each(|(seeds, more)| *seeds += more);
     }
 
-    /// After so many seeds: the marks that should have been reached, each in one sentence, and those that should not.
+    /// The coverage failures of a swarm of `seeds` seeds: required marks that no seed reached, and
+    /// [`UNREACHABLE`] marks that some did.
     #[must_use]
     pub fn missing(&self, seeds: usize) -> Vec<String> {
         let judged = |mark| {
@@ -85,7 +86,7 @@ impl Reached {
         wrong.collect()
     }
 
-    /// After so many seeds: what should happen all the time, and did not.
+    /// The [`OFTEN_REACHED`] marks that too few of `seeds` seeds reached.
     #[must_use]
     pub fn rare(&self, seeds: usize) -> Vec<String> {
         let often = OFTEN_REACHED.iter().filter(|_| seeds >= JUDGED_FROM);
@@ -113,7 +114,7 @@ fn reason(mark: Mark) -> Option<&'static str> {
 }
 
 impl Serialize for Reached {
-    /// A map from each mark, in words, to the number of seeds that reached it.
+    /// A map from each mark's description to the number of seeds that reached it.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.counts().map(|(mark, seeds)| (mark.told(), seeds)))
     }
@@ -138,7 +139,7 @@ impl fmt::Display for Reached {
 mod tests {
     use super::*;
 
-    /// All marks but the unreachable ones, and but one.
+    /// All reachable marks except `left_out`.
     fn all_but(left_out: Option<Mark>) -> Reached {
         let mut marks = Marks::default();
         let reachable = Mark::ALL.iter().filter(|mark| reason(**mark).is_none());
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_that_is_wrong_is_told() {
+    fn reaching_an_unreachable_mark_is_reported() {
         for (mark, why) in UNREACHABLE {
             let mut reached = all_but(None);
             let mut marks = Marks::default();

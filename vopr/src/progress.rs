@@ -1,4 +1,4 @@
-//! How far the swarm is, for a person who waits: a bar on a terminal, plain lines elsewhere.
+//! Progress output: a bar on a terminal, plain lines otherwise.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
@@ -7,16 +7,16 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::swarm::{Harvest, Orders, SeedResult};
 
-/// Between two plain lines.
+/// The interval between plain lines.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
-/// Told of every seed; writes to standard error.
+/// Accumulates finished seeds and writes progress to standard error.
 #[derive(Debug)]
 pub struct Progress {
     bar: Option<ProgressBar>,
-    /// Known unless the swarm runs by the clock alone.
+    /// `None` if only time limits the swarm.
     total: Option<u64>,
-    /// No seed begins after this.
+    /// No seed starts after this.
     until: Option<Instant>,
     began: Instant,
     last_line: Instant,
@@ -76,7 +76,7 @@ impl Progress {
         }
     }
 
-    /// Since the swarm began.
+    /// The time since the swarm started.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.began.elapsed()
@@ -92,10 +92,10 @@ impl Progress {
         )
     }
 
-    /// Until all seeds have run or the time is up, whatever comes first; as the seeds so far went.
+    /// The estimated time until all seeds have run or the time limit is reached, whichever is first.
     fn left(&self, now: Instant) -> Option<Duration> {
         let by_clock = self.until.map(|until| until.saturating_duration_since(now));
-        #[expect(clippy::cast_precision_loss, reason = "a guess for a person; no seed depends on it")]
+        #[expect(clippy::cast_precision_loss, reason = "an estimate for display; no seed depends on it")]
         let by_seeds = self.total.filter(|_| self.done > 0).and_then(|total| {
             let seconds = total.saturating_sub(self.done) as f64 / self.rate(now);
             Duration::try_from_secs_f64(seconds).ok()
@@ -103,13 +103,13 @@ impl Progress {
         by_clock.into_iter().chain(by_seeds).min()
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "a rate for a person; no seed depends on it")]
+    #[expect(clippy::cast_precision_loss, reason = "a rate for display; no seed depends on it")]
     fn rate(&self, now: Instant) -> f64 {
         self.done as f64 / now.saturating_duration_since(self.began).as_secs_f64().max(0.001)
     }
 }
 
-/// As exact as a guess is.
+/// Formats an estimate with a precision that suits its size.
 fn in_words(left: Duration) -> String {
     match left.as_secs() {
         seconds @ 0..100 => format!("{seconds} s"),
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_is_told_of_all_faults_and_of_the_time_that_is_left() {
+    fn progress_shows_fault_counts_and_remaining_time() {
         let now = Instant::now();
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
         let progress = |seeds, until| {
@@ -145,7 +145,7 @@ mod tests {
         let by_clock = progress(0..u64::MAX, Some(now + minutes(4)));
         let told = by_clock.told(0, later);
         assert_eq!(told, "0 virtual minutes, 900 faults (30 crashes), 0 view changes, 3 min left");
-        // Ten in a minute: twenty take two more.
+        // Ten seeds took a minute, so the remaining twenty take two.
         assert_eq!(progress(0..30, None).left(later), Some(minutes(2)));
         assert_eq!(progress(0..30, Some(now + minutes(2))).left(later), Some(minutes(1)));
         assert_eq!(progress(0..u64::MAX, None).left(later), None);

@@ -1,4 +1,4 @@
-//! What a swarm came to, told to a person or to a machine.
+//! The report of a swarm, as text or JSON.
 
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -17,38 +17,38 @@ use crate::stats::{Floors, Stats, Work};
 use crate::stories::Stories;
 use crate::swarm::{Failure, Harvest};
 
-/// Failures that a person is told in full; the others by seed.
+/// The number of failures printed in full. The others are listed by seed.
 const TOLD: usize = 10;
-/// Seeds are judged by their median from this many on: one seed may well draw a calm world.
+/// The swarm size from which minimum activity is enforced. A single seed may well have few faults.
 const JUDGED_FROM: usize = 20;
 
-/// Everything to tell.
+/// The results of a swarm.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The commit and the sources that these seeds belong to.
+    /// The commit and source digest that these seeds are valid for.
     pub build: &'static str,
     pub seeds: usize,
     pub start: u64,
     pub plan: String,
     pub failed: u64,
     pub failures: Vec<Told>,
-    /// What the median seed did too little of.
+    /// The activity minimums that the median seed missed.
     pub below: Vec<String>,
     pub work: Work,
     pub coverage: Coverage,
     pub boundaries: Boundaries,
     pub marks: Reached,
     pub stories: Stories,
-    /// What of these tables was never met, or was against what is listed. A swarm of so many seeds fails by it.
+    /// Coverage failures. Any entry fails the swarm.
     pub missed: Vec<String>,
-    /// From the first replica that leaves a view until the next view has a log, in virtual milliseconds.
+    /// The time from the first replica leaving a view until the next view has a log, in virtual milliseconds.
     pub view_change_ms: Distribution,
-    /// How long healed quorums took to commit something new.
+    /// The time from healing to the first new commit, in virtual milliseconds.
     pub back_ms: Distribution,
-    /// What a committed op took, by seed.
+    /// Frames per committed op, one value per seed.
     pub frames_of_an_op: Distribution,
     pub disk_of_an_op: Distribution,
-    /// What seeds cost.
+    /// CPU time per seed, in milliseconds.
     pub cpu_ms: Distribution,
     pub cpu_ns_per_event: Distribution,
     pub virtual_seconds: u64,
@@ -68,7 +68,7 @@ pub struct Told {
 }
 
 impl Report {
-    #[expect(clippy::cast_precision_loss, reason = "rates for a person; no seed depends on them")]
+    #[expect(clippy::cast_precision_loss, reason = "rates for display; no seed depends on them")]
     #[must_use]
     pub fn new(args: &Args, harvest: &Harvest, floors: Floors, elapsed: Duration) -> Self {
         let seeds = harvest.runs.len();
@@ -76,7 +76,7 @@ impl Report {
         let below = work.below(floors);
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
-        // Other plans draw only a part of all trouble.
+        // Other plans enable only some faults, so they cannot reach full coverage.
         let judged = args.plan == Plan::SWARM.name;
         Self {
             build: BUILD,
@@ -107,7 +107,7 @@ impl Report {
         }
     }
 
-    /// Whether every promise held and enough was done.
+    /// Whether all checks passed, with enough activity and coverage.
     #[must_use]
     pub fn passed(&self) -> bool {
         self.failed == 0 && self.below.is_empty() && self.missed.is_empty()
@@ -122,11 +122,11 @@ impl Report {
             attacks: &'a Attacks,
         }
         let json = Json { report: self, attacks: &self.coverage.attacks };
-        serde_json::to_string(&json).expect("a report holds nothing that JSON can't say")
+        serde_json::to_string(&json).expect("a report always serializes")
     }
 }
 
-/// What was never met, of all that is listed.
+/// The failures of all coverage tables.
 fn missed(harvest: &Harvest) -> Vec<String> {
     let seeds = harvest.runs.len();
     let mut missed = harvest.coverage.missing(seeds);
@@ -162,8 +162,12 @@ impl fmt::Display for Report {
         for failure in self.failures.iter().take(TOLD) {
             write!(f, "{failure}")?;
         }
-        writeln!(f, "{} seeds from {} on, plan {}, build {}", self.seeds, self.start, self.plan, self.build)?;
-        writeln!(f, "\nper seed            least      median        most")?;
+        writeln!(
+            f,
+            "{} seeds starting at {}, plan {}, build {}",
+            self.seeds, self.start, self.plan, self.build
+        )?;
+        writeln!(f, "\nper seed              min      median         max")?;
         let rows = [
             ("operations", self.work.operations),
             ("faults", self.work.faults),
@@ -187,10 +191,10 @@ impl fmt::Display for Report {
         }
         write!(f, "\n{}", self.view_change_ms.told("view changes, virtual ms"))?;
         write!(f, "\n{}", self.back_ms.told("from healing to the first new commit, virtual ms"))?;
-        write!(f, "\n{}", self.frames_of_an_op.told("frames for each committed op"))?;
-        write!(f, "\n{}", self.disk_of_an_op.told("disk operations for each committed op"))?;
-        write!(f, "\n{}", self.cpu_ms.told("CPU of a seed, ms"))?;
-        write!(f, "\n{}", self.cpu_ns_per_event.told("CPU of an event, ns"))?;
+        write!(f, "\n{}", self.frames_of_an_op.told("frames per committed op"))?;
+        write!(f, "\n{}", self.disk_of_an_op.told("disk operations per committed op"))?;
+        write!(f, "\n{}", self.cpu_ms.told("CPU per seed, ms"))?;
+        write!(f, "\n{}", self.cpu_ns_per_event.told("CPU per event, ns"))?;
         if !self.marks.is_empty() {
             write!(f, "\n{}", self.marks)?;
         }
@@ -205,13 +209,13 @@ impl fmt::Display for Report {
             self.seconds, self.seeds_per_second
         )?;
         for complaint in &self.below {
-            writeln!(f, "TOO LITTLE: {complaint}")?;
+            writeln!(f, "TOO LITTLE ACTIVITY: {complaint}")?;
         }
         for cell in &self.missed {
-            writeln!(f, "NEVER MET: {cell}")?;
+            writeln!(f, "NOT COVERED: {cell}")?;
         }
         match self.failed {
-            0 if self.passed() => writeln!(f, "every promise held"),
+            0 if self.passed() => writeln!(f, "all checks passed"),
             0 => Ok(()),
             failed => writeln!(f, "FAILED: {failed} of {} seeds: {}", self.seeds, self.failed_seeds()),
         }
@@ -219,7 +223,7 @@ impl fmt::Display for Report {
 }
 
 impl Report {
-    /// Failing seeds by checker, for the last line.
+    /// The failing seeds with their checkers. `.ci/nightly` parses this list from the report's last line.
     fn failed_seeds(&self) -> String {
         let mut list = String::new();
         for failure in self.failures.iter().take(TOLD * TOLD) {
@@ -236,7 +240,7 @@ impl Report {
 
 impl fmt::Display for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {} broke {}: {}", self.seed, self.checker, self.what)?;
+        writeln!(f, "seed {} failed {}: {}", self.seed, self.checker, self.what)?;
         for event in &self.events {
             writeln!(f, "    {event}")?;
         }
@@ -290,7 +294,10 @@ mod tests {
     fn a_failure_is_told_with_its_events_and_the_command_that_replays_it() {
         let report = report(&[17], BUSY);
         let told = report.to_string();
-        assert!(told.contains("seed 17 broke agreement: two logs\n    1.5 s  replica 1 crashed\n"), "{told}");
+        assert!(
+            told.contains("seed 17 failed agreement: two logs\n    1.5 s  replica 1 crashed\n"),
+            "{told}"
+        );
         assert!(told.contains(&format!("  build:  {BUILD}\n")), "{told}");
         assert!(BUILD.contains("sources "), "{BUILD}");
         assert!(told.contains("  replay: cargo run -p vopr -- --seed 17\n"), "{told}");
@@ -304,7 +311,11 @@ mod tests {
     fn a_swarm_that_did_too_little_fails_and_says_so() {
         let report = report(&[], Stats { view_changes: 1, ..BUSY });
         assert!(!report.passed());
-        assert!(report.to_string().contains("TOO LITTLE: the median seed has 1 view changes, not 2"));
+        assert!(
+            report
+                .to_string()
+                .contains("TOO LITTLE ACTIVITY: the median seed has 1 view changes, expected at least 2")
+        );
     }
 
     #[test]
@@ -337,11 +348,11 @@ mod tests {
         let lacks: [(Change, &str); 4] = [
             (
                 |harvest| harvest.coverage.attacks = Attacks::default(),
-                "NEVER MET: the attack replay was never",
+                "NOT COVERED: the attack replay was never",
             ),
-            (|harvest| harvest.coverage = Coverage::default(), "NEVER MET: ping was never sent\n"),
-            (|harvest| harvest.boundaries = Boundaries::default(), "NEVER MET: no crash before"),
-            (|harvest| harvest.marks = Reached::default(), "NEVER MET: never reached: recovery: a slot"),
+            (|harvest| harvest.coverage = Coverage::default(), "NOT COVERED: ping was never sent\n"),
+            (|harvest| harvest.boundaries = Boundaries::default(), "NOT COVERED: no crash before"),
+            (|harvest| harvest.marks = Reached::default(), "NOT COVERED: never reached: recovery: a slot"),
         ];
         for (change, sentence) in lacks {
             let lacking = swarm(1_000, change);
@@ -353,7 +364,7 @@ mod tests {
 
     type Change = fn(&mut Harvest);
 
-    /// The tables of a swarm that met all that is listed.
+    /// A result with full coverage.
     fn everything() -> Harvest {
         let mut harvest = Harvest::default();
         let never = |command: &Command| coverage::NEVER_SENT.iter().any(|(never, _)| never == command);
@@ -376,7 +387,7 @@ mod tests {
     fn a_swarm_without_failures_passes_as_text_and_as_json() {
         let report = report(&[], BUSY);
         assert!(report.passed());
-        assert!(report.to_string().ends_with("every promise held\n"));
+        assert!(report.to_string().ends_with("all checks passed\n"));
         let json: serde_json::Value = serde_json::from_str(&report.to_json()).unwrap();
         assert_eq!(json["work"]["operations"]["median"], 600);
         assert_eq!(json["failed"], 0);

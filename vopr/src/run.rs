@@ -1,7 +1,7 @@
-//! One seed: a world, watched by all checkers, its panics caught.
+//! One simulation run under all checkers, with panics caught.
 //!
-//! A seed that fails is run once more to tell what happened before: the many that pass then pay nothing for telling,
-//! and a run that can't be repeated is itself a failure.
+//! A failing seed is run a second time to collect its last events. Passing seeds therefore pay nothing for
+//! that, and a failure that does not reproduce is reported as nondeterminism.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -29,10 +29,10 @@ use crate::stories::Stories;
 use crate::swarm::{Failure, SeedResult};
 use crate::tell::tell;
 
-/// Events that a failure is told with.
+/// The number of events printed with a failure.
 const EVENTS: usize = 24;
 
-/// Who hears what happens in a run, besides the checkers.
+/// A callback that receives every observation, in addition to the checkers.
 type Listener<'a> = dyn FnMut(&Observation) + 'a;
 
 /// How one run ended.
@@ -42,18 +42,18 @@ struct Attempt {
     view_changes: Vec<Duration>,
     back: Option<Duration>,
     effort: Effort,
-    /// Slots of its logs.
+    /// The number of log slots.
     slots: u64,
     verdict: Result<(), Violation>,
 }
 
-/// Runs a seed: once, or twice when determinism is to be checked or a failure is to be told.
+/// Runs a seed. It runs again if it fails, or if `twice` asks for a determinism check.
 #[must_use]
 pub fn run_seed(plan: &Plan, seed: u64, twice: bool) -> SeedResult {
     run_recipe(&Recipe::of(plan, seed), twice)
 }
 
-/// The same of a world that is described.
+/// Like [`run_seed`], for a recipe.
 #[must_use]
 pub fn run_recipe(recipe: &Recipe, twice: bool) -> SeedResult {
     let before = cpu_time();
@@ -77,14 +77,15 @@ pub fn run_recipe(recipe: &Recipe, twice: bool) -> SeedResult {
     result
 }
 
-/// Two runs of one seed are to end as one.
+/// A `determinism` failure, if the second run did not end with the digest of the first.
 fn differ(first: Digest, again: &Result<Digest, String>) -> Option<Failure> {
-    let what = format!("one run ended as {first:?}, the other as {again:?}");
+    let what = format!("the first run ended with digest {first:?}, the second with {again:?}");
     let differ = *again != Ok(first);
     differ.then(|| Failure { checker: "determinism".into(), what, events: Vec::new() })
 }
 
-/// Runs a world and tells everything that happens in it.
+/// Runs a recipe once, passing observations to `listener` and trace events to `watch`. Also returns the event
+/// digest, unless the run panicked.
 #[must_use]
 pub fn tell_recipe(
     recipe: &Recipe,
@@ -116,11 +117,11 @@ fn setup_of(drawn: &Drawn) -> Setup {
     }
 }
 
-/// One run under all checkers; the message of a panic when there was one.
+/// One run under all checkers. The error is a panic message.
 fn attempt(recipe: &Recipe, listener: &mut Listener<'_>, watch: Option<Tell<'_>>) -> Result<Attempt, String> {
     let drawn = recipe.drawn();
     let (setup, slots) = (setup_of(&drawn), drawn.shape.wal_slots.into());
-    // Nothing that the closure touches is looked at after a panic but what the listener keeps, which is text.
+    // After a panic, only the listener's records are read, and they cannot be left inconsistent.
     catch(AssertUnwindSafe(|| {
         let mut suite = Suite::new(setup);
         let mut verdict = Ok(());
@@ -135,22 +136,22 @@ fn attempt(recipe: &Recipe, listener: &mut Listener<'_>, watch: Option<Tell<'_>>
         };
         let report = io_sim::run_recipe(recipe, &mut observer, watch);
         if verdict.is_ok() {
-            verdict = suite.finish(report.end.as_ref()).and_then(|()| nothing_else(&report));
+            verdict = suite.finish(report.end.as_ref()).and_then(|()| simulator_checks(&report));
         }
         Attempt { report, view_changes: changes.took, back: back.took, effort, slots, verdict }
     }))
 }
 
-/// What became of a scripted world.
+/// The result of a scenario script.
 #[derive(Debug)]
 pub struct Played {
-    /// The scenario's text with what was really printed.
+    /// The script with its actual output.
     pub transcript: String,
-    /// The first promise that it broke.
+    /// The first violation, if any.
     pub verdict: Result<(), Violation>,
 }
 
-/// Plays a scenario under all checkers. An error names the line that can't be obeyed, or tells of a panic.
+/// Runs a scenario script under all checkers. The error is an invalid line of the script or a panic message.
 pub fn play_scenario(
     text: &str,
     listener: &mut Listener<'_>,
@@ -161,7 +162,7 @@ pub fn play_scenario(
     catch(AssertUnwindSafe(|| {
         let mut suite = Suite::new(setup);
         let mut verdict = Ok(());
-        // A script ends where it likes, so that nothing is asked of its end.
+        // A script may stop at any point, so the final checks do not apply.
         let mut observer = |seen: &Observation| {
             listener(seen);
             if verdict.is_ok() {
@@ -173,14 +174,14 @@ pub fn play_scenario(
     }))?
 }
 
-/// How many of them the line `cluster replicas=N edges=N` asks for; the script itself is parsed by `io-sim`.
+/// Reads a count such as `replicas=N` from a script, or returns `otherwise`. `io-sim` parses the rest.
 #[must_use]
 pub fn asked_for(text: &str, what: &str, otherwise: usize) -> usize {
     let count = text.split_whitespace().find_map(|word| word.strip_prefix(what));
     count.and_then(|count| count.parse().ok()).unwrap_or(otherwise)
 }
 
-fn nothing_else(report: &RunReport) -> Result<(), Violation> {
+fn simulator_checks(report: &RunReport) -> Result<(), Violation> {
     if let Some(harm) = &report.harm {
         return Err(Violation { checker: "outsider", what: harm.clone() });
     }
@@ -190,7 +191,7 @@ fn nothing_else(report: &RunReport) -> Result<(), Violation> {
     }
 }
 
-/// Runs the seed again to hear what came before its failure.
+/// Runs the recipe again to collect the events before its failure.
 fn tell_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
     let mut last: VecDeque<Observation> = VecDeque::with_capacity(EVENTS + 1);
     let mut remember = |seen: &Observation| {
@@ -209,7 +210,8 @@ fn tell_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
     Failure { checker, what, events }
 }
 
-/// What a failure is told as: one that does not come again in the same words is none of the system under test alone.
+/// The checker and message to report. A failure that does not recur with the same message is attributed to
+/// nondeterminism.
 fn blame(checker: &str, what: &str, again: &str) -> (String, String) {
     if again == what {
         return (checker.into(), what.into());
@@ -217,7 +219,7 @@ fn blame(checker: &str, what: &str, again: &str) -> (String, String) {
     ("determinism".into(), format!("two runs of one seed differ: {what}; then: {again}"))
 }
 
-/// What is counted of a run, whatever its verdict.
+/// Copies a run's statistics and coverage into `result`, whatever its verdict.
 fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.stats = stats(attempt);
     result.coverage = coverage(&attempt.report);
@@ -249,9 +251,9 @@ fn stats(attempt: &Attempt) -> Stats {
     }
 }
 
-/// All that was done to a world: troubles, aimed strikes, frames that did not come as they were sent, what disks did.
+/// The total of random faults, crash points, frame faults, corrupted sectors and disk errors.
 fn faults(report: &RunReport) -> u64 {
-    // The first fate is that it was sent.
+    // The first column counts all frames sent, which are not faults.
     let harmed = |command| report.frames.of(command)[1..].iter().sum::<u64>();
     let frames: u64 = Command::ALL.into_iter().map(harmed).sum();
     let struck: u64 = report.struck.values().sum();
@@ -270,13 +272,13 @@ fn coverage(report: &RunReport) -> Coverage {
 }
 
 thread_local! {
-    /// The message of the last panic of this thread, while one is expected.
+    /// The message of this thread's last caught panic.
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
     static CATCHING: RefCell<bool> = const { RefCell::new(false) };
 }
 
-/// Lets panics of the system under test be told like any other failure, instead of being printed at once.
-/// Call it once, before the first seed.
+/// Installs a panic hook so that panics inside a run are reported as failures instead of being printed. Call
+/// it once, before the first seed.
 pub fn catch_panics() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -298,7 +300,7 @@ fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T, String> {
     result.map_err(|_| PANIC.take().unwrap_or_else(|| "a panic without a message".into()))
 }
 
-/// CPU time of this thread so far, where the machine tells it.
+/// This thread's CPU time so far, where the OS reports it.
 fn cpu_time() -> Option<Duration> {
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     told.split(' ').next()?.parse().ok().map(Duration::from_nanos)
@@ -311,7 +313,7 @@ mod tests {
 
     use super::*;
 
-    /// What a script provokes is refused as it must be: no checker takes that for a broken promise.
+    /// Scripts provoke rejections on purpose, and no checker may mistake those for violations.
     #[test]
     fn no_scenario_breaks_a_promise() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
@@ -324,18 +326,18 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_that_did_not_come_home_is_found() {
-        assert_eq!(nothing_else(&RunReport::default()), Ok(()));
+    fn a_leaked_buffer_is_found() {
+        assert_eq!(simulator_checks(&RunReport::default()), Ok(()));
         let report = RunReport { leak: Some("replica 1 kept two".into()), ..RunReport::default() };
         let violation = Violation { checker: "leak", what: "replica 1 kept two".into() };
-        assert_eq!(nothing_else(&report), Err(violation));
+        assert_eq!(simulator_checks(&report), Err(violation));
     }
 
     #[test]
     fn what_an_outsider_brought_about_is_found() {
         let report = RunReport { harm: Some("a ping moved replica 1".into()), ..RunReport::default() };
         let violation = Violation { checker: "outsider", what: "a ping moved replica 1".into() };
-        assert_eq!(nothing_else(&report), Err(violation));
+        assert_eq!(simulator_checks(&report), Err(violation));
     }
 
     #[test]
@@ -345,7 +347,11 @@ mod tests {
         for again in [Ok(other), Err("a panic".to_owned())] {
             let failure = differ(one, &again).expect("they differ");
             assert_eq!(failure.checker, "determinism");
-            assert!(failure.what.starts_with("one run ended as 0101010101010101"), "{}", failure.what);
+            assert!(
+                failure.what.starts_with("the first run ended with digest 0101010101010101"),
+                "{}",
+                failure.what
+            );
         }
     }
 

@@ -1,8 +1,10 @@
-//! The smallest world that fails like a given one.
+//! Minimization of a failing run.
 //!
-//! What is taken away changes what happens by chance, so that a fault may go unnoticed although it still is there:
-//! each smaller world is tried with several dice before it counts as sound. The one law: **a smaller world counts
-//! only if it breaks the same promise**; of panics, in the same place of the code.
+//! Removing something changes later random choices and can hide a bug that is still there, so each candidate
+//! is tried with several sub-seeds (`Recipe::dice`).
+//!
+//! Invariant: a candidate is accepted only if the same checker fails or, for a panic, the same source
+//! location.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -16,14 +18,14 @@ use io_sim::observe::trace::Sight;
 use crate::BUILD;
 use crate::run::tell_recipe;
 
-/// Dice that a smaller world is tried with besides those of the world before.
+/// The number of sub-seeds tried for a candidate, in addition to the current one.
 const DICE: u64 = 6;
-/// The same where a single trouble is left out.
+/// The same, for candidates that remove individual faults.
 const DICE_OF_TROUBLE: u64 = 1;
-/// Dice of the smallest world, of which the shortest story is kept.
+/// The number of sub-seeds tried on the final recipe to find its shortest run.
 const DICE_AT_LAST: u64 = 40;
 
-/// When to stop.
+/// Limits on the search.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub runs: u32,
@@ -34,37 +36,37 @@ impl Limits {
     pub const USUAL: Self = Self { runs: 3_000, time: Duration::from_secs(300) };
 }
 
-/// How a world failed.
+/// How a run failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
     pub checker: String,
     pub what: String,
-    /// Troubles that came by themselves and happened.
+    /// The numbers of the random faults that were injected.
     pub troubles: BTreeSet<u32>,
-    /// What there was to see, as the length of the story.
+    /// The number of trace events, as a measure of the run's length.
     pub sights: u64,
 }
 
 impl Broken {
-    /// A panic is another one when it comes from elsewhere.
+    /// Whether this is the same failure. Panics must come from the same source location.
     fn is_like(&self, other: &Self) -> bool {
         let place = |broken: &Self| broken.what.rsplit_once(" (").map(|(_, place)| place.to_owned());
         self.checker == other.checker && (self.checker != "panic" || place(self) == place(other))
     }
 }
 
-/// What shrinking came to.
+/// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
     pub recipe: Recipe,
     pub before: Broken,
     pub after: Broken,
     pub runs: u32,
-    /// Everything was tried within the limits.
+    /// Whether the search finished within the limits.
     pub finished: bool,
 }
 
-/// Runs a world and says how it failed, if it did.
+/// Runs a recipe and returns its failure, if any.
 #[must_use]
 pub fn judge(recipe: &Recipe) -> Option<Broken> {
     let seen = Rc::new(RefCell::new((BTreeSet::new(), 0)));
@@ -81,7 +83,7 @@ pub fn judge(recipe: &Recipe) -> Option<Broken> {
     Some(Broken { checker: failure.checker, what: failure.what, troubles, sights })
 }
 
-/// Makes a failing world as small as it gets. `None`: it does not fail. `progress` hears of every run.
+/// Minimizes a failing recipe, calling `progress` before each candidate. Returns `None` if the recipe passes.
 #[must_use]
 pub fn shrink(
     whole: &Recipe,
@@ -103,7 +105,7 @@ pub fn shrink(
             break;
         }
     }
-    search.find_short_story();
+    search.find_shortest_run();
     let Search { best, after, runs, .. } = search;
     let finished = runs < limits.runs && Instant::now() < until;
     Some(Shrunk { recipe: best, before, after, runs, finished })
@@ -124,7 +126,7 @@ impl Search<'_> {
         self.runs >= self.limits.runs || Instant::now() >= self.until
     }
 
-    /// Runs a world; how it fails, if it does so like the first.
+    /// Runs a candidate and returns its failure, if that matches the original one.
     fn run(&mut self, recipe: &Recipe) -> Option<Broken> {
         if self.is_over() {
             return None;
@@ -134,7 +136,7 @@ impl Search<'_> {
         (self.judge)(recipe).filter(|broken| broken.is_like(&self.after))
     }
 
-    /// Takes a smaller world if it fails with some dice.
+    /// Accepts a candidate if it fails with any of the sub-seeds.
     fn take(&mut self, smaller: &Recipe, dice: u64) -> bool {
         for dice in std::iter::once(smaller.dice).chain(0..dice) {
             let candidate = Recipe { dice, ..smaller.clone() };
@@ -157,7 +159,7 @@ impl Search<'_> {
 
     fn make_fewer(&mut self) {
         for (at, number) in NUMBERS.iter().enumerate() {
-            // Too few to fail, and enough.
+            // Binary search between a value that passes (`few`) and one that fails (`enough`).
             let (mut few, mut enough) = (number.least - 1, self.best.number(at));
             let mut next = number.least;
             while few + 1 < enough && !self.is_over() {
@@ -177,7 +179,7 @@ impl Search<'_> {
         let drawn = self.best.plan.draw(self.best.seed).aims.len();
         let all = (0..u32::try_from(drawn).unwrap_or(u32::MAX)).collect();
         let kept = self.best.aims.clone().unwrap_or(all);
-        // Where all aims are off, none is left to name.
+        // If crash points are turned off, there are none to select from.
         if !self.best.drawn().aims.is_empty() {
             self.keep_few(kept, DICE, |recipe, kept| recipe.aims = Some(kept));
         }
@@ -190,7 +192,7 @@ impl Search<'_> {
         }
     }
 
-    /// Leaves out pieces of a set: all of it, halves, quarters, ... single ones.
+    /// Delta debugging: tries to remove the whole set, then halves, quarters, and so on down to single items.
     fn keep_few(&mut self, mut kept: BTreeSet<u32>, dice: u64, set: fn(&mut Recipe, BTreeSet<u32>)) {
         let mut piece = kept.len();
         while piece > 0 && !self.is_over() {
@@ -214,7 +216,7 @@ impl Search<'_> {
         }
     }
 
-    fn find_short_story(&mut self) {
+    fn find_shortest_run(&mut self) {
         for dice in 0..DICE_AT_LAST {
             let candidate = Recipe { dice, ..self.best.clone() };
             if let Some(broken) = self.run(&candidate)
@@ -227,12 +229,12 @@ impl Search<'_> {
 }
 
 impl Shrunk {
-    /// A file that replays it, and says what it is.
+    /// The recipe file, with a header that records its origin and the failure.
     #[must_use]
     pub fn file(&self, from: &str) -> String {
         let what = self.after.what.replace('\n', " ");
         format!(
-            "# Shrunk from: {from}\n# In the build that failed, {BUILD}, it broke {}: {what}\n\n{}",
+            "# Shrunk from: {from}\n# In build {BUILD}, it failed {}: {what}\n\n{}",
             self.after.checker, self.recipe
         )
     }
@@ -252,7 +254,7 @@ mod tests {
         Broken { checker: checker.into(), what: "made up".into(), troubles, sights: 100 + recipe.dice }
     }
 
-    /// A seed of the swarm that draws crashes and more than one user.
+    /// A `swarm` seed with crashes, frame faults, five replicas and more than two users.
     fn busy() -> Recipe {
         let seeds = (0..).map(|seed| Recipe::of(&Plan::SWARM, seed));
         let fits = |recipe: &Recipe| {
@@ -269,7 +271,7 @@ mod tests {
     fn what_a_failure_does_not_need_is_taken_away() {
         let mut judge = |recipe: &Recipe| {
             let drawn = recipe.drawn();
-            // Without frames that break it fails in another way, which must not be mistaken for this one.
+            // Without frame faults it fails differently, which must not be mistaken for the original failure.
             drawn.frames.as_ref().map_or(Some(broken("other", recipe)), |_| {
                 let troubles =
                     recipe.troubles.as_ref().is_none_or(|kept| kept.contains(&7) && kept.contains(&30));
@@ -291,12 +293,12 @@ mod tests {
         assert_eq!(shrunk.recipe.troubles, Some([7, 30].into()));
         assert!(drawn.crashes.is_some() && drawn.frames.is_some());
         assert!(drawn.partitions.is_none() && drawn.aims.is_empty() && drawn.damage.is_none());
-        assert_eq!(shrunk.recipe.dice, 0, "the shortest story");
+        assert_eq!(shrunk.recipe.dice, 0, "the shortest run");
     }
 
     #[test]
-    fn other_dice_show_what_these_hide() {
-        // It takes crashes, and luck once something was changed.
+    fn other_sub_seeds_reveal_a_hidden_failure() {
+        // The failure needs crashes and, once the recipe has changed, particular sub-seeds.
         let whole = busy();
         let mut judge = |recipe: &Recipe| {
             let luck = *recipe == whole || recipe.dice % 3 == 2;
@@ -308,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_are_bounded_and_a_sound_world_is_none() {
+    fn runs_are_bounded_and_a_passing_recipe_is_not_shrunk() {
         assert!(shrink(&busy(), FEW, &mut |_| None, &mut |_, _, _| {}).is_none());
         let limits = Limits { runs: 10, ..FEW };
         let mut judge = |recipe: &Recipe| Some(broken("made-up", recipe));
@@ -328,7 +330,7 @@ mod tests {
         let shrunk =
             shrink(&busy(), Limits { runs: 1, ..FEW }, &mut |it| Some(broken("x", it)), &mut |_, _, _| {});
         let file = shrunk.unwrap().file("vopr --seed 1");
-        let build = format!("# In the build that failed, {BUILD}, it broke x: made up\n");
+        let build = format!("# In build {BUILD}, it failed x: made up\n");
         assert!(file.starts_with(&format!("# Shrunk from: vopr --seed 1\n{build}")), "{file}");
         assert!(Recipe::is_recipe(&file));
         assert_eq!(Recipe::parse(&file), Ok(busy()));

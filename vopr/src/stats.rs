@@ -1,36 +1,40 @@
-//! What runs did: numbers of one run, and their distribution over a swarm.
+//! Activity statistics of a run, their spread over a swarm, and the required minimums.
 
 use std::time::Duration;
 
 use serde::Serialize;
 
-/// What one run did.
+/// The activity of one run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Calls of clients that were answered.
+    /// Client calls that were answered.
     pub operations: u64,
     pub crashes: u64,
-    /// Everything that was done to it: crashes, partitions, frames that were dropped, damaged sectors, ...
+    /// All injected faults: crashes, partitions, dropped frames, corrupted sectors and so on.
     pub faults: u64,
     pub view_changes: u64,
-    /// Sectors that disks damaged, those of them that were written anew, disk operations that failed.
+    /// Sectors that were corrupted.
     pub damaged: u64,
+    /// Corrupted sectors that were repaired.
     pub repaired: u64,
+    /// Disk operations that failed.
     pub disk_errors: u64,
-    /// Everything that happened in the world.
+    /// Simulator events processed.
     pub events: u64,
     pub virtual_time: Duration,
-    /// From the healing, or from when somebody waited, to the first new commit.
+    /// The time to the first new commit, from healing or from the first waiting publish if that is later.
     pub back: Option<Duration>,
-    /// Ops of which a checkpoint was made, and how often the log began anew at its first slot.
+    /// Ops for which a checkpoint was made.
     pub checkpoints: u64,
+    /// How often the log wrapped around to its first slot.
     pub wraps: u64,
-    /// Frames and disk operations for each committed op.
+    /// Frames per committed op.
     pub frames_of_an_op: u64,
+    /// Disk operations per committed op.
     pub disk_of_an_op: u64,
 }
 
-/// What a typical seed must do at least: a run that did little is no run.
+/// The minimum activity of the median seed. A run that does little proves little.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Floors {
     pub operations: u64,
@@ -43,7 +47,7 @@ pub struct Floors {
 }
 
 impl Floors {
-    /// For the swarm.
+    /// The minimums of the `swarm` plan.
     pub const SWARM: Self = Self {
         operations: 500,
         faults: 150,
@@ -54,7 +58,8 @@ impl Floors {
         wraps: 2,
     };
 
-    /// For the plan of that name: what it is for, and about a third of what its median seed does.
+    /// The minimums of a plan: about a third of its median, for the kinds of activity that it is meant to
+    /// test.
     #[must_use]
     pub fn of(plan: &str) -> Self {
         let calm = Self { operations: 500, ..Self::default() };
@@ -72,7 +77,7 @@ impl Floors {
     }
 }
 
-/// How a number is distributed over the seeds.
+/// The minimum, median and maximum of a value over the seeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Spread {
     pub least: u64,
@@ -81,7 +86,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Of nothing: zeros. The median of an even number is the lower of the two in the middle.
+    /// All zero if there are no values. The median of an even count is the lower of the two middle values.
     #[must_use]
     pub fn of(values: impl Iterator<Item = u64>) -> Self {
         let mut values: Vec<u64> = values.collect();
@@ -95,7 +100,7 @@ impl Spread {
     }
 }
 
-/// What the seeds of a swarm did.
+/// The activity of a swarm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Work {
     pub operations: Spread,
@@ -128,7 +133,7 @@ impl Work {
         }
     }
 
-    /// What the median seed did too little of, each in one sentence.
+    /// One message for each minimum that the median seed missed.
     #[must_use]
     pub fn below(&self, floors: Floors) -> Vec<String> {
         let medians = [
@@ -142,7 +147,9 @@ impl Work {
         ];
         let below = medians.iter().filter(|(_, median, floor)| median < floor);
         below
-            .map(|(what, median, floor)| format!("the median seed has {median} {what}, not {floor}"))
+            .map(|(what, median, floor)| {
+                format!("the median seed has {median} {what}, expected at least {floor}")
+            })
             .collect()
     }
 }
@@ -173,8 +180,10 @@ mod tests {
         assert_eq!(Work::of(&[enough]).below(Floors::SWARM), [""; 0]);
         let idle = Stats { operations: 499, crashes: 1, ..enough };
         let complaints = Work::of(&[idle, idle, enough]).below(Floors::SWARM);
-        let expected =
-            ["the median seed has 499 operations, not 500", "the median seed has 1 crashes, not 2"];
+        let expected = [
+            "the median seed has 499 operations, expected at least 500",
+            "the median seed has 1 crashes, expected at least 2",
+        ];
         assert_eq!(complaints, expected);
     }
 

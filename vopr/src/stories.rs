@@ -1,4 +1,4 @@
-//! Which hard stories were played, and how often to their end: one that waits for what never comes shows nothing.
+//! Drill coverage: how often each drill ran and completed. A drill that always stalls tests nothing.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,10 +6,10 @@ use std::fmt;
 use io_sim::drills;
 use serde::Serialize;
 
-/// From so many seeds on, a story that never got to its end fails the swarm: few of its worlds have one.
+/// The swarm size from which a drill that never completed is a failure. Few runs have a drill.
 pub const JUDGED_FROM: usize = 10_000;
 
-/// Of each story, by its name.
+/// Counts by drill name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Stories {
@@ -23,7 +23,7 @@ pub struct Played {
 }
 
 impl Stories {
-    /// What one world had, if it had any, and whether it got to its end.
+    /// The counts of one run, from its drill's name and whether the drill completed.
     #[must_use]
     pub fn of_one(story: Option<(&'static str, bool)>) -> Self {
         let played = |(name, whole)| (name, Played { worlds: 1, to_the_end: u64::from(whole) });
@@ -38,17 +38,14 @@ impl Stories {
         }
     }
 
-    /// The stories that never got to their end in so many seeds, each in one sentence.
+    /// One message for each drill that never completed, if a swarm of `seeds` seeds requires that.
     #[must_use]
     pub fn missing(&self, seeds: usize) -> Vec<String> {
         if seeds < JUDGED_FROM {
             return Vec::new();
         }
         let is_missing = |name: &&str| self.played.get(name).is_none_or(|played| played.to_the_end == 0);
-        drills::names()
-            .filter(is_missing)
-            .map(|name| format!("the story {name} never got to its end"))
-            .collect()
+        drills::names().filter(is_missing).map(|name| format!("the drill {name} never completed")).collect()
     }
 
     #[must_use]
@@ -59,7 +56,7 @@ impl Stories {
 
 impl fmt::Display for Stories {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:<34}{:>8}{:>12}", "story", "worlds", "to the end")?;
+        writeln!(f, "{:<34}{:>8}{:>12}", "drill", "runs", "completed")?;
         for (name, Played { worlds, to_the_end }) in &self.played {
             writeln!(f, "{name:<34}{worlds:>8}{to_the_end:>12}")?;
         }
@@ -79,7 +76,7 @@ mod tests {
         let first = drills::names().next().expect("there are some");
         let mut lacking = stories.clone();
         lacking.played.insert(first, Played { worlds: 9, to_the_end: 0 });
-        assert_eq!(lacking.missing(JUDGED_FROM), [format!("the story {first} never got to its end")]);
+        assert_eq!(lacking.missing(JUDGED_FROM), [format!("the drill {first} never completed")]);
         assert_eq!(lacking.missing(JUDGED_FROM - 1), [""; 0]);
         lacking.merge(&stories);
         assert_eq!(lacking.missing(JUDGED_FROM), [""; 0]);

@@ -1,7 +1,7 @@
-//! Many seeds on many threads.
+//! The thread pool that runs a range of seeds.
 //!
-//! The one law: **the report is a function of the seeds that ran.** Threads take seeds in ascending order from one
-//! counter; whatever order they finish in, results are put in the order of their seeds.
+//! Invariant: the report depends only on which seeds ran. Threads take seeds in ascending order from one
+//! counter, and results are sorted by seed.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use crate::marks::Reached;
 use crate::stats::Stats;
 use crate::stories::Stories;
 
-/// What one seed came to.
+/// The result of one seed.
 #[derive(Clone, Debug, Default)]
 pub struct SeedResult {
     pub seed: u64,
@@ -29,21 +29,21 @@ pub struct SeedResult {
     pub stories: Stories,
     /// How long each view change took, in virtual time.
     pub view_changes: Vec<Duration>,
-    /// CPU time, where the machine tells it.
+    /// CPU time, where the OS reports it.
     pub cpu: Option<Duration>,
-    /// Of all events in their order; none after a panic.
+    /// The digest of all events, in order. `None` after a panic.
     pub digest: Option<Digest>,
     pub failure: Option<Failure>,
 }
 
-/// A promise that a seed broke.
+/// A violation found in one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The checker that noticed; `panic` and `determinism` are checkers too.
+    /// The checker's name, or a built-in check such as `panic` or `determinism`.
     pub checker: String,
-    /// In one sentence.
+    /// A one-sentence description.
     pub what: String,
-    /// The last events before it.
+    /// The last events before the failure.
     pub events: Vec<String>,
 }
 
@@ -57,21 +57,21 @@ pub struct Orders {
     pub stop_at_first: bool,
 }
 
-/// Failures that are kept in full: those of the lowest seeds.
+/// The number of failures kept in full. The lowest seeds are kept.
 pub const FAILURES_TOLD: usize = 100;
-/// Failing seeds that are kept by number.
+/// The number of failing seeds kept with only their checker's name.
 pub const FAILURES_LISTED: usize = 10_000;
 
-/// What a swarm came to.
+/// The combined results of a swarm.
 #[derive(Clone, Debug, Default)]
 pub struct Harvest {
-    /// Of each seed that ran, in the order of the seeds.
+    /// The statistics of each run, in seed order.
     pub runs: Vec<Stats>,
-    /// What each of them cost, where the machine tells it.
+    /// The CPU time of each run, where the OS reports it.
     pub cpus: Vec<Option<Duration>>,
     /// How long each view change took, in virtual time.
     pub view_changes: Vec<Duration>,
-    /// Each seed with the digest of all its events; none after a panic.
+    /// Each seed's event digest. `None` after a panic.
     pub digests: Vec<(u64, Option<Digest>)>,
     pub coverage: Coverage,
     pub boundaries: Boundaries,
@@ -86,7 +86,7 @@ pub struct Harvest {
     pub listed: BTreeMap<u64, String>,
 }
 
-/// Runs the seeds. `progress` hears of each as it finishes, and at least every tenth of a second.
+/// Runs the seeds. Calls `progress` when each finishes, and at least every 100 ms.
 pub fn run(
     orders: &Orders,
     one: &(dyn Fn(u64) -> SeedResult + Sync),
@@ -106,7 +106,7 @@ pub fn run(
                     if orders.stop_at_first && result.failure.is_some() {
                         enough.store(true, Ordering::Relaxed);
                     }
-                    // The other end lives as long as the scope.
+                    // The receiver lives as long as the scope.
                     if finished.send(result).is_err() {
                         return;
                     }
@@ -139,7 +139,7 @@ pub fn run(
     harvest
 }
 
-/// The next seed, unless it was enough.
+/// The next seed, or `None` if the swarm should stop.
 fn take(orders: &Orders, next: &AtomicU64, enough: &AtomicBool) -> Option<u64> {
     if enough.load(Ordering::Relaxed) || orders.until.is_some_and(|until| Instant::now() >= until) {
         return None;
@@ -149,7 +149,7 @@ fn take(orders: &Orders, next: &AtomicU64, enough: &AtomicBool) -> Option<u64> {
 }
 
 impl Harvest {
-    /// Each run with its CPU time, as far as that is known.
+    /// The runs whose CPU time is known, with that time.
     pub fn costs(&self) -> impl Iterator<Item = (&Stats, Duration)> {
         self.runs.iter().zip(&self.cpus).filter_map(|(run, cpu)| Some((run, (*cpu)?)))
     }
@@ -164,7 +164,7 @@ impl Harvest {
         self.failed += 1;
         self.failures.insert(result.seed, failure.clone());
         self.listed.insert(result.seed, failure.checker.clone());
-        // The lowest stay, so that the report does not depend on who finished first.
+        // Keep the lowest seeds, so that the report does not depend on completion order.
         if self.failures.len() > FAILURES_TOLD {
             self.failures.pop_last();
         }
@@ -173,7 +173,7 @@ impl Harvest {
         }
     }
 
-    /// Seeds are taken in order, so that of several failures the lowest is the first, on any number of threads.
+    /// Keeps only the lowest failure. Seeds start in order, so it is the same with any number of threads.
     fn keep_first(&mut self) {
         let first = self.failures.pop_first();
         self.failed = u64::from(first.is_some());
@@ -190,7 +190,7 @@ mod tests {
         Orders { seeds, jobs, until: None, stop_at_first: false }
     }
 
-    /// A world in which each seed that 7 divides fails, and high seeds finish first.
+    /// A fake run: multiples of 7 fail, and higher seeds finish sooner.
     fn sevens(seed: u64) -> SeedResult {
         thread::sleep(Duration::from_micros(200_u64.saturating_sub(seed * 2)));
         let failure = Failure { checker: "sevens".into(), what: format!("{seed} fails"), events: Vec::new() };

@@ -1,21 +1,21 @@
-//! Observations in words, one line each.
+//! One-line descriptions of observations.
 
 use io_sim::observe::history::{Observation, SeenMessage, What};
 use tigerchat_core::types::{Address, ReplicaId};
 use tigerchat_core::vsr::diagnostics::load::Load;
 
-/// One line about what happened.
+/// Describes an observation, prefixed with its virtual time.
 #[must_use]
 pub fn tell(seen: &Observation) -> String {
     format!("{:>12.6} s  {}", seconds(seen), told(&seen.what))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "for a person to read; nothing is decided by it")]
+#[expect(clippy::cast_precision_loss, reason = "for display only")]
 fn seconds(seen: &Observation) -> f64 {
     seen.at.0 as f64 / 1e9
 }
 
-/// The same without its time.
+/// Describes an observation without its time.
 #[must_use]
 pub fn told(what: &What) -> String {
     match what {
@@ -37,23 +37,19 @@ pub fn told(what: &What) -> String {
         | What::Audited { .. }
         | What::Waits { .. } => of_replica(what),
         What::Fuller { at, load: Load { what, holds, limit } } => {
-            format!("{}: {what}: {holds} of {limit} at most", name_of(*at))
+            format!("{}: {what}: {holds} (limit {limit})", name_of(*at))
         }
         What::Healed { core } => {
             let core: Vec<u16> = core.iter().map(|replica| replica.0).collect();
-            format!("a quorum is healed for good: replicas {core:?}")
+            format!("a quorum is permanently healed: replicas {core:?}")
         }
-        What::Worked { frames, disk } => format!("{frames} frames were sent, disks had {disk} operations"),
-        What::Step { step, taken: true } => format!("the story goes on: {step}"),
-        What::Step { step, taken: false } => format!("the story ends: in vain it waited for {step}"),
-        What::Quiet => "all is quiet".into(),
+        What::Worked { frames, disk } => format!("totals: {frames} frames sent, {disk} disk operations"),
+        What::Step { step, taken: true } => format!("drill step: {step}"),
+        What::Step { step, taken: false } => format!("drill stopped while waiting for: {step}"),
+        What::Quiet => "the run is quiescent".into(),
         What::OnDisks { op, whole, harmed, .. } => {
             let ids = |ids: &[ReplicaId]| ids.iter().map(|id| id.0).collect::<Vec<_>>();
-            format!(
-                "op {op} is durable on the disks of {:?}, harmed on those of {:?}",
-                ids(whole),
-                ids(harmed)
-            )
+            format!("op {op} is durable on replicas {:?}, corrupted on {:?}", ids(whole), ids(harmed))
         }
         _ => of_user(what),
     }
@@ -62,22 +58,25 @@ pub fn told(what: &What) -> String {
 fn of_replica(what: &What) -> String {
     match what {
         What::Executed { replica, op, entry, entry_view, .. } => {
-            format!("replica {} executed op {op} (made in view {entry_view}): {entry:?}", replica.0)
+            format!("replica {} executed op {op} (prepared in view {entry_view}): {entry:?}", replica.0)
         }
         What::Members { replica, members } => {
             let ids = |ids: Vec<u16>| ids.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
             let voters = ids(members.voters().map(|id| id.0).collect());
             let all = ids(members.ids().map(|id| id.0).collect());
-            format!("replica {} acts by members {}: voters {voters} of {all}", replica.0, members.number)
+            format!(
+                "replica {} adopted configuration {}: voters {voters}, members {all}",
+                replica.0, members.number
+            )
         }
         What::Clock { replica, ahead } => {
-            format!("replica {}: its wall clock is {} ms ahead", replica.0, ahead / 1_000_000)
+            format!("replica {}: wall clock is {} ms ahead", replica.0, ahead / 1_000_000)
         }
         What::Release { replica, op, release } => {
             format!("replica {} executed op {op} under release {release}", replica.0)
         }
         What::Position { replica, incarnation, view, log_view, op, commit, checkpoint } => format!(
-            "replica {} stands at view {view} (log {log_view}), op {op}, commit {commit}, checkpoint {checkpoint}, \
+            "replica {} is at view {view} (log_view {log_view}), op {op}, commit {commit}, checkpoint {checkpoint}, \
              incarnation {incarnation}",
             replica.0
         ),
@@ -85,39 +84,38 @@ fn of_replica(what: &What) -> String {
             format!("replica {} has a checkpoint of op {op}: {state:?}", replica.0)
         }
         What::StateLost { replica, sound_disk } => {
-            let disk = if *sound_disk { "sound" } else { "not sound" };
-            format!("replica {} can't read its checkpoint; its disk is {disk}", replica.0)
+            let disk = if *sound_disk { "fault-free" } else { "faulty" };
+            format!("replica {} cannot read its checkpoint; its disk is {disk}", replica.0)
         }
         What::StateGivenUp { replica } => {
-            format!("replica {} gives up its state for the checkpoint of another", replica.0)
+            format!("replica {} discards its state for a peer's checkpoint", replica.0)
         }
         What::Claimed { replica, command, view, log_view, disk, missing, denied } => {
-            let missing = missing.map_or(String::new(), |op| format!(", op {op} not among it"));
-            let denied = denied.map_or(String::new(), |op| format!("; denied is op {op}"));
+            let missing = missing.map_or(String::new(), |op| format!("; op {op} is not durable"));
+            let denied = denied.map_or(String::new(), |op| format!("; it nacks op {op}"));
             format!(
-                "replica {} says {command:?} in view {view} (log {log_view}); durable are {disk:?}{missing}{denied}",
+                "replica {} sends {command:?} in view {view} (log_view {log_view}); on disk: {disk:?}{missing}{denied}",
                 replica.0
             )
         }
         What::Audited { replica, whole, damaged, fits, entries } => format!(
-            "replica {}: of its checkpoint {whole} blocks are whole on its disk and {damaged} are not (all known: {fits}); \
-             of its log these ops are not: {entries:?}",
+            "replica {} audited: {whole} checkpoint blocks intact, {damaged} corrupt (all accounted for: {fits}); \
+             corrupt log entries: {entries:?}",
             replica.0
         ),
-        What::Leaned { replica, checkpoint, op } => format!(
-            "replica {} acknowledged the log up to op {op} with the checkpoint of op {checkpoint}",
-            replica.0
-        ),
-        What::Replaced { replica } => format!("replica {} has another disk, made to join", replica.0),
+        What::Leaned { replica, checkpoint, op } => {
+            format!("replica {} acknowledged up to op {op} with its checkpoint at op {checkpoint}", replica.0)
+        }
+        What::Replaced { replica } => format!("replica {} has a new disk, formatted to join", replica.0),
         What::Named { replica, op, volatile } => format!(
-            "replica {} writes a superblock that names the checkpoint of op {op}; {volatile} sectors of it are not durable",
+            "replica {} writes a superblock for the checkpoint at op {op}; {volatile} of its sectors are not durable",
             replica.0
         ),
         What::Crashed { replica, power: true } => format!("replica {} lost power", replica.0),
         What::Crashed { replica, power: false } => format!("replica {} was killed", replica.0),
         What::Started { replica } => format!("replica {} started", replica.0),
         What::Cleared { replica, due, op, holds } => format!(
-            "replica {} says that what was erased up to op {op} (asked: {due}) is gone; of {} bodies there is something",
+            "replica {} reports erasures wiped up to op {op} (requested: {due}); {} bodies remain on its disk",
             replica.0,
             holds.len()
         ),
@@ -132,12 +130,12 @@ fn of_user(what: &What) -> String {
             "user {} ({author}) publishes {} bytes to {room}{}: call {}, key {}",
             user.0,
             body.len(),
-            if *parent > 0 { format!(", as an answer to message {parent}") } else { String::new() },
+            if *parent > 0 { format!(", replying to message {parent}") } else { String::new() },
             call.0,
             hex(&key.0)
         ),
         What::Acknowledged { user, call, seq, op, index, duplicate, .. } => format!(
-            "user {} has call {} acknowledged as message {seq} (op {op}, index {index}){}",
+            "user {}: call {} acknowledged as message {seq} (op {op}, index {index}){}",
             user.0,
             call.0,
             if *duplicate { ", a duplicate" } else { "" }
@@ -145,20 +143,20 @@ fn of_user(what: &What) -> String {
         What::Erases { user, call, room, seq } => {
             format!("user {} erases message {seq} of {room}: call {}", user.0, call.0)
         }
-        What::Subscribes { user, room } => format!("user {} asks to be subscribed to {room}", user.0),
+        What::Subscribes { user, room } => format!("user {} requests a subscription to {room}", user.0),
         What::Refused { user, call, error, .. } => {
-            format!("user {} has call {} refused: {}", user.0, call.0, error.entry().name)
+            format!("user {}: call {} rejected: {}", user.0, call.0, error.entry().name)
         }
         What::Subscribed { user, room, epoch, next } => {
             format!("user {} subscribed to {room} (epoch {epoch}), message {next} is next", user.0)
         }
         What::Unsubscribed { user, room } => format!("user {} is no longer subscribed to {room}", user.0),
-        What::Delivered { user, message } => format!("user {} got {}", user.0, told_message(message)),
+        What::Delivered { user, message } => format!("user {} received {}", user.0, told_message(message)),
         What::HistoryCalled { user, call, room, asked, .. } => {
-            format!("user {} asks for the history of {room} ({asked:?}): call {}", user.0, call.0)
+            format!("user {} requests the history of {room} ({asked:?}): call {}", user.0, call.0)
         }
         What::HistoryRead { user, call, room, head, messages, .. } => format!(
-            "user {} has call {} answered: {} messages of {room}, whose head is {head}",
+            "user {}: call {} returned {} messages of {room}, head {head}",
             user.0,
             call.0,
             messages.len()
@@ -178,7 +176,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A process as a person knows it.
+/// The display name of a process.
 pub(crate) fn name_of(address: Address) -> String {
     match address {
         Address::Replica { replica, .. } => format!("replica {}", replica.0),

@@ -1,7 +1,7 @@
-//! A run as a drawing: one page with everything inside, for a person who hunts a bug.
+//! The recorder for `--trace`, which renders a run as a self-contained HTML timeline.
 //!
-//! The one law: **a drawing is bounded**: of a long run the last frames and events are kept, and the page says how
-//! many were left out.
+//! Invariant: a trace is bounded. It keeps the last frames and events of a long run and states how many it
+//! dropped.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -20,18 +20,18 @@ use crate::coverage::{name_of, snake};
 use crate::swarm::Failure;
 use crate::tell::told;
 
-/// Frames, and other events, that a page holds at most: of each the last.
+/// The maximum number of frames, and separately of each kind of other record, in a trace.
 const KEPT: usize = 60_000;
 
 const PAGE: &str = include_str!("trace/page.html");
 const STYLE: &str = include_str!("trace/page.css");
 const SCRIPT: &str = include_str!("trace/page.js");
 
-/// Listens to a run and watches it.
+/// Records the observations and trace events of a run.
 #[derive(Clone, Debug)]
 pub struct Recorder(Rc<RefCell<Record>>);
 
-/// What a page says above its drawing, and its lanes.
+/// The page header and the number of lanes.
 #[derive(Clone, Debug)]
 pub struct Heading<'a> {
     pub title: &'a str,
@@ -41,17 +41,18 @@ pub struct Heading<'a> {
     pub failure: Option<&'a Failure>,
 }
 
-/// A frame: when it left and arrives, from whom to whom, its kind, its fate, its length, and whether nobody heard it.
+/// A frame: send time, arrival time, sender, receiver, command, outcome, length, and whether it was never
+/// received.
 type Frame = (u64, i64, Place, Place, usize, usize, usize, u8);
-/// An event: when, in which lane, its kind, and what a person reads.
+/// An event: time, lane, kind and description.
 type Mark = (u64, Place, &'static str, String);
-/// A stance: when, who, up, status, view, leads.
+/// A process state: time, lane, whether it is up, status, view, and whether it is primary.
 type Stance = (u64, Place, u8, String, u64, u8);
 
 #[derive(Debug)]
 struct Record {
     replicas: usize,
-    /// The lane of all users; the one after it is everybody's.
+    /// The lane shared by all users. The next lane holds global events.
     users: Place,
     frames: Last<Frame>,
     marks: Last<Mark>,
@@ -61,7 +62,7 @@ struct Record {
     end: u64,
 }
 
-/// The last of many.
+/// A bounded queue that drops its oldest items.
 #[derive(Debug)]
 struct Last<T> {
     kept: VecDeque<T>,
@@ -83,7 +84,7 @@ impl<T> Last<T> {
     }
 }
 
-/// What the page's script reads.
+/// The data that the page's script reads.
 #[derive(Serialize)]
 struct Run<'a> {
     title: &'a str,
@@ -139,7 +140,7 @@ impl Recorder {
         })))
     }
 
-    /// For a world that is to be watched.
+    /// The trace callback to pass to the simulator.
     #[must_use]
     pub fn watch(&self) -> Tell<'static> {
         let record = Rc::clone(&self.0);
@@ -150,10 +151,7 @@ impl Recorder {
         self.0.borrow_mut().hear(seen);
     }
 
-    /// The page.
-    ///
-    /// # Panics
-    /// Never: numbers and texts are always JSON.
+    /// Renders the HTML page.
     #[must_use]
     pub fn page(&self, heading: &Heading<'_>) -> String {
         let record = &mut *self.0.borrow_mut();
@@ -161,8 +159,8 @@ impl Recorder {
             let what = format!("{}: {}", failure.checker, failure.what);
             record.mark(record.end, record.users + 1, "violation", what);
         }
-        let json = serde_json::to_string(&record.run(heading)).expect("numbers and texts");
-        // Nothing inside may end the element that it stands in.
+        let json = serde_json::to_string(&record.run(heading)).expect("the trace always serializes");
+        // The data must not be able to close its `<script>` element.
         let json = json.replace('<', "\\u003c");
         let title = heading.title.replace('&', "&amp;").replace('<', "&lt;");
         let parts =
@@ -180,7 +178,7 @@ impl Record {
                 let arrives = arrives.map_or(-1, |at| i64::try_from(at.0).unwrap_or(i64::MAX));
                 self.frames.push((at, arrives, from, to, command as usize - 1, fate as usize, len, 0));
             }
-            // Frames are numbered from 1 in their order.
+            // Frames are numbered from 1 in sending order.
             Sight::Unheard { number } => {
                 let place =
                     number.checked_sub(self.frames.left_out + 1).and_then(|at| usize::try_from(at).ok());
@@ -194,23 +192,28 @@ impl Record {
                 self.stands.push((at, place, u8::from(up), status, number, u8::from(leads)));
                 if place >= self.replicas {
                     let (kind, what) =
-                        if up { ("start", "an edge started") } else { ("crash", "an edge fell") };
+                        if up { ("start", "an edge started") } else { ("crash", "an edge crashed") };
                     self.mark(at, place, kind, what.to_owned());
                 }
             }
             Sight::Paused { place, until } => self.spans.push((at, until.0, place, "pause")),
             Sight::Full { place, until } => self.spans.push((at, until.0, place, "disk full")),
             Sight::Slow { place, factor } => {
-                self.mark(at, place, "disk", format!("the disk takes {factor} times as long"));
+                self.mark(
+                    at,
+                    place,
+                    "the disk is {factor} times slower",
+                    format!("the disk takes {factor} times as long"),
+                );
             }
             Sight::Link { from, to, cut } => self.links.push((at, from, to, u8::from(cut))),
             Sight::Disk { place, more: DiskCounts { damaged, repaired, errors } } => {
                 let what =
-                    format!("{damaged} sectors damaged, {repaired} written anew, {errors} operations failed");
+                    format!("{damaged} sectors corrupted, {repaired} repaired, {errors} operations failed");
                 self.mark(at, place, "disk", what);
             }
             Sight::Trouble { number, kind } => {
-                self.mark(at, self.users + 1, "trouble", format!("number {number}: {kind}"));
+                self.mark(at, self.users + 1, "trouble", format!("fault {number}: {kind}"));
             }
         }
     }
@@ -218,7 +221,7 @@ impl Record {
     fn hear(&mut self, seen: &Observation) {
         self.end = self.end.max(seen.at.0);
         let (place, kind) = match &seen.what {
-            // Drawn as a band, or told by what it is about.
+            // Positions are drawn as a band, and durability is implied by other events.
             What::Position { .. } | What::OnDisks { .. } => return,
             What::Claimed { replica, .. } => (replica.0.into(), "claim"),
             What::Audited { replica, .. } => (replica.0.into(), "disk"),

@@ -1,4 +1,4 @@
-//! The one history, as far as anyone has seen it: what two witnesses say of one place must be the same.
+//! The message history as clients saw it and as it ended. All sightings of one position must agree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,17 +12,17 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Adds what a witness saw. When another message stands in that place already, it is the answer.
+    /// Records a sighting. The error is the different message already recorded at that position.
     pub fn witness(&mut self, message: &Arc<SeenMessage>) -> Result<(), &SeenMessage> {
         if !self.rooms.contains_key(&message.room) {
             self.rooms.insert(message.room.clone(), BTreeMap::new());
         }
-        let places = self.rooms.get_mut(&message.room).expect("it was just put there");
+        let places = self.rooms.get_mut(&message.room).expect("inserted above");
         let known = places.entry((message.epoch, message.seq)).or_insert_with(|| message.clone());
         if known.is_same(message) { Ok(()) } else { Err(known) }
     }
 
-    /// What stands at a place, if anyone saw it.
+    /// The message seen at a position, if any.
     #[must_use]
     pub fn at(&self, room: &str, epoch: u64, seq: u64) -> Option<&Arc<SeenMessage>> {
         self.rooms.get(room)?.get(&(epoch, seq))
@@ -34,26 +34,26 @@ impl Ledger {
     }
 }
 
-/// The final history: what the replica that is furthest holds.
+/// The replica with the highest commit number. It defines the final history.
 #[must_use]
 pub fn furthest(end: &Final) -> Option<&FinalReplica> {
     end.replicas.iter().max_by_key(|replica| (replica.commit, std::cmp::Reverse(replica.replica)))
 }
 
-/// The final history by place, for look-ups.
+/// The final history, indexed by position.
 #[derive(Debug, Default)]
 pub struct FinalHistory<'a> {
     rooms: BTreeMap<&'a str, &'a io_sim::observe::history::FinalRoom>,
     places: BTreeMap<(&'a str, u64), &'a Arc<SeenMessage>>,
 }
 
-/// What the final history says of a place.
+/// The state of a position in the final history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place<'a> {
     Held(&'a Arc<SeenMessage>),
-    /// Below the first sequence that is still held.
+    /// Removed by retention.
     Retired,
-    /// Above the head, or in no room at all.
+    /// Beyond the head, or in an unknown room.
     Missing,
 }
 

@@ -1,7 +1,7 @@
-//! The promises, one checker each, held against what an observer of a run sees.
+//! The checkers, one for each guarantee.
 //!
-//! The one law: **a checker knows the promise, never the implementation.** It reads observations and the final
-//! state, imports nothing of the code under test but its vocabulary of types, and speaks in one sentence.
+//! Invariant: a checker is independent of the implementation. It reads observations and the final state,
+//! imports only types from the code under test, and describes a violation in one sentence.
 
 pub mod client;
 pub mod ledger;
@@ -26,29 +26,30 @@ use std::fmt;
 use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::types::TenantId;
 
-/// Holds one promise against one run.
+/// Checks one guarantee over one run.
 pub trait Checker: fmt::Debug {
     /// The name in reports, also in each [`Violation`].
     fn name(&self) -> &'static str;
 
-    /// Something happened.
+    /// Checks the next observation.
     fn observe(&mut self, seen: &Observation) -> Result<(), Violation>;
 
-    /// The run became quiet (or was given up); this is what every healed replica holds.
+    /// Checks the final state of the healed replicas, after the run became quiescent or was abandoned.
     fn finish(&mut self, end: &Final) -> Result<(), Violation>;
 }
 
-/// What checkers must know of a run beforehand.
+/// The run's parameters that checkers need in advance.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// The tenant of all rooms of the run: it is part of every chain value.
+    /// The tenant of all rooms. It is an input to every chain value.
     pub tenant: TenantId,
-    /// Messages of a room that are kept, and how old they may become, seconds; zero: no rule.
+    /// The number of messages retained per room. Zero means no limit.
     pub room_messages: u32,
+    /// The maximum age of a message, in seconds. Zero means no limit.
     pub room_age_s: u32,
-    /// An operator changes these rules.
+    /// Whether an operator changes the retention rules.
     pub rules_change: bool,
-    /// The grid is so small that it may become full.
+    /// Whether the grid is small enough to fill up.
     pub small_grid: bool,
 }
 
@@ -95,20 +96,20 @@ impl Suite {
         self.checkers.iter_mut().try_for_each(|checker| checker.observe(seen))
     }
 
-    /// The end of the run, if it came to one: a run that never became quiet is the first checker's business.
+    /// Runs the final checks. `end` is `None` if the run never became quiescent, which `liveness` reports.
     pub fn finish(&mut self, end: Option<&Final>) -> Result<(), Violation> {
         let nothing = Final::default();
         let end = end.unwrap_or(&nothing);
         self.checkers.iter_mut().try_for_each(|checker| checker.finish(end))
     }
 
-    /// The names of all checkers, in the order in which they look.
+    /// The names of all checkers, in the order in which they run.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.checkers.iter().map(|checker| checker.name())
     }
 }
 
-/// A broken promise.
+/// Shorthand for returning a violation.
 fn violated(checker: &'static str, what: impl Into<String>) -> Result<(), Violation> {
     Err(Violation { checker, what: what.into() })
 }

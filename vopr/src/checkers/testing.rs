@@ -1,4 +1,5 @@
-//! A good history to break: three replicas, two users, one room, a crash, a view change, and quiet at the end.
+//! The test fixture for checkers: a valid history that tests corrupt. It has three replicas, two users, one
+//! room and a crash, and ends quiescent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,14 +47,14 @@ const SETUP: Setup =
 const ROOM: &str = "general";
 const USERS: [&str; 2] = ["alice", "bob"];
 
-/// A history under construction, and the end that it comes to.
+/// A history of observations and its final state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Story {
     seen: Vec<Observation>,
     pub(super) end: Final,
 }
 
-/// A checker that a test can make.
+/// A checker that a test can construct.
 pub(super) trait Fresh: Checker + Sized {
     fn fresh() -> Self;
 }
@@ -147,7 +148,7 @@ impl Story {
         story
     }
 
-    /// A publish, its op, its acknowledgement, its deliveries.
+    /// Appends a publish with its op, acknowledgment and deliveries.
     fn say(&mut self, message: &Arc<SeenMessage>, call: u64) {
         let user = UserId(u32::from(message.author == USERS[1]));
         let (call, op) = (CallId(call), message.seq + 2);
@@ -218,7 +219,7 @@ impl Story {
         self.seen.push(Observation { at, what });
     }
 
-    /// Before everything else.
+    /// Inserts an observation at the start.
     pub(super) fn push_first(&mut self, what: What) {
         self.seen.insert(0, Observation { at: Instant(0), what });
     }
@@ -231,7 +232,7 @@ impl Story {
         self.seen.iter_mut().for_each(|seen| change(&mut seen.what));
     }
 
-    /// Changes each message wherever it is seen, and all chain values with it.
+    /// Changes each message wherever it appears, and recomputes all chain values.
     pub(super) fn change_with_chain(&mut self, change: impl Fn(&mut SeenMessage)) {
         let mut chain = Digest::ZERO;
         let mut changed = messages();
@@ -273,7 +274,7 @@ impl Story {
         self.take(which);
     }
 
-    /// Takes observations out of the history; there must be some.
+    /// Removes and returns the matching observations. Panics if there are none.
     pub(super) fn take(&mut self, which: impl Fn(&What) -> bool) -> Vec<What> {
         let taken: Vec<_> =
             self.seen.extract_if(.., |seen| which(&seen.what)).map(|seen| seen.what).collect();
@@ -285,7 +286,7 @@ impl Story {
         self.seen[self.position(which)].what.clone()
     }
 
-    /// Lets the first such observation happen twice in a row.
+    /// Duplicates the first matching observation.
     pub(super) fn repeat(&mut self, which: impl Fn(&What) -> bool) {
         let at = self.position(which);
         self.seen.insert(at, self.seen[at].clone());
@@ -300,7 +301,7 @@ impl Story {
         self.seen[position].at = until;
     }
 
-    /// The same for what happened last.
+    /// Moves the last observation to the time `until`.
     pub(super) fn delay_last(&mut self, until: Instant) {
         self.seen.last_mut().expect("something happened").at = until;
     }
@@ -309,23 +310,23 @@ impl Story {
         self.seen.iter().position(|seen| which(&seen.what)).expect("the story holds such an observation")
     }
 
-    /// What one checker says.
+    /// The verdict of one checker.
     pub(super) fn judge<C: Fresh>(&self) -> Result<(), Violation> {
         let mut checker = C::fresh();
         self.seen.iter().try_for_each(|seen| checker.observe(seen))?;
         checker.finish(&self.end)
     }
 
-    /// One checker must say so, and the whole suite must notice.
+    /// Asserts that checker `C` fails with a message containing `sentence`, and that the whole suite fails.
     pub(super) fn violates<C: Fresh>(&self, sentence: &str) {
-        let violation = self.judge::<C>().expect_err("this history breaks a promise");
+        let violation = self.judge::<C>().expect_err("this history has a violation");
         assert_eq!(violation.checker, C::fresh().name());
-        assert!(violation.what.contains(sentence), "it says: {}", violation.what);
-        assert!(!self.broken_promises().is_empty());
+        assert!(violation.what.contains(sentence), "actual message: {}", violation.what);
+        assert!(!self.violations().is_empty());
     }
 
-    /// The first broken promise that the whole suite finds, if any.
-    pub(super) fn broken_promises(&self) -> Vec<String> {
+    /// The first violation that the whole suite finds, if any.
+    pub(super) fn violations(&self) -> Vec<String> {
         let mut suite = Suite::new(SETUP);
         let verdict = self
             .seen

@@ -1,5 +1,5 @@
-//! Each subscriber sees each room's sequence (I16, I17): contiguous from where it asked to begin, without gap,
-//! duplicate, reordering or a message of another room, and nothing but what the final history holds.
+//! The `delivery` checker (I16, I17). Each subscriber receives a room's messages contiguously from its start
+//! position, with no gaps, duplicates or reordering, and only messages that are in the final history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl Checker for Delivery {
                 return violated(
                     NAME,
                     format!(
-                        "all is quiet at message {head} of room {name}, but user {user} still waits for {next}"
+                        "room {name} ended at message {head}, but user {user} is still waiting for {next}"
                     ),
                 );
             }
@@ -185,6 +185,6 @@ mod tests {
     fn h51_a_subscriber_who_never_hears_of_the_last_message_is_found() {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::Delivered { user: UserId(1), message } if message.seq == 3));
-        story.violates::<Delivery>("all is quiet at message 3 of room general, but user 1 still waits for 3");
+        story.violates::<Delivery>("room general ended at message 3, but user 1 is still waiting for 3");
     }
 }

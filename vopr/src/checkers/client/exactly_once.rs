@@ -1,4 +1,5 @@
-//! A key takes effect once or not at all, however often, wherever and however late it was sent (I05).
+//! The `exactly-once` checker (I05). An idempotency key takes effect at most once, however often, wherever
+//! and however late it is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,20 +15,21 @@ use crate::checkers::{Checker, violated};
 
 const NAME: &str = "exactly-once";
 
-/// A key, and what it is bound to: room and author. The key comes first: it alone tells nearly all apart.
+/// An idempotency key with its room and author. The key is first because it decides almost all comparisons.
 type Scope = (Key, String, String);
 
 #[derive(Debug, Default)]
 pub struct ExactlyOnce {
     calls: ByCall<(Scope, Vec<u8>)>,
-    /// The sequence under which each key was seen, by anyone and in any way, and the first message that had a body.
+    /// The sequence number at which each key was seen, by any client.
     places: BTreeMap<Scope, u64>,
+    /// The first message seen with a body, for each key.
     bodies: BTreeMap<Scope, Arc<SeenMessage>>,
-    /// What was looked at already: whatever contradicts it later is found when that comes.
+    /// Messages already checked. A later contradiction is detected when it arrives.
     passed: Ledger,
     acknowledged: BTreeMap<Scope, Outcome>,
     refused: BTreeMap<Scope, (Vec<u8>, ErrorCode)>,
-    /// Calls that are to erase a message.
+    /// Calls that erase a message.
     erasures: BTreeSet<CallId>,
 }
 
@@ -78,7 +80,7 @@ impl Checker for ExactlyOnce {
 impl ExactlyOnce {
     fn acknowledged(&mut self, call: CallId, outcome: Outcome) -> Result<(), Violation> {
         let Some(scope) = self.calls.get(&call).map(|(scope, _)| scope.clone()) else {
-            return violated(NAME, format!("call {} was acknowledged, but nobody made it", call.0));
+            return violated(NAME, format!("call {} was acknowledged, but was never made", call.0));
         };
         let first = *self.acknowledged.entry(scope.clone()).or_insert(outcome);
         if first != outcome {
@@ -93,11 +95,14 @@ impl ExactlyOnce {
         self.stands_at(&scope, outcome.seq)
     }
 
-    /// A refusal says that the call has no effect. Some do not: a key whose time is too old, or too new, for one
-    /// attempt may have taken effect at another (the shard's time goes on, and a primary's clock may be behind), and where one
-    /// found no room for a thread a later one may, because a thread ended in between; a
-    /// message that is to be erased and is not there yet, or no longer, for one attempt may be for another, which then does
-    /// away with its bytes; and a temporary error ends nothing.
+    /// Records a rejection, which guarantees that the call has no effect. These errors give no such
+    /// guarantee:
+    ///
+    /// - A key that is too old or too new for one attempt may take effect in another, because the shard's
+    ///   time advances and a primary's clock may lag.
+    /// - A retry may find a free thread slot, because a thread ended in between.
+    /// - The target of an erasure may be absent for one attempt and present for another.
+    /// - A temporary error is not final.
     fn refused(&mut self, call: CallId, error: ErrorCode, again: bool) -> Result<(), Violation> {
         let Some((scope, body)) = self.calls.get(&call) else { return Ok(()) };
         let of_its_time = [ErrorCode::KeyTooOld, ErrorCode::KeyFromFuture].contains(&error)
@@ -128,7 +133,7 @@ impl ExactlyOnce {
         if message.erased.is_none() {
             self.bodies.entry(scope).or_insert_with(|| message.clone());
         }
-        // Two contents of one place are another checker's business: the second is looked at each time.
+        // Another checker reports two contents at one position. The second is simply rechecked each time.
         let _ = self.passed.witness(message);
         Ok(())
     }
@@ -141,14 +146,17 @@ impl ExactlyOnce {
         if first == seq {
             return Ok(());
         }
-        violated(NAME, format!("one key of {} stands in room {} as {first} and as {seq}", scope.2, scope.1))
+        violated(
+            NAME,
+            format!("one key of {} appears in room {} as messages {first} and {seq}", scope.2, scope.1),
+        )
     }
 }
 
 fn refused_but_there(scope: &Scope, error: ErrorCode) -> Result<(), Violation> {
     let (_, room, author) = scope;
     let name = error.entry().name;
-    violated(NAME, format!("a message of {author} was refused ({name}), yet it stands in room {room}"))
+    violated(NAME, format!("a message of {author} was rejected ({name}), but appears in room {room}"))
 }
 
 #[cfg(test)]
@@ -168,7 +176,7 @@ mod tests {
             room.messages.push(twice);
             room.head = 4;
         }
-        story.violates::<ExactlyOnce>("one key of alice stands in room general as 1 and as 4");
+        story.violates::<ExactlyOnce>("one key of alice appears in room general as messages 1 and 4");
     }
 
     #[test]
@@ -201,12 +209,12 @@ mod tests {
                 *what = What::Refused { user: UserId(0), call, error: ErrorCode::KeyConflict, again: false };
             }
         });
-        story.violates::<ExactlyOnce>("a message of alice was refused (key_conflict), yet it stands");
+        story.violates::<ExactlyOnce>("a message of alice was rejected (key_conflict), but appears");
     }
 
-    /// A thread may have ended between two attempts. Of a single one the refusal is the last word.
+    /// A thread may end between two attempts. After a single attempt the rejection is final.
     #[test]
-    fn only_who_asked_twice_may_have_found_room_for_a_thread() {
+    fn too_many_threads_is_final_unless_the_call_was_retried() {
         let refused = |again| {
             let mut story = Story::good();
             story.change(|what| {
@@ -217,11 +225,11 @@ mod tests {
             story
         };
         assert_eq!(refused(true).judge::<ExactlyOnce>(), Ok(()));
-        refused(false).violates::<ExactlyOnce>("a message of alice was refused (too_many_threads)");
+        refused(false).violates::<ExactlyOnce>("a message of alice was rejected (too_many_threads)");
     }
 
     #[test]
-    fn only_an_erasure_may_be_ahead_and_stand_later() {
+    fn position_ahead_is_final_except_for_an_erasure() {
         let mut story = Story::good();
         story.change(|what| {
             if let What::Acknowledged { user: UserId(0), call: call @ CallId(1), .. } = *what {
@@ -235,13 +243,13 @@ mod tests {
             What::Erases { user: UserId(0), call: CallId(1), room: "general".into(), seq: 1 },
         );
         assert_eq!(erasure.judge::<ExactlyOnce>(), Ok(()));
-        story.violates::<ExactlyOnce>("a message of alice was refused (position_ahead), yet it stands");
+        story.violates::<ExactlyOnce>("a message of alice was rejected (position_ahead), but appears");
     }
 
     #[test]
     fn an_acknowledgement_of_a_call_that_nobody_made_is_found() {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::Published { call: CallId(1), .. }));
-        story.violates::<ExactlyOnce>("call 1 was acknowledged, but nobody made it");
+        story.violates::<ExactlyOnce>("call 1 was acknowledged, but was never made");
     }
 }

@@ -1,14 +1,14 @@
-//! The calls of all users and their answers are explained by one sequential chat room (I14, I15).
+//! The `linearizability` checker (I14, I15). One sequential chat room explains all calls and replies.
 //!
-//! The model is written apart from the state machine under test. A room is a list; a publish appends. Because an
-//! acknowledgement names its place, there is nothing to search: each call has one possible place, and three things
-//! remain to be checked, each in one pass.
+//! The model is independent of the state machine under test: a room is a list, and a publish appends to it.
+//! An acknowledgment names its position, so no search is needed. Three properties remain, each checked in one
+//! pass:
 //!
-//! - *Real time*: what anybody had seen of a room before a call was made comes before that call's message.
-//! - *Content*: each place of the final history is one call's message, and an acknowledgement names that place;
-//!   a call without an answer stands there or does not: the final history says which.
-//! - *Reads*: a page is a contiguous piece of the one final history. A local one reaches as far as what its reader
-//!   had seen acknowledged or delivered before asking, a linearizable one as far as anybody had.
+//! - *Real time*: whatever any client saw of a room before a call was made precedes that call's message.
+//! - *Content*: each position in the final history holds one call's message, and its acknowledgment names
+//!   that position. The final history decides whether an unanswered call took effect.
+//! - *Reads*: a page is a contiguous slice of the final history. A local read reaches everything acknowledged
+//!   or delivered to its reader before the call; a linearizable read, to any client.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,29 +23,29 @@ use crate::checkers::{Checker, violated};
 
 const NAME: &str = "linearizability";
 
-/// A key, and what it is bound to: room and author. The key comes first: it alone tells nearly all apart.
+/// An idempotency key with its room and author. The key is first because it decides almost all comparisons.
 type Scope = (Key, String, String);
 
 #[derive(Debug, Default)]
 pub struct Linearizability {
     calls: ByCall<Scope>,
-    /// By key: the contents that were sent under it. More than one is a conflict that the room resolves.
+    /// The bodies sent under each key. More than one is a conflict that the room resolves.
     intents: BTreeMap<Scope, Vec<Intent>>,
     acknowledged: BTreeMap<Scope, Answer>,
-    /// The highest sequence of each room that anybody has seen.
+    /// The highest sequence number of each room that any client has seen.
     visible: BTreeMap<String, u64>,
-    /// The same for each user: the floor of their reads.
+    /// The same for each user. This is the floor of that user's reads.
     seen: BTreeMap<UserId, BTreeMap<String, u64>>,
-    /// The floor that a read had when it was asked.
+    /// The floor of each read when it was requested.
     reads: ByCall<u64>,
     witnessed: Ledger,
 }
 
-/// A message that somebody meant to send.
+/// A message that a client tried to publish.
 #[derive(Debug)]
 struct Intent {
     body: Vec<u8>,
-    /// The highest sequence of the room that anybody had seen when it was first sent.
+    /// The highest sequence number of the room that any client had seen when it was first sent.
     floor: u64,
 }
 
@@ -115,9 +115,9 @@ impl Linearizability {
 
     fn acknowledged(&mut self, user: UserId, call: CallId, answer: Answer) -> Result<(), Violation> {
         let Some(scope) = self.calls.get(&call).cloned() else {
-            return violated(NAME, format!("call {} was answered, but nobody made it", call.0));
+            return violated(NAME, format!("call {} was answered, but was never made", call.0));
         };
-        // With several contents under one key the final history says which was meant; here the earliest counts.
+        // If a key has several bodies, only the final history shows which won. Use the lowest floor here.
         let floor = self.intents[&scope].iter().map(|intent| intent.floor).min().unwrap_or(0);
         if answer.seq <= floor {
             return before_its_call(&scope, answer.seq, floor);
@@ -127,7 +127,7 @@ impl Linearizability {
         Ok(())
     }
 
-    /// A message that anybody sees must be one that somebody meant to send, in a place that was still free.
+    /// Checks that a visible message was sent by a client, and follows everything seen before it was sent.
     fn message(&mut self, message: &Arc<SeenMessage>) -> Result<(), Violation> {
         let (room, seq) = (&message.room, message.seq);
         if self.witnessed.at(room, message.epoch, seq) == Some(message) {
@@ -135,10 +135,10 @@ impl Linearizability {
         }
         let scope = (message.key, room.clone(), message.author.clone());
         let intents = self.intents.get(&scope).map_or(&[][..], Vec::as_slice);
-        // Of what was erased only the digest tells what it was: that of the sight before, if there was one.
+        // An erased message has no body to compare. The ledger compares its digest with earlier sightings.
         let is_meant = |intent: &&Intent| message.erased.is_some() || intent.body == message.body;
         let Some(intent) = intents.iter().find(is_meant) else {
-            return violated(NAME, format!("message {seq} of room {room} is there, but nobody sent it"));
+            return violated(NAME, format!("message {seq} of room {room} exists, but was never sent"));
         };
         if seq <= intent.floor {
             return before_its_call(&scope, seq, intent.floor);
@@ -157,7 +157,7 @@ impl Linearizability {
         messages: &[Arc<SeenMessage>],
     ) -> Result<(), Violation> {
         let Some(floor) = self.reads.remove(&call) else {
-            return violated(NAME, format!("read {} was answered, but nobody asked", call.0));
+            return violated(NAME, format!("read {} was answered, but was never requested", call.0));
         };
         if head < floor {
             return violated(
@@ -168,14 +168,14 @@ impl Linearizability {
         let from = messages.first().map_or(first, |message| message.seq);
         for (message, expected) in messages.iter().zip(from..) {
             let seq = message.seq;
-            // Which of a room's messages a thread has is for the checker of pages.
+            // The `pages` checker verifies which messages belong to a thread.
             let is_next = seq == expected || is_thread;
             if !is_next || seq < first || seq > head || message.room != room {
                 let of = &message.room;
                 return violated(
                     NAME,
                     format!(
-                        "a page of room {room} ({first} to {head}) holds {seq} of room {of} where {expected} belongs"
+                        "a page of room {room} ({first} to {head}) holds {seq} of room {of}, expected {expected}"
                     ),
                 );
             }
@@ -221,7 +221,7 @@ impl Linearizability {
                 Place::Missing => {
                     return violated(
                         NAME,
-                        format!("{author} was told message {seq} of room {room}, which is not there"),
+                        format!("message {seq} of room {room} was acknowledged to {author}, but is missing"),
                     );
                 }
             };
@@ -231,13 +231,16 @@ impl Linearizability {
                 && held.chain == answer.chain
                 && held.epoch == answer.epoch;
             if !same {
-                return violated(NAME, format!("message {seq} of room {room} is not as {author} was told"));
+                return violated(
+                    NAME,
+                    format!("message {seq} of room {room} differs from the acknowledgment to {author}"),
+                );
             }
         }
         Ok(())
     }
 
-    /// Sequence, position in the log and time tell of one and the same order.
+    /// Checks that sequence numbers, log positions and timestamps give the same order.
     fn positions_ascend(&self) -> Result<(), Violation> {
         let mut by_position: Vec<_> = self
             .acknowledged
@@ -253,13 +256,15 @@ impl Linearizability {
                 Some((op_before, index_before, _)) if (op, index) == (op_before, index_before) => {
                     return violated(
                         NAME,
-                        format!("two messages were told the same place: op {op}, index {index}"),
+                        format!(
+                            "two messages were acknowledged at the same position: op {op}, index {index}"
+                        ),
                     );
                 }
                 Some((.., time_before)) if time <= time_before => {
                     return violated(
                         NAME,
-                        format!("time stands still or goes back at op {op}, index {index}"),
+                        format!("the timestamp does not increase at op {op}, index {index}"),
                     );
                 }
                 _ => {}
@@ -280,7 +285,8 @@ impl Linearizability {
     }
 }
 
-/// A room was seen up to there. Its name is copied the first time only: this is done for each message that comes.
+/// Raises a room's highest seen sequence number. This runs for every message, so it copies the name only
+/// once.
 fn raise(heads: &mut BTreeMap<String, u64>, room: &str, seq: u64) {
     match heads.get_mut(room) {
         Some(head) => *head = seq.max(*head),
@@ -292,7 +298,7 @@ fn before_its_call((_, room, author): &Scope, seq: u64, floor: u64) -> Result<()
     violated(
         NAME,
         format!(
-            "{author} sent to room {room} when message {floor} had been seen, but got the place of message {seq}"
+            "{author} published to room {room} after message {floor} had been seen, but got sequence {seq}"
         ),
     )
 }
@@ -313,7 +319,7 @@ mod tests {
         story.extend(late);
         story.extend(answer);
         story.violates::<Linearizability>(
-            "bob sent to room general when message 3 had been seen, but got the place",
+            "bob published to room general after message 3 had been seen, but got sequence",
         );
     }
 
@@ -322,7 +328,7 @@ mod tests {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::Published { call: CallId(2), .. }));
         story.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
-        story.violates::<Linearizability>("message 2 of room general is there, but nobody sent it");
+        story.violates::<Linearizability>("message 2 of room general exists, but was never sent");
     }
 
     #[test]
@@ -342,7 +348,7 @@ mod tests {
                 *chain = Digest([9; 32]);
             }
         });
-        story.violates::<Linearizability>("message 2 of room general is not as bob was told");
+        story.violates::<Linearizability>("message 2 of room general differs from the acknowledgment to bob");
     }
 
     #[test]
@@ -362,7 +368,7 @@ mod tests {
         let mut story = Story::good();
         story.change(|what| {
             if let What::HistoryCalled { linearizable, user, .. } = what {
-                // Somebody who has seen nothing yet.
+                // A user who has seen nothing yet.
                 (*linearizable, *user) = (true, UserId(77));
             }
         });
@@ -384,7 +390,7 @@ mod tests {
                 drop(messages.remove(1));
             }
         });
-        story.violates::<Linearizability>("holds 3 of room general where 2 belongs");
+        story.violates::<Linearizability>("holds 3 of room general, expected 2");
     }
 
     #[test]
@@ -407,7 +413,9 @@ mod tests {
                 (*op, *index) = (3, 0);
             }
         });
-        story.violates::<Linearizability>("two messages were told the same place: op 3, index 0");
+        story.violates::<Linearizability>(
+            "two messages were acknowledged at the same position: op 3, index 0",
+        );
     }
 
     #[test]
@@ -418,6 +426,6 @@ mod tests {
                 *op = 40;
             }
         });
-        story.violates::<Linearizability>("goes back at op 40");
+        story.violates::<Linearizability>("does not increase at op 40");
     }
 }

@@ -1,8 +1,9 @@
-//! A page is what was asked for (I45): one piece of a room or of a thread, at the place that was named, and it says of
-//! both ends whether there is more. Answers are numbered 1, 2, 3, ... under their parent, in the order of the room.
+//! The `pages` checker (I45). A history page is a contiguous slice of a room or thread at the requested
+//! position, and reports correctly whether there is more at each end. Replies are numbered 1, 2, 3, ... under
+//! their parent, in room order.
 //!
-//! The model is a list. What a page says of itself is checked as it comes; what it says of what it leaves out, and of
-//! times, is held against the final history, as far as that goes back.
+//! The model is a list. A page's internal consistency is checked on arrival. Its omissions and time range are
+//! checked against the final history, as far back as that is retained.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +20,13 @@ const NAME: &str = "pages";
 #[derive(Debug, Default)]
 pub struct Pages {
     asked: BTreeMap<CallId, (String, Asked)>,
-    /// What each message was meant to answer, by key, room and author.
+    /// The requested parent of each message, by key, room and author.
     parents: BTreeMap<(Key, String, String), u64>,
     read: Vec<Page>,
     gone: Vec<(String, Asked)>,
 }
 
-/// A page that came.
+/// A page that a client received.
 #[derive(Debug)]
 struct Page {
     room: String,
@@ -33,11 +34,11 @@ struct Page {
     first: u64,
     head: u64,
     ends: Ends,
-    /// Positions of its first and last message.
+    /// The positions of its first and last message.
     piece: Option<(u64, u64)>,
 }
 
-/// A room or a thread as the final history has it: messages by position.
+/// A room or thread in the final history, by position.
 type Line<'a> = BTreeMap<u64, &'a SeenMessage>;
 
 impl Checker for Pages {
@@ -109,10 +110,7 @@ impl Checker for Pages {
                 _ => asked.thread,
             };
             if let Place::Held(_) = history.at(room, at) {
-                return violated(
-                    NAME,
-                    format!("message {at} of room {room} was said to be gone, and is there"),
-                );
+                return violated(NAME, format!("message {at} of room {room} was reported gone, but exists"));
             }
         }
         Ok(())
@@ -130,7 +128,7 @@ impl Pages {
             _ => false,
         };
         if !is_fit {
-            return violated(NAME, format!("{asked:?} of room {room} was refused: {}", error.entry().name));
+            return violated(NAME, format!("{asked:?} of room {room} was rejected: {}", error.entry().name));
         }
         if error == ErrorCode::PositionGone {
             self.gone.push((room, asked));
@@ -143,7 +141,7 @@ impl Pages {
         match self.parents.get(&scope) {
             Some(parent) if *parent != message.parent => {
                 let (seq, room, of) = (message.seq, &message.room, message.parent);
-                violated(NAME, format!("message {seq} of room {room} answers {of}, but {parent} was meant"))
+                violated(NAME, format!("message {seq} of room {room} replies to {of}, expected {parent}"))
             }
             _ => Ok(()),
         }
@@ -154,13 +152,13 @@ fn position(asked: &Asked, message: &SeenMessage) -> u64 {
     if asked.thread > 0 { message.thread_seq } else { message.seq }
 }
 
-/// Half of a page around a message is older than that.
+/// How many messages of an `Around` page precede the anchor.
 fn older_of(limit: u32) -> u64 {
     u64::from(limit / 2)
 }
 
 impl Page {
-    /// First and last position that there is.
+    /// The first and last existing position.
     fn bounds(&self) -> (u64, u64) {
         self.ends.thread.unwrap_or((self.first, self.head))
     }
@@ -168,15 +166,12 @@ impl Page {
     fn fault(&self, what: impl std::fmt::Display) -> Result<(), Violation> {
         let Self { room, asked, piece, .. } = self;
         let (low, high) = self.bounds();
-        violated(
-            NAME,
-            format!("{asked:?} of room {room} ({low} to {high}) was answered by {piece:?}: {what}"),
-        )
+        violated(NAME, format!("{asked:?} of room {room} ({low} to {high}) returned {piece:?}: {what}"))
     }
 
     fn is_one_piece(&self, messages: &[Arc<SeenMessage>]) -> Result<(), Violation> {
         if self.ends.thread.is_some() != (self.asked.thread > 0) {
-            return self.fault("it is of something else");
+            return self.fault("the page confuses room and thread");
         }
         let (low, high) = self.bounds();
         let begin = messages.first().map_or(low, |message| position(&self.asked, message));
@@ -184,12 +179,12 @@ impl Page {
             let at = position(&self.asked, message);
             let is_in = (low..=high).contains(&at) && (self.first..=self.head).contains(&message.seq);
             if at != expected || !is_in || (self.asked.thread > 0 && message.parent != self.asked.thread) {
-                return self.fault(format_args!("it holds {at} where {expected} belongs"));
+                return self.fault(format_args!("it holds {at}, expected {expected}"));
             }
         }
         let is_sorted = messages.is_sorted_by(|one, next| one.seq < next.seq);
         if messages.len() > self.asked.limit as usize || !is_sorted {
-            return self.fault("it is too long, or in no order");
+            return self.fault("it is too long or out of order");
         }
         Ok(())
     }
@@ -212,14 +207,18 @@ impl Page {
             (Way::Since(_) | Way::Between(..) | Way::Until(_), _) => true,
         };
         if !is_right {
-            return self.fault("that is elsewhere");
+            return self.fault("it is at the wrong position");
         }
         let (since, until) = self.times();
         let is_in_time = |message: &Arc<SeenMessage>| (since..until).contains(&message.time);
-        if messages.iter().all(is_in_time) { Ok(()) } else { self.fault("it was said at another time") }
+        if messages.iter().all(is_in_time) {
+            Ok(())
+        } else {
+            self.fault("a message is outside the time range")
+        }
     }
 
-    /// From which time on, and before which.
+    /// The requested time range: inclusive start, exclusive end.
     fn times(&self) -> (u64, u64) {
         match self.asked.way {
             Way::Since(since) => (since, u64::MAX),
@@ -233,7 +232,7 @@ impl Page {
         let ((low, high), Ends { older, newer, .. }) = (self.bounds(), self.ends);
         let is_something = low <= high;
         let (expected_older, expected_newer) = match (self.asked.way, self.piece) {
-            // Where an empty piece of times lies, the final history knows.
+            // Only the final history shows where an empty time range falls.
             (Way::Between(..), None) => return Ok(()),
             (Way::Between(..), Some((first, _))) => (first > low, newer),
             (_, Some((first, last))) => (first > low, last < high),
@@ -241,12 +240,13 @@ impl Page {
             (_, None) => (is_something, false),
         };
         if (older, newer) != (expected_older, expected_newer) {
-            return self.fault(format_args!("it says older: {older}, newer: {newer}"));
+            return self.fault(format_args!("it reports older: {older}, newer: {newer}"));
         }
         Ok(())
     }
 
-    /// Nothing that was said in time is left out where the page begins, and where it ends of itself.
+    /// Checks that the page omits no message in the time range at its anchored end, and that `newer` is
+    /// right.
     fn holds_all_of_its_times(&self, line: &Line<'_>) -> Result<(), Violation> {
         let (low, high) = self.bounds();
         let (since, until) = self.times();
@@ -261,7 +261,7 @@ impl Page {
                 let next = last + 1;
                 let goes_on = next <= high && is_in_time(next);
                 if next <= high && line.contains_key(&next) && goes_on != self.ends.newer {
-                    return self.fault(format_args!("it says newer: {}", self.ends.newer));
+                    return self.fault(format_args!("it reports newer: {}", self.ends.newer));
                 }
                 Some(first - 1).filter(|at| *at >= low && is_in_time(*at))
             }
@@ -269,12 +269,12 @@ impl Page {
             _ => None,
         };
         match missed {
-            Some(at) => self.fault(format_args!("it misses {at}")),
+            Some(at) => self.fault(format_args!("it omits {at}")),
             None => Ok(()),
         }
     }
 
-    /// A thread has all that answered its parent up to the head of the room as the page knew it.
+    /// Checks that the thread's bounds cover all replies up to the room head that the page reported.
     fn begins_and_ends_with_its_thread(
         &self,
         line: &Line<'_>,
@@ -285,16 +285,16 @@ impl Page {
         let known = line.iter().rev().find(|(_, message)| message.seq <= self.head);
         match known {
             Some((at, _)) if *at != last => {
-                return self.fault(format_args!("its thread ends at {last}, but {at} was there"));
+                return self.fault(format_args!("its thread ends at {last}, but {at} existed"));
             }
             None if is_held && last != 0 => {
-                return self.fault(format_args!("its thread ends at {last}, but nothing was there"));
+                return self.fault(format_args!("its thread ends at {last}, but had no replies"));
             }
             _ => {}
         }
         let is_left = |at: u64| line.get(&at).map(|message| message.seq >= self.first);
         if is_left(first) == Some(false) || first.checked_sub(1).and_then(is_left) == Some(true) {
-            return self.fault("its thread begins elsewhere");
+            return self.fault("its thread starts at the wrong position");
         }
         Ok(())
     }
@@ -302,10 +302,13 @@ impl Page {
 
 fn wrong_number(message: &SeenMessage) -> Result<(), Violation> {
     let SeenMessage { room, seq, thread_seq, parent, .. } = message;
-    violated(NAME, format!("message {seq} of room {room} is answer {thread_seq} to message {parent}"))
+    violated(
+        NAME,
+        format!("message {seq} of room {room} is wrongly numbered as reply {thread_seq} to message {parent}"),
+    )
 }
 
-/// Answers are numbered without gaps in the order of the room; from 1 on where all that there were are held.
+/// Checks that replies are numbered without gaps in room order, from 1 if the parent is still retained.
 fn numbers_ascend(parent: u64, line: &Line<'_>, history: &FinalHistory<'_>) -> Result<(), Violation> {
     let Some((begin, first)) = line.first_key_value() else { return Ok(()) };
     let begin = if let Place::Held(_) = history.at(&first.room, parent) { 1 } else { *begin };
@@ -324,7 +327,7 @@ mod tests {
     use super::*;
     use crate::checkers::testing::Story;
 
-    /// Messages 2 and 3 answer the first, and somebody reads what answers it.
+    /// Messages 2 and 3 reply to message 1, and a user reads that thread.
     fn thread() -> Story {
         let mut story = Story::good();
         let answers = |message: &mut Arc<SeenMessage>| {
@@ -351,7 +354,7 @@ mod tests {
         story
     }
 
-    /// The good story, in which the page is asked for in another way.
+    /// The valid history with a different page request.
     fn asked(way: Way, limit: u32, change: impl Fn(&mut Vec<Arc<SeenMessage>>, &mut Ends)) -> Story {
         let mut story = Story::good();
         story.change(|what| match what {
@@ -391,42 +394,42 @@ mod tests {
     #[test]
     fn a_page_from_elsewhere_is_found() {
         let all = |_: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| {};
-        asked(Way::From(2), 4, all).violates::<Pages>("that is elsewhere");
-        asked(Way::Before(3), 4, all).violates::<Pages>("that is elsewhere");
-        asked(Way::Around(1), 4, all).violates::<Pages>("that is elsewhere");
+        asked(Way::From(2), 4, all).violates::<Pages>("it is at the wrong position");
+        asked(Way::Before(3), 4, all).violates::<Pages>("it is at the wrong position");
+        asked(Way::Around(1), 4, all).violates::<Pages>("it is at the wrong position");
         asked(Way::Newest, 2, all).violates::<Pages>("it is too long");
         let older = |messages: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| drop(messages.pop());
-        asked(Way::Newest, 4, older).violates::<Pages>("that is elsewhere");
+        asked(Way::Newest, 4, older).violates::<Pages>("it is at the wrong position");
     }
 
     #[test]
     fn a_page_of_another_time_and_one_that_misses_something_are_found() {
         let all = |_: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| {};
-        asked(Way::Since(1_001), 4, all).violates::<Pages>("it was said at another time");
-        asked(Way::Between(1_000, 3_000), 4, all).violates::<Pages>("it was said at another time");
+        asked(Way::Since(1_001), 4, all).violates::<Pages>("a message is outside the time range");
+        asked(Way::Between(1_000, 3_000), 4, all).violates::<Pages>("a message is outside the time range");
         let late = |messages: &mut Vec<Arc<SeenMessage>>, ends: &mut Ends| {
             messages.remove(0);
             ends.older = true;
         };
-        asked(Way::Since(1_000), 4, late).violates::<Pages>("it misses 1");
+        asked(Way::Since(1_000), 4, late).violates::<Pages>("it omits 1");
         let early = |messages: &mut Vec<Arc<SeenMessage>>, ends: &mut Ends| {
             messages.pop();
             ends.newer = true;
         };
-        asked(Way::Until(3_001), 4, early).violates::<Pages>("it misses 3");
+        asked(Way::Until(3_001), 4, early).violates::<Pages>("it omits 3");
         let silent = |messages: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| drop(messages.pop());
-        asked(Way::Between(1_000, 3_001), 4, silent).violates::<Pages>("it says newer: false");
+        asked(Way::Between(1_000, 3_001), 4, silent).violates::<Pages>("it reports newer: false");
         let empty = |messages: &mut Vec<Arc<SeenMessage>>, ends: &mut Ends| {
             messages.clear();
             ends.older = true;
         };
-        asked(Way::Since(2_500), 4, empty).violates::<Pages>("it misses 3");
+        asked(Way::Since(2_500), 4, empty).violates::<Pages>("it omits 3");
     }
 
     #[test]
     fn a_page_that_hides_what_lies_beyond_it_is_found() {
         let silent = |messages: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| drop(messages.pop());
-        asked(Way::From(1), 2, silent).violates::<Pages>("it says older: false, newer: false");
+        asked(Way::From(1), 2, silent).violates::<Pages>("it reports older: false, newer: false");
     }
 
     #[test]
@@ -435,14 +438,14 @@ mod tests {
         for replica in &mut story.end.replicas {
             Arc::make_mut(&mut replica.rooms[0].messages[2]).thread_seq = 3;
         }
-        story.violates::<Pages>("message 3 of room general is answer 3 to message 1");
+        story.violates::<Pages>("message 3 of room general is wrongly numbered as reply 3 to message 1");
         let mut story = thread();
         story.change(|what| {
             if let What::Published { parent, call: CallId(3), .. } = what {
                 *parent = 2;
             }
         });
-        story.violates::<Pages>("message 3 of room general answers 1, but 2 was meant");
+        story.violates::<Pages>("message 3 of room general replies to 1, expected 2");
     }
 
     #[test]
@@ -454,10 +457,10 @@ mod tests {
                 ends.thread = Some((1, 1));
             }
         });
-        story.violates::<Pages>("its thread ends at 1, but 2 was there");
+        story.violates::<Pages>("its thread ends at 1, but 2 existed");
     }
 
-    /// The good story, in which this page is asked for and refused.
+    /// The valid history, with this page request rejected.
     fn refused(way: Way, error: ErrorCode) -> Story {
         let mut story = asked(way, 4, |_, _| {});
         let read = story.take(|what| matches!(what, What::HistoryRead { .. }));
@@ -473,19 +476,19 @@ mod tests {
             assert_eq!(story.judge::<Pages>(), Ok(()), "{since} to {until}");
         }
         for way in [Way::Between(2, 3), Way::Since(2), Way::Until(1), Way::From(1)] {
-            refused(way, ErrorCode::RangeEmpty).violates::<Pages>("was refused: range_empty");
+            refused(way, ErrorCode::RangeEmpty).violates::<Pages>("was rejected: range_empty");
         }
     }
 
     #[test]
     fn a_message_that_is_there_and_was_said_to_be_gone_is_found() {
         let mut story = refused(Way::From(1), ErrorCode::PositionGone);
-        story.violates::<Pages>("message 1 of room general was said to be gone, and is there");
+        story.violates::<Pages>("message 1 of room general was reported gone, but exists");
         story.change(|what| {
             if let What::Refused { error, .. } = what {
                 *error = ErrorCode::ParentUnknown;
             }
         });
-        story.violates::<Pages>("was refused: parent_unknown");
+        story.violates::<Pages>("was rejected: parent_unknown");
     }
 }

@@ -1,5 +1,5 @@
-//! When all is quiet, the users present in a room are those with a live connection that joined it: nobody is
-//! missing, and no ghost survived its lease.
+//! The `presence` checker. At quiescence, a room's present users are exactly those who joined it on a live
+//! connection. No entry outlives its lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,14 +37,11 @@ impl Checker for Presence {
                 if let Some(ghost) = present.difference(here).next() {
                     return violated(
                         NAME,
-                        format!("replica {number} shows {ghost} in room {room}, who is not there"),
+                        format!("replica {number} shows {ghost} in room {room}, who is not connected"),
                     );
                 }
                 if let Some(missed) = here.difference(&present).next() {
-                    return violated(
-                        NAME,
-                        format!("replica {number} misses {missed}, who is in room {room}"),
-                    );
+                    return violated(NAME, format!("replica {number} omits {missed}, who is in room {room}"));
                 }
             }
         }
@@ -65,20 +62,20 @@ mod tests {
     fn a_ghost_is_found() {
         let mut story = Story::good();
         story.end.replicas[2].rooms[0].present.push("mallory".into());
-        story.violates::<Presence>("replica 2 shows mallory in room general, who is not there");
+        story.violates::<Presence>("replica 2 shows mallory in room general, who is not connected");
     }
 
     #[test]
     fn a_connected_user_who_is_not_shown_is_found() {
         let mut story = Story::good();
         story.end.replicas[0].rooms[0].present.remove(0);
-        story.violates::<Presence>("replica 0 misses alice, who is in room general");
+        story.violates::<Presence>("replica 0 omits alice, who is in room general");
     }
 
     #[test]
     fn a_user_connected_to_a_room_that_a_replica_does_not_know_is_found() {
         let mut story = Story::good();
         story.end.connected.push(("lobby".into(), vec!["bob".into()]));
-        story.violates::<Presence>("replica 0 misses bob, who is in room lobby");
+        story.violates::<Presence>("replica 0 omits bob, who is in room lobby");
     }
 }

@@ -1,5 +1,5 @@
-//! The committed log of every replica is a prefix of one log (I01, I02), compared entry by entry as it is
-//! executed, also across restarts and view changes.
+//! The `agreement` checker (I01, I02). Every replica's committed log is a prefix of one log. Entries are
+//! compared as they execute, across restarts and view changes.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ const NAME: &str = "agreement";
 
 #[derive(Debug, Default)]
 pub struct Agreement {
-    /// The one log: what was executed first at each op, and by whom.
+    /// For each op, the first entry executed and the replica that executed it.
     log: BTreeMap<u64, (Digest, ReplicaId)>,
-    /// The last op that each replica executed since its start, or since it gave up its state.
+    /// The last op that each replica executed since it started or discarded its state.
     executed: BTreeMap<ReplicaId, u64>,
 }
 
@@ -62,7 +62,7 @@ impl Agreement {
         violated(
             NAME,
             format!(
-                "replica {replica} executed {entry:?} as op {op}, where replica {by} had executed {first:?}"
+                "replica {replica} executed {entry:?} as op {op}, but replica {by} had executed {first:?}"
             ),
         )
     }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn one_log_on_all_replicas_is_agreement() {
-        assert_eq!(Story::good().broken_promises(), [""; 0]);
+        assert_eq!(Story::good().violations(), [""; 0]);
     }
 
     #[test]

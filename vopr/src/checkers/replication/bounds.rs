@@ -1,4 +1,4 @@
-//! Every queue and table of a replica or an edge stays within its limit (I21), whatever comes in.
+//! The `bounds` checker (I21). Every queue and table of a replica or edge stays within its limit.
 
 use io_sim::observe::history::{Final, Observation, Violation, What};
 use tigerchat_core::vsr::diagnostics::load::Load;

@@ -1,5 +1,7 @@
-//! Every chain verifies from its first link (I09): the shard's log by parent and entry, each room's messages by
-//! the formula of `docs/formats.md`, which is written down here a second time, apart from the code under test.
+//! The `chain` checker (I09). The log's hash chain and each room's message chain verify from the first link.
+//!
+//! The message chain formula of `docs/reference/chat-format.md` is implemented here a second time,
+//! independently of the code under test.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,13 +15,13 @@ use crate::checkers::{Checker, Setup, violated};
 
 const NAME: &str = "chain";
 
-/// Separates the digests of messages from all others.
+/// The domain separator of message digests.
 const DOMAIN: &[u8; 20] = b"tigerchat.v1.message";
 
 #[derive(Debug)]
 pub struct Chain {
     tenant: TenantId,
-    /// By op: the entry that was executed, its parent, and the view in which it was made.
+    /// The executed entry of each op.
     log: BTreeMap<u64, Link>,
     /// By room, then by epoch and sequence: the messages whose chain values verified.
     rooms: BTreeMap<String, BTreeMap<(u64, u64), Verified>>,
@@ -27,7 +29,7 @@ pub struct Chain {
 
 #[derive(Debug)]
 struct Verified {
-    /// The chain value before it; none: the message before it was not known.
+    /// The previous chain value, or `None` if the previous message was unknown.
     before: Option<Digest>,
     message: Arc<SeenMessage>,
 }
@@ -91,7 +93,7 @@ impl Chain {
         if !self.rooms.contains_key(&message.room) {
             self.rooms.insert(message.room.clone(), BTreeMap::new());
         }
-        let known = self.rooms.get_mut(&message.room).expect("it was just put there");
+        let known = self.rooms.get_mut(&message.room).expect("inserted above");
         let before = match message.seq {
             0 => return violated(NAME, format!("a message of room {} has sequence 0", message.room)),
             1 => Some(Digest::ZERO),
@@ -117,14 +119,14 @@ impl Chain {
         Ok(())
     }
 
-    /// A replica's whole room: nothing between the first held and the head may be absent.
+    /// Checks a replica's final room, which must have every message from the first retained one to the head.
     fn whole_room(&mut self, replica: u16, room: &FinalRoom) -> Result<(), Violation> {
         let expected = room.first..=room.head;
         if !room.messages.iter().map(|message| message.seq).eq(expected.clone()) {
             let name = &room.room;
             return violated(
                 NAME,
-                format!("replica {replica} does not hold messages {expected:?} of room {name} one by one"),
+                format!("replica {replica} does not hold exactly messages {expected:?} of room {name}"),
             );
         }
         room.messages.iter().try_for_each(|message| self.message(message))
@@ -141,12 +143,15 @@ fn linked(op: u64, before: &Link, link: &Link) -> Result<(), Violation> {
     }
     if link.view < before.view {
         let (view, before) = (link.view, before.view);
-        return violated(NAME, format!("op {op} was made in view {view}, the op before it in view {before}"));
+        return violated(
+            NAME,
+            format!("op {op} was prepared in view {view}, the op before it in view {before}"),
+        );
     }
     Ok(())
 }
 
-/// The chain value of a message after `before`, by the formula of `docs/formats.md`.
+/// The chain value of the message that follows `before` (`docs/reference/chat-format.md`).
 pub(in crate::checkers) fn link(tenant: TenantId, before: Digest, message: &SeenMessage) -> Digest {
     let content: [u8; 32] = match message.erased {
         Some(digest) => digest.0,
@@ -183,7 +188,7 @@ mod tests {
     use super::*;
     use crate::checkers::testing::Story;
 
-    /// Computed by hand with Python's `hashlib` from the formula of `docs/formats.md`.
+    /// Computed separately with Python's `hashlib`, from the formula in `docs/reference/chat-format.md`.
     const BY_HAND: &str = "127b038ac8e3cdc44821c719521dadec78ed0ae9ee5666a76488a8b1ec26b9f7";
 
     #[test]
@@ -226,7 +231,7 @@ mod tests {
                 *entry_view = 9;
             }
         });
-        story.violates::<Chain>("op 4 was made in view 0, the op before it in view 9");
+        story.violates::<Chain>("op 4 was prepared in view 0, the op before it in view 9");
     }
 
     #[test]
@@ -246,7 +251,7 @@ mod tests {
     fn a_hole_in_a_replicas_room_is_found() {
         let mut story = Story::good();
         story.end.replicas[0].rooms[0].messages.remove(1);
-        story.violates::<Chain>("replica 0 does not hold messages 1..=3 of room general one by one");
+        story.violates::<Chain>("replica 0 does not hold exactly messages 1..=3 of room general");
     }
 
     #[test]

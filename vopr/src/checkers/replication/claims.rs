@@ -1,6 +1,6 @@
-//! Nothing is said that the sender's disk does not say (I07; H02, H03, H04, H10): as a frame leaves, a loss of power would leave
-//! its sender in that view, with the log of the view that it speaks for, and with every entry that it says it has. Nor does a
-//! do_view_change deny what its sender acknowledged, or call its log older than it is (H02, H27, H32).
+//! The `claims` checker (I07; H02, H03, H04, H10). When a replica sends a frame, the view, log_view and
+//! entries that the frame claims would survive a power loss. A do_view_change also neither nacks an entry
+//! that its sender acknowledged nor understates its log_view (H02, H27, H32).
 
 use io_sim::observe::history::{Final, Observation, Violation, What};
 use tigerchat_core::wire::frame::Command;
@@ -22,29 +22,27 @@ impl Checker for Claims {
             return Ok(());
         };
         let says =
-            |what: String| violated(NAME, format!("replica {} says {command:?}, and {what}", replica.0));
+            |what: String| violated(NAME, format!("replica {} sent {command:?}, but {what}", replica.0));
         let Some((disk_view, disk_log_view)) = disk else {
-            return says("its disk has no superblock that could be opened".into());
+            return says("its disk has no valid superblock".into());
         };
         if view > disk_view {
-            return says(format!("speaks of view {view}; its disk knows of view {disk_view}"));
+            return says(format!("it claims view {view} while its disk has view {disk_view}"));
         }
         if log_view > disk_log_view {
             return says(format!(
-                "has the log of view {log_view}; its disk has that of view {disk_log_view}"
+                "it claims log_view {log_view} while its disk has log_view {disk_log_view}"
             ));
         }
         if command == Command::DoViewChange && log_view < disk_log_view {
             return says(format!(
-                "calls its log that of view {log_view}; it is that of view {disk_log_view}"
+                "it understates its log_view as {log_view} while its disk has {disk_log_view}"
             ));
         }
         if let Some(op) = denied {
-            return says(format!(
-                "never had op {op}, which it had acknowledged in the log of view {log_view}"
-            ));
+            return says(format!("it nacks op {op}, which it acknowledged in log_view {log_view}"));
         }
-        missing.map_or(Ok(()), |op| says(format!("has op {op}, which is not durable on its disk")))
+        missing.map_or(Ok(()), |op| says(format!("it claims op {op}, which is not durable on its disk")))
     }
 
     fn finish(&mut self, _: &Final) -> Result<(), Violation> {
@@ -75,7 +73,7 @@ mod tests {
                 *view += 1;
             }
         });
-        story.violates::<Claims>("says PrepareOk, and speaks of view 1; its disk knows of view 0");
+        story.violates::<Claims>("sent PrepareOk, but it claims view 1 while its disk has view 0");
     }
 
     #[test]
@@ -85,7 +83,7 @@ mod tests {
                 (*view, *log_view, *disk) = (1, 1, Some((1, 0)));
             }
         });
-        story.violates::<Claims>("has the log of view 1; its disk has that of view 0");
+        story.violates::<Claims>("it claims log_view 1 while its disk has log_view 0");
     }
 
     #[test]
@@ -95,7 +93,9 @@ mod tests {
                 *missing = Some(3);
             }
         });
-        story.violates::<Claims>("replica 1 says PrepareOk, and has op 3, which is not durable on its disk");
+        story.violates::<Claims>(
+            "replica 1 sent PrepareOk, but it claims op 3, which is not durable on its disk",
+        );
     }
 
     #[test]
@@ -105,7 +105,9 @@ mod tests {
                 (*command, *view, *disk) = (Command::DoViewChange, 2, Some((2, 1)));
             }
         });
-        story.violates::<Claims>("says DoViewChange, and calls its log that of view 0; it is that of view 1");
+        story.violates::<Claims>(
+            "sent DoViewChange, but it understates its log_view as 0 while its disk has 1",
+        );
     }
 
     #[test]
@@ -115,7 +117,7 @@ mod tests {
                 (*command, *denied) = (Command::DoViewChange, Some(3));
             }
         });
-        story.violates::<Claims>("never had op 3, which it had acknowledged in the log of view 0");
+        story.violates::<Claims>("it nacks op 3, which it acknowledged in log_view 0");
     }
 
     #[test]
@@ -125,6 +127,6 @@ mod tests {
                 *disk = None;
             }
         });
-        story.violates::<Claims>("its disk has no superblock that could be opened");
+        story.violates::<Claims>("its disk has no valid superblock");
     }
 }

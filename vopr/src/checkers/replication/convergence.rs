@@ -1,5 +1,5 @@
-//! When all is quiet, the healed replicas hold one state (I04, I13): the same commit number, the same digest, the
-//! same rooms.
+//! The `convergence` checker (I04, I13). At quiescence, all healed replicas have the same commit number,
+//! state digest and rooms.
 
 use io_sim::observe::history::{Final, FinalReplica, Observation, Violation};
 

@@ -1,5 +1,5 @@
-//! Once a quorum is healed for good, all outstanding work finishes within [`BOUND`] of virtual time (I19, I20),
-//! however broken the rest stays.
+//! The `liveness` checker (I19, I20). Once a quorum is permanently healed, all outstanding work finishes
+//! within [`BOUND`], even if the other replicas stay broken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::checkers::{Checker, violated};
 
 const NAME: &str = "liveness";
 
-/// Virtual time from the healing to quiet.
+/// The maximum virtual time from healing to quiescence.
 pub const BOUND: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -20,24 +20,24 @@ pub struct Liveness {
     healed: Option<Instant>,
     quiet: Option<Instant>,
     outstanding: BTreeSet<CallId>,
-    /// Where each replica stands: what a report of a standstill begins with.
-    positions: BTreeMap<ReplicaId, Stands>,
+    /// The last known state of each replica, for the stall report.
+    positions: BTreeMap<ReplicaId, LastState>,
 }
 
-/// Put into words only when somebody asks.
+/// A replica's state, formatted only if a stall is reported.
 #[derive(Debug)]
-enum Stands {
+enum LastState {
     At { view: u64, log_view: u64, op: u64, commit: u64 },
-    Said(String),
+    Text(String),
 }
 
-impl fmt::Display for Stands {
+impl fmt::Display for LastState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::At { view, log_view, op, commit } => {
-                write!(f, "view {view} (log {log_view}), op {op}, commit {commit}")
+                write!(f, "view {view} (log_view {log_view}), op {op}, commit {commit}")
             }
-            Self::Said(what) => f.write_str(what),
+            Self::Text(what) => f.write_str(what),
         }
     }
 }
@@ -57,13 +57,13 @@ impl Checker for Liveness {
             }
             What::Position { replica, view, log_view, op, commit, .. } => {
                 let (view, log_view, op, commit) = (*view, *log_view, *op, *commit);
-                self.positions.insert(*replica, Stands::At { view, log_view, op, commit });
+                self.positions.insert(*replica, LastState::At { view, log_view, op, commit });
             }
             What::Crashed { replica, .. } => {
-                self.positions.insert(*replica, Stands::Said("down".into()));
+                self.positions.insert(*replica, LastState::Text("down".into()));
             }
             What::Waits { replica, what } => {
-                self.positions.insert(*replica, Stands::Said(what.clone()));
+                self.positions.insert(*replica, LastState::Text(what.clone()));
                 return Ok(());
             }
             What::Healed { .. } => self.healed = Some(seen.at),
@@ -73,15 +73,15 @@ impl Checker for Liveness {
             }
             _ => {}
         }
-        // Not only at the end: a run that never becomes quiet need not be simulated any further.
+        // Check on every observation, so that a stalled run stops early.
         self.in_time(seen.at)
     }
 
     fn finish(&mut self, _: &Final) -> Result<(), Violation> {
         match (self.healed, self.quiet) {
-            (None, _) => violated(NAME, "the run ended before anything was healed"),
+            (None, _) => violated(NAME, "the run ended before healing"),
             (Some(_), None) => {
-                violated(NAME, format!("the run ended before all was quiet: {}", self.standstill()))
+                violated(NAME, format!("the run ended before quiescence: {}", self.stall_report()))
             }
             (Some(_), Some(_)) => Ok(()),
         }
@@ -96,10 +96,10 @@ impl Liveness {
             _ => return Ok(()),
         }
         let bound = BOUND.as_secs();
-        violated(NAME, format!("not quiet {bound} s after a quorum was healed: {}", self.standstill()))
+        violated(NAME, format!("not quiescent {bound} s after a quorum was healed: {}", self.stall_report()))
     }
 
-    fn standstill(&self) -> String {
+    fn stall_report(&self) -> String {
         let mut report = format!("{} calls outstanding", self.outstanding.len());
         for (replica, position) in &self.positions {
             report.push_str(&format!("; replica {}: {position}", replica.0));
@@ -120,14 +120,14 @@ mod tests {
         story.delay(|what| matches!(what, What::Quiet), healed.after(BOUND));
         assert_eq!(story.judge::<Liveness>(), Ok(()));
         story.delay(|what| matches!(what, What::Quiet), healed.after(BOUND + Duration::from_nanos(1)));
-        story.violates::<Liveness>("not quiet 60 s after a quorum was healed: 0 calls outstanding");
+        story.violates::<Liveness>("not quiescent 60 s after a quorum was healed: 0 calls outstanding");
     }
 
     #[test]
-    fn h20_a_standstill_is_found_and_says_where_each_replica_stands() {
+    fn h20_a_stall_is_found_and_reports_each_replicas_position() {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::Quiet));
         story.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
-        story.violates::<Liveness>("1 calls outstanding; replica 0: view 0 (log 0), op 6");
+        story.violates::<Liveness>("1 calls outstanding; replica 0: view 0 (log_view 0), op 6");
     }
 }

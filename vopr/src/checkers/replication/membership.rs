@@ -1,5 +1,5 @@
-//! The members form one chain (I08, I29, H57): one list for each config number, quorums of neighbours share a voter,
-//! no id comes back, and no replica goes back to older members.
+//! The `membership` checker (I08, I29, H57). Each config number has one member list, quorums of consecutive
+//! configurations intersect, ids are not reused, and no replica returns to an older configuration.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const NAME: &str = "membership";
 #[derive(Debug, Default)]
 pub struct Membership {
     chain: BTreeMap<u32, Members>,
-    /// The highest number by which each replica acted.
+    /// The highest config number that each replica has adopted.
     acts_by: BTreeMap<ReplicaId, u32>,
 }
 
@@ -31,13 +31,18 @@ impl Checker for Membership {
         let (id, number) = (replica.0, members.number);
         let before = self.acts_by.insert(*replica, number);
         if let Some(before) = before.filter(|before| *before > number) {
-            return violated(NAME, format!("replica {id} went back from members {before} to {number}"));
+            return violated(NAME, format!("replica {id} went back from configuration {before} to {number}"));
         }
         if let Some(known) = self.chain.get(&number) {
             return if known == members {
                 Ok(())
             } else {
-                violated(NAME, format!("replica {id} has other members {number}: {members:?}, not {known:?}"))
+                violated(
+                    NAME,
+                    format!(
+                        "replica {id} has a different configuration {number}: {members:?}, expected {known:?}"
+                    ),
+                )
             };
         }
         self.chain.insert(number, members.clone());
@@ -56,16 +61,19 @@ impl Membership {
         let number = next.number;
         let returned = next.ids().find(|id| *id <= one.highest && one.get(*id).is_none());
         if let Some(id) = returned {
-            return violated(NAME, format!("replica {} came back with members {number}", id.0));
+            return violated(NAME, format!("replica {} reappeared in configuration {number}", id.0));
         }
         if !share_voters(one, next) {
-            return violated(NAME, format!("members {number} have a quorum without any of those before"));
+            return violated(
+                NAME,
+                format!("configuration {number} has a quorum disjoint from one of its predecessor"),
+            );
         }
         Ok(())
     }
 }
 
-/// Whether every pair of quorums, one of each, shares a voter: all of them are tried.
+/// Whether the quorums of two configurations intersect, by enumerating all pairs that must.
 fn share_voters(one: &Members, next: &Members) -> bool {
     let all: Vec<ReplicaId> = one.voters().chain(next.voters().filter(|id| !one.is_voter(*id))).collect();
     let sets = |members: &Members, size: u8| -> Vec<u32> {
@@ -104,7 +112,7 @@ mod tests {
         let first = Members::first(3, 2).unwrap();
         story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
         story.push(acts(1, &after(&first, &Change::Remove { id: ReplicaId(1) })));
-        story.violates::<Membership>("replica 1 has other members 1");
+        story.violates::<Membership>("replica 1 has a different configuration 1");
     }
 
     #[test]
@@ -115,7 +123,7 @@ mod tests {
         other.number = 1;
         let mut story = Story::good();
         story.push(acts(0, &other));
-        story.violates::<Membership>("members 1 have a quorum without any of those before");
+        story.violates::<Membership>("configuration 1 has a quorum disjoint from one of its predecessor");
     }
 
     #[test]
@@ -125,7 +133,7 @@ mod tests {
         story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
         first.number = 2;
         story.push(acts(1, &first));
-        story.violates::<Membership>("replica 2 came back with members 2");
+        story.violates::<Membership>("replica 2 reappeared in configuration 2");
     }
 
     #[test]
@@ -134,6 +142,6 @@ mod tests {
         let first = Members::first(3, 2).unwrap();
         story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
         story.push(acts(0, &first));
-        story.violates::<Membership>("replica 0 went back from members 1 to 0");
+        story.violates::<Membership>("replica 0 went back from configuration 1 to 0");
     }
 }

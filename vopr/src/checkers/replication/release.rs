@@ -1,5 +1,5 @@
-//! Every op is executed under one release, that of its entry, by all replicas (I26, H60), and releases do not go back
-//! along the log.
+//! The `release` checker (I26, H60). All replicas execute an op under the release in its entry, and releases
+//! never decrease along the log.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const NAME: &str = "release";
 
 #[derive(Debug, Default)]
 pub struct Release {
-    /// Of each op, as its entry says.
+    /// The release in each op's entry.
     entries: BTreeMap<u64, u32>,
 }
 
@@ -51,13 +51,15 @@ impl Release {
         if goes_back {
             return violated(
                 NAME,
-                format!("op {op} has release {release}, between {below:?} and {above:?}: it goes back"),
+                format!(
+                    "op {op} has release {release}, between {below:?} and {above:?}: releases must not decrease"
+                ),
             );
         }
         Ok(())
     }
 
-    /// What a machine acts by is the release of its last entry. Before the first it acts by the first release.
+    /// Checks that the state machine runs under the release of the entry that it last executed.
     fn executed(&self, replica: ReplicaId, op: u64, release: u32) -> Result<(), Violation> {
         match self.entries.get(&op) {
             Some(entry) if *entry != release => {
@@ -65,7 +67,7 @@ impl Release {
                 violated(
                     NAME,
                     format!(
-                        "replica {id} executed op {op} under release {release}, and its entry says {entry}"
+                        "replica {id} executed op {op} under release {release}, but its entry has release {entry}"
                     ),
                 )
             }
@@ -102,7 +104,7 @@ mod tests {
     fn h60_an_op_executed_under_the_release_of_the_binary_is_found() {
         let mut story = Story::good();
         story.push(What::Release { replica: ReplicaId(1), op: 2, release: 2 });
-        story.violates::<Release>("replica 1 executed op 2 under release 2, and its entry says 1");
+        story.violates::<Release>("replica 1 executed op 2 under release 2, but its entry has release 1");
     }
 
     #[test]
@@ -124,6 +126,6 @@ mod tests {
                 *release = 2;
             }
         });
-        story.violates::<Release>("it goes back");
+        story.violates::<Release>("releases must not decrease");
     }
 }

@@ -1,5 +1,7 @@
-//! A healed quorum serves soon (I20): once somebody waits for a publish, something new is committed within [`BOUND`]. Quiet
-//! comes much later than that, and whoever only waits for quiet never sees a replica that keeps the others waiting.
+//! The `service` checker (I20). After healing, while a publish is waiting, something commits within
+//! [`BOUND`].
+//!
+//! Quiescence comes much later, so the `liveness` checker alone would miss a replica that delays the others.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,8 +13,8 @@ use crate::checkers::{Checker, violated};
 
 const NAME: &str = "service";
 
-/// Virtual time, from the healing on, that somebody waits until something new is committed: two attempts of the greatest
-/// patience, 4.8 s, which those have who tried in vain before.
+/// The maximum virtual time without a commit after healing. It allows two view change attempts at the longest
+/// timeout, 4.8 s, which replicas reach after repeated failures.
 pub const BOUND: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -20,18 +22,18 @@ pub struct Service {
     back: Back,
 }
 
-/// How the service comes back after the healing, and stays.
+/// Measures how long waiting publishes go without a commit after healing.
 #[derive(Debug, Default)]
 pub struct Back {
     healed: bool,
     waiting: BTreeSet<CallId>,
     /// The highest op that was executed anywhere.
     executed: u64,
-    /// Somebody has waited since then, and nothing was committed.
+    /// The start of the current wait for a commit.
     since: Option<Instant>,
-    /// From there to the first new commit.
+    /// The length of the first wait.
     pub took: Option<Duration>,
-    /// The same of the one that took longest.
+    /// The length of the longest wait.
     longest: Duration,
 }
 
@@ -45,7 +47,7 @@ impl Back {
                 self.waiting.remove(call);
             }
             What::Healed { .. } => self.healed = true,
-            // What has no answer by now was given up by who asked: its connection broke.
+            // Calls still unanswered at this point were abandoned when their connection broke.
             What::Quiet => (self.healed, self.since) = (false, None),
             What::Executed { op, .. } if *op > self.executed => {
                 self.executed = *op;
@@ -58,7 +60,7 @@ impl Back {
             _ => return,
         }
         if self.waiting.is_empty() {
-            // What was acknowledged needs no new op.
+            // No publish is waiting, so no new op is needed.
             self.since = None;
         } else if self.healed {
             self.since.get_or_insert(seen.at);
@@ -98,7 +100,7 @@ mod tests {
     use super::*;
     use crate::checkers::testing::Story;
 
-    /// A good history, and after its healing one more publish, which is executed so much later.
+    /// A valid history with one more publish after healing, which executes after the delay `later`.
     fn story(later: Duration) -> Story {
         let mut story = Story::good();
         let healed = story.at(|what| matches!(what, What::Healed { .. }));
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn that_it_served_once_since_the_healing_is_no_excuse() {
+    fn a_stall_after_the_first_commit_is_found() {
         let mut story = story(Duration::from_secs(1));
         story.publish(UserId(0), CallId(10), "general", "alice", Key([10; 16]), b"later");
         assert_eq!(story.judge::<Service>(), Ok(()));

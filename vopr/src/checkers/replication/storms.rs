@@ -1,5 +1,5 @@
-//! What a committed op costs is bounded, also in storms of retries and of edges that come back (I23): who sends again because
-//! others are slow makes them slower, and a shard that does so never recovers.
+//! The `storms` checker (I23). The cost of a committed op stays bounded, even during retry and reconnect
+//! storms. Retrying because peers are slow makes them slower, and a shard in that loop never recovers.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,21 @@ use crate::checkers::{Checker, violated};
 
 const NAME: &str = "storms";
 
-/// Frames, and operations of all disks, for each committed op of a run, from its beginning until all is quiet.
+/// The maximum number of frames per committed op, averaged over a run.
 ///
-/// Of 30,000 seeds the median took 40 and 13, the most 388 and 119; what a start reads of its log is none of it. Heartbeats and
-/// pings go on while nothing can be committed, and a world may be without service for long, so there is some room above that.
-/// In a storm each frame brings about more than one, and no factor is enough for long.
+/// Over 30,000 seeds the median was 40 frames and 13 disk operations, and the maximum 388 and 119. The bounds
+/// leave a margin because heartbeats and pings continue while nothing can commit. A storm grows
+/// exponentially, so it soon exceeds any constant.
 pub const FRAMES: u64 = 600;
+/// The maximum number of operations on all disks per committed op, not counting log reads at startup.
 pub const DISK: u64 = 300;
 
-/// What a run did to its log, and what that took.
+/// The progress of a run, and the frames and disk operations that it cost.
 #[derive(Clone, Debug, Default)]
 pub struct Effort {
     /// The highest op that was executed anywhere.
     pub ops: u64,
-    /// Ops of which some replica has made a checkpoint.
+    /// The ops at which some replica made a checkpoint.
     pub checkpoints: BTreeSet<u64>,
     pub frames: u64,
     pub disk: u64,
@@ -40,7 +41,7 @@ impl Effort {
         }
     }
 
-    /// Of each committed op; of none as of one.
+    /// Divides `work` by the number of committed ops, or by one if there are none.
     #[must_use]
     pub fn of_an_op(&self, work: u64) -> u64 {
         work / self.ops.max(1)
@@ -68,7 +69,7 @@ impl Checker for Storms {
                 let of_one = self.effort.of_an_op(work);
                 return violated(
                     NAME,
-                    format!("{ops} ops took {work} {what}: {of_one} for each, the bound is {bound}"),
+                    format!("{ops} ops took {work} {what}: {of_one} per op, the bound is {bound}"),
                 );
             }
         }
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
     use crate::checkers::testing::Story;
 
-    /// The good history has six ops.
+    /// The valid history has six ops.
     fn worked(frames: u64, disk: u64) -> Story {
         let mut story = Story::good();
         story.change(|what| {

@@ -1,8 +1,9 @@
-//! No entry is dated later than the clocks that agree may be (H60): one bad clock delays or annoys, and poisons nothing.
+//! The `time` checker (H60). No entry's timestamp is further ahead than a quorum of clocks allows, so one bad
+//! clock cannot poison the log.
 //!
-//! Time that the log gives comes from what a quorum of clocks shares, or goes on from what it gave before. So it is never
-//! much ahead of the clock that is as far ahead as the quorum's last: of three the second. How far a clock was ever ahead
-//! counts, since others may know it from then.
+//! A timestamp comes from the interval that a quorum of clocks agrees on, or continues from the previous
+//! timestamp. With a quorum of q it is therefore never much ahead of the q-th most advanced clock (the second
+//! of three). Each clock's largest offset so far counts, because peers may still use an old sample.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,18 +17,18 @@ use crate::checkers::{Checker, violated};
 
 const NAME: &str = "time";
 
-/// How much later than the clock that counts an entry may be dated: what clocks may differ and still agree, how long
-/// the question for the time took over slow links, and how much clocks ran too fast since.
+/// The tolerance beyond that clock. It covers the offset at which clocks still agree, the round trip of a
+/// sample over slow links, and drift since the sample.
 const ALLOWED: Duration = Duration::from_secs(6);
 
 #[derive(Debug, Default)]
 pub struct Time {
-    /// Nanoseconds by which the clock of each replica was ever ahead of the world's, at most.
+    /// The largest offset of each replica's clock from true time, in nanoseconds.
     ahead: BTreeMap<ReplicaId, i128>,
     voters: BTreeSet<ReplicaId>,
-    /// The fewest clocks that ever had to agree.
+    /// The smallest clock quorum of any configuration so far.
     fewest: Option<usize>,
-    /// The latest op that was executed anywhere: each is looked at once.
+    /// The highest op executed anywhere. Each op is checked once.
     executed: u64,
 }
 
@@ -83,7 +84,7 @@ impl Time {
         violated(
             NAME,
             format!(
-                "op {op} is dated {} ms too late, and the clocks that count were {} ms ahead at most",
+                "the timestamp of op {op} is {} ms ahead, but the clock quorum was at most {} ms ahead",
                 ms(early),
                 ms(*bound)
             ),
@@ -118,11 +119,11 @@ mod tests {
     #[test]
     fn time_by_the_clocks_keeps_the_promise() {
         assert_eq!(Story::good().judge::<Time>(), Ok(()));
-        assert_eq!(ahead(&[0, 2]).judge::<Time>(), Ok(()), "two of three say so");
+        assert_eq!(ahead(&[0, 2]).judge::<Time>(), Ok(()), "two of three clocks agree");
     }
 
     #[test]
     fn h60_a_log_dated_by_one_bad_clock_is_found() {
-        ahead(&[1]).violates::<Time>("and the clocks that count were 0 ms ahead at most");
+        ahead(&[1]).violates::<Time>("but the clock quorum was at most 0 ms ahead");
     }
 }

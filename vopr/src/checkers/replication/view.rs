@@ -1,6 +1,6 @@
-//! A replica's position never goes back (I07, I10), whatever crashes: view, log_view and checkpoint for ever, its
-//! commit number within one process start (a restart replays from its checkpoint), as long as it keeps its state (who gave
-//! it up for a peer's checkpoint begins again no further back than a restart).
+//! The `view` checker (I07, I10). A replica's view, log_view and checkpoint never decrease, even across
+//! crashes. Its commit number may fall only on a restart or when it discards its state for a state transfer,
+//! and then no lower than its checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +74,7 @@ impl Position {
     }
 
     fn follows(&self, last: &Self) -> Result<(), String> {
-        // Across a restart what was executed since the checkpoint is executed again.
+        // A restart replays from the checkpoint.
         let commit = if self.incarnation == last.incarnation { last.commit } else { last.checkpoint };
         let monotone = [
             ("incarnation", last.incarnation, self.incarnation),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gave_up_its_state_begins_again_no_further_back_than_its_checkpoint() {
+    fn discarding_state_resets_the_commit_number_to_the_checkpoint() {
         let given_up = What::StateGivenUp { replica: ReplicaId(0) };
         let (before, after) = (position(1, 6, 30), position(1, 6, 20));
         assert_eq!(judge(&[before.clone(), given_up.clone(), after.clone()]), Ok(()));

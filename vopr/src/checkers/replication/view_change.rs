@@ -1,5 +1,5 @@
-//! Once a quorum can talk, a view change completes within [`BOUND`] (I20): from the first replica that leaves the
-//! view until a newer one has its log, which its primary is the first to have.
+//! The `view_change` checker (I20). Among healed replicas, a view change completes within [`BOUND`]. It lasts
+//! from the first replica leaving the view until a newer view has a log, which its primary has first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,38 +12,38 @@ use crate::checkers::{Checker, violated};
 
 const NAME: &str = "view_change";
 
-/// Virtual time that a view change may take among healed replicas: four attempts of the greatest patience, 4.8 s,
-/// which those have who tried in vain before the healing.
+/// The maximum virtual time of a view change after healing. It allows four attempts at the longest timeout,
+/// 4.8 s, which replicas reach after repeated failures.
 pub const BOUND: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Default)]
 pub struct ViewChange {
-    /// Known from the healing on.
+    /// The time of healing and the healed replicas.
     healed: Option<(Instant, BTreeSet<ReplicaId>)>,
     /// View and `log_view`, as they were last durable at each replica.
     positions: BTreeMap<ReplicaId, (u64, u64)>,
-    /// The newest members that anybody acted by.
+    /// The newest configuration that any replica has adopted.
     members: Option<Members>,
     changes: Changes,
 }
 
-/// Among some replicas: the view that has a log, and since when a higher one has none.
+/// Measures view changes from the highest view and the highest log_view among some replicas.
 #[derive(Debug, Default)]
 pub struct Changes {
     settled: u64,
     entered: u64,
     since: Option<Instant>,
-    /// How long each view change took that came to its end.
+    /// The duration of each completed view change.
     pub took: Vec<Duration>,
 }
 
 impl Changes {
-    /// A replica stands in a view, and has the log of another.
+    /// Records a replica's view and log_view.
     pub fn stands(&mut self, at: Instant, view: u64, log_view: u64) {
         self.stand(at, self.entered.max(view), self.settled.max(log_view));
     }
 
-    /// The highest view that was entered, and the highest that has a log.
+    /// Records the highest view and the highest log_view.
     fn stand(&mut self, at: Instant, entered: u64, settled: u64) {
         (self.entered, self.settled) = (entered, settled);
         if self.entered > self.settled {
@@ -53,7 +53,7 @@ impl Changes {
         }
     }
 
-    /// For a listener that only measures.
+    /// Records an observation. For measuring without checking.
     pub fn observe(&mut self, seen: &Observation) {
         if let What::Position { view, log_view, .. } = seen.what {
             self.stands(seen.at, view, log_view);
@@ -93,8 +93,8 @@ impl Checker for ViewChange {
 }
 
 impl ViewChange {
-    /// Where those stand who matter: what stays broken, or left the shard, may know of a newer view, but nobody will ever
-    /// hear of it.
+    /// Considers only healed members. A broken or removed replica may know a newer view, but no peer will
+    /// learn of it.
     fn look(&mut self, now: Instant) {
         let Some((_, core)) = &self.healed else { return };
         let is_member =
@@ -114,7 +114,7 @@ impl ViewChange {
         let Changes { settled, entered, .. } = self.changes;
         let mut what = format!("a view change among healed replicas took more than {} s", BOUND.as_secs());
         if open.is_some() {
-            what.push_str(&format!(": view {entered} was entered, the newest log is that of {settled}"));
+            what.push_str(&format!(": view {entered} was entered, but the highest log_view is {settled}"));
         }
         violated(NAME, what)
     }
@@ -132,7 +132,7 @@ mod tests {
         What::Position { replica, incarnation: 1, view, log_view, op, commit, checkpoint }
     }
 
-    /// A history in which, after the healing, replica 0 enters view 1, and replica 1 has its log `later`.
+    /// After healing, replica 0 enters view 1, and replica 1 installs its log after the delay `later`.
     fn story(core: &[u16], later: Duration) -> Story {
         let mut story = Story::default();
         story.extend(vec![position(0, 0, 0), position(1, 0, 0), position(2, 0, 0)]);
@@ -160,17 +160,21 @@ mod tests {
             }
         });
         let stuck = story.judge::<ViewChange>().unwrap_err();
-        assert!(stuck.what.ends_with(": view 1 was entered, the newest log is that of 0"), "{}", stuck.what);
+        assert!(
+            stuck.what.ends_with(": view 1 was entered, but the highest log_view is 0"),
+            "{}",
+            stuck.what
+        );
     }
 
     #[test]
-    fn a_view_that_only_a_broken_replica_knows_is_nobodys_business() {
+    fn a_view_known_only_to_a_broken_replica_is_ignored() {
         let late = BOUND + Duration::from_secs(1);
         assert_eq!(story(&[1, 2], late).judge::<ViewChange>(), Ok(()));
     }
 
     #[test]
-    fn a_view_that_only_who_left_the_shard_knows_is_nobodys_business() {
+    fn a_view_known_only_to_a_removed_replica_is_ignored() {
         let mut story = Story::default();
         story.extend(vec![position(0, 1, 0), position(1, 0, 0), position(2, 0, 0)]);
         story.push(What::Healed { core: [0, 1, 2].map(ReplicaId).into() });

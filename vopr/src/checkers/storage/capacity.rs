@@ -1,9 +1,11 @@
-//! Who is refused because the shard's storage is full is refused with reason (H35): the grid has no room for what an
-//! interval may bring, or a disk takes no writes; now, or a moment ago. Of several disks it takes as many as a quorum can't do
-//! without; but who is away has no room to give either, and who was away for whom is not known here.
+//! The `room` checker (H35). A call is rejected for lack of space only if, now or a moment ago, the grid
+//! could not hold another checkpoint interval or a disk refused writes.
 //!
-//! That what was refused has no effect, that nothing else is lost by it, and that service comes back, is the business of the
-//! checkers of keys, of durability and of liveness: a call that was put off is answered in the end.
+//! Strictly, enough disks must be full to block a quorum. But an unreachable replica offers no space either,
+//! and this checker does not know reachability, so it accepts one full disk.
+//!
+//! The `exactly-once`, `durability` and `liveness` checkers verify that a rejected call has no effect, that
+//! nothing else is lost, and that service resumes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,14 +17,15 @@ use crate::checkers::{Checker, Setup, violated};
 
 const NAME: &str = "room";
 
-/// How long a refusal may be on its way to its user.
+/// The maximum time for a rejection to reach its user.
 const TOLD_WITHIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub struct Room {
     setup: Setup,
-    /// Replicas that find the grid full, and when the last one ceased to.
+    /// The replicas that currently consider the grid full.
     full: BTreeSet<ReplicaId>,
+    /// When a replica last left that set.
     freed: Option<Instant>,
 }
 
@@ -47,7 +50,7 @@ impl Checker for Room {
             What::GridFull { replica, full: true } if !self.setup.small_grid => {
                 return violated(
                     NAME,
-                    format!("replica {} finds a grid full that no world can fill", replica.0),
+                    format!("replica {} reports a full grid, but this run cannot fill it", replica.0),
                 );
             }
             What::GridFull { replica, full: true } => {
@@ -61,7 +64,7 @@ impl Checker for Room {
                 return violated(
                     NAME,
                     format!(
-                        "user {} has call {} refused for want of room, and no disk was full",
+                        "user {}: call {} was rejected for lack of space, but no disk was full",
                         user.0, call.0
                     ),
                 );
@@ -88,12 +91,12 @@ mod tests {
     }
 
     #[test]
-    fn who_is_refused_without_need_is_found() {
+    fn a_rejection_without_a_full_disk_is_found() {
         let mut story = Story::good();
         story.push(refused(1));
         assert_eq!(story.judge::<Room>(), Ok(()));
         story.push(refused(0));
-        story.violates::<Room>("user 1 has call 7 refused for want of room, and no disk was full");
+        story.violates::<Room>("user 1: call 7 was rejected for lack of space, but no disk was full");
     }
 
     #[test]

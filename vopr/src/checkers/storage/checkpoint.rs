@@ -1,4 +1,5 @@
-//! Checkpoints of one op are the same bytes (I12), on every replica and at every time.
+//! The `checkpoint` checker (I12). All checkpoints of one op are byte-identical, on every replica and at any
+//! time.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ const NAME: &str = "checkpoint";
 
 #[derive(Debug, Default)]
 pub struct Checkpoint {
-    /// By op: the state's digest, and who took it first.
+    /// For each op, the state digest and the first replica that reported it.
     states: BTreeMap<u64, (Digest, ReplicaId)>,
 }
 

@@ -1,8 +1,12 @@
-//! A checkpoint is whole on a disk before the superblock names it (H36, H37), and a disk that did nothing wrong gives back
-//! what was durable on it. Once all is quiet and was scrubbed, each healed replica has on its own disk all that it refers to, no
-//! block leaked, and none is in use twice (I13). Peers would make it good again, so that no other promise is broken.
+//! The `storage` checker. It catches local storage bugs that repair from peers would hide from other
+//! checkers.
 //!
-//! Nobody acknowledges an op behind the second checkpoint after its own: peers write over what that one had (I33, H36).
+//! - A checkpoint is durable before the superblock references it (H36, H37), and is readable from a
+//!   fault-free disk.
+//! - After the final scrub, each healed replica has everything that it references on its own disk, and no
+//!   block is leaked or used twice (I13).
+//! - No replica acknowledges an op beyond the second checkpoint after its own, because peers then overwrite
+//!   the log that its checkpoint depends on (I33, H36).
 
 use std::collections::BTreeSet;
 
@@ -15,9 +19,9 @@ const NAME: &str = "storage";
 
 #[derive(Debug, Default)]
 pub struct Storage {
-    /// The ops of all checkpoints that somebody made.
+    /// The ops at which any replica made a checkpoint.
     checkpoints: BTreeSet<u64>,
-    /// Who acknowledged the log up to which op, with the checkpoint of which.
+    /// Acknowledgments, as (replica, op of its checkpoint, acknowledged op).
     leaned: Vec<(ReplicaId, u64, u64)>,
 }
 
@@ -38,21 +42,20 @@ impl Checker for Storage {
             }
             What::StateLost { replica, sound_disk: true } => violated(
                 NAME,
-                format!("the disk of replica {} is sound, and its checkpoint can't be read", replica.0),
+                format!("the disk of replica {} is fault-free, but its checkpoint is unreadable", replica.0),
             ),
             What::Named { replica, op, volatile } if *volatile > 0 => violated(
                 NAME,
                 format!(
-                    "replica {} names its checkpoint of op {op} while {volatile} sectors of it are not durable",
+                    "replica {} references its checkpoint of op {op} while {volatile} sectors of it are not durable",
                     replica.0
                 ),
             ),
             What::Audited { replica, damaged, fits, entries, .. } => {
                 let broken = [
                     (*damaged > 0).then(|| format!("{damaged} blocks of its checkpoint are damaged")),
-                    (!fits)
-                        .then(|| "what its checkpoint names and what is free do not make up the grid".into()),
-                    entries.first().map(|op| format!("the entry of op {op} is not whole")),
+                    (!fits).then(|| "the referenced and free blocks do not add up to the grid".into()),
+                    entries.first().map(|op| format!("the entry of op {op} is not intact")),
                 ];
                 match broken.into_iter().flatten().next() {
                     Some(what) => {
@@ -69,7 +72,10 @@ impl Checker for Storage {
         for (replica, checkpoint, op) in &self.leaned {
             if let Some(second) = self.checkpoints.range(checkpoint + 1..(*op).max(checkpoint + 1)).nth(1) {
                 let what = format!("acknowledged op {op} with its checkpoint of op {checkpoint}");
-                return violated(NAME, format!("replica {} {what}, behind that of op {second}", replica.0));
+                return violated(
+                    NAME,
+                    format!("replica {} {what}, beyond the checkpoint of op {second}", replica.0),
+                );
             }
         }
         Ok(())
@@ -92,7 +98,7 @@ mod tests {
                 *sound_disk = true;
             }
         });
-        story.violates::<Storage>("the disk of replica 2 is sound, and its checkpoint can't be read");
+        story.violates::<Storage>("the disk of replica 2 is fault-free, but its checkpoint is unreadable");
     }
 
     #[test]
@@ -104,12 +110,12 @@ mod tests {
             story.push(What::Leaned { replica: ReplicaId(2), checkpoint, op });
             story
         };
-        // There are those of ops 4 and 8.
+        // There are checkpoints at ops 4 and 8.
         [(0, 8), (4, 99), (8, 99)].into_iter().for_each(|(checkpoint, op)| {
             assert_eq!(with(checkpoint, op).judge::<Storage>(), Ok(()));
         });
         with(0, 9).violates::<Storage>(
-            "replica 2 acknowledged op 9 with its checkpoint of op 0, behind that of op 8",
+            "replica 2 acknowledged op 9 with its checkpoint of op 0, beyond the checkpoint of op 8",
         );
     }
 
@@ -122,7 +128,7 @@ mod tests {
             }
         });
         story.violates::<Storage>(
-            "replica 0 names its checkpoint of op 4 while 2 sectors of it are not durable",
+            "replica 0 references its checkpoint of op 4 while 2 sectors of it are not durable",
         );
     }
 
@@ -139,7 +145,7 @@ mod tests {
         };
         audited(|damaged, _, _| *damaged = 3)
             .violates::<Storage>("on the disk of replica 1, 3 blocks of its checkpoint are damaged");
-        audited(|_, fits, _| *fits = false).violates::<Storage>("what is free do not make up the grid");
-        audited(|_, _, entries| entries.push(6)).violates::<Storage>("the entry of op 6 is not whole");
+        audited(|_, fits, _| *fits = false).violates::<Storage>("free blocks do not add up to the grid");
+        audited(|_, _, entries| entries.push(6)).violates::<Storage>("the entry of op 6 is not intact");
     }
 }

@@ -1,6 +1,6 @@
-//! Nothing that was acknowledged is ever missing later (I03, I32): as an op is executed for the first time, and whenever it is
-//! looked for later, a quorum's disks have it, whatever a loss of power takes; and at the end the message stands where
-//! the acknowledgement said.
+//! The `durability` checker (I03, I32). Nothing acknowledged is ever lost. From its first execution on, an op
+//! would survive a power loss on a quorum of disks, and at the end each message is at its acknowledged
+//! position.
 
 use std::collections::BTreeMap;
 
@@ -17,20 +17,20 @@ const NAME: &str = "durability";
 
 #[derive(Debug, Default)]
 pub struct Durability {
-    /// Replicas that must hold an entry, and among whom, by config number.
+    /// The replication quorum and the voters, by config number.
     quorums: BTreeMap<u32, (usize, Vec<ReplicaId>)>,
-    /// The newest members by whom each replica ever acted.
+    /// The highest config number that each replica has adopted.
     acts_by: BTreeMap<ReplicaId, u32>,
     /// The config number in each entry.
     config_of: BTreeMap<u64, u32>,
-    /// The last op that was executed for the first time, and whose disks had it then.
+    /// The last op executed for the first time, and the replicas that had it on disk then.
     last: Option<(u64, Vec<ReplicaId>)>,
     calls: ByCall<(String, Key)>,
-    /// What was promised, by room and sequence.
+    /// The acknowledged messages, by room and sequence number.
     acknowledged: BTreeMap<(String, u64), Promise>,
     /// The highest op that was found on disks.
     found: u64,
-    /// The highest op that any replica executed: it was committed.
+    /// The highest op that any replica executed, and that is therefore committed.
     executed: u64,
 }
 
@@ -91,7 +91,7 @@ impl Checker for Durability {
                     return violated(
                         NAME,
                         format!(
-                            "message {seq} of room {room} was acknowledged, but another stands in its place"
+                            "message {seq} of room {room} was acknowledged, but another message replaced it"
                         ),
                     );
                 }
@@ -108,9 +108,10 @@ impl Checker for Durability {
 }
 
 impl Durability {
-    /// The newest op is on a quorum of those by whose members it was made, and who have acted by them (H57): others may not
-    /// know yet that they are no quorum any more. Whoever has an op has all before it. What disks did on purpose counts as if it
-    /// were there; but something must be left from which it is had again.
+    /// Checks that an op is on a quorum of the voters of `newest`'s configuration; a replica that has an op
+    /// has all earlier ones. Only voters that have adopted the configuration count (H57), because the others
+    /// may not know that their old quorum is obsolete. A copy that the simulator corrupted counts as present,
+    /// but one intact copy must remain.
     fn on_disks(
         &self,
         op: u64,
@@ -118,7 +119,7 @@ impl Durability {
         whole: &[ReplicaId],
         harmed: &[ReplicaId],
     ) -> Result<(), Violation> {
-        // Of an op that came with a checkpoint the members are not known: the smallest quorum of any must do.
+        // The configuration of an op that arrived in a checkpoint is unknown, so accept the smallest quorum.
         let number = self.config_of.get(&newest);
         let config = number.and_then(|config| self.quorums.get(config));
         let smallest = self.quorums.values().map(|(quorum, _)| *quorum).min().unwrap_or(1);
@@ -130,17 +131,17 @@ impl Durability {
         if whole > 0 && whole + harmed >= quorum {
             return Ok(());
         }
-        let by_then = if newest > op { format!(" as op {newest} is") } else { String::new() };
+        let by_then = if newest > op { format!(" (newest: op {newest})") } else { String::new() };
         violated(
             NAME,
             format!(
-                "op {op} is committed{by_then}, and durable on {whole} disks ({harmed} harmed), not {quorum}"
+                "op {op} is committed{by_then}, but durable on {whole} disks ({harmed} corrupted), expected {quorum}"
             ),
         )
     }
 
-    /// Who leaves by a change is not counted for it (H57): a quorum of the others has all up to there. An op is told of as the first
-    /// one that was made by other members than the one before.
+    /// Checks that an op that removes a voter was committed by a quorum of the remaining voters (H57). A
+    /// removal is detected at the following op, the first of the new configuration.
     fn stays(&mut self, op: u64, holders: Vec<ReplicaId>) -> Result<(), Violation> {
         let before = self.last.replace((op, holders));
         let Some((change, holders)) = before.filter(|(before, _)| before + 1 == op) else { return Ok(()) };
@@ -152,9 +153,9 @@ impl Durability {
             return Ok(());
         }
         let what = format!(
-            "op {change}, by which somebody leaves, was committed with {staying} disks of those who stay"
+            "op {change} removes a voter, but was committed on {staying} disks of the remaining voters"
         );
-        violated(NAME, format!("{what}, not {quorum}"))
+        violated(NAME, format!("{what}, expected {quorum}"))
     }
 
     fn acknowledged(&mut self, call: CallId, seq: u64, op: u64, chain: Digest) -> Result<(), Violation> {
@@ -193,10 +194,10 @@ mod tests {
         for replica in &mut story.end.replicas {
             Arc::make_mut(&mut replica.rooms[0].messages[1]).key = Key([9; 16]);
         }
-        story.violates::<Durability>("message 2 of room general was acknowledged, but another stands");
+        story.violates::<Durability>("message 2 of room general was acknowledged, but another message");
     }
 
-    /// The same, but of an op only these disks have it whole.
+    /// The valid history, with op `wanted` intact only on `sound` and corrupted on `broken`.
     fn left_on(wanted: u64, sound: &[u16], broken: &[u16]) -> Story {
         let mut story = Story::good();
         let ids = |ids: &[u16]| ids.iter().map(|id| ReplicaId(*id)).collect::<Vec<_>>();
@@ -212,11 +213,11 @@ mod tests {
     #[test]
     fn h04_an_op_that_is_committed_before_a_quorum_has_it_on_disk_is_found() {
         left_on(4, &[1], &[])
-            .violates::<Durability>("op 4 is committed, and durable on 1 disks (0 harmed), not 2");
+            .violates::<Durability>("op 4 is committed, but durable on 1 disks (0 corrupted), expected 2");
         assert_eq!(left_on(4, &[0, 1], &[]).judge::<Durability>(), Ok(()));
     }
 
-    /// Members 0, 1 and 2; by those of the next number 3 has a vote too, or 2 has none any more.
+    /// Voters 0, 1 and 2 and standby 3, with `change` in force from op 4 and adopted by the replicas `acts`.
     fn with_change(change: &Change, acts: &[u16]) -> Story {
         let first = Members::first(3, 2).expect("a majority");
         let address = Vec::new();
@@ -240,14 +241,14 @@ mod tests {
     }
 
     #[test]
-    fn h57_disks_of_those_who_never_acted_by_the_members_of_an_entry_do_not_count() {
+    fn h57_replicas_that_never_adopted_an_entrys_configuration_do_not_count() {
         let leaves = Change::Remove { id: ReplicaId(2) };
         assert_eq!(with_change(&leaves, &[0, 1]).judge::<Durability>(), Ok(()));
-        with_change(&leaves, &[0]).violates::<Durability>("op 4 is committed, and durable on 1 disks");
+        with_change(&leaves, &[0]).violates::<Durability>("op 4 is committed, but durable on 1 disks");
     }
 
     #[test]
-    fn h57_a_change_that_was_committed_with_the_disk_of_who_leaves_is_found() {
+    fn h57_a_removal_committed_with_the_removed_voters_disk_is_found() {
         let mut story = with_change(&Change::Remove { id: ReplicaId(2) }, &[0, 1]);
         story.change(|what| {
             if let What::OnDisks { op: 3, whole, harmed, .. } = what {
@@ -255,7 +256,7 @@ mod tests {
             }
         });
         story.violates::<Durability>(
-            "op 3, by which somebody leaves, was committed with 1 disks of those who stay",
+            "op 3 removes a voter, but was committed on 1 disks of the remaining voters",
         );
     }
 
@@ -264,13 +265,13 @@ mod tests {
         let mut story = Story::good();
         let (whole, harmed) = (vec![ReplicaId(2)], Vec::new());
         story.push(What::OnDisks { op: 3, newest: 6, whole, harmed });
-        story.violates::<Durability>("op 3 is committed as op 6 is, and durable on 1 disks");
+        story.violates::<Durability>("op 3 is committed (newest: op 6), but durable on 1 disks");
     }
 
     #[test]
-    fn what_a_disk_did_on_purpose_is_no_replicas_fault_as_long_as_something_is_left() {
+    fn injected_corruption_is_tolerated_while_an_intact_copy_remains() {
         assert_eq!(left_on(4, &[1], &[2]).judge::<Durability>(), Ok(()));
-        left_on(4, &[], &[0, 1, 2]).violates::<Durability>("durable on 0 disks (3 harmed), not 2");
+        left_on(4, &[], &[0, 1, 2]).violates::<Durability>("durable on 0 disks (3 corrupted), expected 2");
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! What was erased is served to nobody who knows, or must know, of its erasure; who follows a room hears of it; and at
-//! the end it is nowhere (I46).
+//! The `erasing` checker (I46). An erased message is not served to a client that knows, or must know, of the
+//! erasure. Subscribers are notified, and at the end no replica has the message.
 //!
-//! Who reads must know of an erasure when it was told something of that op or a later one before it asked: it was
-//! acknowledged an op, it saw its room so far. A linearizable read must know all that anybody was told. A page that
-//! reaches the entry of the erasure shows nothing of its message either, whoever asked. What was shown to somebody
-//! before it becomes known to the checker that it was erased is judged then.
+//! A reader must know of an erasure if, before its call, it had an acknowledgment of that op or a later one,
+//! or had seen the room that far. A linearizable read must reflect what any client knew. A page that reaches
+//! the erasure's entry must not show the message either. A message shown before the checker learns of its
+//! erasure is checked at that later point.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +14,13 @@ use tigerchat_core::wire::chat::KIND_ERASURE;
 use crate::checkers::{Checker, violated};
 
 const NAME: &str = "erasing";
-/// Who erases what others wrote.
+/// The author name of an operator, who may erase other users' messages.
 const OPERATOR: &str = "operator";
 
-/// A room and a sequence.
+/// A room and a sequence number.
 type At = (String, u64);
 
-/// How far somebody knows the log and a room.
+/// How much of the log and of a room a client has seen.
 #[derive(Clone, Copy, Debug, Default)]
 struct Floor {
     op: u64,
@@ -32,13 +32,13 @@ impl Floor {
         (self.op, self.seq) = (self.op.max(other.op), self.seq.max(other.seq));
     }
 
-    /// Whether it reaches an erasure.
+    /// Whether this floor includes the erasure.
     fn knows(&self, erasure: &Self) -> bool {
         self.op >= erasure.op || self.seq >= erasure.seq
     }
 }
 
-/// What somebody was told.
+/// What a client has seen: the highest op, and the highest sequence number of each room.
 #[derive(Debug, Default)]
 struct Told {
     op: u64,
@@ -61,18 +61,18 @@ impl Told {
 
 #[derive(Debug, Default)]
 pub struct Erasing {
-    /// What calls are to erase.
+    /// The target of each erase call.
     calls: BTreeMap<CallId, At>,
-    /// The first op and entry by which each message was erased, as far as that is known.
+    /// The earliest known op and entry that erased each message.
     erased: BTreeMap<At, Floor>,
-    /// Entries that say so, as they were acknowledged, and of which message.
+    /// The acknowledged erasure entries, each with its target's sequence number.
     entries: BTreeMap<At, u64>,
-    /// How much those knew to whom a message was shown as a whole.
+    /// The highest floor of any client that was shown each message's body.
     shown: BTreeMap<At, Floor>,
     told: BTreeMap<UserId, Told>,
     anybody: Told,
     reads: BTreeMap<CallId, Floor>,
-    /// What who subscribes knew when it asked.
+    /// Each subscriber's floor when it requested the subscription.
     asked: BTreeMap<(UserId, String), Floor>,
     subscribed: BTreeMap<(UserId, String), Floor>,
 }
@@ -87,7 +87,7 @@ impl Checker for Erasing {
             self.calls.insert(*call, (room.clone(), *seq));
             return Ok(());
         }
-        // Nothing of this is held against a world in which nobody erases.
+        // Nothing to check until the first erase call.
         if self.calls.is_empty() {
             return Ok(());
         }
@@ -161,7 +161,7 @@ impl Checker for Erasing {
                             return violated(
                                 NAME,
                                 format!(
-                                    "message {seq} of room {name} is erased on replica {id}, and no entry says so"
+                                    "message {seq} of room {name} is erased on replica {id} without an erasure entry"
                                 ),
                             );
                         }
@@ -175,7 +175,7 @@ impl Checker for Erasing {
     }
 }
 
-/// The message that an entry says was erased.
+/// The target's sequence number, if this message is an erasure entry.
 fn erased_by(message: &SeenMessage) -> Option<u64> {
     let body = std::str::from_utf8(&message.body).ok().filter(|_| message.kind == KIND_ERASURE)?;
     body.strip_prefix("{\"erased\":\"")?.strip_suffix("\"}")?.parse().ok()
@@ -201,19 +201,19 @@ impl Erasing {
         self.learn(room, target, Floor { op, seq })
     }
 
-    /// A message was erased by this op, with this entry.
+    /// Records that `target` was erased by the op and entry in `erasure`.
     fn learn(&mut self, room: String, target: u64, erasure: Floor) -> Result<(), Violation> {
         let at = (room, target);
         let known = self.erased.entry(at.clone()).or_insert(erasure);
         (known.op, known.seq) = (known.op.min(erasure.op), known.seq.min(erasure.seq));
         let known = *known;
         match self.shown.get(&at) {
-            Some(shown) if shown.knows(&known) => shown_to_who_knows(&at, &known),
+            Some(shown) if shown.knows(&known) => shown_after_erasure(&at, &known),
             _ => Ok(()),
         }
     }
 
-    /// Somebody who knew so much was shown a message.
+    /// Checks a message that was shown to a client with this floor.
     fn message(&mut self, message: &SeenMessage, floor: Floor) -> Result<(), Violation> {
         let at = (message.room.clone(), message.seq);
         self.is_entry(message)?;
@@ -227,19 +227,19 @@ impl Erasing {
         if let Some(erasure) = self.erased.get(&at)
             && floor.knows(erasure)
         {
-            return shown_to_who_knows(&at, erasure);
+            return shown_after_erasure(&at, erasure);
         }
         self.shown.entry(at).or_default().raise(floor);
         Ok(())
     }
 
-    /// Where an erasure was acknowledged its entry stands, for everybody.
+    /// Checks that the message at an acknowledged erasure's position is that erasure's entry.
     fn is_entry(&self, message: &SeenMessage) -> Result<(), Violation> {
         let at = (message.room.clone(), message.seq);
         match self.entries.get(&at) {
             Some(target) if message.erased.is_none() && erased_by(message) != Some(*target) => {
                 let (room, seq) = at;
-                violated(NAME, format!("message {seq} of room {room} does not say that {target} was erased"))
+                violated(NAME, format!("message {seq} of room {room} is not the erasure entry for {target}"))
             }
             _ => Ok(()),
         }
@@ -249,9 +249,7 @@ impl Erasing {
         if op < due {
             return violated(
                 NAME,
-                format!(
-                    "replica {replica} has rid its disk of what was erased up to op {op}, not up to {due}"
-                ),
+                format!("replica {replica} has wiped erasures up to op {op}, expected {due}"),
             );
         }
         let left = holds.iter().find(|at| self.erased.get(at).is_some_and(|erasure| erasure.op <= op));
@@ -259,7 +257,7 @@ impl Erasing {
             Some((room, seq)) => violated(
                 NAME,
                 format!(
-                    "message {seq} of room {room} was erased, and its body is on the disk of replica {replica}"
+                    "message {seq} of room {room} was erased, but its body is on the disk of replica {replica}"
                 ),
             ),
             None => Ok(()),
@@ -267,12 +265,12 @@ impl Erasing {
     }
 }
 
-fn shown_to_who_knows((room, target): &At, erasure: &Floor) -> Result<(), Violation> {
+fn shown_after_erasure((room, target): &At, erasure: &Floor) -> Result<(), Violation> {
     let seq = erasure.seq;
     violated(
         NAME,
         format!(
-            "message {target} of room {room} was shown to somebody who knew that message {seq} erased it"
+            "message {target} of room {room} was shown to a client that knew that message {seq} erased it"
         ),
     )
 }
@@ -288,7 +286,8 @@ mod tests {
     use super::*;
     use crate::checkers::testing::Story;
 
-    /// The good story, in which message 3 is bob's erasure of message 2, which was his, and what is read later shows it.
+    /// The valid history, changed so that message 3 is bob's erasure of his message 2, and the later read
+    /// shows that.
     fn erasing() -> Story {
         let mut story = Story::good();
         story.change_with_chain(|message| {
@@ -323,7 +322,7 @@ mod tests {
         (message.salt, message.body) = ([0; 16], Vec::new());
     }
 
-    /// As before it was erased.
+    /// Restores the message to its state before the erasure.
     fn whole(message: &mut Arc<SeenMessage>) {
         let message = Arc::make_mut(message);
         (message.erased, message.salt, message.body) = (None, [3; 16], b"message 2".to_vec());
@@ -331,7 +330,7 @@ mod tests {
 
     #[test]
     fn a_good_erasure_is_good() {
-        assert_eq!(erasing().broken_promises(), [""; 0]);
+        assert_eq!(erasing().violations(), [""; 0]);
     }
 
     #[test]
@@ -343,12 +342,12 @@ mod tests {
             }
         });
         story.violates::<Erasing>(
-            "message 2 of room general was shown to somebody who knew that message 3 erased it",
+            "message 2 of room general was shown to a client that knew that message 3 erased it",
         );
     }
 
     #[test]
-    fn a_page_of_who_knows_nothing_of_it_yet_may_show_it() {
+    fn a_reader_unaware_of_the_erasure_may_see_the_message() {
         let mut story = erasing();
         story.change(|what| match what {
             What::HistoryRead { messages, head, .. } => {
@@ -356,7 +355,7 @@ mod tests {
                 *head = 2;
                 whole(&mut messages[1]);
             }
-            // Somebody who has seen nothing.
+            // A user who has seen nothing.
             What::HistoryCalled { user, .. } => *user = UserId(9),
             _ => {}
         });
@@ -366,7 +365,7 @@ mod tests {
                 *linearizable = true;
             }
         });
-        story.violates::<Erasing>("message 2 of room general was shown to somebody who knew");
+        story.violates::<Erasing>("message 2 of room general was shown to a client that knew");
     }
 
     #[test]
@@ -379,11 +378,11 @@ mod tests {
                 whole(&mut messages[1]);
             }
         });
-        story.violates::<Erasing>("message 2 of room general was shown to somebody who knew");
+        story.violates::<Erasing>("message 2 of room general was shown to a client that knew");
     }
 
     #[test]
-    fn who_subscribes_again_and_is_sent_it_is_found() {
+    fn delivering_the_body_to_a_new_subscription_is_found() {
         let mut story = erasing();
         let (user, room) = (UserId(1), String::from("general"));
         let message = story.copy(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
@@ -394,7 +393,7 @@ mod tests {
         let mut late = story.clone();
         late.push(What::Delivered { user, message: message.clone() });
         late.violates::<Erasing>(
-            "message 2 of room general was shown to somebody who knew that message 3 erased it",
+            "message 2 of room general was shown to a client that knew that message 3 erased it",
         );
         let mut gone = message;
         erase(&mut gone);
@@ -416,7 +415,7 @@ mod tests {
             What::Acknowledged { call: CallId(1), op, .. } => *op = 5,
             _ => {}
         });
-        // Bob had heard of op 5, by which it was gone, before he asked.
+        // Before his read, bob had an acknowledgment of op 5, which erased the message.
         let mut heard = story.copy(|what| matches!(what, What::Acknowledged { call: CallId(1), .. }));
         if let What::Acknowledged { user, .. } = &mut heard {
             *user = UserId(1);
@@ -425,7 +424,7 @@ mod tests {
         assert_eq!(story.judge::<Erasing>(), Ok(()));
         story.extend(acknowledged);
         story.violates::<Erasing>(
-            "message 2 of room general was shown to somebody who knew that message 3 erased it",
+            "message 2 of room general was shown to a client that knew that message 3 erased it",
         );
     }
 
@@ -437,12 +436,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_and_nobody_hears_of_it_is_found() {
+    fn an_erasure_without_an_entry_is_found() {
         let mut story = erasing();
         for replica in &mut story.end.replicas {
             erase(&mut replica.rooms[0].messages[0]);
         }
-        story.violates::<Erasing>("message 1 of room general is erased on replica 0, and no entry says so");
+        story
+            .violates::<Erasing>("message 1 of room general is erased on replica 0 without an erasure entry");
         let mut story = erasing();
         story.change(|what| {
             if let What::Delivered { user: UserId(0), message } = what
@@ -451,7 +451,7 @@ mod tests {
                 Arc::make_mut(message).kind = 1;
             }
         });
-        story.violates::<Erasing>("message 3 of room general does not say that 2 was erased");
+        story.violates::<Erasing>("message 3 of room general is not the erasure entry for 2");
     }
 
     #[test]
@@ -473,15 +473,15 @@ mod tests {
         let mut left = story.clone();
         left.push(What::Cleared { replica, due: 5, op: 9, holds });
         left.violates::<Erasing>(
-            "message 2 of room general was erased, and its body is on the disk of replica 1",
+            "message 2 of room general was erased, but its body is on the disk of replica 1",
         );
         let mut late = story;
         late.push(What::Cleared { replica, due: 5, op: 4, holds: Vec::new() });
-        late.violates::<Erasing>("replica 1 has rid its disk of what was erased up to op 4, not up to 5");
+        late.violates::<Erasing>("replica 1 has wiped erasures up to op 4, expected 5");
     }
 
     #[test]
-    fn two_sights_of_a_message_are_one_unless_something_else_differs() {
+    fn an_erased_message_with_a_wrong_digest_is_found() {
         let key = Key::new(2, [1; 10]);
         let mut story = erasing();
         story.change(|what| {
@@ -490,6 +490,6 @@ mod tests {
                 Arc::make_mut(&mut messages[1]).erased = Some(Digest([7; 32]));
             }
         });
-        assert!(story.broken_promises()[0].contains("its content gives"), "the chain knows its content");
+        assert!(story.violations()[0].contains("its content gives"), "the chain knows its content");
     }
 }

@@ -1,9 +1,10 @@
-//! What goes by itself goes by the rules of its time (`docs/storage.md`, "Retention"): no message is gone before some rule
-//! that was in force said so, and none is served for longer than the rule in force allows, by more than the documents say.
+//! The `retention` checker (`docs/internals/storage/retention.md`). A message is removed only when a rule in
+//! force at the time allows it, and is not served for longer than the current rule and the documented slack
+//! allow.
 //!
-//! How late it is for the shard nobody outside knows; but it knows of no later time than that of the latest entry that was
-//! executed, and of none before that of the newest message of the room that a page speaks of. A change of rules is in force
-//! at some time between its question and its answer: until then both the old and the new ones may be.
+//! The shard's time is not observable, but it is bounded: no later than the latest executed entry, and no
+//! earlier than the newest message of the room that a page describes. A rule change takes effect at some
+//! point between its request and its reply, so either rule may apply during that interval.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,17 +15,18 @@ use crate::checkers::{Checker, Setup, violated};
 
 const NAME: &str = "retention";
 
-/// Parts of an age by which messages may be late: rooms of worlds remember six times, of which four are counted on.
+/// Expiry may be late by the maximum age divided by this. Simulated rooms keep six time marks, of which four
+/// are relied on.
 const PARTS: u32 = 4;
-/// Of the life of a room that had no such rule, when one is made: two of these parts, since what is remembered may be twice as
-/// wide.
+/// After a rule change, expiry may also be late by the room's lifetime divided by this: two of those parts,
+/// because existing time marks may be twice as far apart.
 const OF_LIFE: u32 = 2;
-/// A part is never shorter than a second, and what the shard counts by are whole seconds.
+/// The shard counts in whole seconds, so the slack is at least one second.
 const SECOND: Duration = Duration::from_secs(1);
-/// A rule by which nothing goes; zero is none, and whoever is above decides.
+/// The limit that keeps everything. Zero means unset: the tenant's or shard's rule applies.
 const FOREVER: u32 = u32::MAX;
 
-/// So many messages stay, and for so many seconds.
+/// A retention rule: the number of messages to keep, and their maximum age in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rule {
     messages: u32,
@@ -47,26 +49,26 @@ impl Rule {
     }
 }
 
-/// Rules from one change to the next, by times of the log.
+/// The rules between two changes. Times are log timestamps.
 #[derive(Clone, Debug, Default)]
 struct Period {
     tenant: Rule,
     rooms: BTreeMap<String, Rule>,
-    /// They are surely in force from then on. None: perhaps.
+    /// The time from which they are certainly in force. `None` while the change is unconfirmed.
     since: Option<Duration>,
-    /// They are surely not any more.
+    /// The time from which they are certainly no longer in force.
     until: Option<Duration>,
 }
 
 #[derive(Debug)]
 pub struct Retention {
     shard: Rule,
-    /// Nothing ever goes by its age, and no rule changes: there is nothing to look at.
+    /// Whether there is nothing to check, because no age limit is set and no rule changes.
     idle: bool,
     periods: Vec<Period>,
-    /// When messages were said, by room and sequence.
+    /// Message timestamps, by room and sequence number.
     said: BTreeMap<String, BTreeMap<u64, Duration>>,
-    /// The times of the first and of the latest entry that was executed.
+    /// The timestamp of the first executed entry.
     first: Option<Duration>,
     latest: Duration,
 }
@@ -88,7 +90,7 @@ impl Retention {
         if !self.said.contains_key(&message.room) {
             self.said.insert(message.room.clone(), BTreeMap::new());
         }
-        let room = self.said.get_mut(&message.room).expect("just put there");
+        let room = self.said.get_mut(&message.room).expect("inserted above");
         room.insert(message.seq, Duration::from_nanos(message.time));
     }
 
@@ -100,7 +102,7 @@ impl Retention {
         period.rooms.get(room).copied().unwrap_or_default().or(period.tenant).or(self.shard)
     }
 
-    /// A change is asked for: from now on it may be in force.
+    /// Records a requested rule change, which may be in force from now on.
     fn asked(&mut self, room: &str, messages: Option<u32>, age_s: Option<u32>) {
         let mut next = self.periods.last().cloned().unwrap_or_default();
         (next.since, next.until) = (None, None);
@@ -118,24 +120,24 @@ impl Retention {
         }
     }
 
-    /// The head that a room had at most at that time, as far as its messages are known.
+    /// An upper bound on the room's head at that time, from the messages seen.
     fn head_at(&self, room: &str, time: Duration) -> u64 {
         let later = self.said.get(room).and_then(|said| said.iter().find(|(_, at)| **at > time));
         later.map_or(u64::MAX, |(seq, _)| seq - 1)
     }
 
-    /// Whether some rule that was in force in a period says that this message is gone.
+    /// Whether the rule of this period allows the message to be gone.
     fn may_be_gone(&self, period: &Period, (room, seq, head): (&str, u64, u64)) -> bool {
         let rule = self.rule(period, room);
         let by_number = rule.most().is_some_and(|most| {
             seq + most <= head && period.until.is_none_or(|end| seq + most <= self.head_at(room, end))
         });
         let end = period.until.unwrap_or(self.latest);
-        // Of a message that nobody saw the time is not known.
+        // The timestamp of a message that no client saw is unknown.
         by_number || rule.age().is_some_and(|age| self.said(room, seq).is_none_or(|said| said + age <= end))
     }
 
-    /// Somebody says that a room has these messages.
+    /// Checks a report that the room holds messages `first` to `head`.
     fn room(&self, room: &str, first: u64, head: u64) -> Result<(), Violation> {
         let gone = first.checked_sub(1).filter(|seq| *seq > 0);
         if let Some(seq) = gone.filter(|seq| {
@@ -145,7 +147,7 @@ impl Retention {
             let rule = self.rule(self.periods.last().expect("there is always one"), room);
             return violated(
                 NAME,
-                format!("message {seq} of room {room} is gone after {old:?}, and {rule:?} was promised"),
+                format!("message {seq} of room {room} is gone after {old:?}, but the rule is {rule:?}"),
             );
         }
         self.is_not_late(room, first, head)
@@ -154,13 +156,13 @@ impl Retention {
     fn is_not_late(&self, room: &str, first: u64, head: u64) -> Result<(), Violation> {
         let period = self.periods.last().expect("there is always one");
         let Some(newest) = self.said(room, head) else { return Ok(()) };
-        // Whoever answered has executed the newest message, and so what was before it.
+        // The replica that answered has executed the newest message, and therefore any earlier rule change.
         let Some(since) = period.since.filter(|since| newest > *since) else { return Ok(()) };
         let rule = self.rule(period, room);
         if rule.most().is_some_and(|most| head + 1 > first + most) {
             return violated(
                 NAME,
-                format!("messages {first} to {head} of room {room} are served, and {rule:?} is in force"),
+                format!("messages {first} to {head} of room {room} are served, but {rule:?} is in force"),
             );
         }
         let (Some(age), Some(oldest)) = (rule.age(), self.said(room, first)) else { return Ok(()) };
@@ -173,14 +175,14 @@ impl Retention {
         if first < head && old > age + late {
             return violated(
                 NAME,
-                format!("message {first} of room {room} is served after {old:?}, and goes after {age:?}"),
+                format!("message {first} of room {room} is served after {old:?}, but expires after {age:?}"),
             );
         }
         Ok(())
     }
 }
 
-/// Whole seconds, and none too few.
+/// Rounds up to whole seconds.
 fn whole_seconds(time: Duration) -> Duration {
     let more = u64::from(time.subsec_nanos() > 0);
     Duration::from_secs(time.as_secs() + more)
@@ -232,7 +234,7 @@ mod tests {
 
     const ROOM: &str = "general";
 
-    /// In a good history the three messages of the room were said at the first, second and third microsecond.
+    /// The valid history with its three messages at these times, in seconds.
     fn with_times(times: [u64; 3]) -> Story {
         let mut story = Story::good();
         let time = move |message: &mut SeenMessage| {
@@ -247,7 +249,7 @@ mod tests {
         story
     }
 
-    /// The room is said to begin with its third message.
+    /// Makes the page report that the room starts at message 3.
     fn begins_late(story: &mut Story) {
         story.change(|what| {
             if let What::HistoryRead { first, messages, .. } = what {
@@ -268,11 +270,11 @@ mod tests {
         let mut story = with_times([1, 3, 4]);
         begins_late(&mut story);
         let sentence =
-            "message 2 of room general is gone after 1s, and Rule { messages: 0, age_s: 2 } was promised";
+            "message 2 of room general is gone after 1s, but the rule is Rule { messages: 0, age_s: 2 }";
         story.violates::<Retention>(sentence);
     }
 
-    /// The same, and a rule is made by which it may go: asked for, and perhaps answered, before the page is read.
+    /// The same, but a rule that allows the removal is requested, and perhaps confirmed, before the read.
     #[test]
     fn what_goes_by_a_rule_that_may_be_in_force_is_rightly_gone() {
         for (messages, age_s) in [(Some(1), None), (None, Some(1))] {
@@ -296,7 +298,7 @@ mod tests {
             story.insert_before(is_read, What::Retains { room: room.into(), messages: Some(1), age_s: None });
             answer.into_iter().for_each(|answer| story.insert_before(is_read, answer));
             story.violates::<Retention>(
-                "message 2 of room general is gone after 1s, and Rule { messages: 0, age_s: 2 } was promised",
+                "message 2 of room general is gone after 1s, but the rule is Rule { messages: 0, age_s: 2 }",
             );
         }
     }
@@ -309,7 +311,7 @@ mod tests {
         assert_eq!(story.judge::<Retention>(), Ok(()), "perhaps it is not in force yet");
         story.insert_before(is_read, What::Retained { time: Some(3_000_000_000) });
         story.violates::<Retention>(
-            "messages 1 to 3 of room general are served, and Rule { messages: 2, age_s: 2 } is in force",
+            "messages 1 to 3 of room general are served, but Rule { messages: 2, age_s: 2 } is in force",
         );
     }
 
@@ -317,6 +319,6 @@ mod tests {
     fn what_is_served_too_late_is_found() {
         assert_eq!(with_times([1, 3, 5]).judge::<Retention>(), Ok(()));
         let story = with_times([1, 3, 6]);
-        story.violates::<Retention>("message 1 of room general is served after 5s, and goes after 2s");
+        story.violates::<Retention>("message 1 of room general is served after 5s, but expires after 2s");
     }
 }
