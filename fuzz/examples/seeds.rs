@@ -1,4 +1,4 @@
-//! Writes the seeds of the corpora: for each target something that is accepted, from which a fuzzer goes on.
+//! The generator of the initial corpora: for each target, valid inputs for the fuzzer to mutate. Run it with
 //! `cargo run --manifest-path fuzz/Cargo.toml --example seeds`
 
 use std::fs;
@@ -20,7 +20,7 @@ use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use tigerchat_core::wire::page::{PageQuery, Span};
 use zerocopy::{FromBytes, IntoBytes};
 
-/// Of a small data file.
+/// The layout of a small data file.
 const LAYOUT: Layout =
     Layout { wal_slots: 32, slot_sectors: 3, block_sectors: 2, blocks_max: 1024, grid_step: 8 };
 
@@ -48,8 +48,8 @@ const PAGES: &str = r#"{"id":1,"connect":{"token":"demo:ada"}}
 const PAGE_LINES: &str = "login demo:ada\njoin r\nsend Hello\nreply 1 Hi\nhistory before 2\nhistory around 1 3\nhistory since 1\nthread 1\nthread 1 from 1 9";
 const LINES: &str = "login demo:ada\njoin r\nsend Hello\nsend-key 018bcfe56800070707070707070707ff Hi\nusers\nhistory 5\nleave\nhelp\nexit";
 
-/// A message that is no text, an answer, and one that was erased. Each `0` stands for 32 zeros; the target puts the right
-/// digests there.
+/// A binary message, a reply and an erased message. Each `0` stands for 32 zeros; the target fills in the
+/// correct digests.
 const EXPORT: &str = r#"{"tigerchat_export":1,"cluster":"0","shard":1,"tenant":1,"room":"r","epoch":"2","first":"3","head":"5","anchor":"00","op":"9"}
 {"seq":"3","time":"7","author":"ada","key":"0","kind":1,"parent":"1","content_type":"","salt":"0","body_hex":"ff","chain":"00"}
 {"seq":"4","time":"8","author":"bob","key":"0","kind":1,"parent":"3","content_type":"text/plain","salt":"0","body":"\"Hi\"\n","chain":"00"}
@@ -57,7 +57,7 @@ const EXPORT: &str = r#"{"tigerchat_export":1,"cluster":"0","shard":1,"tenant":1
 {"count":"3","head":"5","chain":"00","unproven":"1","sha256":"00"}
 "#;
 
-/// Disks answer; a peer's entries come; time passes; a view begins; the process starts again.
+/// Events: disk completions, a peer's entries, elapsed time, a new view and a restart.
 const REPLICA: &[u8] = &[
     1, 8, 8, 8, 44, 0, 0, 0, 2, 1, 0, 28, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, 8, 8, 44, 0, 0, 1, 2, 1, 0, 28, 0, 0,
     1, 0, 0, 190, 0, 0, 0, 1, 8, 8, 59, 9, 40, 0, 3, 0, 0, 184, 0, 0, 0, 0, 0, 1, 1, 8, 8, 62, 8, 8, 8, 56,
@@ -114,7 +114,7 @@ fn main() -> io::Result<()> {
     texts()
 }
 
-/// What lies on a disk.
+/// Seeds for the on-disk formats.
 fn disks() -> io::Result<()> {
     save("sector", "some-payload", b"payload")?;
     save("superblock_inside", "later-view", &[168, 0, 1, 0, 176, 0, 1, 0])?;
@@ -141,7 +141,7 @@ fn disks() -> io::Result<()> {
     (0..8_u8).try_for_each(|block| save("checkpoint", &format!("block-{block}"), &[block, 12, 0, 2]))
 }
 
-/// What people write, and browsers.
+/// Seeds for the text formats: HTTP and operator input.
 fn texts() -> io::Result<()> {
     let upgrade = "GET /v1/ws?x=1 HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\
@@ -172,7 +172,7 @@ fn texts() -> io::Result<()> {
     save("recipe", "small", recipe.as_bytes())
 }
 
-/// What a peer says: a ping, and a list of members behind it.
+/// Seeds for a peer's stream: a ping followed by a member list.
 fn streams() -> io::Result<()> {
     let pool = Pool::new(&[Class { size: 4096, count: 1 }]);
     let of = |replica| Address::Replica { shard: ShardId(1), replica: ReplicaId(replica) };
@@ -214,7 +214,7 @@ fn link_streams() -> io::Result<()> {
     Ok(())
 }
 
-/// The room that somebody spoke in, as a text.
+/// The export of a room with messages.
 fn exported(chat: &Chat) -> Vec<u8> {
     let (tenant, room) = (TenantId(1), chat.room(TenantId(1), "general").expect("it was opened"));
     let head = Head {
@@ -232,7 +232,7 @@ fn exported(chat: &Chat) -> Vec<u8> {
     let mut write = |message: MessageEvent<'_>, erased| {
         text.extend(writer.message(&message, erased).expect("messages are a chain"));
     };
-    chat.linked_messages(tenant, "general", &mut NoBlocks, &mut write).expect("all of it is in memory");
+    chat.linked_messages(tenant, "general", &mut NoBlocks, &mut write).expect("all data is in memory");
     text.extend(writer.end(1).expect("these were all").0);
     text
 }
@@ -269,7 +269,7 @@ fn commands() -> Vec<u8> {
     bytes
 }
 
-/// Each command with the length in front of it.
+/// Splits length-prefixed commands.
 fn split(commands: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = commands;
     std::iter::from_fn(move || {

@@ -1,8 +1,10 @@
-//! Clients that say anything at all to an edge, with a real chat behind it.
+//! Fuzz targets that send arbitrary client input to an edge backed by a real chat state machine.
 //!
-//! The one law: **whatever a client sends, the edge asks the shard only what a primary would take, and says only what
-//! a client can read.** The input is cut at newlines; each part is a frame or a line of one client. A second client
-//! watches.
+//! Invariant: whatever a client sends, the edge sends the shard only requests that a primary accepts, and
+//! sends clients only output that they can parse.
+//!
+//! The input is split at newlines, and each part is one frame or line from one client. A second client
+//! observes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -23,7 +25,7 @@ use zerocopy::FromBytes;
 
 use crate::targets::{self, Target};
 
-/// The targets of this file, by the names of their corpora.
+/// This module's targets, by corpus name.
 pub const CLIENT_TARGETS: &[(&str, Target)] =
     &[("client_frame", client_frame), ("client_line", client_line), ("client_http", client_http)];
 
@@ -33,22 +35,22 @@ const REPLICA: Address = Address::Replica { shard: SHARD, replica: ReplicaId(0) 
 const EDGE: Address = Address::Edge(EdgeId(9));
 const TALKER: ConnectionId = ConnectionId(1);
 const WATCHER: ConnectionId = ConnectionId(2);
-/// Frames of one turn: far more than any input can cause.
+/// The maximum number of frames in one turn, far more than any input can cause.
 const TURNS_MAX: usize = 1000;
-/// Requests of one input.
+/// The maximum number of requests per input.
 const HTTP_MAX: usize = 50;
 
-/// Frames of a WebSocket client.
+/// Fuzzes the frames of a WebSocket client.
 pub fn client_frame(bytes: &[u8]) {
     converse(Transport::WebSocket, bytes);
 }
 
-/// Lines of a terminal.
+/// Fuzzes the line protocol.
 pub fn client_line(bytes: &[u8]) {
     converse(Transport::Line, bytes);
 }
 
-/// Bodies of HTTP requests, each on a connection of its own.
+/// Fuzzes HTTP request bodies, each on its own connection.
 pub fn client_http(bytes: &[u8]) {
     converse(Transport::Http, bytes);
 }
@@ -73,10 +75,10 @@ fn converse(transport: Transport, bytes: &[u8]) {
     }
     let talker = world.heard.remove(&TALKER).unwrap_or_default();
     if transport == Transport::Line {
-        assert!(talker.is_empty() || talker.ends_with(b"\n"), "lines are whole");
+        assert!(talker.is_empty() || talker.ends_with(b"\n"), "output ends with a complete line");
         assert!(
             talker.iter().all(|byte| *byte >= b' ' || b"\n\t".contains(byte)),
-            "nothing steers a terminal"
+            "output has no terminal control characters"
         );
     } else if transport == Transport::WebSocket {
         read_frames(&talker);
@@ -88,12 +90,12 @@ fn converse(transport: Transport, bytes: &[u8]) {
     {
         assert!(
             watched.iter().any(|frame| frame.starts_with(answer)),
-            "the watcher misses {answer}: {watched:?}"
+            "the observer did not receive {answer}: {watched:?}"
         );
     }
 }
 
-/// Each request is answered by one JSON value, and then the edge lets go; that the client goes says the event.
+/// Checks that each request gets one JSON value and that its connection ends up closed.
 fn request_each(world: &mut World, bytes: &[u8]) {
     for part in bytes.split(|byte| *byte == b'\n').take(HTTP_MAX) {
         world.open(TALKER, Transport::Http, Some(b"demo:talker"));
@@ -102,18 +104,18 @@ fn request_each(world: &mut World, bytes: &[u8]) {
         let reply = world.heard.remove(&TALKER).unwrap_or_default();
         let text = std::str::from_utf8(&reply).expect("JSON is UTF-8");
         assert!(serde_json::from_str::<&RawValue>(text).is_ok(), "not JSON: {text}");
-        assert!(!world.open[&TALKER], "an answered request is over");
+        assert!(!world.open[&TALKER], "the connection is closed after the reply");
     }
 }
 
-/// Unmasked text frames, each of which is JSON.
+/// Parses unmasked text frames, each of which must be JSON.
 fn read_frames(mut bytes: &[u8]) -> Vec<String> {
     let mut frames = Vec::new();
     while let [head, len, rest @ ..] = bytes {
-        assert_eq!(*head, 0x81, "a text frame, whole in one");
+        assert_eq!(*head, 0x81, "an unfragmented text frame");
         let (size, rest) = match len {
             126 => (usize::from(u16::from_be_bytes([rest[0], rest[1]])), &rest[2..]),
-            127 => panic!("nothing here is that long"),
+            127 => panic!("unexpected 64-bit frame length"),
             len => (usize::from(*len), rest),
         };
         let text = std::str::from_utf8(&rest[..size]).expect("JSON is UTF-8");
@@ -121,7 +123,7 @@ fn read_frames(mut bytes: &[u8]) -> Vec<String> {
         frames.push(text.to_owned());
         bytes = &rest[size..];
     }
-    assert!(bytes.is_empty(), "half a frame");
+    assert!(bytes.is_empty(), "incomplete frame");
     frames
 }
 
@@ -133,7 +135,7 @@ struct World {
     now: Now,
     op: u64,
     following: u128,
-    /// What each client was told, and whether it was let go.
+    /// The bytes sent to each client.
     heard: BTreeMap<ConnectionId, Vec<u8>>,
     open: BTreeMap<ConnectionId, bool>,
 }
@@ -165,7 +167,7 @@ impl World {
             tokens: Vec::new(),
             demo: true,
             limits,
-            // All frames of the shard here have one counter.
+            // All frames from this fake shard have the same counter.
             hears_once: false,
         };
         let now = Now { mono: Instant(1), wall: UnixNanos(1_700_000_000_000_000_000) };
@@ -187,7 +189,7 @@ impl World {
         }
     }
 
-    /// One event and all that follows from it, at once.
+    /// Handles one event and all its consequences.
     fn turn(&mut self, event: EdgeEvent<'_>) {
         let mut effects = Vec::new();
         self.now.mono = self.now.mono.after(Duration::from_millis(30));
@@ -205,7 +207,7 @@ impl World {
             self.edge.turn_ended(self.now, &mut more);
             effects.extend(more);
         }
-        panic!("one event caused {TURNS_MAX} effects and more");
+        panic!("one event caused {TURNS_MAX} effects or more");
     }
 
     fn carry(&mut self, effect: EdgeEffect) -> Vec<EdgeEvent<'static>> {
@@ -260,14 +262,14 @@ impl World {
     fn query(&mut self, frame: &Frame) -> Vec<Frame> {
         let mut bytes = Vec::new();
         let answered = self.chat.query(frame.body(), &mut NoBlocks, &mut bytes);
-        assert_eq!(answered, Ok(()), "all of it is in memory");
+        assert_eq!(answered, Ok(()), "all data is in memory");
         let mut answer = self.frame(Command::Answer, &bytes);
         answer.header.op = self.op.into();
         answer.header.nonce = frame.header.nonce;
         vec![sealed(answer)]
     }
 
-    /// The feed begins with what comes next.
+    /// Starts the feed at the next op.
     fn follow(&mut self, frame: &Frame) -> Vec<Frame> {
         self.following = frame.header.nonce.get();
         let mut reset = self.frame(Command::Committed, &[]);
@@ -285,8 +287,8 @@ impl World {
     }
 
     fn message(&self, payload: &[u8]) -> Option<SharedBuffer> {
-        let mut draft = self.pool.draft(payload.len()).expect("every buffer of the turn before is home");
-        draft.extend(payload).expect("the buffer is as large");
+        let mut draft = self.pool.draft(payload.len()).expect("the previous turn returned its buffers");
+        draft.extend(payload).expect("the buffer is large enough");
         (!payload.is_empty()).then(|| draft.seal())
     }
 }

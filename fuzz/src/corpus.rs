@@ -1,5 +1,4 @@
-//! The inputs that the tests replay; the targets themselves do not need them. Compiled by tests of packages beside
-//! this one.
+//! The corpus loader for the replay tests of other packages. The fuzz targets do not use it.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +6,7 @@ use std::path::Path;
 /// All inputs of a target.
 ///
 /// # Panics
-/// When there is none: what replays nothing shows nothing.
+/// If there are none, because an empty replay would test nothing.
 pub fn inputs(target: &str) -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(target);
     let files = fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));

@@ -1,6 +1,6 @@
-//! What a disk holds, with tags and digests that are right: what is inside must be judged by itself.
+//! Fuzz targets for on-disk data with valid tags and digests, so that the content itself must be validated.
 //!
-//! The one law: **no content panics, and what is accepted is written again as the same bytes.**
+//! Invariant: no content causes a panic, and accepted content re-encodes to the same bytes.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::targets::{self, Target};
 
-/// The targets of this file, by the names of their corpora.
+/// This module's targets, by corpus name.
 pub const DISK_TARGETS: &[(&str, Target)] = &[
     ("sector", sector),
     ("members", members),
@@ -29,7 +29,7 @@ pub const DISK_TARGETS: &[(&str, Target)] = &[
     ("checkpoint", checkpoint),
 ];
 
-/// A sector with any content: it is blank, itself, or corrupt; and corrupt wherever else it lies.
+/// Fuzzes one sector. It must read as blank, valid or corrupt, and never as valid at another location.
 pub fn sector(bytes: &[u8]) {
     let (place, elsewhere) = (config().place(Zone::Wal), config().place(Zone::Grid));
     let offset = 8 * SECTOR as u64;
@@ -50,13 +50,13 @@ pub fn sector(bytes: &[u8]) {
     assert_eq!(sector::open(elsewhere, offset, &bare, &mut Vec::new()), Found::Corrupt, "in another zone");
 }
 
-/// Members of a shard, and what an operator asks to be changed of them.
+/// Fuzzes member lists and membership changes.
 pub fn members(bytes: &[u8]) {
     let mut reader = Reader::new(bytes);
     if let Ok(members) = Members::decode(&mut reader) {
         let mut again = Vec::new();
         members.encode(&mut again);
-        assert_eq!(again, bytes[..bytes.len() - reader.rest().len()], "members are written in one way only");
+        assert_eq!(again, bytes[..bytes.len() - reader.rest().len()], "members are canonically encoded");
         if let Ok(change) = Change::decode(reader.rest()) {
             for leader in 0..4 {
                 let _ = members.after(&change, ReplicaId(leader), u64::from(leader));
@@ -64,12 +64,12 @@ pub fn members(bytes: &[u8]) {
         }
     }
     if let Ok(change) = Change::decode(bytes) {
-        assert_eq!(change.encode(), bytes, "a change is written in one way only");
+        assert_eq!(change.encode(), bytes, "a change is canonically encoded");
     }
 }
 
-/// Payloads of a superblock's copies with bytes changed behind the magic, under the tags that they should have: each
-/// four bytes of input are a place and what to change there.
+/// Fuzzes superblock fields after the magic number, under valid tags. Every four input bytes give an offset
+/// and a change.
 pub fn superblock_inside(bytes: &[u8]) {
     let sound = Superblock::born(config(), Members::first(3, 2).expect("a majority"));
     let zone = sound.zone();
@@ -85,26 +85,30 @@ pub fn superblock_inside(bytes: &[u8]) {
         seal_copy(copy, &payload, image);
     }
     if let Ok(opened) = Superblock::open(&again) {
-        assert_eq!(Superblock::open(&opened.zone()).as_ref(), Ok(&opened), "what is read can be written");
+        assert_eq!(
+            Superblock::open(&opened.zone()).as_ref(),
+            Ok(&opened),
+            "an opened superblock round-trips"
+        );
         assert_eq!(Superblock::read_copies(&again).iter().flatten().count(), SUPERBLOCK_COPIES);
     }
 }
 
-/// Cluster, shard and sequence are where `docs/formats.md` has them: the tag is over them as they are now.
+/// Recomputes a copy's tag over its modified cluster, shard and sequence (`docs/reference/data-file.md`).
 fn seal_copy(copy: usize, payload: &[u8], image: &mut [u8]) {
     const CLUSTER: usize = 24;
     const SEQUENCE: usize = CLUSTER + 16 + 4 + 2 + 4 + 20 + LIMITS;
     let mut reader = Reader::new(&payload[CLUSTER..]);
-    let cluster = ClusterId(reader.u128().expect("a payload is longer"));
-    let shard = ShardId(reader.u32().expect("a payload is longer"));
+    let cluster = ClusterId(reader.u128().expect("the payload is long enough"));
+    let shard = ShardId(reader.u32().expect("the payload is long enough"));
     let place = ShardConfig { cluster, shard, ..config() }.place(Zone::Superblock);
-    let op = Reader::new(&payload[SEQUENCE..]).u64().expect("a payload is longer");
+    let op = Reader::new(&payload[SEQUENCE..]).u64().expect("the payload is long enough");
     let stamp = Stamp { op, view: copy as u64, witness: 0, index: 0 };
     sector::seal(place, Superblock::copy_offset(copy), stamp, payload, image);
 }
 
-/// A block: a byte that says of which kind, and its body, with the digest that it should have. It comes back as it was
-/// written, and damage to it is found. A root is opened, as far as it goes. Also the bare input, as what was read.
+/// Fuzzes a block: one byte for its kind, then its body, under a valid digest. The block must round-trip, and
+/// corruption must be detected. A root block is also opened. The raw input is also parsed as a block.
 pub fn block(bytes: &[u8]) {
     const KINDS: [Kind; 4] = [Kind::Root, Kind::Manifest, Kind::FreeSet, Kind::Records];
     let Some((kind, body)) = bytes.split_first() else { return };
@@ -119,20 +123,20 @@ pub fn block(bytes: &[u8]) {
     block::seal(place, &grid, &reference, &payload, &mut image);
     let mut read = Vec::new();
     assert_eq!(block::open(place, &grid, &reference, &image, &mut read), Ok(()));
-    assert_eq!(read, payload, "it comes back as it was written");
+    assert_eq!(read, payload, "the block round-trips");
     image[body.len() % SECTOR] ^= 1;
     assert!(block::open(place, &grid, &reference, &image, &mut read).is_err() && read.is_empty());
-    assert!(block::open(place, &grid, &reference, bytes, &mut read).is_err(), "its digest is another");
+    assert!(block::open(place, &grid, &reference, bytes, &mut read).is_err(), "a wrong digest is rejected");
     let shape = targets::new_chat().forest().shape().clone();
     let root = Checkpoint { number: 1, op: 16, root: reference };
     let mut opening = Opening::new(shape, root);
     let taken = opening.give(&payload);
-    assert!(taken.is_err() || kind == Kind::Root, "nothing else is a root");
+    assert!(taken.is_err() || kind == Kind::Root, "only a root block opens as a root");
 }
 
-/// A data file whose checkpoint is not what was written: each four bytes of input are a block, a place in it (two), and
-/// what to change there; then every block has the digest by which the others name it. A replica takes the checkpoint
-/// or knows that its state is lost; it never ends by it.
+/// Fuzzes a data file's checkpoint. Every four input bytes give a block, a two-byte offset and a change; all
+/// digests are then recomputed. The replica must load the checkpoint or treat its state as lost, and never
+/// exit.
 pub fn checkpoint(bytes: &[u8]) {
     let config = config();
     let op = config.layout.interval();
@@ -156,18 +160,18 @@ pub fn checkpoint(bytes: &[u8]) {
             true
         })
     };
-    let verified = verify(&mut read).expect("its superblock is whole");
+    let verified = verify(&mut read).expect("the superblock is intact");
     let stopped = Stopped::read(&mut read).expect("it has peers");
-    assert_eq!(stopped.executed(), op, "nothing is behind the checkpoint");
+    assert_eq!(stopped.executed(), op, "no op follows the checkpoint");
     if stopped.is_state_lost() {
-        assert!(bytes.len() >= 4, "what was written can be opened");
+        assert!(bytes.len() >= 4, "an unmodified checkpoint opens");
     } else {
-        assert!(verified.is_complete, "what was taken can be taken");
+        assert!(verified.is_complete, "a checkpoint that loads also verifies");
         assert_eq!(verified.whole + verified.damaged.len() as u64, stopped.references().count() as u64);
     }
 }
 
-/// What a replica keeps in the manifest: the header, no session, no members but the first.
+/// The replica's part of the manifest: the header, no sessions, and the initial members.
 fn tail(header: &EntryHeader) -> Vec<u8> {
     let mut members = Vec::new();
     Members::first(3, 2).expect("a majority").encode(&mut members);
@@ -175,7 +179,7 @@ fn tail(header: &EntryHeader) -> Vec<u8> {
     [header.as_bytes(), &4_u64.to_le_bytes(), &[0; 4], &length, &members].concat()
 }
 
-/// Changes blocks, those that are named before those that name them, and mends the names.
+/// Modifies blocks, children before parents, and updates the references to them.
 fn edited(
     config: &ShardConfig,
     root: BlockRef,
@@ -184,7 +188,7 @@ fn edited(
 ) -> (BlockRef, Vec<(BlockRef, Vec<u8>)>) {
     let grid = config.layout.grid();
     let rank = |reference: &BlockRef, payload: &[u8]| {
-        let kind = block::check(&grid, reference, payload).expect("it was made here").kind;
+        let kind = block::check(&grid, reference, payload).expect("the block was created here").kind;
         match kind {
             Kind::Records | Kind::Pages | Kind::Wiped => 0,
             Kind::Index => 1,
@@ -240,7 +244,7 @@ fn data_file(superblock: &Superblock, blocks: &[(BlockRef, Vec<u8>)]) -> Vec<u8>
     file
 }
 
-/// With a short log, and room for the smallest checkpoints alone.
+/// A configuration with a short log and space for only the smallest checkpoints.
 fn config() -> ShardConfig {
     let layout = Layout { wal_slots: 8, slot_sectors: 2, block_sectors: 2, blocks_max: 256, grid_step: 8 };
     ShardConfig { layout, ..targets::config() }

@@ -1,5 +1,5 @@
-//! What the fuzz targets call. Tests compile the same functions and replay the corpora with them, so that `cargo test`
-//! needs no fuzzer: `core/tests/corpus.rs`, `io-sim/tests/corpus.rs`, `io-real/src/corpus.rs`.
+//! The bodies of the fuzz targets. `core/tests/corpus.rs`, `io-sim/tests/corpus.rs` and
+//! `io-real/src/corpus.rs` compile the same functions to replay the corpora, so `cargo test` needs no fuzzer.
 
 mod clients;
 mod disks;

@@ -1,5 +1,5 @@
-//! What comes from outside and `io-real` reads itself: heads of HTTP requests, streams of peers, what an operator writes
-//! by hand or brings along. Whoever compiles this file has those parsers beside it, as `http`, `frame_decoder`, `parse`, `manifest`.
+//! Fuzz targets for the parsers in `io-real`: HTTP request heads, peer streams and operator input. The
+//! including crate must provide `http`, `frame_decoder`, `parse` and `manifest` as sibling modules.
 
 use std::collections::VecDeque;
 
@@ -16,10 +16,10 @@ use super::manifest::About;
 use super::parse::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret};
 use super::tokens_file::parse_tokens;
 
-/// What a target does with an input: it returns, or panics with what was broken.
+/// A fuzz target. It panics if the input violates an invariant.
 type Target = fn(&[u8]);
 
-/// The targets of this file, by the names of their corpora.
+/// This module's targets, by corpus name.
 pub const OUTSIDE_TARGETS: &[(&str, Target)] = &[
     ("backup_about", backup_about),
     ("http_head", http_head),
@@ -29,16 +29,16 @@ pub const OUTSIDE_TARGETS: &[(&str, Target)] = &[
     ("peer_stream", peer_stream),
 ];
 
-/// To whom peers speak here: as the frames of `fuzz/examples/seeds.rs` have it.
+/// The receiving address, matching the frames in `fuzz/examples/seeds.rs`.
 const ME: Address = Address::Replica { shard: ShardId(1), replica: ReplicaId(0) };
 const PAYLOAD_MAX: usize = 4096;
 
-/// The head of a request, a WebSocket upgrade among them: it is whole as soon as it can be, and then says the same
-/// whatever comes behind; what is answered holds nothing that the client could have meant as a line of its own.
+/// Fuzzes HTTP request heads, including WebSocket upgrades. A head must parse as soon as it is complete,
+/// regardless of the bytes after it, and must not be able to inject a line into the response.
 pub fn http_head(bytes: &[u8]) {
     let Parsed::Head(head) = parse(bytes) else { return };
     assert!(head.len <= bytes.len().min(HEAD_MAX), "a head has a limit");
-    assert_eq!(parse(&bytes[..head.len - 1]), Parsed::Partial, "a byte less is not whole");
+    assert_eq!(parse(&bytes[..head.len - 1]), Parsed::Partial, "a head without its last byte is incomplete");
     let answer = switching(&head);
     assert!(answer.ends_with("\r\n\r\n") && answer.matches("\r\n\r\n").count() == 1, "{answer:?}");
     assert_eq!(answer.lines().count(), if head.subprotocol { 6 } else { 5 }, "{answer:?}");
@@ -46,10 +46,10 @@ pub fn http_head(bytes: &[u8]) {
         let read: Result<serde_json::Value, _> = serde_json::from_str(&command);
         assert!(read.is_ok_and(|command| command["history"]["room"].is_string()), "{command}");
     }
-    assert_eq!(parse(&bytes[..head.len]), Parsed::Head(head), "what comes behind changes nothing");
+    assert_eq!(parse(&bytes[..head.len]), Parsed::Head(head), "later bytes do not affect the head");
 }
 
-/// An address, a cluster and a tokens file.
+/// Fuzzes addresses, cluster ids and token files.
 pub fn operator_text(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(at) = text.parse::<At>() {
@@ -57,7 +57,7 @@ pub fn operator_text(bytes: &[u8]) {
         assert_eq!(format!("{id}{}", at.socket).parse(), Ok(at), "{text:?}");
     }
     if let Ok(cluster) = parse_cluster(text) {
-        assert_eq!(cluster.to_string(), text.to_ascii_lowercase(), "a cluster is its digits");
+        assert_eq!(cluster.to_string(), text.to_ascii_lowercase(), "a cluster id round-trips");
     }
     let entries = parse_tokens(text).unwrap_or_default();
     for (at, entry) in entries.iter().enumerate() {
@@ -71,14 +71,14 @@ pub fn operator_text(bytes: &[u8]) {
     }
 }
 
-/// `backup.json`: what is accepted means one thing, whatever it is written like.
+/// Fuzzes `backup.json`. Accepted input must have one meaning, however it is formatted.
 pub fn backup_about(bytes: &[u8]) {
     let Ok(about) = About::parse(bytes) else { return };
-    let again = serde_json::to_vec(&about).expect("it has nothing that JSON can't say");
+    let again = serde_json::to_vec(&about).expect("a manifest always serializes");
     assert_eq!(About::parse(&again), Ok(about));
 }
 
-/// The file of a master key or of a signing key: never of both.
+/// Fuzzes key files. No input may parse as both a master key and a signing key.
 pub fn key_file(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let read = [MASTER_KEY_WORD, SIGNING_KEY_WORD].map(|word| (word, parse_secret(text, word)));
@@ -87,19 +87,19 @@ pub fn key_file(bytes: &[u8]) {
         let Some(key) = key else { continue };
         let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
         let words = text.replace('\u{feff}', "").split_whitespace().collect::<Vec<_>>().join(" ");
-        assert_eq!(words.to_ascii_lowercase(), format!("{word}{digits}"), "a key is its digits");
+        assert_eq!(words.to_ascii_lowercase(), format!("{word}{digits}"), "a key round-trips");
     }
 }
 
-/// The stream of a peer, in pieces: the first byte says how long these are. The digests are those that the frames should
-/// have, so that a fuzzer gets past them; what was damaged stays so when the second byte is odd.
+/// Fuzzes a peer's stream, split into pieces whose length is the first byte. Digests are recomputed so that
+/// the fuzzer gets past them, unless the second byte is odd.
 pub fn peer_stream(bytes: &[u8]) {
     let Some(([piece, damaged], said)) = bytes.split_first_chunk::<2>() else { return };
     let stream = if damaged % 2 == 1 { said.to_vec() } else { mended(said) };
     let whole = decode_all(&stream, stream.len().max(1), Guard::Plain(Vec::new()));
     let in_pieces = decode_all(&stream, usize::from(*piece) + 1, Guard::Plain(Vec::new()));
-    assert!(whole == in_pieces, "the pieces made a difference");
-    assert!(stream.starts_with(&whole.0.concat()), "frames are the bytes that came");
+    assert!(whole == in_pieces, "the result depends on how the stream is split");
+    assert!(stream.starts_with(&whole.0.concat()), "frames equal the received bytes");
     let mut senders: Vec<Address> = whole.0.iter().map(|frame| sender(frame)).collect();
     senders.sort();
     senders.dedup();
@@ -128,7 +128,10 @@ pub fn link_stream(bytes: &[u8]) {
     };
     let Some((first, second)) = guard().zip(guard()) else { return };
     let whole = decode_all(stream, stream.len().max(1), first);
-    assert!(whole == decode_all(stream, usize::from(*piece) + 1, second), "the pieces made a difference");
+    assert!(
+        whole == decode_all(stream, usize::from(*piece) + 1, second),
+        "the result depends on how the stream is split"
+    );
     assert!(whole.0.is_empty() || !theirs.wants_signatures || passes % 2 == 1, "a frame without a signature");
     let peer = Address::Replica { shard: ShardId(1), replica: ReplicaId(1) };
     assert!(whole.0.iter().all(|frame| sender(frame) == peer), "a frame of another sender");
@@ -172,7 +175,7 @@ fn decode_all(stream: &[u8], piece: usize, mut guard: Guard<Verdict>) -> (Vec<Ve
     (frames, false)
 }
 
-/// The frames that stand here one behind the other, each with the digests that it should have.
+/// Recomputes the digests of consecutive frames.
 fn mended(said: &[u8]) -> Vec<u8> {
     let (mut stream, mut at) = (said.to_vec(), 0);
     while let Some(header) = stream.get(at..).and_then(|rest| rest.first_chunk::<FRAME_HEADER>()) {

@@ -1,8 +1,10 @@
-//! A replica under any sequence of events: frames of its peers and of edges with small field values, entries that
-//! link and entries that do not, disks that answer late, wrongly or in another order, timers, restarts.
+//! A fuzz target that feeds a replica an arbitrary sequence of events: peer and edge frames with small field
+//! values, entries that do or do not chain, late, failed or reordered disk completions, timers and restarts.
 //!
-//! The one law: **no event panics, and what a process has executed stays executed.** The frames are those of peers that may be
-//! confused, not of peers that lie: an entry of a view has one parent, and only the primary of a view makes it.
+//! Invariant: no event causes a panic, and a process never un-executes an op.
+//!
+//! Peers may be confused but are not Byzantine: an entry of a view has one parent, and only that view's
+//! primary creates it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,18 +28,18 @@ use zerocopy::IntoBytes;
 
 use crate::targets::Target;
 
-/// The targets of this file, by the names of their corpora.
+/// This module's targets, by corpus name.
 pub const REPLICA_TARGETS: &[(&str, Target)] = &[("replica", replica)];
 
 const CLUSTER: ClusterId = ClusterId(1);
 const SHARD: ShardId = ShardId(1);
 const REPLICAS: u8 = 3;
-/// Events of one input; a longer one ends there.
+/// The maximum number of events per input. The rest is ignored.
 const EVENTS_MAX: usize = 400;
 /// Headers in a suffix.
 const SUFFIX: usize = 6;
 
-/// See the module. Each event is a few bytes of the input.
+/// Fuzzes a replica. Each event consumes a few input bytes.
 pub fn replica(bytes: &[u8]) {
     let mut bytes = Bytes(bytes);
     let mut world = World::new(ReplicaId(u16::from(bytes.next() % REPLICAS)));
@@ -49,7 +51,7 @@ pub fn replica(bytes: &[u8]) {
     }
 }
 
-/// The input; zero behind its end.
+/// The remaining input. Reads past the end return zero.
 struct Bytes<'a>(&'a [u8]);
 
 impl Bytes<'_> {
@@ -63,7 +65,7 @@ impl Bytes<'_> {
         usize::from(self.next()) % bound.max(1)
     }
 
-    /// Near a number that means something, and now and then far from it.
+    /// A value near `number`, or occasionally far from it.
     fn near(&mut self, number: u64) -> u64 {
         match self.next() {
             0..=180 => number,
@@ -74,7 +76,7 @@ impl Bytes<'_> {
     }
 }
 
-/// An entry that some primary has made.
+/// An entry that some primary has created.
 #[derive(Clone)]
 struct Made {
     header: EntryHeader,
@@ -164,11 +166,11 @@ impl World {
         }
     }
 
-    /// The process starts (again): what it had not completed is lost.
+    /// Starts or restarts the replica. Unfinished disk operations are lost.
     fn start(&mut self) {
         self.waiting.clear();
         self.sent.clear();
-        // Confused peers may tell another story to one that has forgotten this one.
+        // After a restart, confused peers may supply a different history.
         self.executed.clear();
         self.seen = 0;
         let mut effects = Vec::new();
@@ -207,9 +209,9 @@ impl World {
         self.sent.drain(..old);
     }
 
-    /// An entry that the replica has made itself.
+    /// Records an entry that the replica created itself.
     fn learn(&mut self, entry: &[u8]) {
-        let (header, _) = EntryHeader::split(entry).expect("it sends whole entries");
+        let (header, _) = EntryHeader::split(entry).expect("the replica sends complete entries");
         if self.made.iter().all(|made| made.header != header) {
             let parent = self.made.iter().position(|made| made.header.digest() == header.parent);
             self.made.push(Made { header, entry: entry.to_vec(), parent });
@@ -230,7 +232,7 @@ impl World {
         self.seen = view.commit;
     }
 
-    /// One operation of the disk ends; rarely it fails.
+    /// Completes one disk operation, occasionally with an error.
     fn complete(&mut self, bytes: &mut Bytes<'_>) {
         if self.waiting.is_empty() {
             return;
@@ -275,7 +277,7 @@ impl World {
         let to = Address::Replica { shard: SHARD, replica: self.me };
         frame.header.payload_digest = Digest::ZERO;
         frame.seal(from, to, 1, self.counter);
-        let bytes = frame.header.as_bytes().try_into().expect("a header is its bytes");
+        let bytes = frame.header.as_bytes().try_into().expect("a header round-trips");
         if FrameHeader::decode(bytes, frame.body().len()).is_ok() {
             self.turn(Event::Received { from, frame });
         }
@@ -291,13 +293,13 @@ impl World {
         Some(frame)
     }
 
-    /// Numbers near those of the replica.
+    /// Sets header fields to values near the replica's own.
     fn numbers(&self, frame: &mut Frame, bytes: &mut Bytes<'_>) {
         let view = self.replica.as_ref().map(Replica::observe);
         let (view, op, commit) = view.map_or((0, 0, 0), |view| (view.view, view.op, view.commit_max));
         frame.header.view = bytes.near(view).into();
         frame.header.op = bytes.near(op).into();
-        // Nobody says that more is committed than there is.
+        // No peer claims a commit number beyond the log.
         frame.header.commit = bytes.near(commit).min(frame.header.op.get()).min(op).into();
         frame.header.a = bytes.near(op).into();
         frame.header.b = bytes.near(commit).into();
@@ -309,13 +311,13 @@ impl World {
     }
 }
 
-/// What others say.
+/// Frames from peers.
 impl World {
-    /// Any command with numbers that may or may not fit, and any payload.
+    /// Sends any command, with plausible or implausible numbers and any payload.
     fn peer_frame(&mut self, bytes: &mut Bytes<'_>) {
         let from = self.peer(bytes);
         let command = Command::ALL[bytes.below(Command::ALL.len())];
-        // What carries log is made with care elsewhere.
+        // Commands that carry log entries are generated separately.
         if matches!(command, Command::Prepare | Command::StartView | Command::DoViewChange) {
             return self.suffix(bytes);
         }
@@ -343,7 +345,7 @@ impl World {
         chain.take(SUFFIX).flat_map(|at| self.made[at].header.as_bytes().to_vec()).collect()
     }
 
-    /// A primary of some view makes an entry. Never two with the same view and op.
+    /// Creates an entry as the primary of some view. No two entries have the same view and op.
     fn make(&mut self, bytes: &mut Bytes<'_>) {
         let back = [0, 0, 0, 1, 2, 4][bytes.below(6)];
         let at = self.made.len().saturating_sub(1 + back);
@@ -372,7 +374,7 @@ impl World {
 
     fn prepare(&mut self, bytes: &mut Bytes<'_>) {
         let from = self.peer(bytes);
-        // Mostly what comes next; else any of the newest.
+        // Usually the next entry, otherwise any recent one.
         let head = self.replica.as_ref().map_or(0, |replica| replica.observe().op);
         let next = self.made.iter().rposition(|made| made.header.op.get() == head + 1);
         let newest = self.made.len() - 1 - bytes.below(self.made.len().min(6));
@@ -388,7 +390,7 @@ impl World {
         self.receive(from, frame);
     }
 
-    /// A start_view or a do_view_change around a log that links.
+    /// Sends a start_view or do_view_change with a correctly chained log.
     fn suffix(&mut self, bytes: &mut Bytes<'_>) {
         let at = self.made.len() - 1 - bytes.below(self.made.len().min(6));
         let head = self.made[at].header;
@@ -437,7 +439,7 @@ impl World {
         self.receive(Address::Edge(edge), frame);
     }
 
-    /// Something that the replica said itself, from a peer.
+    /// Sends one of the replica's own frames back to it, as if from a peer.
     fn echo(&mut self, bytes: &mut Bytes<'_>) {
         if self.sent.is_empty() {
             return;

@@ -1,7 +1,8 @@
-//! One function for each parser of bytes from outside: a peer, a client, a disk.
+//! Fuzz targets for the parsers in `core` that read bytes from peers, clients and disks.
 //!
-//! The one law: **no input panics, and what is accepted means one thing only**: encoded again it gives the same bytes.
-//! Digests stop a fuzzer at the door, so where there is one the target also opens it and goes on inside.
+//! Invariant: no input causes a panic, and accepted input re-encodes to the same bytes.
+//!
+//! A fuzzer cannot guess a digest, so targets also recompute digests to reach the code behind them.
 
 use std::collections::BTreeMap;
 use std::mem::offset_of;
@@ -25,10 +26,10 @@ use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader, REQUEST_HEA
 use tigerchat_core::wire::frame::{self, FRAME_HEADER, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
-/// What a target does with an input: it returns, or panics with what was broken.
+/// A fuzz target. It panics if the input violates an invariant.
 pub type Target = fn(&[u8]);
 
-/// The targets, by the names of their corpora.
+/// This module's targets, by corpus name.
 pub const TARGETS: &[(&str, Target)] = &[
     ("frame", frame),
     ("entry", entry),
@@ -43,12 +44,12 @@ pub const TARGETS: &[(&str, Target)] = &[
 
 const NEVER_FULL: &str = "a Vec is never full";
 
-/// A header and a payload: as they are, and with the digests that they should have.
+/// Fuzzes a frame header and payload, both as given and with valid digests.
 pub fn frame(bytes: &[u8]) {
     let Some((header, payload)) = bytes.split_first_chunk::<FRAME_HEADER>() else { return };
     let _ = FrameHeader::decode(header, payload.len());
     let mut header = *header;
-    // Of a request the digest of its own header stands for the rest.
+    // For a request, the digest of its own header covers the rest.
     let is_request = header[offset_of!(FrameHeader, command)] == frame::Command::Request as u8;
     let covered = if is_request { payload.len().min(REQUEST_HEADER) } else { payload.len() };
     let inner = Digest::of(&payload[..covered]);
@@ -56,7 +57,7 @@ pub fn frame(bytes: &[u8]) {
     let outer = Digest::of(&header[32..192]);
     header[..32].copy_from_slice(&outer.0);
     let Ok(decoded) = FrameHeader::decode(&header, payload.len()) else { return };
-    assert_eq!(decoded.as_bytes(), header, "a header is its bytes");
+    assert_eq!(decoded.as_bytes(), header, "a header round-trips");
     assert_eq!(decoded.command() as u8, decoded.command);
     let joined = Frame::join(decoded, message(payload));
     if !decoded.command().carries_entry() {
@@ -67,11 +68,11 @@ pub fn frame(bytes: &[u8]) {
 fn message(payload: &[u8]) -> Option<SharedBuffer> {
     let pool = Pool::new(&[Class { size: payload.len().max(1), count: 1 }]);
     let mut draft = pool.draft(payload.len())?;
-    draft.extend(payload).expect("the buffer is as large");
+    draft.extend(payload).expect("the buffer is large enough");
     (!payload.is_empty()).then(|| draft.seal())
 }
 
-/// An entry: as it is, and with the size and the digest that it should have.
+/// Fuzzes a log entry, both as given and with a valid size and digest.
 pub fn entry(bytes: &[u8]) {
     let _ = EntryHeader::split(bytes);
     let Some((header, body)) = bytes.split_first_chunk::<ENTRY_HEADER>() else { return };
@@ -89,7 +90,7 @@ pub fn entry(bytes: &[u8]) {
     assert!(walked <= body.len());
 }
 
-/// Commands, one behind the other.
+/// Fuzzes a sequence of chat commands.
 pub fn chat_command(bytes: &[u8]) {
     let mut reader = Reader::new(bytes);
     let mut again = Vec::new();
@@ -97,11 +98,11 @@ pub fn chat_command(bytes: &[u8]) {
         let before = again.len();
         command.encode(&mut again).expect(NEVER_FULL);
         assert_eq!(again.len() - before, command.size());
-        assert_eq!(again[before..], bytes[before..again.len()], "a command is written in one way only");
+        assert_eq!(again[before..], bytes[before..again.len()], "a command is canonically encoded");
     }
 }
 
-/// Whatever an edge reads from a replica, or a replica from an edge, beside commands.
+/// Fuzzes the other chat messages between edges and replicas: events, queries, outcomes and answers.
 pub fn chat_event(bytes: &[u8]) {
     let mut reader = Reader::new(bytes);
     let mut again = Vec::new();
@@ -109,27 +110,27 @@ pub fn chat_event(bytes: &[u8]) {
         let before = again.len();
         event.encode(&mut again).expect(NEVER_FULL);
         assert_eq!(again.len() - before, event.size());
-        assert_eq!(again[before..], bytes[before..again.len()], "an event is written in one way only");
+        assert_eq!(again[before..], bytes[before..again.len()], "an event is canonically encoded");
     }
     again.clear();
     if let Ok(query) = Query::decode(bytes) {
         query.encode(&mut again).expect(NEVER_FULL);
-        assert_eq!(again, bytes, "a query is written in one way only");
+        assert_eq!(again, bytes, "a query is canonically encoded");
     }
     again.clear();
     if let Ok(outcome) = Outcome::decode(&mut Reader::new(bytes)) {
         outcome.encode(&mut again).expect(NEVER_FULL);
-        assert_eq!(again, bytes[..again.len()], "an outcome is written in one way only");
+        assert_eq!(again, bytes[..again.len()], "an outcome is canonically encoded");
     }
     again.clear();
     if let Ok(head) = AnswerHead::decode(&mut Reader::new(bytes)) {
         head.encode(&mut again).expect(NEVER_FULL);
-        assert_eq!(again, bytes[..again.len()], "the head of an answer is written in one way only");
+        assert_eq!(again, bytes[..again.len()], "the head of an answer is canonically encoded");
     }
 }
 
-/// Requests to the state machine: a byte that says how many bytes of commands follow, again and again. What it has
-/// become can be written as a checkpoint and opened again.
+/// Fuzzes the state machine with requests, each prefixed by a length byte. The resulting state must survive a
+/// checkpoint and reload.
 pub fn chat_apply(bytes: &[u8]) {
     let mut chat = new_chat();
     let (mut reply, mut feed) = (Vec::new(), Vec::new());
@@ -144,23 +145,23 @@ pub fn chat_apply(bytes: &[u8]) {
         assert_eq!(reply.len(), count as usize * 80, "an outcome for each command");
         at = At { op: at.op + 1, index: 0, time: at.time + 1_000_000 };
         let mut answer = Vec::new();
-        assert_eq!(chat.query(commands, &mut NoBlocks, &mut answer), Ok(()), "all of it is in memory");
+        assert_eq!(chat.query(commands, &mut NoBlocks, &mut answer), Ok(()), "all data is in memory");
         rest = behind;
     }
     let mut state = Vec::new();
     chat.encode(&mut state);
     let mut blocks = BTreeMap::new();
     let checkpoint = checkpoint_of(&mut chat, at.op, &[], &mut blocks);
-    let forest = opened(&chat, checkpoint, &blocks).expect("what was written can be opened");
+    let forest = opened(&chat, checkpoint, &blocks).expect("an unmodified checkpoint opens");
     let mut other = new_chat();
-    assert_eq!(other.restore(forest), Ok(()), "what was written can be read");
+    assert_eq!(other.restore(forest), Ok(()), "an unmodified checkpoint restores");
     let mut again = Vec::new();
     other.encode(&mut again);
     assert!(state == again, "equal states give equal bytes");
 }
 
-/// Rows of the tables of a checkpoint that are not what was written: each six bytes of input are a table, a slot (two),
-/// a place in it (two), and what to change there. What is accepted goes on.
+/// Fuzzes the table rows of a checkpoint. Every six input bytes give a table, a two-byte slot, a two-byte
+/// offset and a change. An accepted state must keep working.
 pub fn chat_state(bytes: &[u8]) {
     let mut chat = new_chat();
     let (mut reply, mut feed) = (Vec::new(), Vec::new());
@@ -169,7 +170,7 @@ pub fn chat_state(bytes: &[u8]) {
     chat.apply(at, 1, &said, &mut reply, &mut feed);
     let mut blocks = BTreeMap::new();
     let checkpoint = checkpoint_of(&mut chat, 2, &[], &mut blocks);
-    let mut forest = opened(&chat, checkpoint, &blocks).expect("what was written can be opened");
+    let mut forest = opened(&chat, checkpoint, &blocks).expect("an unmodified checkpoint opens");
     for edit in bytes.chunks_exact(6) {
         let tables = &forest.shape().tables;
         let table = usize::from(edit[0]) % tables.len();
@@ -181,7 +182,7 @@ pub fn chat_state(bytes: &[u8]) {
     }
     let mut other = new_chat();
     let is_sound = other.restore(forest).is_ok();
-    assert!(is_sound || !bytes.is_empty(), "what was written is a state");
+    assert!(is_sound || !bytes.is_empty(), "unmodified rows are a valid state");
     if is_sound {
         let at = At { op: 3, time: at.time + 1_000_000, ..at };
         other.apply(at, 2, &said, &mut reply, &mut feed);
@@ -195,7 +196,7 @@ pub(crate) fn new_chat() -> Chat {
     Chat::new(config.limits, &config.layout)
 }
 
-/// A room with somebody in it who says something.
+/// Commands that create a room, join it and publish.
 pub(crate) fn commands() -> Vec<u8> {
     let (tenant, room, user) = (TenantId(1), "general", "ada");
     let publish = Command::Publish(Publish {
@@ -218,7 +219,7 @@ pub(crate) fn commands() -> Vec<u8> {
     bytes
 }
 
-/// Makes a machine's checkpoint of this op, of the blocks that are there and new ones.
+/// Checkpoints a state machine at this op, from existing and new blocks.
 pub(crate) fn checkpoint_of(
     chat: &mut Chat,
     op: u64,
@@ -230,7 +231,7 @@ pub(crate) fn checkpoint_of(
     forest.begin();
     loop {
         for reference in forest.wanted().copied().collect::<Vec<_>>() {
-            forest.give(&reference, &blocks[&reference]).expect("it was made here");
+            forest.give(&reference, &blocks[&reference]).expect("the block was created here");
         }
         let standing = forest.advance(1).expect("a few rows and messages fit the grid");
         while let Some((reference, payload)) = forest.writer().next_write() {
@@ -243,7 +244,7 @@ pub(crate) fn checkpoint_of(
     }
 }
 
-/// The forest that a checkpoint is, if it is one.
+/// Opens a checkpoint as a forest, if it is valid.
 pub(crate) fn opened(
     chat: &Chat,
     checkpoint: Checkpoint,
@@ -256,8 +257,8 @@ pub(crate) fn opened(
     opening.done()
 }
 
-/// A superblock zone with damage: each four bytes of input are a place and what to change there. Also the bare
-/// input, as a zone.
+/// Fuzzes a corrupted superblock zone. Every four input bytes give an offset and a change. The raw input is
+/// also parsed as a zone.
 pub fn superblock(bytes: &[u8]) {
     let _ = Superblock::open(bytes);
     let sound = Superblock::born(config(), Members::first(3, 2).expect("a majority"));
@@ -269,7 +270,7 @@ pub fn superblock(bytes: &[u8]) {
     }
 }
 
-/// A slot of the write-ahead log with damage, as for the superblock. A damaged entry is never taken for another.
+/// Fuzzes a corrupted log slot in the same way. A corrupted entry must never be read as a different entry.
 pub fn slot(bytes: &[u8]) {
     let config = config();
     let place = config.place(Zone::Wal);
@@ -294,8 +295,8 @@ pub fn slot(bytes: &[u8]) {
     }
 }
 
-/// An exported room: as it is, and with the chain values and the digest that follow from the rest of it. What is whole then is
-/// whole no more with any other bit.
+/// Fuzzes an exported room, both as given and with recomputed chain values and digest. Flipping a bit in a
+/// valid export must invalidate it.
 pub fn export(bytes: &[u8]) {
     let mut text = bytes.to_vec();
     let mut mended = Vec::new();
@@ -304,7 +305,10 @@ pub fn export(bytes: &[u8]) {
             Ok(verified) => break verified,
             Err(wrong) => {
                 let Some(better) = mend(&text, &wrong) else { return };
-                assert!(!mended.contains(&(wrong.line, wrong.what)), "what follows is right: {wrong}");
+                assert!(
+                    !mended.contains(&(wrong.line, wrong.what)),
+                    "a repaired field is still wrong: {wrong}"
+                );
                 mended.push((wrong.line, wrong.what));
                 text = better;
             }
@@ -315,7 +319,7 @@ pub fn export(bytes: &[u8]) {
     assert!(erased.max(unproven) <= count);
     let at = (usize::from(chain.0[0]) << 8 | usize::from(chain.0[1])) % text.len();
     text[at] ^= 1 << (chain.0[2] % 8);
-    assert!(self::verified(&text).is_err(), "a bit of byte {at} changed unseen");
+    assert!(self::verified(&text).is_err(), "a bit of byte {at} changed undetected");
 }
 
 fn verified(text: &[u8]) -> Result<Verified, Wrong> {
@@ -324,7 +328,7 @@ fn verified(text: &[u8]) -> Result<Verified, Wrong> {
     verifier.finish()
 }
 
-/// The text with the digest that is expected where another one was found.
+/// Replaces the wrong digest in the text with the expected one.
 fn mend(text: &[u8], wrong: &Wrong) -> Option<Vec<u8>> {
     let Wrong { line, what: what @ ("chain" | "sha256"), expected, found } = wrong else { return None };
     let number = usize::try_from(line - 1).ok()?;
@@ -347,12 +351,13 @@ pub(crate) fn config() -> ShardConfig {
         sessions: 8,
         window: 4,
         layout: Layout { wal_slots: 32, slot_sectors: 3, block_sectors: 2, blocks_max: 1024, grid_step: 8 },
-        // Small tables: each input makes some machines.
+        // Small tables, because each input creates several state machines.
         limits: Limits { keys: 128, present: 32, ..Limits::tiny() },
     }
 }
 
-/// Three bytes of place and one to xor with; a place beyond the end clears the whole sector that it falls into.
+/// Applies edits of a three-byte offset and one byte to XOR. An offset beyond the end zeroes a whole sector
+/// instead.
 fn damage(image: &mut [u8], bytes: &[u8]) {
     for edit in bytes.chunks_exact(4) {
         let at = usize::from(edit[0]) | usize::from(edit[1]) << 8 | usize::from(edit[2]) << 16;

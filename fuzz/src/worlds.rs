@@ -1,21 +1,21 @@
-//! Texts that make a world: scripts and recipes.
+//! Fuzz targets for the simulator's scenario scripts and recipes.
 //!
-//! The one law: **a text is refused with a reason or played, and what was played plays the same once more.**
+//! Invariant: a text is either rejected with a reason or runs, and a run is repeatable.
 
 use io_sim::Recipe;
 use io_sim::scenario::play;
 
-/// What a target does with an input: it returns, or panics with what was broken.
+/// A fuzz target. It panics if the input violates an invariant.
 type Target = fn(&[u8]);
 
-/// The targets of this file, by the names of their corpora.
+/// This module's targets, by corpus name.
 pub const WORLD_TARGETS: &[(&str, Target)] = &[("scenario", scenario), ("recipe", recipe)];
 
-/// Commands, and seconds of virtual time, of one script: worlds cost time.
+/// Limits on the commands and virtual seconds of one script, because simulation is slow.
 const COMMANDS_MAX: usize = 30;
 const MILLISECONDS_MAX: u64 = 3_000;
 
-/// A script.
+/// Fuzzes scenario scripts.
 pub fn scenario(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if text.lines().count() > COMMANDS_MAX || asked_for(text) > MILLISECONDS_MAX {
@@ -23,11 +23,12 @@ pub fn scenario(bytes: &[u8]) {
     }
     if let Ok(played) = play(text, &mut |_| {}) {
         let again = play(&played, &mut |_| {});
-        assert_eq!(again.as_ref(), Ok(&played), "what was played plays the same once more");
+        assert_eq!(again.as_ref(), Ok(&played), "a transcript replays identically");
     }
 }
 
-/// The time that a script lets pass, as far as it can be read; a time that is beyond all bounds is left to the script.
+/// The virtual time that a script asks for, as far as it parses. Out-of-range times are left for the script
+/// parser to reject.
 fn asked_for(text: &str) -> u64 {
     let times = text.lines().filter_map(|line| line.trim_start().strip_prefix("run")).map(str::trim);
     let read = |time: &str| {
@@ -40,13 +41,13 @@ fn asked_for(text: &str) -> u64 {
     times.filter_map(read).fold(0, u64::saturating_add)
 }
 
-/// A recipe: written again it says the same, and its world can be drawn.
+/// Fuzzes recipes. An accepted recipe must round-trip and yield a valid configuration.
 pub fn recipe(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(recipe) = Recipe::parse(text) else { return };
-    assert!(Recipe::is_recipe(text), "what is read as a recipe is known as one");
+    assert!(Recipe::is_recipe(text), "a text that parses is recognized as a recipe");
     let again = recipe.to_string();
     let read = Recipe::parse(&again).map(|recipe| recipe.to_string());
-    assert_eq!(read.as_ref(), Ok(&again), "a recipe is its text");
+    assert_eq!(read.as_ref(), Ok(&again), "a recipe round-trips");
     let _ = recipe.drawn();
 }

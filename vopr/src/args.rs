@@ -24,7 +24,7 @@ Plans:
   liveness  partitions, bad links and pauses in every run; a minority stays broken at the end
   storage   crashes, power loss, slow and corrupt disks; no network faults
   long      the faults of swarm while tiny logs wrap dozens of times; eight times the cost per seed
-  network   frame faults, partitions, bad links and pauses
+  network   frame faults, partitions, bad links and pauses; no random crashes
   members   membership changes in every run, while primaries are cut off
   edge      edge crashes, broken client connections and malformed client input
   drills    one scripted fault sequence per run, mostly from past bugs; no other faults

@@ -1,7 +1,7 @@
-//! Planted bugs: each patch of `vopr/bugs` makes one mistake on purpose, and the swarm must find it.
+//! `cargo xtask bugs`: checks that the simulator finds each planted bug in `vopr/bugs`.
 //!
-//! All of them are switches in one build of a copy of the tracked files, which is also the swarm without a bug: a seed that
-//! fails there too finds nothing.
+//! The patches become run-time switches in one build of a copy of the tracked files. With no switch on, that
+//! build is the control: a seed that also fails there does not count.
 
 mod farm;
 mod known;
@@ -26,23 +26,26 @@ use table::Table;
 const HELP: &str = "\
 cargo xtask bugs [--only NAME] [--seeds N] [--deep] [--unasserted | --tests] [--list]
 
-Makes each patch of vopr/bugs a switch in one build of a copy of the tracked files, and lets a swarm look for one after
-the other, several at a time on several cores. Prints which checker found it at which seed, and fails when a bug
-survives. A patch with a line `Deep:`, which says where a bug is met that a swarm meets seldom, is named, and hunted only
-when it is asked for. A patch that changes more than the bodies of functions can't be a switch: it has a build of its
-own, and is named. One with a line `Plan:` is hunted in worlds of that plan (`vopr --help`). Goes on where it was ended:
-what was found is kept beside the build, in bugs.json, and counts for as long as the patch and the sources of the swarm
-are the same. At the end stands a table for docs/simulation.md, which has a column for each way in which these bugs were
-hunted in this tree: with assertions, without them, by tests.
+Checks that the simulator finds each planted bug in vopr/bugs. Prints the checker and seed that found each
+one, and fails if a bug survives.
 
-  --only NAME   only patches whose name contains NAME (may be given several times)
-  --seeds N     seeds before a bug counts as a survivor [default: 2000]
-  --deep        hunt only the deep ones, all at once, in 20,000 seeds unless --seeds says otherwise
-  --unasserted  compile the assertions of core out, also of the tree without a bug: the checkers stand alone
-  --tests       no swarm: which tests of core that are named by the bug's hazard (h14_…) fail under each bug of core
-  --list        only list the bugs and their hazards";
+The patches are compiled as run-time switches into one build of a copy of the tracked files. A patch that
+changes more than function bodies gets its own build. A `Plan:` header selects the simulator plan (see
+`vopr --help`). A `Deep:` header marks a bug that is rarely triggered; it runs only with --deep or --only.
 
-/// What was asked for.
+Results are cached in the build directory while the patch and the sources are unchanged, so an interrupted
+run resumes. The final table has a column for each mode that has run on the current sources.
+
+  --only NAME   Only patches whose name contains NAME (repeatable)
+  --seeds N     Seeds to try before a bug counts as a survivor [default: 2000; 20000 with --deep]
+  --deep        Only the deep bugs, all in one swarm
+  --unasserted  Compile out core's assertions, so that the checkers alone must find each bug
+  --tests       Run the core tests of each bug's hazard (h14_…) instead of the simulator
+  --list        List the bugs and their hazards
+
+See docs/internals/testing/planted-bugs.md.";
+
+/// The command-line options.
 #[derive(Debug, Default)]
 struct Options {
     only: Vec<String>,
@@ -62,24 +65,24 @@ impl Options {
     }
 }
 
-/// A patch and the comment above it.
+/// A patch and its headers.
 #[derive(Debug)]
 struct Bug {
     name: String,
     patch: PathBuf,
-    /// The plan, and what it changes. What was found counts for as long as this is the same: words above it may be mended.
+    /// The plan and the diff. Cached results depend only on this, so the other headers can be edited freely.
     diff: String,
     hazard: String,
     what: String,
-    /// The checkers of which one should notice.
+    /// The checkers that are expected to detect it.
     expected: String,
-    /// Of which plan the worlds are in which it is hunted.
+    /// The simulator plan to run.
     plan: String,
-    /// Of one that a swarm of the usual size meets seldom: where it was met.
+    /// For a bug that a normal swarm may miss, how often it is triggered.
     deep: Option<String>,
 }
 
-/// How a hunt for one bug ended.
+/// The outcome of the search for one bug.
 #[derive(Debug)]
 enum Hunt {
     Found {
@@ -89,7 +92,7 @@ enum Hunt {
     /// The tests that failed.
     Tested(Vec<String>),
     Survived,
-    /// The patch is out of date, or what it gives does not build.
+    /// The patch does not apply or build, or the search itself failed.
     Broken(String),
 }
 
@@ -120,18 +123,19 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
                 println!("{HELP}");
                 return Ok(None);
             }
-            other => return Err(format!("unknown argument {other}; --help tells which there are").into()),
+            other => return Err(format!("unknown argument {other}; see --help").into()),
         }
     }
     if options.tests && options.unasserted {
-        return Err("--tests and --unasserted exclude each other: tests are assertions".into());
+        return Err("--tests and --unasserted exclude each other: tests rely on assertions".into());
     }
     options.seeds = seeds.unwrap_or(if options.deep { 20_000 } else { 2_000 });
     Ok(Some(options))
 }
 
 fn hunt_all(options: &Options) -> Outcome<bool> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().ok_or("the workspace has no folder")?;
+    let root =
+        Path::new(env!("cannot find the workspace root")).parent().ok_or("the workspace has no folder")?;
     let bugs = read_bugs(&root.join("vopr/bugs"))?;
     let asked =
         |bug: &&Bug| options.only.is_empty() || options.only.iter().any(|only| bug.name.contains(only));
@@ -168,17 +172,20 @@ fn hunt_all(options: &Options) -> Outcome<bool> {
         to_see_one = farm.to_see_one();
     }
     for (bug, why) in others.iter().filter_map(|bug| Some((bug, bug.deep.as_ref()?))) {
-        println!("{:<34} {:<10}      -  deep, not hunted: {why}", bug.name, bug.hazard);
+        println!("{:<34} {:<10}      -  skipped (deep): {why}", bug.name, bug.hazard);
     }
     for bug in others.iter().filter(|_| options.tests) {
-        println!("{:<34} {:<10}      -  not in core, not tested: the swarm hunts it", bug.name, bug.hazard);
+        println!(
+            "{:<34} {:<10}      -  skipped (not in core; only the simulator covers it)",
+            bug.name, bug.hazard
+        );
     }
     println!("\n{}", report.table.markdown(&hunted));
     to_see_one.iter().for_each(|how| println!("{how}"));
     Ok(report.all_found && !hunted.is_empty())
 }
 
-/// Hunts some bugs at a time; each is told as it ends.
+/// Searches for `at_a_time` bugs in parallel, and reports each as it finishes.
 fn hunt_each(farm: &Farm<'_>, bugs: Vec<&Bug>, at_a_time: usize, report: &mut Report<'_>) -> Outcome<()> {
     let bugs = Mutex::new(bugs.into_iter());
     let next = || bugs.lock().unwrap_or_else(PoisonError::into_inner).next();
@@ -189,7 +196,7 @@ fn hunt_each(farm: &Farm<'_>, bugs: Vec<&Bug>, at_a_time: usize, report: &mut Re
             scope.spawn(move || {
                 while let Some(bug) = next() {
                     let began = Instant::now();
-                    // The others are hunted all the same.
+                    // An error for one bug must not stop the others.
                     let hunt = farm.hunt(bug).unwrap_or_else(|error| Hunt::Broken(error.to_string()));
                     if tell.send((bug, hunt, began.elapsed().as_secs())).is_err() {
                         return;
@@ -202,7 +209,7 @@ fn hunt_each(farm: &Farm<'_>, bugs: Vec<&Bug>, at_a_time: usize, report: &mut Re
     })
 }
 
-/// What is told of the hunts, and kept of them.
+/// Prints and caches results.
 #[derive(Debug)]
 struct Report<'a> {
     options: &'a Options,
@@ -256,7 +263,7 @@ impl fmt::Display for Hunt {
     }
 }
 
-/// Reads the patches; above each diff stand lines `Hazard:`, `Bug:` and `Expected:` and of some `Plan:` or `Deep:`.
+/// Reads the patches. Each has `Hazard:`, `Bug:` and `Expected:` headers, and optionally `Plan:` and `Deep:`.
 fn read_bugs(folder: &Path) -> Outcome<Vec<Bug>> {
     let mut bugs = Vec::new();
     for entry in fs::read_dir(folder)? {
@@ -269,7 +276,7 @@ fn read_bugs(folder: &Path) -> Outcome<Vec<Bug>> {
             let value = text.lines().find_map(|line| line.strip_prefix(name));
             value
                 .map(|value| value.trim().to_owned())
-                .ok_or(format!("{} has no line {name}", patch.display()))
+                .ok_or(format!("{} has no `{name}` header", patch.display()))
         };
         let (hazard, what, expected) = (field("Hazard:")?, field("Bug:")?, field("Expected:")?);
         let plan = field("Plan:").unwrap_or_else(|_| "swarm".into());
@@ -283,7 +290,7 @@ fn read_bugs(folder: &Path) -> Outcome<Vec<Bug>> {
     Ok(bugs)
 }
 
-/// All Rust files of some folders, one after the other.
+/// The concatenated Rust files of some folders, in path order.
 fn contents(root: &Path, folders: &[&str]) -> Outcome<Vec<u8>> {
     let mut files = Vec::new();
     for folder in folders {
@@ -311,7 +318,7 @@ fn sources(folder: &Path) -> Outcome<Vec<PathBuf>> {
 mod tests {
     use super::*;
 
-    /// For the tests of what is kept of hunts.
+    /// A minimal bug for the cache tests.
     pub(super) fn bug(name: &str, diff: &str) -> Bug {
         let (name, diff, hazard) = (name.into(), diff.into(), "H04".into());
         Bug {

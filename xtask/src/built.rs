@@ -1,4 +1,4 @@
-//! What cargo says of a build (`--message-format json`): the programs that came of it, and where the compiler complains.
+//! Parsers for cargo's `--message-format json` output: executables and compile errors.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ fn messages(output: &[u8]) -> impl Iterator<Item = Value> {
     output.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok())
 }
 
-/// Names and paths, in the order of the names: cargo tells of them in another one each time.
+/// The names and paths of the executables, sorted because cargo's order varies.
 pub(crate) fn programs(output: &[u8]) -> Vec<(String, PathBuf)> {
     let program = |message: Value| {
         let (path, name) = (message["executable"].as_str()?, message["target"]["name"].as_str()?);
@@ -19,7 +19,7 @@ pub(crate) fn programs(output: &[u8]) -> Vec<(String, PathBuf)> {
     programs
 }
 
-/// What stands where the compiler saw errors: `at` knows it by file and byte.
+/// The distinct items at which errors were reported. `at` maps a file and byte offset to an item.
 pub(crate) fn complaints<T: PartialEq>(output: &[u8], at: impl Fn(&str, usize) -> Option<T>) -> Vec<T> {
     let mut found = Vec::new();
     for message in messages(output) {
@@ -38,7 +38,7 @@ pub(crate) fn complaints<T: PartialEq>(output: &[u8], at: impl Fn(&str, usize) -
     found
 }
 
-/// The errors as a person reads them.
+/// The rendered error messages.
 pub(crate) fn errors(output: &[u8]) -> String {
     let is_error = |message: &Value| message["message"]["level"] == "error";
     let told = |message: Value| message["message"]["rendered"].as_str().map(str::to_owned);
@@ -62,7 +62,7 @@ not json
         assert_eq!(
             complaints(output, |_, byte| (byte == 9).then_some(byte)),
             [9],
-            "where nothing is known of the first place"
+            "falls back to a secondary span"
         );
         assert_eq!(errors(output), "mismatch");
     }

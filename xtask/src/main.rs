@@ -1,4 +1,4 @@
-//! Chores of the repository: `cargo xtask COMMAND`.
+//! Repository maintenance tasks: `cargo xtask COMMAND`.
 #![forbid(unsafe_code)]
 
 mod bugs;
@@ -19,16 +19,16 @@ use repository::{Outcome, root};
 const HELP: &str = "\
 cargo xtask COMMAND
 
-  bugs     plants each bug of vopr/bugs, one at a time, and lets the swarm find it
-  ci       runs .ci/run, the gate of every change; `ci fast` is its quick part
-  errors   writes docs/errors.md from the registry; with --check only compares
-  faults   kills, stops, cuts off and damages real processes on loopback, and prints one table; `faults --help` says more
-  growth   says millions of messages to a shard of processes and prints how cost grows; `growth --help` says more
-  hazards  checks that every test and every bug that docs/hazards.md names exists
-  hosts    runs a cluster on network namespaces (as root), then measures failover and the cost of TLS and signatures
-  mutants  makes small mistakes in core/src/vsr or store, one at a time, and looks whether tests or swarm notice
-  purity   checks that core cannot reach a clock, a socket, a thread or the operating system
-  tidy     checks lengths, leftovers, silenced lints and traces of one machine";
+  bugs     Check that the simulator finds each planted bug in vopr/bugs
+  ci       Run .ci/run, the checks for every change; `ci fast` runs the quick subset
+  errors   Generate docs/reference/errors.md from the error registry; --check only compares
+  faults   Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)
+  growth   Publish millions of messages to a real shard and measure how costs grow (see `growth --help`)
+  hazards  Check docs/internals/hazards.md against the tests and the planted bugs
+  hosts    Run a cluster in network namespaces (as root); measure failover and the cost of TLS and signatures
+  mutants  Run mutation tests on replication and storage
+  purity   Check that core cannot reach a clock, a socket, a thread or the operating system
+  tidy     Check size limits, leftover markers, silenced lints and machine-specific paths";
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);

@@ -1,7 +1,7 @@
-//! Where bugs are hatched: a copy of the tracked files, with a build folder of its own.
+//! A scratch copy of the tracked files, with its own build directory, for planted bugs and mutants.
 //!
-//! The one law: **the working tree is never touched.** And no two copies share a build folder: cargo tells old programs
-//! from new ones by dates alone, and takes the program of one copy for that of the other.
+//! Invariant: the working tree is never modified, and no two copies share a build directory. Cargo detects
+//! changes by modification time, so it would reuse one copy's binaries for the other.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,7 +17,7 @@ pub(crate) struct Nest {
 }
 
 impl Nest {
-    /// A copy below the build folder; `name` keeps the copies of different chores apart.
+    /// A copy under the build directory. `name` separates the copies of different tasks.
     pub(crate) fn new(root: &Path, name: &str) -> Outcome<Self> {
         let target = build_folder(root);
         let nest = Self { tree: target.join(name).join("tree"), target: target.join(name).join("target") };
@@ -25,16 +25,16 @@ impl Nest {
         Ok(nest)
     }
 
-    /// Makes the copy equal to the tracked files. What is equal already keeps its date, so that little is built.
+    /// Syncs the copy with the tracked files. Unchanged files keep their timestamps, which avoids rebuilds.
     pub(crate) fn renew(&self, root: &Path) -> Outcome<()> {
         self.renew_except(root, &|_| false)
     }
 
-    /// The same for all files but some, which the caller writes.
+    /// Like [`Self::renew`], but skips the files for which `written` is true. The caller writes those.
     pub(crate) fn renew_except(&self, root: &Path, written: &dyn Fn(&str) -> bool) -> Outcome<()> {
         let listed = Command::new("git").args(["ls-files", "-z"]).current_dir(root).output()?;
         if !listed.status.success() {
-            return Err("git does not list the tracked files".into());
+            return Err("git ls-files failed".into());
         }
         let listed = String::from_utf8(listed.stdout)?;
         let tracked: BTreeSet<&str> = listed.split('\0').filter(|path| !path.is_empty()).collect();
@@ -43,20 +43,20 @@ impl Nest {
             let Ok(wanted) = fs::read(root.join(path)) else { continue };
             self.write(path, &wanted)?;
         }
-        self.remove_strangers(&self.tree, &tracked, written)
+        self.remove_untracked(&self.tree, &tracked, written)
     }
 
-    /// Writes one file of the copy, unless it is like that already.
+    /// Writes one file of the copy, unless it already has that content.
     pub(crate) fn write(&self, path: &str, wanted: &[u8]) -> Outcome<()> {
         let to = self.tree.join(path);
         if fs::read(&to).ok().as_deref() != Some(wanted) {
-            fs::create_dir_all(to.parent().ok_or("a file has no folder")?)?;
+            fs::create_dir_all(to.parent().ok_or("a file has no parent folder")?)?;
             fs::write(&to, wanted)?;
         }
         Ok(())
     }
 
-    fn remove_strangers(
+    fn remove_untracked(
         &self,
         folder: &Path,
         tracked: &BTreeSet<&str>,
@@ -66,7 +66,7 @@ impl Nest {
             let path = entry?.path();
             let name = path.strip_prefix(&self.tree)?.to_string_lossy().replace('\\', "/");
             if path.is_dir() {
-                self.remove_strangers(&path, tracked, written)?;
+                self.remove_untracked(&path, tracked, written)?;
             } else if !tracked.contains(name.as_str()) && name != "Cargo.lock" && !written(&name) {
                 fs::remove_file(path)?;
             }
@@ -74,22 +74,22 @@ impl Nest {
         Ok(())
     }
 
-    /// Cargo, in the copy.
+    /// A cargo command that runs in the copy.
     pub(crate) fn cargo(&self) -> Command {
         let mut cargo = Command::new("cargo");
         cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target);
-        // What is built here runs too briefly to win back the time of linking.
+        // These binaries run too briefly for LTO to pay off.
         cargo.env("CARGO_PROFILE_DEV_LTO", "false");
         cargo
     }
 }
 
-/// Where this workspace builds to.
+/// The workspace's build directory.
 pub(crate) fn build_folder(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
 }
 
-/// Whoever is interrupted leaves the old text or the new one.
+/// Replaces a file atomically, so an interruption leaves either the old or the new text.
 pub(crate) fn write_whole(path: &Path, text: &str) -> Outcome<()> {
     let draft = path.with_extension("draft");
     fs::write(&draft, text)?;

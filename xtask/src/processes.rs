@@ -1,4 +1,4 @@
-//! Tests of real processes in their full form, on a release build: `io-real/tests/{faults,growth,hosts}`.
+//! The full process tests (`io-real/tests/{faults,growth,hosts}`), on a release build.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ pub(crate) fn run(test: &str, arguments: &[String]) -> Outcome<bool> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(["test", "--quiet", "--release", "--package", "io-real", "--test", test, "--", "--full"]);
-    // Where curves belong is this repository's affair.
+    // `--plot` takes a folder; in this repository plots go to `docs`.
     let with_folder = arguments.iter().flat_map(|argument| {
         let folder = (argument == "--plot").then(|| root().join("docs").into_os_string());
         [std::ffi::OsString::from(argument)].into_iter().chain(folder)

@@ -1,15 +1,15 @@
-//! Core is pure: no standard library, no unsafe code, and nothing below it that could reach a clock, a socket, a
-//! thread or the operating system's entropy.
+//! The check that `core` is pure: no standard library, no unsafe code, and no dependency that could reach a
+//! clock, a socket, a thread or the operating system's entropy.
 //!
-//! Three things prove it together: the attributes of the crate, an allow-list of everything below it, and that no
-//! crate below it is built with its `std` feature.
+//! It checks the crate attributes, an allow-list of all transitive dependencies, and that none of them is
+//! built with `std` or a similar feature.
 
 use std::fs;
 use std::process::Command;
 
 use crate::repository::{Outcome, root, verdict};
 
-/// What core may stand on, directly or not. A name is added here after a look at what it does without `std`.
+/// The allowed transitive dependencies. Review what a crate does without `std` before adding it.
 const ALLOWED: &[&str] = &[
     "block-buffer",
     "branches",
@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     Ok(verdict("purity", &complaints))
 }
 
-/// What the head of the crate must say.
+/// Checks the crate-level attributes.
 fn attributes(lib: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     for wanted in ["#![no_std]", "#![forbid(unsafe_code)]"] {
@@ -70,7 +70,7 @@ fn attributes(lib: &str) -> Vec<String> {
     complaints
 }
 
-/// Judges lines of `NAME VERSION ...|FEATURE,FEATURE`, the first of which is core itself.
+/// Checks `cargo tree` lines of the form `NAME VERSION ...|FEATURE,FEATURE`. The first line is core itself.
 fn dependencies(tree: &str) -> Vec<String> {
     let mut complaints = Vec::new();
     let mut seen = 0;
@@ -79,16 +79,16 @@ fn dependencies(tree: &str) -> Vec<String> {
         let name = package.split(' ').next().unwrap_or_default();
         seen += 1;
         if !ALLOWED.contains(&name) {
-            complaints.push(format!("{name} is not on the list of what core may depend on"));
+            complaints.push(format!("{name} is not an allowed dependency of core"));
         }
-        // A crate that was listed before has its features followed by a mark.
+        // Cargo appends ` (*)` to a crate that it has already listed.
         let features = features.trim_end_matches(" (*)");
         for feature in features.split(',').filter(|feature| FORBIDDEN.contains(feature)) {
             complaints.push(format!("{name} is built with its feature {feature}"));
         }
     }
     if seen == 0 {
-        complaints.push("cargo listed no dependency: this check sees nothing".to_owned());
+        complaints.push("cargo tree listed no dependencies, so nothing was checked".to_owned());
     }
     complaints.dedup();
     complaints
@@ -106,9 +106,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_named() {
+    fn an_unlisted_dependency_is_reported() {
         let found = dependencies(&format!("{PURE}tokio v1.0.0|rt\n"));
-        assert_eq!(found, ["tokio is not on the list of what core may depend on"]);
+        assert_eq!(found, ["tokio is not an allowed dependency of core"]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Where the repository lies and what belongs to it.
+//! The repository's root and files, and the common output of checks.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -12,14 +12,14 @@ pub(crate) fn root() -> PathBuf {
     here.parent().unwrap_or(here).to_path_buf()
 }
 
-/// All files that are tracked, or would be: paths from the root, with `/`.
+/// All tracked files and untracked files that are not ignored, relative to the root and with `/`.
 pub(crate) fn files(root: &Path) -> Outcome<Vec<String>> {
     let listed = Command::new("git")
         .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard", "--deduplicate"])
         .current_dir(root)
         .output()?;
     if !listed.status.success() {
-        return Err("git does not list the files of the repository".into());
+        return Err("git ls-files failed".into());
     }
     let names = String::from_utf8(listed.stdout)?;
     // A tracked file may have been removed from the working tree.
@@ -27,13 +27,13 @@ pub(crate) fn files(root: &Path) -> Outcome<Vec<String>> {
     Ok(present.map(str::to_owned).collect())
 }
 
-/// Prints what a check found and says whether it found nothing.
+/// Prints a check's problems and returns whether there were none.
 pub(crate) fn verdict(check: &str, complaints: &[String]) -> bool {
     for complaint in complaints {
         eprintln!("{check}: {complaint}");
     }
     if complaints.is_empty() {
-        println!("{check}: nothing to complain about");
+        println!("{check}: ok");
     }
     complaints.is_empty()
 }

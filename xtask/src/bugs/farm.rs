@@ -1,7 +1,7 @@
-//! One build in which each patch is a switch (`BUG=name` chooses one), and how a bug is hunted with it. A patch that can't
-//! be a switch has a build of its own.
+//! The build in which each patch is a switch (selected by `BUG=name`), and the search for a bug with it. A
+//! patch that cannot be a switch gets its own build.
 //!
-//! The one law: **a patch is a switch whole, or not at all.** What is found is what the patch alone would have shown.
+//! Invariant: a patch becomes a switch completely or not at all, so a switch behaves like the patch alone.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,35 +18,35 @@ use crate::nest::Nest;
 use crate::repository::{self, Outcome};
 
 const PLANTED: &str = "core/src/planted.rs";
-/// Of the processor, for the tests of one hazard: one that never ends under a bug must not hold up the night.
+/// The CPU time limit for the tests of one hazard, in case a bug makes one loop forever.
 const TESTS_SECONDS: u32 = 300;
 
-/// See the module.
+/// The builds that contain the planted bugs.
 #[derive(Debug)]
 pub(super) struct Farm<'a> {
     root: &'a Path,
     options: &'a Options,
-    /// Worlds, or tests, at a time.
+    /// The number of parallel runs or tests.
     jobs: usize,
     nest: Nest,
     sources: BTreeMap<String, Source>,
-    /// Bugs that are no switch, by their names.
+    /// The bugs that are not switches, by name.
     others: BTreeMap<String, NoSwitch>,
     programs: Vec<PathBuf>,
-    /// Where the others are built, one at a time.
+    /// The copy in which those bugs are built, one at a time.
     bench: Mutex<Nest>,
 }
 
 #[derive(Debug)]
 enum NoSwitch {
-    /// Says why it needs a build of its own.
+    /// The patch needs its own build, for this reason.
     Alone(String),
-    /// It is out of date.
+    /// The patch no longer applies.
     Broken(String),
 }
 
 impl<'a> Farm<'a> {
-    /// Plants all bugs, whichever are hunted: so the build is the same for each hunt in this tree.
+    /// Plants all bugs, not only the selected ones, so that every invocation reuses the same build.
     pub(super) fn new(root: &'a Path, bugs: &[Bug], options: &'a Options, jobs: usize) -> Outcome<Self> {
         let nest = Nest::new(root, if options.unasserted { "bugs/unasserted" } else { "bugs/asserted" })?;
         let bench = Mutex::new(Nest::new(root, "bugs/alone")?);
@@ -60,22 +60,22 @@ impl<'a> Farm<'a> {
         farm.build(bugs)?;
         for (name, why) in &farm.others {
             if let NoSwitch::Alone(why) = why {
-                eprintln!("{name} has a build of its own: {why}");
+                eprintln!("{name} needs its own build: {why}");
             }
         }
         Ok(farm)
     }
 
-    /// Makes a switch of a patch.
+    /// Turns a patch into a switch.
     fn plant(&mut self, number: u32, bug: &Bug) -> Outcome<Result<(), NoSwitch>> {
         let patch = fs::read_to_string(&bug.patch)?;
         let paths: Vec<&str> = patch.lines().filter_map(|line| line.strip_prefix("+++ b/")).collect();
         let scratch = self.nest.tree.with_file_name("patched");
         for path in &paths {
             let to = scratch.join(path);
-            fs::create_dir_all(to.parent().ok_or("a file has no folder")?)?;
+            fs::create_dir_all(to.parent().ok_or("a file has no parent folder")?)?;
             let Ok(text) = fs::read(self.root.join(path)) else {
-                return Ok(Err(NoSwitch::Alone(format!("it makes {path}, or names what is not there"))));
+                return Ok(Err(NoSwitch::Alone(format!("it creates {path}, or that file is missing"))));
             };
             fs::write(to, text)?;
         }
@@ -85,14 +85,16 @@ impl<'a> Farm<'a> {
         for path in paths {
             if !is_core(path) {
                 self.forget(number);
-                return Ok(Err(NoSwitch::Alone(format!("it changes {path}, and switches are in core/src"))));
+                return Ok(Err(NoSwitch::Alone(format!(
+                    "it changes {path}, but switches work only in core/src"
+                ))));
             }
             if !self.sources.contains_key(path) {
                 let source = Source::parse(self.text(&self.root.join(path))?)?;
                 self.sources.insert(path.to_owned(), source);
             }
             let patched = self.text(&scratch.join(path))?;
-            let source = self.sources.get_mut(path).ok_or("it was put there")?;
+            let source = self.sources.get_mut(path).ok_or("the source was inserted above")?;
             if let Err(why) = source.add(number, &patched) {
                 self.forget(number);
                 return Ok(Err(NoSwitch::Alone(why.to_string())));
@@ -105,13 +107,13 @@ impl<'a> Farm<'a> {
         self.sources.values_mut().for_each(|source| source.forget(number));
     }
 
-    /// A file as it is to be built.
+    /// A file's text, with assertions weakened under `--unasserted`.
     fn text(&self, path: &Path) -> Outcome<String> {
         let text = fs::read_to_string(path)?;
         Ok(if self.options.unasserted { weakened(&text) } else { text })
     }
 
-    /// Builds the switches; those that the compiler refuses are left out, each time fewer.
+    /// Builds the switches. Drops those that fail to compile and tries again.
     fn build(&mut self, bugs: &[Bug]) -> Outcome<()> {
         let written = |path: &str| path == PLANTED || is_core(path) && self.root.join(path).is_file();
         self.nest.renew_except(self.root, &written)?;
@@ -147,25 +149,26 @@ impl<'a> Farm<'a> {
             }
             for number in refused.concat() {
                 self.forget(number);
-                let why = "the compiler refuses it as a switch".to_owned();
+                let why = "it does not compile as a switch".to_owned();
                 let name = &bugs[usize::try_from(number)?].name;
                 self.others.insert(name.clone(), NoSwitch::Alone(why));
             }
         }
-        Err("the switches do not build, whichever are left out".into())
+        Err("the build still fails after dropping switches".into())
     }
 
-    /// The module that knows which switch is on. What is no switch has no name there: it would be a bug that does nothing.
+    /// The module that selects the active switch. It omits bugs that are not switches, which would silently
+    /// do nothing.
     fn planted(&self, bugs: &[Bug]) -> String {
         let names = (0_u32..).zip(bugs.iter().map(|bug| bug.name.as_str()));
         let switches: Vec<(u32, &str)> = names.filter(|(_, name)| !self.others.contains_key(*name)).collect();
         format!("{}\nstatic SWITCHES: &[(u32, &str)] = &{switches:?};\n", include_str!("planted.rs"))
     }
 
-    /// How a person sees a bug at work.
+    /// A hint on how to replay a run with one bug.
     pub(super) fn to_see_one(&self) -> Option<String> {
         let swarm = self.programs.first().filter(|_| !self.options.tests)?;
-        Some(format!("BUG=NAME {} --seed N tells such a run event by event", swarm.display()))
+        Some(format!("to print the events of a run: BUG=NAME {} --seed N", swarm.display()))
     }
 
     pub(super) fn hunt(&self, bug: &Bug) -> Outcome<Hunt> {
@@ -177,7 +180,7 @@ impl<'a> Farm<'a> {
     }
 
     fn hunt_alone(&self, bug: &Bug) -> Outcome<Hunt> {
-        // Whoever panicked before left a copy that is made anew.
+        // A poisoned lock is harmless, because the copy is renewed first.
         let bench = self.bench.lock().unwrap_or_else(PoisonError::into_inner);
         bench.renew(self.root)?;
         if let Err(why) = apply(&bug.patch, &bench.tree)? {
@@ -201,7 +204,7 @@ impl<'a> Farm<'a> {
             return self.test(programs, switch, bug);
         }
         let ([buggy], [sound]) = (programs, &self.programs[..]) else {
-            return Err("no swarm was built".into());
+            return Err("vopr was not built".into());
         };
         let (jobs, seeds) = (self.jobs.to_string(), self.options.seeds);
         let mut start = 0;
@@ -225,13 +228,13 @@ impl<'a> Farm<'a> {
             {
                 return Ok(Hunt::Found { seed, checker });
             }
-            eprintln!("{}: seed {seed} fails without this bug too, and so tells nothing", bug.name);
+            eprintln!("{}: seed {seed} also fails without this bug; ignored", bug.name);
             start = seed + 1;
         }
         Ok(Hunt::Survived)
     }
 
-    /// Those of some bugs that are hunted in the same worlds, and that one process can have at once.
+    /// A subset of `bugs` that share a plan and can be active in one process.
     pub(super) fn together<'b>(&self, bugs: &[(u32, &'b Bug)]) -> Vec<(u32, &'b Bug)> {
         let mut group: Vec<(u32, &Bug)> = Vec::new();
         for (number, bug) in bugs.iter().filter(|(_, bug)| !self.others.contains_key(&bug.name)) {
@@ -244,7 +247,7 @@ impl<'a> Farm<'a> {
         group
     }
 
-    /// Runs worlds of a plan with some switches on; which failed, and by which checker.
+    /// Runs seeds of a plan with some switches on. Returns the failing seeds with their checkers.
     pub(super) fn swarm(
         &self,
         plan: &str,
@@ -252,14 +255,14 @@ impl<'a> Farm<'a> {
         start: u64,
         seeds: u64,
     ) -> Outcome<Vec<(u64, String)>> {
-        let [swarm] = &self.programs[..] else { return Err("no swarm was built".into()) };
+        let [swarm] = &self.programs[..] else { return Err("vopr was not built".into()) };
         let (jobs, start, seeds) = (self.jobs.to_string(), start.to_string(), seeds.to_string());
         let arguments = ["--plan", plan, "--json", "--jobs", &jobs, "--start", &start, "--seeds", &seeds];
         let all = switches.join(",");
         failures(swarm, Some(all.as_str()).filter(|all| !all.is_empty()), &arguments)
     }
 
-    /// Runs the tests of core that are named by the hazard; what fails without the bug too tells nothing.
+    /// Runs the core tests of the bug's hazard. Tests that also fail without the bug do not count.
     fn test(&self, programs: &[PathBuf], switch: Option<&str>, bug: &Bug) -> Outcome<Hunt> {
         let hazard = format!("{}_", bug.hazard.to_lowercase());
         let mut all = Vec::new();
@@ -268,7 +271,7 @@ impl<'a> Farm<'a> {
             let failed = failed_tests(&ended.0);
             if failed.is_empty() && !ended.1 {
                 return Ok(Hunt::Broken(format!(
-                    "a program of tests ended without a verdict, or used up {TESTS_SECONDS} s:\n{}",
+                    "a test binary exited without a result, or exceeded {TESTS_SECONDS} s of CPU time:\n{}",
                     ended.0
                 )));
             }
@@ -278,20 +281,21 @@ impl<'a> Farm<'a> {
             let again: Vec<&str> = failed.iter().map(String::as_str).chain(["--exact"]).collect();
             let unsound = failed_tests(&self.run(sound, None, &again)?.0);
             for test in &unsound {
-                eprintln!("{}: {test} fails without this bug too, and so tells nothing", bug.name);
+                eprintln!("{}: {test} also fails without this bug; ignored", bug.name);
             }
             all.extend(failed.into_iter().filter(|test| !unsound.contains(test)));
         }
         Ok(if all.is_empty() { Hunt::Survived } else { Hunt::Tested(all) })
     }
 
-    /// What a program of tests says, and whether all passed.
+    /// Runs a test binary. Returns its output and whether it passed.
     fn run(&self, program: &Path, switch: Option<&str>, arguments: &[&str]) -> Outcome<(String, bool)> {
         let mut command = choose(Path::new("sh"), switch);
         command.args(["-c", &format!("ulimit -t {TESTS_SECONDS} && exec \"$0\" \"$@\"")]).arg(program);
         command.args(arguments).current_dir(self.nest.tree.join("core"));
         command.env("RUST_TEST_THREADS", self.jobs.to_string());
-        // Property tests draw the same cases for each bug and keep none: what one fails, the next would be blamed for.
+        // Fix the proptest seed and persist no failures, or one bug's failing case would be replayed for the
+        // next.
         command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
         let ended = command.output()?;
         Ok((String::from_utf8_lossy(&ended.stdout).into(), ended.status.success()))
@@ -302,29 +306,29 @@ fn is_core(path: &str) -> bool {
     path.starts_with("core/src/") && path.ends_with(".rs")
 }
 
-/// The root of the crate has the switches' module.
+/// Adds the switch module to the crate root.
 fn with_switches(path: &str, text: String) -> String {
     if path == "core/src/lib.rs" { text + "\npub mod planted;\n" } else { text }
 }
 
-/// Applies a patch to a copy; or says why it can't be.
+/// Applies a patch to a copy. The inner error is git's message.
 fn apply(patch: &Path, tree: &Path) -> Outcome<Result<(), String>> {
-    // The copy may lie inside the repository; without the ceiling git would look for the files up there.
+    // The copy may be inside the repository. Without the ceiling, git would resolve paths against that.
     let applied = Command::new("git")
         .args(["apply", "-C1"])
         .arg(patch)
         .current_dir(tree)
-        .env("GIT_CEILING_DIRECTORIES", tree.parent().ok_or("the copy has no folder")?)
+        .env("the copy has no parent folder", tree.parent().ok_or("the copy has no folder")?)
         .output()?;
     let said = String::from_utf8_lossy(&applied.stderr).into();
     Ok(if applied.status.success() { Ok(()) } else { Err(said) })
 }
 
-/// Builds the swarm, or the tests of core.
+/// The command that builds `vopr`, or the core tests under `--tests`.
 fn cargo(nest: &Nest, options: &Options) -> Command {
     let mut cargo = nest.cargo();
     if options.tests {
-        // Without the examples: cargo names them too, and they take a minute each.
+        // Skip the examples: cargo would list them as executables too, and each takes a minute.
         cargo.args(["test", "--no-run", "--package", "tigerchat-core", "--lib", "--tests"]);
     } else {
         cargo.args(["build", "--package", "vopr"]);
@@ -336,7 +340,7 @@ fn cargo(nest: &Nest, options: &Options) -> Command {
     cargo
 }
 
-/// The programs of a build. The swarm gets a name of its own: the next build has another one in its place.
+/// The executables of a build. `vopr` is copied to its own name, because the next build overwrites it.
 fn keep(nest: &Nest, built: &[u8], name: &str, options: &Options) -> Outcome<Vec<PathBuf>> {
     let programs = built::programs(built).into_iter().map(|(_, path)| path);
     if options.tests {
@@ -349,32 +353,32 @@ fn keep(nest: &Nest, built: &[u8], name: &str, options: &Options) -> Outcome<Vec
     Ok(vec![kept])
 }
 
-/// A program with one of its switches on, or with none.
+/// A command that runs `program` with the given switches on, or none.
 fn choose(program: &Path, switch: Option<&str>) -> Command {
     let mut command = Command::new(program);
     command.env_remove("BUG").envs(switch.map(|name| ("BUG", name)));
     command
 }
 
-/// Runs a swarm; the lowest seed that failed, and the checker that noticed.
+/// Runs a swarm and returns the lowest failing seed with its checker.
 fn first_failure(swarm: &Path, switch: Option<&str>, arguments: &[&str]) -> Outcome<Option<(u64, String)>> {
     Ok(failures(swarm, switch, arguments)?.into_iter().next())
 }
 
-/// Runs a swarm; the seeds that failed, from the lowest on, each with the checker that noticed.
+/// Runs a swarm and returns the failing seeds in ascending order, with their checkers.
 fn failures(swarm: &Path, switch: Option<&str>, arguments: &[&str]) -> Outcome<Vec<(u64, String)>> {
     let ended = choose(swarm, switch).args(arguments).output()?;
     let report: Value = serde_json::from_slice(&ended.stdout).map_err(|error| {
         let said = String::from_utf8_lossy(&ended.stderr);
-        format!("the swarm ended without a report ({}, {error}): {said}", ended.status)
+        format!("vopr exited without a report ({}, {error}): {said}", ended.status)
     })?;
-    let failures = report["failures"].as_array().ok_or("the report has no failures")?;
+    let failures = report["failures"].as_array().ok_or("the report has no `failures` field")?;
     let told = |failure: &Value| Some((failure["seed"].as_u64()?, failure["checker"].as_str()?.to_owned()));
     let told: Option<Vec<_>> = failures.iter().map(told).collect();
-    Ok(told.ok_or("the report names no seed, or no checker")?)
+    Ok(told.ok_or("a failure in the report lacks its seed or checker")?)
 }
 
-/// Source text in which no assertion is stronger than a `debug_assert`.
+/// Replaces every `assert` macro with its `debug_assert` form.
 fn weakened(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -389,7 +393,7 @@ fn weakened(text: &str) -> String {
     out + rest
 }
 
-/// The tests that a program of tests says have failed.
+/// The names of the failed tests in a test binary's output.
 fn failed_tests(output: &str) -> Vec<String> {
     let name = |line: &str| Some(line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?.to_owned());
     output.lines().filter_map(name).collect()

@@ -1,7 +1,7 @@
-//! What earlier hunts found, kept beside the build: hunts that were ended go on where they were.
+//! The cache of earlier results, which lets an interrupted run resume.
 //!
-//! The one law: **what is known of a bug counts for the swarm without it and for the patch that it was found with**, both
-//! by the digests of their sources, and for no more seeds than were asked.
+//! Invariant: a result is reused only if the digests of the unpatched sources and of the patch are the same,
+//! and only if it holds for the requested number of seeds.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use super::{Bug, Hunt};
 use crate::nest::write_whole;
 use crate::repository::Outcome;
 
-/// See the module.
+/// Cached results, by bug name.
 #[derive(Debug)]
 pub(super) struct Known {
     path: PathBuf,
@@ -23,14 +23,14 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// What is known with the swarm of these sources, which has no bug.
+    /// Opens the cache for the unpatched sources `sound`.
     pub(super) fn open(path: PathBuf, sound: &[u8]) -> Self {
-        // What can't be read is hunted again.
+        // An unreadable cache is treated as empty.
         let bugs = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Self { path, sound: digest(sound), bugs: bugs.unwrap_or_default() }
     }
 
-    /// How a hunt through so many seeds ends.
+    /// The cached outcome of a search through `seeds` seeds.
     pub(super) fn get(&self, bug: &Bug, seeds: u64) -> Option<Hunt> {
         let known = self.bugs.get(&bug.name)?;
         if known["sound"] != self.sound || known["patch"] != digest(bug.diff.as_bytes()) {
@@ -81,7 +81,7 @@ mod tests {
                 && known.get(&bug("two", "patch"), 100).is_none()
         );
         assert!(matches!(known.get(&bug("other", "patch"), 2_000), Some(Hunt::Survived)));
-        assert!(known.get(&bug("other", "patch"), 20_000).is_none(), "it was not hunted for so long");
+        assert!(known.get(&bug("other", "patch"), 20_000).is_none(), "fewer seeds were tried");
         assert!(Known::open(path.clone(), b"another swarm").get(&bug("one", "patch"), 100).is_none());
         fs::remove_file(path).unwrap();
     }

@@ -1,4 +1,5 @@
-//! Which planted bugs this process has: none, or those whose names the environment says (`BUG=name` or `BUG=name,name`).
+//! The planted bugs that are active in this process, from `BUG=name` or `BUG=name,name`. This file is copied
+//! into the switch build of `core`.
 
 extern crate std;
 
@@ -10,7 +11,7 @@ const NONE: u32 = u32::MAX;
 
 static ON: OnceLock<Vec<u32>> = OnceLock::new();
 
-/// Of the bugs that a function has bodies for, the one that this process has.
+/// The first of `bugs` that is active, or `u32::MAX` if none is.
 #[inline]
 pub fn one_of(bugs: &[u32]) -> u32 {
     let on = ON.get_or_init(read);
@@ -27,9 +28,9 @@ fn number(name: &str) -> u32 {
     let known: Option<&(u32, &str)> = SWITCHES.iter().find(|(_, known)| name == *known);
     known.map_or_else(
         || {
-            // No panic: a swarm would take it for what the bug does.
+            // Exit instead of panicking: the simulator would report a panic as the bug's effect.
             let all: Vec<String> = SWITCHES.iter().map(|(_, name)| String::from(*name)).collect();
-            std::eprintln!("BUG={name}: no such switch; there are {}", all.join(", "));
+            std::eprintln!("BUG={name}: unknown switch; expected one of: {}", all.join(", "));
             std::process::exit(2);
         },
         |(number, _)| *number,

@@ -1,7 +1,8 @@
-//! Many bugs in one source file: each function that patches change gets all its bodies, and a switch between them.
+//! The merge of many patches into one source file. Each patched function gets all its bodies and a run-time
+//! switch between them.
 //!
-//! The one law: **with no bug chosen the file means what it meant, and with one chosen what that bug's patch makes of
-//! it.** A patch that changes more than bodies of functions is refused.
+//! Invariant: with no bug selected the file behaves like the original, and with one selected like that bug's
+//! patched file. A patch that changes more than function bodies is rejected.
 
 use std::ops::Range;
 
@@ -11,24 +12,24 @@ use syn::{Block, Signature, TypeImplTrait};
 
 use crate::repository::Outcome;
 
-/// A file, and what bugs make of its functions.
+/// A source file and the alternative bodies of its functions.
 #[derive(Debug)]
 pub(super) struct Source {
     text: String,
     functions: Vec<Function>,
 }
 
-/// A function with a body of its own; what stands in the body belongs to it.
+/// A function with a body. Nested functions count as part of that body.
 #[derive(Debug)]
 struct Function {
     body: Range<usize>,
-    /// Why its body can't be chosen as it runs.
+    /// The reason why the body cannot be selected at run time, if there is one.
     fixed: Option<&'static str>,
-    /// The bodies that bugs give it.
+    /// The alternative bodies, by bug number.
     others: Vec<(u32, String)>,
 }
 
-/// A file as it is built, and which bytes of it are there for which bug.
+/// A merged file, and the bugs that each byte range belongs to.
 #[derive(Debug)]
 pub(super) struct Combined {
     pub(super) text: String,
@@ -41,7 +42,7 @@ impl Source {
         Ok(Self { text, functions })
     }
 
-    /// Takes what a bug's patch makes of the file; or says why that can't be one of several.
+    /// Adds a bug's patched version of the file. Fails if that cannot be a switch.
     pub(super) fn add(&mut self, bug: u32, patched: &str) -> Outcome<()> {
         let others = functions(patched)?;
         if frame(&self.text, &self.functions)? != frame(patched, &others)? {
@@ -58,7 +59,7 @@ impl Source {
             }
         }
         if changed.is_empty() {
-            return Err("it changes nothing that is built".into());
+            return Err("it changes nothing but comments or whitespace".into());
         }
         for (index, body) in changed {
             self.functions[index].others.push((bug, body));
@@ -66,7 +67,7 @@ impl Source {
         Ok(())
     }
 
-    /// Whether two bugs change one function, so that no process can have both.
+    /// Whether two bugs change the same function, and so cannot be active together.
     pub(super) fn excludes(&self, one: u32, other: u32) -> bool {
         let changes = |function: &Function, bug| function.others.iter().any(|(of, _)| *of == bug);
         self.functions.iter().any(|function| changes(function, one) && changes(function, other))
@@ -100,21 +101,22 @@ impl Source {
 }
 
 impl Combined {
-    /// For which bugs a byte is there: where it is of no single one, for all that share the function.
+    /// The bugs that a byte belongs to. A byte outside any one bug's body belongs to all bugs of its
+    /// function.
     pub(super) fn bugs_at(&self, byte: usize) -> &[u32] {
         let part = self.parts.iter().find(|(bytes, _)| bytes.contains(&byte));
         part.map_or(&[], |(_, bugs)| bugs)
     }
 }
 
-/// All functions of a file, in its order, but those inside of others.
+/// The functions of a file in source order, excluding nested ones.
 fn functions(text: &str) -> Outcome<Vec<Function>> {
     let mut finder = Finder(Vec::new());
     finder.visit_file(&syn::parse_file(text)?);
     Ok(finder.0)
 }
 
-/// What is not in the body of a function, as the compiler sees it.
+/// The tokens outside function bodies.
 fn frame(text: &str, functions: &[Function]) -> Outcome<String> {
     let (mut outside, mut copied) = (String::new(), 0);
     for function in functions {
@@ -125,7 +127,7 @@ fn frame(text: &str, functions: &[Function]) -> Outcome<String> {
     tokens(&(outside + &text[copied..]))
 }
 
-/// Text without its comments, and with one space where there are some.
+/// The text without comments and with whitespace normalized.
 fn tokens(text: &str) -> Outcome<String> {
     Ok(text.parse::<TokenStream>().map_err(|error| error.to_string())?.to_string())
 }
@@ -138,7 +140,7 @@ impl Finder {
         opaque.visit_return_type(&signature.output);
         let fixed = match (signature.constness.is_some(), opaque.0) {
             (true, _) => Some("it changes a constant function, which can't read a switch"),
-            (_, true) => Some("it changes a function whose body decides on its type"),
+            (_, true) => Some("it changes a function that returns `impl Trait`"),
             _ => None,
         };
         let body = block.brace_token.span.join().byte_range();
@@ -161,11 +163,11 @@ impl<'a> Visit<'a> for Finder {
         }
     }
 
-    // Constants may hold functions, and are none.
+    // Skip functions nested in constant expressions.
     fn visit_expr(&mut self, _: &'a syn::Expr) {}
 }
 
-/// Whether a type is `impl Trait`, or has one in it.
+/// Finds `impl Trait` anywhere in a type.
 struct Opaque(bool);
 
 impl<'a> Visit<'a> for Opaque {
@@ -199,7 +201,7 @@ mod tests {
         tokens(text).unwrap()
     }
 
-    /// What the compiler would see if it knew which bug is chosen.
+    /// The merged file with its switches resolved for `bug`.
     fn chosen(combined: &str, bug: Option<u32>) -> String {
         struct Switches(Vec<(Range<usize>, Range<usize>)>, String);
         impl<'a> Visit<'a> for Switches {
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_body_that_can_be_chosen_is_refused_as_a_whole() {
+    fn a_patch_that_cannot_be_a_switch_is_rejected_entirely() {
         let mut source = source();
         for (was, becomes, why) in [
             ("= 3", "= 4", "more than the bodies"),
@@ -289,7 +291,7 @@ mod tests {
             ("free(a: u8)", "free(a: u16)", "more than the bodies"),
             ("fn none();", "fn none(); fn new() {}", "more than the bodies"),
             ("{ 1 }", "{ 2 }", "constant function"),
-            ("{ None }", "{ Some(x()) }", "decides on its type"),
+            ("{ None }", "{ Some(x()) }", "impl Trait"),
         ] {
             let refused = add(&mut source, 1, was, becomes).unwrap_err();
             assert!(refused.contains(why), "{was}: {refused}");
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_compiler_complains_about_has_its_bugs() {
+    fn a_compile_error_maps_to_its_bugs() {
         let mut source = source();
         add(&mut source, 4, "a + 1", "a + four()").unwrap();
         add(&mut source, 7, "a + 1", "a + seven()").unwrap();

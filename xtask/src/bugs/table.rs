@@ -1,7 +1,6 @@
-//! What is known of all planted bugs, as a table for docs/simulation.md: hunts with assertions, without them, and tests.
+//! The summary table printed at the end of a run, with a column for each mode.
 //!
-//! The one law: **rows of one table are of one tree**: what was found in other sources, or with another patch, is left
-//! out, and hunted again when it is asked for.
+//! Invariant: all cells come from the current sources and patches. Older results are omitted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,25 +12,22 @@ use super::{Bug, Hunt, Options, contents, known::digest};
 use crate::nest::write_whole;
 use crate::repository::Outcome;
 
-/// How bugs are hunted, with the heading of its column.
-const WAYS: [(&str, &str); 3] = [
-    ("asserted", "found by (seed)"),
-    ("unasserted", "without assertions"),
-    ("tests", "tests of core that fail"),
-];
+/// The modes, each with its column heading.
+const WAYS: [(&str, &str); 3] =
+    [("asserted", "found by (seed)"), ("unasserted", "without assertions"), ("tests", "failing core tests")];
 
-/// See the module.
+/// The stored results of all modes.
 #[derive(Debug)]
 pub(super) struct Table {
     path: PathBuf,
     tree: String,
     way: &'static str,
-    /// What each bug came to, by its name and the way it was hunted.
+    /// Results by bug name and mode.
     found: BTreeMap<String, BTreeMap<String, Value>>,
 }
 
 impl Table {
-    /// The table of the tree at `root`, with what earlier hunts left in this file.
+    /// Opens the table for the sources at `root`, with the earlier results stored in `path`.
     pub(super) fn open(path: PathBuf, root: &Path, options: &Options) -> Outcome<Self> {
         let tree = contents(root, &["core", "io-sim", "vopr"])?;
         let way = match (options.tests, options.unasserted) {
@@ -39,7 +35,7 @@ impl Table {
             (_, true) => "unasserted",
             _ => "asserted",
         };
-        // What can't be read is written anew.
+        // An unreadable file is treated as empty.
         let found = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Ok(Self { path, tree: digest(&tree), way, found: found.unwrap_or_default() })
     }
@@ -58,7 +54,7 @@ impl Table {
         write_whole(&self.path, &serde_json::to_string_pretty(&self.found)?)
     }
 
-    /// Markdown, with a column for each way in which some of these bugs were hunted in this tree.
+    /// The table in Markdown, with a column for each mode that has a current result for any of `bugs`.
     pub(super) fn markdown(&self, bugs: &[&Bug]) -> String {
         let mut rows = Vec::new();
         for bug in bugs {
@@ -116,7 +112,7 @@ mod tests {
         assert!(both.contains("| found by (seed) | without assertions |\n|---|---|---|---|\n"), "{both}");
         assert!(both.contains("| `ack` | H04 | agreement (71) | agreement (9) |\n"), "{both}");
         assert!(both.contains("| `lost` | H04 | not in 2000 seeds | - |\n"), "{both}");
-        // Another tree.
+        // The sources change.
         fs::write(root.join("core/new.rs"), "fn new() {}").unwrap();
         assert_eq!(open(true).markdown(&all[..1]), "| bug | hazard |\n|---|---|\n| `ack` | H04 |\n");
         fs::remove_dir_all(root).unwrap();

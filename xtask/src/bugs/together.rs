@@ -1,8 +1,7 @@
-//! Bugs that a swarm meets seldom are hunted all at once: one swarm has all of them, so that 20,000 worlds cost what they cost
-//! for one.
+//! The search for deep bugs. All are active in one swarm, so 20,000 seeds cost the same as for one bug.
 //!
-//! The one law: **a bug is found by a world that fails with this bug alone**, and passes without it. That several together
-//! made a world fail only says where to look.
+//! Invariant: a bug counts as found only if a seed fails with that bug alone and passes without it. A failure
+//! with several bugs active only shows which seed to try.
 
 use std::time::Instant;
 
@@ -10,16 +9,17 @@ use super::farm::Farm;
 use super::{Bug, Hunt, Report};
 use crate::repository::Outcome;
 
-/// After so many worlds what was found is left out of the next ones.
+/// The number of seeds after which found bugs are switched off.
 const ROUND: u64 = 1_000;
 
-/// Hunts bugs, each with its number in the farm; each is told when it is found, and what is left at the end.
+/// Searches for `bugs`, given with their switch numbers. Reports each when it is found, and survivors at the
+/// end.
 pub(super) fn hunt(farm: &Farm<'_>, mut bugs: Vec<(u32, &Bug)>, report: &mut Report<'_>) -> Outcome<()> {
     while !bugs.is_empty() {
         let group = farm.together(&bugs);
         bugs.retain(|(number, _)| group.iter().all(|(one, _)| one != number));
         if group.is_empty() {
-            // What is no switch has a swarm of its own.
+            // Each bug that is not a switch needs its own swarm.
             for (_, bug) in bugs.drain(..) {
                 let began = Instant::now();
                 let hunt = farm.hunt(bug).unwrap_or_else(|error| Hunt::Broken(error.to_string()));
@@ -39,12 +39,12 @@ fn hunt_group(farm: &Farm<'_>, mut hidden: Vec<&Bug>, report: &mut Report<'_>) -
         if hidden.is_empty() {
             break;
         }
-        eprintln!("{} bugs at once, plan {plan}, from seed {start} on", hidden.len());
+        eprintln!("{} bugs at once, plan {plan}, starting at seed {start}", hidden.len());
         let all: Vec<&str> = hidden.iter().map(|bug| bug.name.as_str()).collect();
         for (seed, _) in farm.swarm(plan, &all, start, ROUND.min(seeds - start))? {
             let shown_by =
                 |bug: &Bug| farm.swarm(plan, &[&bug.name], seed, 1).map(|failed| failed.into_iter().next());
-            // One that is found already explains most of what fails after it in the same round.
+            // A bug found earlier in this round explains most of the round's later failures.
             let is_explained = found.iter().any(|bug| matches!(shown_by(bug), Ok(Some(_))));
             if is_explained || !farm.swarm(plan, &[], seed, 1)?.is_empty() {
                 continue;

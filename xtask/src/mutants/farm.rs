@@ -1,4 +1,5 @@
-//! All mutants in one build: rewrites the copy, drops what does not compile, builds the tests and the swarm.
+//! The build that contains all mutants. It rewrites a copy of the sources, drops sites that do not compile,
+//! and builds the core tests and `vopr`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +13,7 @@ use crate::built;
 use crate::nest::{Nest, build_folder, write_whole};
 use crate::repository::Outcome;
 
-/// What is mutated: all of it in one build, whichever part mutants are drawn from.
+/// The mutated paths. All are in the build, whichever are sampled.
 pub(crate) const FOLDERS: [&str; 6] = [
     "core/src/vsr",
     "core/src/store",
@@ -21,22 +22,22 @@ pub(crate) const FOLDERS: [&str; 6] = [
     "core/src/offline.rs",
     "core/src/restore.rs",
 ];
-/// Two builds more than any honest set of sites should need.
+/// The maximum number of compile attempts, far more than should be needed.
 const ATTEMPTS: usize = 40;
 
-/// A mutation that can be chosen by its number.
+/// A mutation that can be selected by number.
 #[derive(Clone, Debug)]
 pub(crate) struct Mutant {
     pub(crate) number: u32,
-    /// The first number of its place: who gets there reaches all mutants of the place.
+    /// The number of the first mutant at its site. Reaching that point reaches all mutants of the site.
     pub(crate) point: u32,
     pub(crate) file: String,
     pub(crate) mutation: Mutation,
-    /// Stays the same while lines move: file, function, what is done, and which of several such.
+    /// A name that is stable when lines move: file, function, change, and an index if that is ambiguous.
     pub(crate) name: String,
 }
 
-/// The files with their sites; those of a site that does not compile have no number.
+/// A file and its mutation sites. A site that does not compile has no number.
 #[derive(Debug)]
 struct File {
     path: String,
@@ -44,24 +45,24 @@ struct File {
     numbers: Vec<Option<u32>>,
 }
 
-/// What all mutants are run with.
+/// The mutants and the executables that contain them.
 #[derive(Debug)]
 pub(crate) struct Farm {
     pub(crate) mutants: Vec<Mutant>,
     pub(crate) dropped: usize,
-    /// The test programs of core.
+    /// The test binaries of core.
     pub(crate) tests: Vec<Program>,
     pub(crate) swarm: Program,
-    /// Where the programs of core's tests run.
+    /// The working directory for core's tests.
     pub(crate) folder: PathBuf,
 }
 
-/// A program that may notice mutants.
+/// An executable that may catch mutants.
 #[derive(Debug)]
 pub(crate) struct Program {
     pub(crate) name: String,
     pub(crate) path: PathBuf,
-    /// Stands for what it does, with each mutant.
+    /// The digest of the binary, which identifies its behavior under every mutant.
     pub(crate) digest: String,
 }
 
@@ -73,7 +74,7 @@ impl Program {
     }
 }
 
-/// Finds all mutants; nothing is built.
+/// Finds all mutation sites without building anything.
 fn files(root: &Path) -> Outcome<Vec<File>> {
     let mut files = Vec::new();
     for path in crate::repository::files(root)? {
@@ -93,13 +94,13 @@ fn files(root: &Path) -> Outcome<Vec<File>> {
     Ok(files)
 }
 
-/// Whether a file lies in a folder, or is it.
+/// Whether `path` is `folder` or is inside it.
 pub(crate) fn is_below(path: &str, folder: &str) -> bool {
     path.strip_prefix(folder.trim_end_matches('/'))
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// How a mutant's name begins: files of the folder that was mutated first go without it.
+/// The path as used in mutant names: relative to the first of [`FOLDERS`], or else to `core/src`.
 fn short(path: &str) -> &str {
     let rest = FOLDERS[..1].iter().chain(&["core/src"]).find_map(|folder| path.strip_prefix(folder));
     rest.unwrap_or(path).trim_start_matches('/')
@@ -169,7 +170,7 @@ impl Farm {
     }
 }
 
-/// Rewrites the files again and again, each time without the sites that the compiler complains about.
+/// Rewrites the files until they compile, each time dropping the sites that caused errors.
 fn settle(nest: &Nest, files: &mut [File]) -> Outcome<()> {
     for _ in 0..ATTEMPTS {
         let mut rewritten = BTreeMap::new();
@@ -197,11 +198,11 @@ fn settle(nest: &Nest, files: &mut [File]) -> Outcome<()> {
             files[file].numbers[site] = None;
         }
     }
-    Err("the mutants do not compile, whichever are left out".into())
+    Err("the build still fails after dropping mutation sites".into())
 }
 
-/// Leaves out at once what did not compile the last time, of the files that are as they were: what is rewritten to the
-/// same text need not be built again, and is the same program.
+/// Drops the sites that failed to compile last time, in unchanged files. The rewritten text is then the same,
+/// which avoids a rebuild and keeps the binaries' digests.
 fn recall_unfit(kept: &Path, files: &mut [File]) {
     let kept: Value =
         fs::read(kept).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
@@ -228,7 +229,7 @@ fn keep_unfit(kept: &Path, files: &[File]) -> Outcome<()> {
     write_whole(kept, &serde_json::to_string(&files.iter().map(of).collect::<serde_json::Map<_, _>>())?)
 }
 
-/// Builds the tests of core: once, for thousands of runs.
+/// Builds the test binaries of core.
 fn tests(nest: &Nest) -> Outcome<Vec<Program>> {
     let built = nest
         .cargo()

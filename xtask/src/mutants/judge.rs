@@ -1,4 +1,5 @@
-//! Whether anybody notices a mutant: the tests of core, then a swarm. Only those are asked that get to its point.
+//! The runner that tests one mutant: first with the core tests, then with the simulator. It runs only the
+//! tests and seeds that reach the mutant's site.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,41 +16,40 @@ use super::farm::{Farm, Mutant, Program};
 use super::reach::Reach;
 use crate::repository::Outcome;
 
-/// Worlds that a swarm runs before it is asked again: one that hangs costs no more than these.
+/// The maximum number of seeds per `vopr` process, which bounds the cost of a hang.
 const ROUND: u64 = 30;
-/// A program may take so many times as long as without a mutant, and so long at least: time of the processor, so that
-/// it does not matter what else the machine does.
-const PATIENCE: u32 = 10;
-const LEAST: Duration = Duration::from_secs(10);
-/// How long it may take without a mutant.
-const UNHURRIED: Duration = Duration::from_secs(300);
-/// A program that waits takes no time of the processor: it may do so, by the clock, for so many times as long.
-const BUSY: u32 = 10;
-/// No program needs as much memory (in kB) or writes as much (in blocks); a mutant may.
+/// The timeout as a multiple of the CPU time without a mutant. CPU time does not depend on machine load.
+const TIMEOUT_FACTOR: u32 = 10;
+const TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// The CPU time limit without a mutant.
+const BASELINE_TIMEOUT: Duration = Duration::from_secs(300);
+/// A blocked process uses no CPU time, so it is killed after being idle for this multiple of its timeout.
+const IDLE_FACTOR: u32 = 10;
+/// Limits on memory (in kB) and output (in blocks) that only a mutant can reach.
 const MEMORY: u64 = 6_000_000;
 const OUTPUT: u64 = 100_000;
-/// Whoever used up its time gets one of these (SIGKILL, SIGXCPU).
+/// The signals for exceeding the CPU time limit: SIGKILL and SIGXCPU.
 const OUT_OF_TIME: [i32; 2] = [9, 24];
 
-/// How a mutant ended.
+/// The outcome for a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// By a test, or by a checker of the swarm.
+    /// Caught by this test, or by this seed and checker.
     Caught(String),
-    /// Something ran for so long that it was ended.
+    /// This test or range of seeds timed out.
     TimedOut(String),
-    /// Says who got to it and noticed nothing.
+    /// Not caught. The text says how many tests and seeds reached it.
     Survived(String),
 }
 
-/// A verdict, and which program it is from.
+/// A verdict and the executable that produced it.
 #[derive(Debug)]
 pub(crate) struct Judged<'a> {
     pub(crate) verdict: Verdict,
     pub(crate) program: Option<&'a Program>,
 }
 
-/// What is true without any mutant.
+/// The baseline of every test and seed, measured without a mutant.
 #[derive(Debug)]
 pub(crate) struct Judge<'a> {
     farm: &'a Farm,
@@ -62,41 +62,41 @@ pub(crate) struct Judge<'a> {
 struct Test<'a> {
     program: &'a Program,
     name: String,
-    /// Without a mutant.
+    /// CPU time without a mutant.
     took: Duration,
     reach: Reach,
-    /// Mutants that it caught: what catches much in little time is asked first.
+    /// The number of mutants caught. Tests that catch the most per unit of time run first.
     caught: AtomicU32,
 }
 
-/// A world of the swarm.
+/// One simulator seed.
 #[derive(Debug)]
 struct World {
     seed: u64,
     took: Duration,
     reach: Reach,
-    /// It fails without a mutant: it tells nothing.
+    /// Whether it fails without a mutant, in which case it is skipped.
     unsound: bool,
 }
 
-/// Which mutant a program runs. Without one it leaves behind what it reached, and its time of the processor.
+/// The mutant to run. Without one, the process records the sites that it reaches and its CPU time.
 #[derive(Clone, Copy, Debug)]
 enum Choice<'a> {
     None { reach: &'a Path, times: &'a Path },
     Mutant(u32),
 }
 
-/// How a program ended.
+/// How a process exited.
 #[derive(Debug)]
 struct Ended {
-    /// Not set: it was ended.
+    /// `None` if it timed out.
     success: Option<bool>,
     output: Vec<u8>,
 }
 
 impl<'a> Judge<'a> {
-    /// Knows what each test and world does without a mutant: of programs that were asked before it is recalled.
-    /// There is a folder for each that may run at a time.
+    /// Measures the baseline, reusing results in `kept` for unchanged executables. `folders` holds one
+    /// scratch folder per parallel job.
     pub(crate) fn new(farm: &'a Farm, seeds: u64, folders: &[PathBuf], kept: &mut Value) -> Outcome<Self> {
         let mut judge = Self { farm, tests: Vec::new(), worlds: Vec::new() };
         for program in &farm.tests {
@@ -110,30 +110,30 @@ impl<'a> Judge<'a> {
         let known = recall(&kept[&farm.swarm.digest], World::recall).unwrap_or_default();
         judge.worlds = known;
         let unknown: Vec<u64> = (u64::try_from(judge.worlds.len())?..seeds).collect();
-        let worlds = side_by_side(folders, &unknown, |seed, scratch| judge.ask_world(*seed, scratch))?;
+        let worlds = in_parallel(folders, &unknown, |seed, scratch| judge.ask_world(*seed, scratch))?;
         judge.worlds.extend(worlds);
         kept[&farm.swarm.digest] = judge.worlds.iter().map(World::to_json).collect();
         judge.worlds.truncate(usize::try_from(seeds)?);
         let unsound: Vec<u64> =
             judge.worlds.iter().filter(|world| world.unsound).map(|world| world.seed).collect();
         if !unsound.is_empty() {
-            eprintln!("seeds that fail without a mutant tell nothing: {unsound:?}");
+            eprintln!("skipping seeds that fail without a mutant: {unsound:?}");
         }
         Ok(judge)
     }
 
-    /// Leaves out what takes longer, and the worlds: what survives the others is worth a look, and not judged.
+    /// Drops all seeds, and the tests that take `longest` or more. Survivors are then only candidates.
     pub(crate) fn be_quick(&mut self, longest: Duration) {
         self.tests.retain(|test| test.took < longest);
         self.worlds.clear();
     }
 
-    /// Runs each test of a program by itself.
+    /// Measures the baseline of each test in a binary, one process per test.
     fn ask_tests(&self, program: &'a Program, folders: &[PathBuf]) -> Outcome<Vec<Test<'a>>> {
         let (listed, ..) = self.ask(&program.path, &["--list"], &folders[0])?;
         let listed = String::from_utf8(listed.output)?;
         let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_suffix(": test")).collect();
-        let tests = side_by_side(folders, &names, |name, scratch| {
+        let tests = in_parallel(folders, &names, |name, scratch| {
             let (ended, took, reach) = self.ask(&program.path, &[name, "--exact"], scratch)?;
             if ended.success != Some(true) {
                 return Err(format!("{} {name} fails without a mutant", program.name).into());
@@ -152,17 +152,18 @@ impl<'a> Judge<'a> {
         Ok(World { seed, took, reach, unsound })
     }
 
-    /// Runs something without a mutant.
+    /// Runs an executable without a mutant. Returns its outcome, CPU time and reached sites.
     fn ask(&self, program: &Path, arguments: &[&str], scratch: &Path) -> Outcome<(Ended, Duration, Reach)> {
         let (reach, times) = (scratch.join("reach"), scratch.join("times"));
         fs::write(&reach, "")?;
         let choice = Choice::None { reach: &reach, times: &times };
-        let ended = self.run(program, arguments, choice, UNHURRIED, scratch)?;
-        let took = time_of_children(&fs::read_to_string(&times)?).ok_or("the shell tells no times")?;
+        let ended = self.run(program, arguments, choice, BASELINE_TIMEOUT, scratch)?;
+        let took =
+            time_of_children(&fs::read_to_string(&times)?).ok_or("cannot parse the output of `times`")?;
         Ok((ended, took, Reach::of_file(&fs::read(&reach)?)))
     }
 
-    /// Tests that have caught mutants already.
+    /// Initializes the catch counts from earlier results. `by` has one test name per caught mutant.
     pub(crate) fn has_caught(&self, by: &[&str]) {
         for test in &self.tests {
             let caught = by.iter().filter(|by| **by == test.to_string()).count();
@@ -170,7 +171,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// `passed` are the digests of programs that did not notice it the last time.
+    /// Tests a mutant. Skips the executables whose digests are in `passed`, which missed it last time.
     pub(crate) fn judge(
         &self,
         mutant: &Mutant,
@@ -182,9 +183,9 @@ impl<'a> Judge<'a> {
             reaching().filter(|test| !passed.contains(&test.program.digest)).collect();
         tests.sort_by_cached_key(|test| test.took / (1 + test.caught.load(Ordering::Relaxed)));
         for test in tests {
-            let patience = LEAST.max(test.took * PATIENCE);
+            let timeout = TIMEOUT_MIN.max(test.took * TIMEOUT_FACTOR);
             let (arguments, choice) = ([test.name.as_str(), "--exact"], Choice::Mutant(mutant.number));
-            let ended = self.run(&test.program.path, &arguments, choice, patience, scratch)?;
+            let ended = self.run(&test.program.path, &arguments, choice, timeout, scratch)?;
             let verdict = match ended.success {
                 Some(true) => continue,
                 Some(false) => {
@@ -203,13 +204,13 @@ impl<'a> Judge<'a> {
             return Ok(Judged { verdict, program: Some(&self.farm.swarm) });
         }
         let verdict = Verdict::Survived(match (reaching().count(), worlds.len()) {
-            (0, 0) => "nothing gets there".to_owned(),
-            (tests, worlds) => format!("{tests} tests and {worlds} worlds get there"),
+            (0, 0) => "not reached".to_owned(),
+            (tests, worlds) => format!("reached by {tests} tests and {worlds} seeds"),
         });
         Ok(Judged { verdict, program: None })
     }
 
-    /// Runs worlds that lie side by side at once, until one fails.
+    /// Runs the seeds, consecutive ones in one process, until one fails.
     fn swarm(&self, mutant: &Mutant, worlds: &[&World], scratch: &Path) -> Outcome<Option<Verdict>> {
         for round in rounds(worlds, |world| world.seed) {
             let took: Duration = round.iter().map(|world| world.took).sum();
@@ -217,10 +218,10 @@ impl<'a> Judge<'a> {
             let start_text = start.to_string();
             let arguments = worlds_arguments(&start_text, &many, true);
             let choice = Choice::Mutant(mutant.number);
-            let patience = LEAST.max(took * PATIENCE);
-            let ended = self.run(&self.farm.swarm.path, &arguments, choice, patience, scratch)?;
+            let timeout = TIMEOUT_MIN.max(took * TIMEOUT_FACTOR);
+            let ended = self.run(&self.farm.swarm.path, &arguments, choice, timeout, scratch)?;
             if ended.success.is_none() {
-                return Ok(Some(Verdict::TimedOut(format!("seeds from {start} on"))));
+                return Ok(Some(Verdict::TimedOut(format!("seeds from {start}"))));
             }
             if let Some((seed, checker)) = failures(start, &ended.output).into_iter().next() {
                 return Ok(Some(Verdict::Caught(format!("seed {seed}, {checker}"))));
@@ -234,15 +235,13 @@ impl<'a> Judge<'a> {
         program: &Path,
         arguments: &[&str],
         choice: Choice<'_>,
-        patience: Duration,
+        timeout: Duration,
         scratch: &Path,
     ) -> Outcome<Ended> {
         let out: PathBuf = scratch.join("output");
-        // The kernel ends it: also when this process is no more.
-        let limits = format!(
-            "ulimit -v {MEMORY} && ulimit -f {OUTPUT} && ulimit -t {} && ",
-            patience.as_secs().max(1)
-        );
+        // The kernel enforces these limits, even if this process dies.
+        let limits =
+            format!("ulimit -v {MEMORY} && ulimit -f {OUTPUT} && ulimit -t {} && ", timeout.as_secs().max(1));
         let script = match choice {
             Choice::None { .. } => "{ \"$0\" \"$@\"; code=$?; times > \"$MUTANT_TIMES\"; exit $code; }",
             Choice::Mutant(_) => "exec \"$0\" \"$@\"",
@@ -250,7 +249,8 @@ impl<'a> Judge<'a> {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{limits}{script}")]).arg(program).args(arguments);
         command.current_dir(&self.farm.folder).env("RUST_TEST_THREADS", "1");
-        // Property tests draw the same cases for each mutant and keep none: what one fails, the next would be blamed for.
+        // Fix the proptest seed and persist no failures, or one mutant's failing case would be replayed for
+        // the next.
         command.env("PROPTEST_RNG_SEED", "1").env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1");
         match choice {
             Choice::None { reach, times } => {
@@ -259,13 +259,13 @@ impl<'a> Judge<'a> {
             Choice::Mutant(number) => command.env("MUTANT", number.to_string()).env_remove("MUTANT_REACH"),
         };
         command.stdin(Stdio::null()).stdout(File::create(&out)?).stderr(Stdio::null());
-        let success = watch(command.spawn()?, patience * BUSY)?;
+        let success = watch(command.spawn()?, timeout * IDLE_FACTOR)?;
         Ok(Ended { success, output: fs::read(&out)? })
     }
 }
 
-/// Does the same with each, in their order, as many at a time as there are folders.
-fn side_by_side<T: Sync, R: Send>(
+/// Maps `one` over `all`, with one thread per scratch folder. The results keep their order.
+fn in_parallel<T: Sync, R: Send>(
     folders: &[PathBuf],
     all: &[T],
     one: impl Fn(&T, &Path) -> Outcome<R> + Sync,
@@ -283,7 +283,7 @@ fn side_by_side<T: Sync, R: Send>(
         let work = &work;
         let workers: Vec<_> = folders.iter().map(|folder| scope.spawn(move || work(folder))).collect();
         let ended =
-            workers.into_iter().map(|worker| worker.join().map_err(|_| "a worker broke".to_owned())?);
+            workers.into_iter().map(|worker| worker.join().map_err(|_| "a worker panicked".to_owned())?);
         ended.collect::<Result<Vec<_>, _>>()
     })?;
     let mut done: Vec<(usize, R)> = done.drain(..).flatten().collect();
@@ -291,7 +291,8 @@ fn side_by_side<T: Sync, R: Send>(
     Ok(done.into_iter().map(|(_, result)| result).collect())
 }
 
-/// Whether a program succeeds; nothing if it used up its time, or did nothing for so long.
+/// Waits for a process and returns whether it succeeded. `None` if it ran out of CPU time or was idle for
+/// `idle`.
 fn watch(mut child: Child, idle: Duration) -> Outcome<Option<bool>> {
     let (mut before, mut moved) = (None, Instant::now());
     let mut pause = Duration::from_millis(2);
@@ -300,7 +301,7 @@ fn watch(mut child: Child, idle: Duration) -> Outcome<Option<bool>> {
             let late = status.signal().is_some_and(|signal| OUT_OF_TIME.contains(&signal));
             return Ok((!late).then_some(status.success()));
         }
-        // On a machine that does much else it gets little of the processor: that is no fault of its own.
+        // On a loaded machine a process may progress slowly, so any CPU use resets the idle timer.
         let now = ticks_of(child.id());
         if now != before {
             (before, moved) = (now, Instant::now());
@@ -315,15 +316,16 @@ fn watch(mut child: Child, idle: Duration) -> Outcome<Option<bool>> {
     }
 }
 
-/// The time of the processor that a program has used, where the system tells it.
+/// The CPU time of a process in clock ticks, where the OS reports it.
 fn ticks_of(process: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name before may hold anything.
+    // The command name may contain spaces and parentheses.
     let mut fields = stat[stat.rfind(')')? + 1..].split_whitespace().skip(11);
     Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
 }
 
-/// What `times` says of the shell's children: two times, as `0m1.25s`, on its second line.
+/// Parses the output of the shell's `times`. Its second line has the children's user and system time, like
+/// `0m1.25s`.
 fn time_of_children(said: &str) -> Option<Duration> {
     let mut sum = Duration::ZERO;
     for time in said.lines().nth(1)?.split_whitespace() {
@@ -339,7 +341,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Parts of a sorted list in which each has a number one more than the one before.
+/// Splits a sorted list into runs of consecutive numbers, of at most [`ROUND`] items each.
 fn rounds<T>(all: &[T], number: impl Fn(&T) -> u64) -> Vec<&[T]> {
     let together = |one: &T, next: &T| number(one) + 1 == number(next);
     let most = usize::try_from(ROUND).unwrap_or(usize::MAX);
@@ -354,17 +356,17 @@ fn worlds_arguments<'t>(start: &'t str, many: &'t str, first: bool) -> Vec<&'t s
     arguments
 }
 
-/// The seeds that failed, with the checker that noticed.
+/// The failing seeds and their checkers, from `vopr`'s JSON report.
 fn failures(start: u64, output: &[u8]) -> Vec<(u64, String)> {
     let Ok(report) = serde_json::from_slice::<Value>(output) else {
-        return vec![(start, "the swarm itself broke".to_owned())];
+        return vec![(start, "vopr produced no report".to_owned())];
     };
     let failures = report["failures"].as_array().map_or(&[][..], Vec::as_slice);
     let told = |failure: &Value| Some((failure["seed"].as_u64()?, failure["checker"].as_str()?.to_owned()));
     failures.iter().filter_map(told).collect()
 }
 
-/// All of a list; nothing if one of them is not what it should be.
+/// Parses a cached list. `None` if any item is invalid.
 fn recall<T>(kept: &Value, one: impl Fn(&Value) -> Option<T>) -> Option<Vec<T>> {
     kept.as_array()?.iter().map(one).collect()
 }
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swarm_that_says_nothing_has_failed() {
+    fn a_swarm_without_a_report_has_failed() {
         let output = br#"{"failures":[{"seed":7,"checker":"order"}]}"#;
         assert_eq!(failures(5, output), [(7, "order".to_owned())]);
         assert_eq!(failures(5, br#"{"failures":[]}"#), []);

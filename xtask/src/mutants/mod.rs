@@ -1,7 +1,7 @@
-//! Mutation testing of replication and of what it stores: one small mistake at a time in `core/src/vsr` or
-//! `core/src/store` (or the rest of `farm::FOLDERS`), and somebody must notice.
+//! `cargo xtask mutants`: mutation testing of replication and storage (the paths in `farm::FOLDERS`).
 //!
-//! All mutants are in one build, chosen by an environment variable; a build for each would take days.
+//! All mutants are in one build and selected by an environment variable. One build per mutant would take
+//! days.
 
 mod farm;
 mod judge;
@@ -30,30 +30,30 @@ const HELP: &str = "\
 cargo xtask mutants [--dir DIR]... [--sample N] [--seed S] [--only TEXT] [--seeds N] [--jobs N] [--minutes N]
                     [--quick] [--missed] [--list] [--json]
 
-Makes mutants of core/src/vsr and core/src/store in a copy of the tracked files, all in one build, and judges those of
-the folders that are asked for. Each is run against the tests of core and, if these notice nothing, against a swarm; of
-both only against what gets to the place that is mutated. Prints every survivor; fails when less than 95 % are caught.
-What ran for so long that it was ended is neither caught nor survived. Mutants of what promises nothing
-(docs/simulation.md says what that is) are never drawn. Goes on where it was ended: results are kept beside the build,
-in mutants.json; a verdict stays for as long as the programs that it is from are the same. vopr/mutants.txt lists the
-mutants that mean the same as the original; they are not run.
+Runs mutation tests on replication and storage. All mutants are compiled into one build of a copy of the
+tracked files. Each runs against the core tests that reach it and, if those pass, against the simulator.
+Prints every survivor, and fails if fewer than 95 % are caught. Timeouts count as neither caught nor survived.
 
-  --dir DIR     mutants of this folder or file, below core/src/vsr or core/src/store [default: core/src/vsr]
-  --sample N    so many mutants, drawn from all [default: all]
-  --seed S      another draw [default: 0]
-  --only TEXT   only mutants whose name (file function: what) contains TEXT
-  --seeds N     worlds of the swarm [default: 300]
-  --jobs N      mutants at a time [default: one for each core]
-  --minutes N   begins with no mutant after so many minutes of judging
-  --quick       runs no worlds, and only tests that take less than a second: shows in little time what is worth a look,
-                and what it shows as a survivor another run judges anew
-  --missed      only mutants that survived the last time
-  --list        only list the mutants, each with the number that chooses it in the build
-  --json        print the results as JSON";
+Verdicts are cached in mutants.json in the build directory while the binaries are unchanged, so an
+interrupted run resumes. The equivalent mutants listed in vopr/mutants.txt are skipped.
 
-/// Mutants of which less are caught fail the run, in percent.
+  --dir DIR     Mutate this folder or file, e.g. core/src/store (repeatable) [default: core/src/vsr]
+  --sample N    Test a sample of N mutants [default: all]
+  --seed S      Seed for the sample [default: 0]
+  --only TEXT   Only mutants whose name (file function: change) contains TEXT
+  --seeds N     Simulator seeds per mutant [default: 300]
+  --jobs N      Mutants to test in parallel [default: one per core]
+  --minutes N   Start no new mutant after N minutes of testing
+  --quick       Skip the simulator and tests that take a second or more; a full run retests the survivors
+  --missed      Only mutants that survived last time
+  --list        List the mutants, each with its number in the build
+  --json        Print the results as JSON
+
+See docs/internals/testing/mutation.md.";
+
+/// The minimum percentage of mutants that must be caught.
 const FLOOR: usize = 95;
-/// Of tests that take longer there are few, and they take most of the time.
+/// The test duration limit for `--quick`. The few longer tests take most of the time.
 const QUICK: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -110,7 +110,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
                 let dir = value()?;
                 if !farm::FOLDERS.iter().any(|folder| farm::is_below(&dir, folder)) {
                     return Err(
-                        format!("--dir {dir}: mutants are made below {}", farm::FOLDERS.join(", ")).into()
+                        format!("--dir {dir}: expected a path in {}", farm::FOLDERS.join(", ")).into()
                     );
                 }
                 options.dirs.push(dir);
@@ -123,7 +123,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
                 println!("{HELP}");
                 return Ok(None);
             }
-            other => return Err(format!("unknown argument {other}; --help tells which there are").into()),
+            other => return Err(format!("unknown argument {other}; see --help").into()),
         }
     }
     if options.quick {
@@ -153,12 +153,12 @@ fn hunt(options: &Options) -> Outcome<bool> {
     let began = Instant::now();
     let results = Mutex::new(results);
     judge_all(&farm, options, &chosen, &results, &folder)?;
-    let results = results.into_inner().map_err(|_| "a mutant could not be judged")?;
+    let results = results.into_inner().map_err(|_| "a worker panicked")?;
     let known =
         equivalent.keys().filter(|name| farm.mutants.iter().any(|mutant| mutant.name == **name)).count();
     let report = results.report(&chosen, options.seeds, &farm, known, began.elapsed());
     for name in equivalent.keys().filter(|name| !farm.mutants.iter().any(|mutant| mutant.name == **name)) {
-        eprintln!("vopr/mutants.txt names a mutant that there is not: {name}");
+        eprintln!("vopr/mutants.txt lists an unknown mutant: {name}");
     }
     if options.json {
         println!("{}", report.to_json());
@@ -168,7 +168,7 @@ fn hunt(options: &Options) -> Outcome<bool> {
     Ok(report.ended() > 0 && report.caught() * 100 >= FLOOR * report.ended())
 }
 
-/// The mutants to run: the same draw whenever their names are the same, wherever in the file they have moved to.
+/// Selects the mutants to test. A sample depends only on their names, not on line numbers.
 fn choose(
     options: &Options,
     mut mutants: Vec<Mutant>,
@@ -202,10 +202,10 @@ fn judge_all(
     folder: &Path,
 ) -> Outcome<()> {
     let waiting: Vec<&Mutant> = {
-        let results = results.lock().map_err(|_| "a mutant could not be judged")?;
+        let results = results.lock().map_err(|_| "a worker panicked")?;
         let mut waiting: Vec<&Mutant> =
             chosen.iter().filter(|mutant| results.get(&mutant.name, options.seeds).is_none()).collect();
-        // As they were drawn: also a run that is ended early has judged a fair sample.
+        // Test in sample order, so that an interrupted run still has an unbiased sample.
         waiting.sort_by_cached_key(|mutant| lot(options.seed, mutant));
         waiting
     };
@@ -214,8 +214,8 @@ fn judge_all(
     }
     let folders: Vec<PathBuf> = (0..options.jobs).map(|worker| folder.join(worker.to_string())).collect();
     folders.iter().try_for_each(fs::create_dir_all)?;
-    let judge = sound(farm, options, &folders)?;
-    judge.has_caught(&results.lock().map_err(|_| "a mutant could not be judged")?.caught_by());
+    let judge = baseline(farm, options, &folders)?;
+    judge.has_caught(&results.lock().map_err(|_| "a worker panicked")?.caught_by());
     let limit = options.minutes.map_or(Duration::MAX, |minutes| Duration::from_secs(60 * minutes));
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let all = Instant::now();
@@ -226,14 +226,14 @@ fn judge_all(
             }
             let began = Instant::now();
             let passed = {
-                let results = results.lock().map_err(|_| "a mutant could not be judged")?;
+                let results = results.lock().map_err(|_| "a worker panicked")?;
                 results.passed(&mutant.name, options.seeds)
             };
             let judged = judge.judge(mutant, &passed, scratch).map_err(|error| error.to_string())?;
             let count = done.fetch_add(1, Ordering::Relaxed) + 1;
             let told = match &judged.verdict {
                 Verdict::Caught(by) => format!("caught by {by}"),
-                Verdict::TimedOut(what) => format!("ended, {what} ran too long"),
+                Verdict::TimedOut(what) => format!("timed out in {what}"),
                 Verdict::Survived(who) => format!("SURVIVED, {who}"),
             };
             let (took, left) = (began.elapsed().as_secs(), waiting.len() - count);
@@ -242,7 +242,7 @@ fn judge_all(
             let of = waiting.len();
             eprintln!("{count}/{of}, about {minutes} min left: {took} s  {}  {told}", mutant.name);
             let entry = Entry::new(mutant, &judged, farm, options.seeds, began.elapsed());
-            let mut results = results.lock().map_err(|_| "a mutant could not be judged")?;
+            let mut results = results.lock().map_err(|_| "a worker panicked")?;
             results.keep(entry).map_err(|error| error.to_string())?;
         }
         Ok(())
@@ -250,13 +250,15 @@ fn judge_all(
     std::thread::scope(|scope| {
         let work = &work;
         let workers: Vec<_> = folders.iter().map(|scratch| scope.spawn(move || work(scratch))).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().map_err(|_| "a worker broke".to_owned())?)
+        workers
+            .into_iter()
+            .try_for_each(|worker| worker.join().map_err(|_| "a worker panicked".to_owned())?)
     })
     .map_err(Into::into)
 }
 
-/// A judge who knows what is true without a mutant: from the last time, of the programs that are the same.
-fn sound<'a>(farm: &'a Farm, options: &Options, folders: &[PathBuf]) -> Outcome<Judge<'a>> {
+/// Builds the baseline, reusing cached measurements for unchanged executables.
+fn baseline<'a>(farm: &'a Farm, options: &Options, folders: &[PathBuf]) -> Outcome<Judge<'a>> {
     let path = build_folder(&root()).join("mutants/reach.json");
     let kept: Option<Value> = fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let mut kept = kept.filter(Value::is_object).unwrap_or_else(|| json!({}));

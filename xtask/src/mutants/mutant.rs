@@ -1,5 +1,5 @@
-//! Which mutant this process runs: none, or the one whose number the environment names (`MUTANT`). Or else it writes
-//! down at which points it could have run one (`MUTANT_REACH` names the file): four bytes for each point, once.
+//! The mutant switch, which is copied into the mutant build of `core`. `MUTANT` selects a mutant by number.
+//! If `MUTANT_REACH` names a file instead, each reached site is appended to it once, as four bytes.
 
 extern crate std;
 
@@ -17,7 +17,7 @@ static STATE: AtomicU32 = AtomicU32::new(UNREAD);
 static REACHED: OnceLock<File> = OnceLock::new();
 static SEEN: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
 
-/// The mutant that this process runs, asked at the point whose first mutant is `point`.
+/// The active mutant. `point` is the number of the first mutant at the calling site.
 #[inline]
 pub fn active(point: u32) -> u32 {
     match STATE.load(Ordering::Relaxed) {
@@ -44,7 +44,7 @@ fn read() {
     let number = if let Ok(number) = std::env::var("MUTANT") {
         number.parse().expect("a number")
     } else if let Some(path) = std::env::var_os("MUTANT_REACH") {
-        let file = File::options().create(true).append(true).open(path).expect("a file for what is reached");
+        let file = File::options().create(true).append(true).open(path).expect("MUTANT_REACH can be opened");
         REACHED.get_or_init(|| file);
         RECORDS
     } else {
@@ -53,11 +53,11 @@ fn read() {
     STATE.store(number, Ordering::Relaxed);
 }
 
-/// Allocates nothing: some tests look.
+/// Must not allocate, because some tests count allocations.
 fn record(point: u32) {
     if !SEEN[point as usize].swap(true, Ordering::Relaxed) {
         let mut file = REACHED.get().expect("opened before");
-        file.write_all(&point.to_le_bytes()).expect("what is reached can be written");
+        file.write_all(&point.to_le_bytes()).expect("MUTANT_REACH can be written");
     }
 }
 

@@ -1,16 +1,16 @@
-//! Which points of the program something gets to when no mutant is chosen.
+//! The mutation sites that a test or seed reaches when no mutant is active.
 //!
-//! The one law: **what does not get to a mutant's point runs as if there were no mutant**, so that it need not be
-//! asked. Tests and worlds are repeatable, and until the point all is as it was.
+//! Invariant: a run that does not reach a mutant's site is unaffected by the mutant, and can be skipped. This
+//! holds because tests and seeds are deterministic.
 
 use serde_json::{Value, json};
 
-/// A set of points.
+/// A bit set of sites.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reach(Vec<u8>);
 
 impl Reach {
-    /// As `mutant.rs` writes it.
+    /// Parses the file that `mutant.rs` writes.
     pub(crate) fn of_file(bytes: &[u8]) -> Self {
         let mut reach = Self::default();
         for point in bytes.as_chunks::<4>().0 {

@@ -1,4 +1,4 @@
-//! What became of each mutant: kept on disk while they are run, told at the end.
+//! Mutant verdicts: the cache on disk and the final report.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use super::judge::{Judged, Verdict};
 use crate::nest::write_whole;
 use crate::repository::Outcome;
 
-/// One mutant, judged.
+/// The verdict for one mutant.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     name: String,
@@ -22,22 +22,22 @@ pub(crate) struct Entry {
     /// `caught`, `timeout` or `survived`.
     verdict: String,
     by: String,
-    /// Digests of the programs that said so; if it survived, of all that did not notice it.
+    /// The digest of the executable that gave the verdict. For a survivor, those of all that missed it.
     programs: BTreeSet<String>,
     seeds: u64,
     seconds: u64,
 }
 
-/// What is known.
+/// The cached verdicts.
 #[derive(Debug)]
 pub(crate) struct Results {
     path: PathBuf,
-    /// Digests of the programs that there are now.
+    /// The digests of the current executables.
     programs: BTreeSet<String>,
     entries: BTreeMap<String, Entry>,
 }
 
-/// The end of a run.
+/// The summary of a run.
 #[derive(Debug)]
 pub(crate) struct Report {
     entries: Vec<Entry>,
@@ -103,7 +103,7 @@ impl Entry {
 }
 
 impl Results {
-    /// What is kept. What was caught by a program that is no more is not; survivors are remembered in any case.
+    /// Loads the cache. Drops verdicts from executables that have changed, but keeps all survivors.
     pub(crate) fn load(path: &Path, programs: BTreeSet<String>) -> Self {
         let kept: Value =
             fs::read(path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
@@ -114,20 +114,20 @@ impl Results {
         Self { path: path.to_owned(), programs, entries }
     }
 
-    /// What survived, of these programs or of the last ones before them.
+    /// The names of all survivors, including those of older executables.
     pub(crate) fn missed(&self) -> BTreeSet<String> {
         let survivors = self.entries.values().filter(|entry| entry.survived());
         survivors.map(|entry| entry.name.clone()).collect()
     }
 
-    /// What is known of a mutant. One that survived fewer worlds than are asked for, or only some of the programs that
-    /// there are now, is not known.
+    /// A mutant's current verdict. A survivor counts only if it survived all current executables and at least
+    /// `seeds` seeds.
     pub(crate) fn get(&self, name: &str, seeds: u64) -> Option<&Entry> {
         let all = |entry: &&Entry| entry.seeds >= seeds && self.programs.is_subset(&entry.programs);
         self.entries.get(name).filter(|entry| !entry.survived() || all(entry))
     }
 
-    /// The programs that did not notice a mutant the last time, with as many worlds.
+    /// The digests of the executables that missed a mutant last time, with at least `seeds` seeds.
     pub(crate) fn passed(&self, name: &str, seeds: u64) -> BTreeSet<String> {
         let survivor = self.entries.get(name).filter(|entry| entry.survived() && entry.seeds >= seeds);
         survivor.map(|entry| entry.programs.clone()).unwrap_or_default()
@@ -139,7 +139,7 @@ impl Results {
         write_whole(&self.path, &serde_json::to_string_pretty(&json!({ "mutants": entries }))?)
     }
 
-    /// What caught the mutants that were caught.
+    /// For each caught mutant, the test or seed that caught it.
     pub(crate) fn caught_by(&self) -> Vec<&str> {
         let caught = self.entries.values().filter(|entry| entry.verdict == "caught");
         caught.map(|entry| entry.by.as_str()).collect()
@@ -167,7 +167,7 @@ impl Report {
         self.count(None, "caught")
     }
 
-    /// Those that came to an end by themselves: what had to be ended tells too little to be counted either way.
+    /// The number of mutants caught or survived. Timeouts are inconclusive and do not count.
     pub(crate) fn ended(&self) -> usize {
         self.caught() + self.count(None, "survived")
     }
@@ -205,7 +205,8 @@ impl fmt::Display for Report {
         let swarm = self.entries.iter().filter(|entry| entry.by.starts_with("seed ")).count();
         writeln!(
             f,
-            "{} of {} mutants caught ({}.{} %), {swarm} of them by the swarm alone, and {} ran too long, in {} s; there are {}, of which {} are idle and {} excused; {} more do not compile; {} that were drawn are not judged",
+            "{} of {} mutants caught ({}.{} %), {swarm} only by the simulator; {} timed out; {} s\n\
+             {} mutants in the build ({} excluded by rule, {} equivalent); {} more do not compile; {} selected but not tested",
             self.caught(),
             self.ended(),
             permille / 10,
@@ -221,7 +222,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// The mutants that mean the same as the original: a line with the name, then indented why.
+/// Reads the list of equivalent mutants: each name on its own line, followed by an indented reason.
 pub(crate) fn read_equivalents(path: &Path) -> Outcome<BTreeMap<String, String>> {
     let mut excused: BTreeMap<String, String> = BTreeMap::new();
     let mut last = None;
@@ -264,8 +265,8 @@ mod tests {
         first.keep(judged("b", "caught", &["test"])).unwrap();
         first.keep(judged("c", "caught", &["swarm"])).unwrap();
         assert!(["a", "b", "c"].iter().all(|name| first.get(name, 300).is_some()));
-        assert!(first.get("a", 301).is_none(), "it survived fewer worlds");
-        // One more test, and another swarm.
+        assert!(first.get("a", 301).is_none(), "it survived fewer seeds");
+        // One more test binary, and a changed simulator.
         let second = Results::load(&path, digests(&["test", "more", "swarm2"]));
         fs::remove_file(&path).unwrap();
         assert!(second.get("b", 300).is_some(), "the test still catches it");

@@ -1,8 +1,8 @@
-//! Where a source file can be mutated, and the text that makes all its mutations switchable in one build.
+//! The mutation sites of a source file, and the rewrite that makes them all switchable in one build.
 //!
-//! The one law: **with no mutant chosen the rewritten file means what the original meant.** Text is only inserted
-//! around what is there (an operator gives way to a comma), nothing is evaluated twice, and what was evaluated lazily
-//! stays so.
+//! Invariant: with no mutant selected, the rewritten file behaves like the original. Text is only inserted
+//! around existing code (an operator becomes a comma), nothing is evaluated twice, and lazy evaluation stays
+//! lazy.
 
 use std::ops::Range;
 
@@ -14,39 +14,39 @@ use syn::{BinOp, Block, Expr, Lit, Pat, ReturnType, Signature, Stmt, Type, UnOp}
 
 use crate::repository::Outcome;
 
-/// One change to one place.
+/// One change at one site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mutation {
     pub(crate) line: usize,
-    /// The function that it is in.
+    /// The enclosing function.
     pub(crate) function: String,
-    /// What becomes what, as a person reads it.
+    /// A description of the change. It is part of the mutant's name.
     pub(crate) what: String,
-    /// It is of a kind that promises nothing, so that nobody has to notice it.
+    /// Whether it is excluded by rule, because it affects no guaranteed behavior.
     pub(crate) idle: bool,
 }
 
-/// A place with all that may be done there: its mutations, and how to write the switch between them.
+/// A location with its mutations and the form of the switch between them.
 #[derive(Debug)]
 struct Site {
     mutations: Vec<Mutation>,
     form: Form,
 }
 
-/// How a switch is written; the text is that of the original.
+/// How a switch is written. Ranges are byte offsets in the original text.
 #[derive(Debug)]
 enum Form {
-    /// `left OP right`, both taken by reference, for each of some operators.
+    /// `left OP right` with operands taken by reference, and several replacement operators.
     Compared { left: Range<usize>, right: Range<usize>, was: &'static str, becomes: Vec<&'static str> },
-    /// The same with values.
+    /// The same with operands taken by value, and one replacement.
     Computed { left: Range<usize>, right: Range<usize>, was: &'static str, becomes: &'static str },
-    /// `left && right` (or `||`): one becomes the other.
+    /// `left && right` or `left || right`; each becomes the other.
     Joined { left: Range<usize>, right: Range<usize>, and: bool },
     /// `left.max(right)` (or `min`).
     Bounded { left: Range<usize>, right: Range<usize>, whole: Range<usize>, max: bool },
-    /// Text around an expression; `#` stands for the mutant.
+    /// Text around an expression. `#` stands for the mutant's number.
     Wrapped { whole: Range<usize>, before: &'static str, after: &'static str },
-    /// Text at one place; `#` stands for the mutant.
+    /// Text inserted at one offset. `#` stands for the mutant's number.
     Inserted { at: usize, text: String },
 }
 
@@ -57,7 +57,7 @@ pub(crate) struct Source {
     sites: Vec<Site>,
 }
 
-/// A file as it is built, and which bytes of it belong to which site.
+/// A rewritten file, and the site that each byte range belongs to.
 #[derive(Debug)]
 pub(crate) struct Rewritten {
     pub(crate) text: String,
@@ -73,17 +73,17 @@ impl Source {
         Ok(Self { text, sites })
     }
 
-    /// Stands for the text.
+    /// The digest of the original text.
     pub(crate) fn digest(&self) -> String {
         Sha256::digest(&self.text).iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// How many mutations each site has.
+    /// The mutations of each site.
     pub(crate) fn mutations(&self) -> impl Iterator<Item = &[Mutation]> {
         self.sites.iter().map(|site| site.mutations.as_slice())
     }
 
-    /// Writes the switches of the sites that have a number; a site's mutants are numbered from there on.
+    /// Writes a switch for each site that has a number. A site's mutants are numbered consecutively from it.
     pub(crate) fn rewrite(&self, numbers: &[Option<u32>]) -> Rewritten {
         let mut edits = Vec::new();
         for (index, (site, number)) in self.sites.iter().zip(numbers).enumerate() {
@@ -184,7 +184,7 @@ impl Form {
                     "(match ((".to_owned(),
                     format!(")) {{ (l, r) => if {close}"),
                 );
-                // The parenthesis of the call.
+                // Remove the call's closing parenthesis.
                 let place = right.end..whole.end;
                 edits.push(Edit { site, kind: Kind::Operator, place, text: String::new() });
             }
@@ -200,11 +200,11 @@ impl Form {
     }
 }
 
-/// Walks through a file and notes what can be mutated.
+/// The visitor that collects mutation sites.
 struct Finder<'a> {
     text: &'a str,
     function: String,
-    /// Inside of something that promises nothing.
+    /// Whether the current code is excluded by rule.
     idle: bool,
     sites: Vec<Site>,
 }
@@ -217,7 +217,7 @@ impl Finder<'_> {
         self.sites.push(Site { mutations: mutations.collect(), form });
     }
 
-    /// Source text on one line, not too much of it.
+    /// Source text on one line, truncated to 90 characters.
     fn quote(&self, bytes: Range<usize>) -> String {
         let text = self.text[bytes].split_whitespace().collect::<Vec<_>>().join(" ");
         if text.chars().count() <= 90 {
@@ -226,7 +226,7 @@ impl Finder<'_> {
         text.chars().take(87).chain("...".chars()).collect()
     }
 
-    /// A condition that is nothing more telling than a call or a field: it is negated.
+    /// Adds a negation for a condition that has no operator to mutate, such as a call or a field.
     fn condition(&mut self, expr: &Expr) {
         match expr {
             Expr::Let(_) | Expr::Binary(_) | Expr::Unary(_) | Expr::Macro(_) | Expr::Lit(_) => {}
@@ -290,7 +290,7 @@ impl Finder<'_> {
         self.add(call.method.span(), vec![what], Form::Bounded { left, right, whole, max });
     }
 
-    /// A function that does nothing and returns the least that it can.
+    /// Adds mutants that make the function return a trivial value at once.
     fn body(&mut self, signature: &Signature, block: &Block) {
         let at = block.brace_token.span.open().byte_range().end;
         for value in least(&signature.output) {
@@ -450,14 +450,14 @@ impl<'a> Visit<'a> for Finder<'_> {
     fn visit_type(&mut self, _: &'a Type) {}
 }
 
-/// The line around some bytes, for a person to know them by.
+/// The line that contains `bytes`, for the mutant's description.
 fn line_of(text: &str, bytes: &Range<usize>) -> Range<usize> {
     let start = text[..bytes.start].rfind('\n').map_or(0, |at| at + 1);
     let end = text[bytes.end..].find('\n').map_or(text.len(), |at| bytes.end + at);
     start..end
 }
 
-/// The least values of a type that a function may return; the empty text stands for no value.
+/// Trivial values of a return type. The empty string stands for `()`.
 fn least(output: &ReturnType) -> Vec<&'static str> {
     let ReturnType::Type(_, of) = output else { return vec![""] };
     let Type::Path(path) = of.as_ref() else { return Vec::new() };
@@ -472,25 +472,25 @@ fn least(output: &ReturnType) -> Vec<&'static str> {
     }
 }
 
-/// Counters of what was ignored and of the branches that were met: nothing that a replica does depends on them.
+/// Whether this is a diagnostic counter, on which no replica behavior depends.
 fn counts(name: &syn::Ident) -> bool {
     name == "ignore" || name == "mark" || name == "mark_rows"
 }
 
-/// Whether a block counts and does nothing else: on which condition it does decides nothing.
+/// Whether a block only updates diagnostic counters, so that its condition affects nothing else.
 fn only_counts(block: &Block) -> bool {
     let counting =
         |stmt: &Stmt| matches!(stmt, Stmt::Expr(Expr::MethodCall(call), _) if counts(&call.method));
     !block.stmts.is_empty() && block.stmts.iter().all(counting)
 }
 
-/// Whether a function makes words for people: they promise nothing.
+/// Whether a function returns a `String`, which is text for people and guarantees nothing.
 fn tells(output: &ReturnType) -> bool {
     let ReturnType::Type(_, of) = output else { return false };
     matches!(of.as_ref(), Type::Path(path) if path.path.is_ident("String"))
 }
 
-/// Room that is taken beforehand, or the length of a time: neither has a value that is the right one.
+/// Whether this is `with_capacity` or `Duration::from_…`, whose argument has no single correct value.
 fn is_hint(function: &Expr) -> bool {
     let Expr::Path(path) = function else { return false };
     let names: Vec<String> = path.path.segments.iter().map(|name| name.ident.to_string()).collect();
