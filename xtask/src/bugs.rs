@@ -134,8 +134,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Outcome<Option<Options>
 }
 
 fn hunt_all(options: &Options) -> Outcome<bool> {
-    let root =
-        Path::new(env!("cannot find the workspace root")).parent().ok_or("the workspace has no folder")?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().ok_or("cannot find the workspace root")?;
     let bugs = read_bugs(&root.join("vopr/bugs"))?;
     let asked =
         |bug: &&Bug| options.only.is_empty() || options.only.iter().any(|only| bug.name.contains(only));
