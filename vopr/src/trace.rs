@@ -199,12 +199,7 @@ impl Record {
             Sight::Paused { place, until } => self.spans.push((at, until.0, place, "pause")),
             Sight::Full { place, until } => self.spans.push((at, until.0, place, "disk full")),
             Sight::Slow { place, factor } => {
-                self.mark(
-                    at,
-                    place,
-                    "the disk is {factor} times slower",
-                    format!("the disk takes {factor} times as long"),
-                );
+                self.mark(at, place, "disk", format!("the disk is {factor} times slower"));
             }
             Sight::Link { from, to, cut } => self.links.push((at, from, to, u8::from(cut))),
             Sight::Disk { place, more: DiskCounts { damaged, repaired, errors } } => {

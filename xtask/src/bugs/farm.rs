@@ -318,7 +318,7 @@ fn apply(patch: &Path, tree: &Path) -> Outcome<Result<(), String>> {
         .args(["apply", "-C1"])
         .arg(patch)
         .current_dir(tree)
-        .env("the copy has no parent folder", tree.parent().ok_or("the copy has no folder")?)
+        .env("GIT_CEILING_DIRECTORIES", tree.parent().ok_or("the copy has no parent folder")?)
         .output()?;
     let said = String::from_utf8_lossy(&applied.stderr).into();
     Ok(if applied.status.success() { Ok(()) } else { Err(said) })
