@@ -10,9 +10,8 @@ use core::fmt;
 use crate::errors::ErrorCode;
 use crate::pool::{Draft, SharedBuffer};
 use crate::shard::membership::Members;
-use crate::store::forest::WorkError;
+use crate::shard::release::WrongRelease;
 use crate::types::{Address, ConnectionId, Now, ShardId};
-use crate::vsr::lifecycle::upgrade::WrongRelease;
 use crate::wire::frame::Frame;
 
 /// What an effect's completion is for. Made by the state machine, opaque to the world.
@@ -92,16 +91,6 @@ pub enum Fatal {
     BegunOtherwise,
     /// The log has ops of a release that this binary does not run.
     Release(WrongRelease),
-}
-
-impl Fatal {
-    /// Why the work of a checkpoint can't go on.
-    pub(crate) fn of_work(why: WorkError) -> Self {
-        match why {
-            WorkError::Full => Self::GridFull,
-            WorkError::Malformed => Self::CheckpointLost,
-        }
-    }
 }
 
 impl fmt::Display for Fatal {

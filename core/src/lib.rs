@@ -18,6 +18,7 @@ pub mod errors;
 pub mod io;
 pub mod link;
 pub mod machine;
+pub mod metrics;
 pub mod node;
 pub mod offline;
 pub mod pool;

@@ -12,13 +12,13 @@ use core::fmt;
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chat::forest_shape;
+use crate::shard::SUFFIX_MAX;
 use crate::store::forest::tail::{GetBlock, Made, with_tail};
 use crate::store::layout::SECTOR;
 use crate::store::sealing::{Envelope, Sealer};
 use crate::store::sector::{self, Stamp, Zone, sectors_for};
 use crate::store::superblock::{CheckpointRef, ShardConfig, Superblock};
 use crate::types::{ClusterId, ReplicaId};
-use crate::vsr::SUFFIX_MAX;
 use crate::wire::codec::Malformed;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
 
@@ -180,7 +180,7 @@ mod tests {
     use alloc::vec::Vec;
 
     use super::*;
-    use crate::chat::Limits;
+    use crate::shard::limits::Limits;
     use crate::shard::membership::Members;
     use crate::store::layout::Layout;
     use crate::store::slot::{self, SlotFound};

@@ -8,15 +8,13 @@
 
 use super::EdgeTimeouts;
 use crate::types::{Instant, ReplicaId};
+use crate::wire::flags::committed::{PARTIAL, RESET};
 use crate::wire::frame::Frame;
 
 /// Followings between two renewals, of which the last begins with what comes next. Each other one brings all that is missing
 /// again, up to 48 frames; where they overtake each other only the first few of them are of use, and so on for each of them.
 /// (Found by the simulator: seed 31001310.)
 const FOLLOWINGS: u32 = 8;
-
-const RESET: u16 = 1;
-const PARTIAL: u16 = 2;
 
 #[derive(Debug)]
 pub(super) struct Feed {

@@ -2,7 +2,7 @@
 
 use super::Edge;
 use super::reads::READS_MAX;
-use crate::vsr::diagnostics::load::Load;
+use crate::metrics::Load;
 
 /// How many there are.
 pub const LOADS: usize = 8;

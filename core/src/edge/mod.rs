@@ -43,8 +43,9 @@ use crate::pool::{Class, Pool, SharedBuffer};
 use crate::replay::Windows;
 use crate::shard::membership::{MEMBERS_MAX, Members};
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId};
-use crate::vsr::edges::relay::PASSED_ON;
 use crate::wire::codec::Reader;
+use crate::wire::flags::pong_client::NORMAL;
+use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame};
 
 /// Content type of a body that came as JSON.
@@ -463,7 +464,7 @@ impl Edge {
     /// A replica says how far it is. What the primary says through a backup is not for that one.
     fn on_position(&mut self, from: Address, pong: &Frame) {
         let header = &pong.header;
-        let is_its_own = header.flags.get() & (PASSED_ON | 1) == 1;
+        let is_its_own = header.flags.get() & (PASSED_ON | NORMAL) == NORMAL;
         if let Address::Replica { replica, .. } = from
             && let Some(asked) = header.ping_time()
             && is_its_own

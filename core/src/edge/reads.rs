@@ -14,9 +14,9 @@ use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, Instant, ReplicaId};
-use crate::vsr::edges::reads::LINEARIZABLE;
 use crate::wire::chat::{AnswerHead, Key, Query};
 use crate::wire::codec::Reader;
+use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
 
 /// Bytes of the longest question.

@@ -15,12 +15,12 @@ use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::shard::membership::Members;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
-use crate::vsr::edges::relay::PASSED_ON;
-use crate::vsr::edges::sessions::NO_ROOM;
-use crate::vsr::maintenance::disk_full::{NO_QUORUM, SHARD_FULL};
 use crate::wire::chat::{COMMANDS_MAX, Command as ChatCommand, OUTCOME};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
+use crate::wire::flags::eviction::SESSIONS_FULL;
+use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
+use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
 /// Unanswered for so many times as long as answers usually take, a request is taken for lost.
@@ -365,7 +365,7 @@ impl Session {
         effects: &mut EdgeEffects,
     ) {
         let view = frame.header.view.get();
-        let normal = frame.header.flags.get() & 1 == 1;
+        let normal = frame.header.flags.get() & NORMAL != 0;
         let Some(primary) = frame.header.primary() else { return };
         if !normal || view < self.view || !self.replicas.contains(&primary) {
             return;
@@ -518,7 +518,7 @@ impl Session {
             return false;
         }
         if session == 0 {
-            let is_told = frame.header.flags.get() == NO_ROOM && self.registered_at.is_some();
+            let is_told = frame.header.flags.get() == SESSIONS_FULL && self.registered_at.is_some();
             if is_told {
                 self.refused = Some(now);
             }

@@ -47,7 +47,7 @@ mod tests {
     use alloc::vec;
 
     use super::*;
-    use crate::chat::Limits;
+    use crate::shard::limits::Limits;
     use crate::store::layout::Layout;
     use crate::store::sealing::toy::Toy;
     use crate::store::sector::Stamp;

@@ -222,7 +222,7 @@ mod tests {
     use alloc::collections::BTreeSet;
 
     use super::*;
-    use crate::chat::Limits;
+    use crate::shard::limits::Limits;
     use crate::shard::membership::Members;
     use crate::store::layout::{Layout, PAYLOAD};
     use crate::store::sealing::toy::Toy;

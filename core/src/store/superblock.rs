@@ -26,12 +26,12 @@ use super::home::Home;
 use super::layout::{Layout, PAYLOAD, SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_COPY_SECTORS, SUPERBLOCK_ZONE};
 use super::sealing::{Envelope, WrongKey};
 use super::sector::{self, Found, Place, Stamp, Zone};
-use crate::chat::Limits;
 use crate::errors::ErrorCode;
+use crate::shard::SUFFIX_MAX;
+use crate::shard::limits::Limits;
 use crate::shard::membership::{DiskId, Members};
+use crate::shard::release::WrongRelease;
 use crate::types::{ClusterId, FIRST_RELEASE, ReplicaId, ShardId};
-use crate::vsr::SUFFIX_MAX;
-use crate::vsr::lifecycle::upgrade::WrongRelease;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader};
 

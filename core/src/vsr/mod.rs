@@ -31,7 +31,6 @@ mod transitions;
 pub mod view;
 
 pub use self::checkpoint::block_io::CACHED_MAX;
-pub use self::edges::reads::LINEARIZABLE;
 
 // Paths that release 0.1.0 published.
 #[doc(hidden)]
@@ -45,16 +44,8 @@ pub use self::maintenance::scrub;
 #[doc(hidden)]
 pub use self::view::{abdication, clock, leader_transfer as hand_over};
 #[doc(hidden)]
-pub use crate::shard::{membership, quorum};
+pub use crate::shard::{PIPELINE_MAX, SUFFIX_MAX, membership, quorum};
+#[doc(hidden)]
+pub use crate::wire::flags::query::LINEARIZABLE;
 #[doc(hidden)]
 pub use crate::{machine, offline};
-
-/// Most entries that may be in flight, whatever the configuration says.
-pub const PIPELINE_MAX: usize = 16;
-
-/// Headers in the suffix of a do_view_change, a start_view and a superblock.
-pub const SUFFIX_MAX: usize = 24;
-
-// H12: an op that a primary could have had in flight must be visible to the next one. A backup whose head is X
-// knows that everything up to X minus the pipeline is committed.
-const _: () = assert!(SUFFIX_MAX >= PIPELINE_MAX);

@@ -27,7 +27,7 @@ use super::edges::sessions::Sessions;
 use super::lifecycle::reconfigure::Reconfiguration;
 use super::lifecycle::recovery::Recovery;
 use super::lifecycle::rollback_check::Recall;
-use super::lifecycle::upgrade::{Release, Releases};
+use super::lifecycle::upgrade::Release;
 use super::log::commit::Commit;
 use super::log::journal::Journal;
 use super::log::normal::{Acked, Pending};
@@ -48,6 +48,7 @@ use crate::machine::Machine;
 use crate::pool::{Class, Pool, SharedBuffer};
 use crate::replay::Windows;
 use crate::shard::membership::{ByMember, Members};
+use crate::shard::release::Releases;
 use crate::store::home::Home;
 use crate::store::sealing::Sealer;
 use crate::store::superblock::Superblock;
@@ -365,7 +366,7 @@ impl<M: Machine> Replica<M> {
             in_flight: VecDeque::with_capacity(usize::from(config.sessions) * usize::from(config.window)),
             unwritten: false,
             refused: false,
-            births: VecDeque::with_capacity(super::PIPELINE_MAX),
+            births: VecDeque::with_capacity(crate::shard::PIPELINE_MAX),
             primary_heard: Instant::default(),
             leniency: 0,
             peer_heard: ByMember::new(members.ids(), &Instant::default()),

@@ -5,6 +5,7 @@ pub mod chat;
 pub mod codec;
 pub mod entry;
 pub mod fields;
+pub mod flags;
 pub mod frame;
 pub mod page;
 pub mod retention;

@@ -13,8 +13,8 @@ use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_ZONE};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{Address, Instant};
-use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::wire::entry::RequestKind;
+use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
 /// A number above this is drawn, a digest or a time: it gets a name, the same wherever it is said again.

@@ -9,8 +9,8 @@ use tigerchat_core::shard::membership::{Change, Members, Role};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::ReplicaId;
-use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::vsr::replica::Status;
+use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::Command;
 
 const MOMENT: Duration = Duration::from_millis(100);

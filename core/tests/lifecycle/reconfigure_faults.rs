@@ -10,8 +10,8 @@ use tigerchat_core::io::Fatal;
 use tigerchat_core::offline::Stopped;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::types::ReplicaId;
-use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::wire::chat::Key;
+use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::{Command, Frame};
 
 const MOMENT: Duration = Duration::from_millis(100);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::support::cluster::{Cluster, replica, say};
 use tigerchat_core::io::Event;
-use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::vsr::view::abdication::Abdication;
 use tigerchat_core::wire::chat::Key;
+use tigerchat_core::wire::flags::query::LINEARIZABLE;
 
 const LONG: Duration = Duration::from_secs(3);
 

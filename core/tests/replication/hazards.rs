@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use crate::support::cluster::{CLUSTER, Cluster, EDGE, SHARD, replica, say};
 use tigerchat_core::io::{DiskError, DiskOp, Event, Fatal};
+use tigerchat_core::shard::PIPELINE_MAX;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::Address;
 use tigerchat_core::vsr::replica::Status;
-use tigerchat_core::vsr::{LINEARIZABLE, PIPELINE_MAX};
 use tigerchat_core::wire::entry::RequestKind;
+use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
 const LONG: Duration = Duration::from_secs(3);

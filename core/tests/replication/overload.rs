@@ -7,10 +7,10 @@ use crate::support::cluster::{CLUSTER, Cluster, SHARD, replica, say};
 use tigerchat_core::io::Event;
 use tigerchat_core::pool::Pool;
 use tigerchat_core::types::{Address, EdgeId, TenantId};
-use tigerchat_core::vsr::edges::sessions::NO_ROOM;
 use tigerchat_core::vsr::replica::{Ignored, pool_classes};
 use tigerchat_core::wire::chat::{Command as ChatCommand, OUTCOME};
 use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
+use tigerchat_core::wire::flags::eviction::SESSIONS_FULL;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes as _;
 
@@ -169,7 +169,7 @@ fn a_read_for_the_primary_that_comes_to_another_is_answered_with_who_leads() {
     cluster.to_edge.clear();
     let (from, to) = (Address::Edge(EdgeId(5)), replica(1));
     let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
-    frame.header.flags = tigerchat_core::vsr::LINEARIZABLE.into();
+    frame.header.flags = tigerchat_core::wire::flags::query::LINEARIZABLE.into();
     cluster.counter += 1;
     frame.seal(from, to, 1, cluster.counter);
     cluster.deliver(from, to, frame);
@@ -240,7 +240,7 @@ fn h45_who_finds_no_room_any_more_when_its_register_is_executed_is_told() {
         .iter()
         .map(|frame| (frame.header.command(), frame.header.flags.get()))
         .collect();
-    assert_eq!(told, [(Command::Reply, 0), (Command::Eviction, NO_ROOM)]);
+    assert_eq!(told, [(Command::Reply, 0), (Command::Eviction, SESSIONS_FULL)]);
 }
 
 /// A request of many small commands fits into an entry, and what would be answered to it into no reply.

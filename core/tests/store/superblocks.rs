@@ -1,13 +1,13 @@
 //! Superblocks: which of four copies counts, and that a copy whose seals are whole is still not believed everything.
 
 use tigerchat_core::chat::Limits;
+use tigerchat_core::shard::SUFFIX_MAX;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::grid::block::BlockRef;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::store::sector::{self, Found, Stamp, Zone};
 use tigerchat_core::store::superblock::{Birth, CheckpointRef, OpenError, ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
-use tigerchat_core::vsr::SUFFIX_MAX;
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER};
 

@@ -13,12 +13,12 @@ use tigerchat_core::io::*;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::shard::membership::{Change, Members};
+use tigerchat_core::shard::release::Releases;
 use tigerchat_core::store::home::Home;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::types::*;
-use tigerchat_core::vsr::lifecycle::upgrade::Releases;
 use tigerchat_core::vsr::replica::{
     ProtocolTimeouts, Replica, ReplicaInfo, ShardConfig, StartOptions, Status, Timeouts,
 };

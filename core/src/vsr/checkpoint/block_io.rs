@@ -31,6 +31,7 @@ use crate::vsr::disk_token::Waits;
 use crate::vsr::maintenance::key_rotation::{Part, may_write};
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::codec::Reader;
+use crate::wire::flags::block::{GONE, OFFER};
 use crate::wire::frame::{Command, Frame};
 
 /// Blocks that may be fetched at a time for pages: one may need so many.
@@ -49,11 +50,6 @@ pub(in crate::vsr) const SERVED_MAX: usize = 24;
 const IN_VAIN_MAX: u32 = 8;
 /// Blocks in the cache at most.
 pub const CACHED_MAX: usize = 256;
-
-/// In a `block`: the payload is not a block but the names of some that are not here.
-pub(in crate::vsr) const GONE: u16 = 1;
-/// In a `block`: the payload names our checkpoint. In `request_blocks`: that is what is asked for.
-pub(in crate::vsr) const OFFER: u16 = 2;
 
 /// See the module.
 #[derive(Debug)]

@@ -13,10 +13,8 @@ use crate::shard::membership::{ByMember, Members};
 use crate::types::ReplicaId;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status};
+use crate::wire::flags::checkpoint::ANSWER;
 use crate::wire::frame::{Command, Frame};
-
-/// Flag of a frame that answers another one, and is not answered.
-const ANSWER: u16 = 1;
 
 /// The state after an op.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

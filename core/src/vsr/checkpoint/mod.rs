@@ -40,7 +40,7 @@ use super::maintenance::wipe::Wiping;
 use super::replica::{Replica, Status};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
-use crate::store::forest::{Forest, Standing};
+use crate::store::forest::{Forest, Standing, WorkError};
 use crate::store::grid::block::{self, BlockRef};
 use crate::store::sector::Zone;
 use crate::store::superblock::CheckpointRef;
@@ -255,7 +255,7 @@ impl<M: Machine> Replica<M> {
                 Ok(Standing::Due | Standing::Complete) => return self.flush_checkpoint(header, effects),
                 Err(why) => {
                     self.forget_checkpoint();
-                    return effects.push(Effect::Stop(Fatal::of_work(why)));
+                    return effects.push(Effect::Stop(fatal_of(why)));
                 }
             }
             let made = self.machine.forest_mut().writer().made() - before;
@@ -449,5 +449,13 @@ impl<M: Machine> Replica<M> {
         reader.finish()?;
         self.machine.restore(forest)?;
         Ok(header)
+    }
+}
+
+/// Why the replica stops when the work of a checkpoint fails.
+fn fatal_of(error: WorkError) -> Fatal {
+    match error {
+        WorkError::Full => Fatal::GridFull,
+        WorkError::Malformed => Fatal::CheckpointLost,
     }
 }

@@ -30,7 +30,7 @@ use core::fmt;
 
 use zerocopy::FromBytes;
 
-use super::block_io::{ASKED_MAX, GONE, OFFER, PARTS_MAX};
+use super::block_io::{ASKED_MAX, PARTS_MAX};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
@@ -44,6 +44,7 @@ use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::transitions::stages;
 use crate::wire::codec::Reader;
 use crate::wire::entry::EntryHeader;
+use crate::wire::flags::block::{GONE, OFFER};
 use crate::wire::frame::{Command, Frame};
 
 /// Questions without an answer, after which a checkpoint is given up: perhaps nobody has all of it any more.

@@ -164,8 +164,8 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chat::Limits;
     use crate::pool::Class;
+    use crate::shard::limits::Limits;
     use crate::shard::membership::Members;
     use crate::store::layout::Layout;
     use crate::store::superblock::ShardConfig;

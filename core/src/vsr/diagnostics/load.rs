@@ -2,20 +2,16 @@
 //! an error, never growth (I21).
 
 use crate::machine::Machine;
-use crate::vsr::PIPELINE_MAX;
+use crate::shard::PIPELINE_MAX;
 use crate::vsr::checkpoint::block_io::{FETCHES_MAX, SERVED_MAX};
 use crate::vsr::edges::feed::{FOLLOWERS, RING};
 use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
 use crate::vsr::log::repair::{BUDGET, READS};
 use crate::vsr::replica::Replica;
 
-/// How full one of them is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Load {
-    pub what: &'static str,
-    pub holds: usize,
-    pub limit: usize,
-}
+// Paths that release 0.1.0 published.
+#[doc(hidden)]
+pub use crate::metrics::Load;
 
 /// How many there are.
 pub const LOADS: usize = 16;

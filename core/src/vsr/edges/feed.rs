@@ -11,15 +11,13 @@ use crate::machine::Machine;
 use crate::pool::{Pool, SharedBuffer};
 use crate::types::{Address, EdgeId, Instant};
 use crate::vsr::replica::{Ignored, Replica, Status};
+use crate::wire::flags::committed::{PARTIAL, RESET};
 use crate::wire::frame::{Command, Frame};
 
 /// Frames that the feed remembers.
 pub(in crate::vsr) const RING: usize = 48;
 /// Followers of one replica.
 pub(in crate::vsr) const FOLLOWERS: usize = 64;
-
-const RESET: u16 = 1;
-const PARTIAL: u16 = 2;
 
 #[derive(Debug)]
 struct Piece {

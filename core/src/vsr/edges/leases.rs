@@ -3,13 +3,14 @@
 //! The one law: **a session ends by an op, and none ends whose edge is heard.** When an edge was last heard only the
 //! primary knows, so it proposes; what is executed is the same everywhere.
 
-use super::sessions::{NO_ROOM, Session};
+use super::sessions::Session;
 use crate::io::Effects;
 use crate::machine::Machine;
 use crate::types::EdgeId;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::normal::Pending;
 use crate::vsr::replica::{Replica, Timer};
+use crate::wire::flags::eviction::SESSIONS_FULL;
 use crate::wire::frame::Frame;
 
 impl<M: Machine> Replica<M> {
@@ -35,7 +36,7 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) {
         self.mark(Mark::SessionRefused);
-        self.send_eviction(edge, (0, NO_ROOM), asked, effects);
+        self.send_eviction(edge, (0, SESSIONS_FULL), asked, effects);
     }
 
     /// An edge's process is gone, or its connection was: half of its lease is left to be heard again.

@@ -17,6 +17,7 @@ use crate::io::{Effect, Effects};
 use crate::machine::Machine;
 use crate::types::{Address, EdgeId, Instant};
 use crate::wire::entry::{ENTRY_HEADER, RequestHeader};
+use crate::wire::flags::eviction::SESSION_UNKNOWN;
 use crate::wire::frame::{Command, Frame};
 
 /// What is known of edges beside their sessions.
@@ -89,7 +90,7 @@ impl<M: Machine> Replica<M> {
             // Who answered it through a backup may have executed its registration before us.
             let is_decided = self.commit_min() >= self.view_start && self.admitted(edge.0).is_none();
             if session != 0 && !known && is_decided {
-                self.send_eviction(edge, (session, 1), Some(frame), effects);
+                self.send_eviction(edge, (session, SESSION_UNKNOWN), Some(frame), effects);
             }
         } else {
             self.pass_on(edge, frame, effects);

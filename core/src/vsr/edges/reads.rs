@@ -29,6 +29,8 @@ use crate::types::{EdgeId, Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::chat::AnswerHead;
+use crate::wire::flags::ping::NORMAL;
+use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
 
 /// Linearizable reads that wait at a time; more are for the edge to ask again.
@@ -41,8 +43,6 @@ pub(in crate::vsr) const QUERIES_MAX: usize = 32;
 const QUERIES_READING: usize = 8;
 /// Blocks that a query waits for at a time.
 const WANTED_MAX: usize = 24;
-/// The flag of a query whose answer is to show all that anybody had seen.
-pub const LINEARIZABLE: u16 = 1;
 /// Tells the nonce of a round from that of a ping.
 const ROUND: u128 = 1 << 127;
 
@@ -200,7 +200,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn confirm_round(&mut self, from: ReplicaId, frame: &Frame) {
-        let normal = frame.header.flags.get() & 1 == 1;
+        let normal = frame.header.flags.get() & NORMAL != 0;
         let ours = frame.header.view.get() == self.view && normal && self.is_primary();
         if ours && frame.header.probe() == self.round_nonce() {
             self.reads.confirmed.set(from, self.reads.round);

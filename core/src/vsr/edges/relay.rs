@@ -18,11 +18,8 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::normal::well_formed;
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::entry::RequestKind;
+use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame, NUMBER_MAX};
-
-/// In the flags of what an edge asks: a backup is to pass it on to its primary. In those of a pong_client: so it came to
-/// the primary whose answer this is.
-pub(crate) const PASSED_ON: u16 = 4;
 
 /// The edges whose requests this backup passes on, and when the last one came.
 #[derive(Debug, Default)]

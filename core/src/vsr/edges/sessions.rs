@@ -10,8 +10,9 @@ use alloc::vec::Vec;
 
 use crate::wire::codec::{Malformed, Reader};
 
-/// Why an edge that registers gets no session, as an eviction says it: all are in use.
-pub const NO_ROOM: u16 = 3;
+// Names that release 0.1.0 published.
+#[doc(hidden)]
+pub use crate::wire::flags::eviction::SESSIONS_FULL as NO_ROOM;
 
 /// A reply that may be asked for again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

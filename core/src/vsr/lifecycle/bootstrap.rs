@@ -28,11 +28,8 @@ use crate::store::superblock::Birth;
 use crate::types::ReplicaId;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica};
+use crate::wire::flags::ping::{STAGE_BITS, STAGE_SHIFT};
 use crate::wire::frame::{Command, Frame, FrameHeader};
-
-/// In the flags of a ping and a pong the stage of the sender stands above the lowest bit, and below that of [`crate::vsr::maintenance::disk_full`].
-const STAGE_SHIFT: u32 = 1;
-const STAGE_BITS: u16 = 3;
 
 /// What a replica that does not take part yet heard of the others.
 #[derive(Debug)]

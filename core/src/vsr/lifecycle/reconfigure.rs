@@ -25,6 +25,7 @@ use crate::vsr::log::normal::{Acked, Pending};
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{ENTRY_HEADER, RequestKind, Requests};
+use crate::wire::flags::members::{BOOTSTRAPPING, FROM_PRIMARY};
 use crate::wire::frame::{Command, Frame};
 
 #[derive(Debug, Default)]
@@ -104,7 +105,9 @@ impl<M: Machine> Replica<M> {
         if let Some(mut answer) = self.members_frame(true) {
             answer.header.set_answer_to(&frame.header);
             answer.header.set_error(result.err());
-            answer.header.flags = (u16::from(self.is_primary()) | u16::from(self.calls_roll()) << 1).into();
+            let primary = if self.is_primary() { FROM_PRIMARY } else { 0 };
+            let bootstrapping = if self.calls_roll() { BOOTSTRAPPING } else { 0 };
+            answer.header.flags = (primary | bootstrapping).into();
             effects.push(Effect::Send { to: Address::Edge(operator), frame: answer });
         }
     }

@@ -28,12 +28,8 @@ use crate::vsr::transitions::stages;
 use crate::vsr::view::do_view_change::DoViewChange;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::EntryHeader;
+use crate::wire::flags::ping::{NORMAL, RECALLS};
 use crate::wire::frame::{Command, Frame, FrameHeader, NUMBER_MAX};
-
-/// In the flags of a ping and a pong: its sender does not know yet what the others heard of it. With a ping it asks.
-pub(in crate::vsr) const RECALLS: u16 = 16;
-/// In the same: its sender is normal in its view, and bound by what it says.
-const NORMAL: u16 = 1;
 
 stages! {
     /// Whose answers a replica that starts waits for.

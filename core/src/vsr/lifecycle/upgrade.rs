@@ -6,58 +6,21 @@
 //! The release in force is that of the newest entry, so it is wherever entries are named: in logs, suffixes,
 //! superblocks and checkpoints. The primary raises it by an op once every member runs the next one.
 
-use core::fmt;
 use core::time::Duration;
 
-use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::shard::membership::ByMember;
-use crate::types::{FIRST_RELEASE, Instant, RELEASE, ReplicaId};
+use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::normal::Pending;
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::entry::{EntryHeader, RequestHeader, RequestKind, Requests};
 use crate::wire::frame::{Command, FrameHeader};
 
-/// What a binary can run. Told at the start of a process, kept nowhere.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Releases {
-    pub oldest: u32,
-    pub newest: u32,
-    /// Says that it runs the release in force and no more, so that the shard does not move on.
-    pub hold: bool,
-}
-
-impl Releases {
-    /// Those of this build.
-    pub const OURS: Self = Self { oldest: FIRST_RELEASE, newest: RELEASE, hold: false };
-
-    #[must_use]
-    pub fn runs(&self, release: u32) -> bool {
-        (self.oldest..=self.newest).contains(&release)
-    }
-}
-
-/// A binary and what it was given to run do not go together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WrongRelease {
-    pub needed: u32,
-    pub oldest: u32,
-    pub newest: u32,
-}
-
-impl fmt::Display for WrongRelease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { needed, oldest, newest } = self;
-        let older = if needed < oldest { "an older" } else { "a newer" };
-        write!(
-            f,
-            "{}: it has ops of release {needed}, this binary runs {oldest} to {newest}: start it with {older} one",
-            ErrorCode::ReleaseUnfit.entry().code
-        )
-    }
-}
+// Paths that release 0.1.0 published.
+#[doc(hidden)]
+pub use crate::shard::release::{Releases, WrongRelease};
 
 /// What the newest process of a member said of its binary, and what it acknowledged: the view, and the op.
 #[derive(Clone, Copy, Debug, Default)]

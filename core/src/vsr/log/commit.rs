@@ -23,6 +23,7 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::vsr::transitions::stages;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader, RequestHeader, RequestKind, Requests};
+use crate::wire::flags::eviction::SESSION_EXPIRED;
 
 /// Entries executed in a turn at most while those that follow are still being read.
 const BEHIND_MAX: usize = 2;
@@ -140,7 +141,7 @@ impl<M: Machine> Replica<M> {
             match RequestKind::from_code(request.kind.get()) {
                 Some(RequestKind::Commands) => self.execute_commands(&mut at, &request, commands, effects),
                 Some(RequestKind::Register) => self.execute_register(at, client, effects),
-                Some(RequestKind::Expire) => self.execute_expire(&mut at, client, session, 2, effects),
+                Some(RequestKind::Expire) => self.execute_expire(&mut at, client, session, effects),
                 Some(RequestKind::Reconfigure) if commands.is_empty() => self.execute_nothing(at),
                 Some(RequestKind::Reconfigure) => self.execute_reconfigure(commands),
                 Some(RequestKind::Upgrade) => self.mark(Mark::UpgradeExecuted),
@@ -214,15 +215,13 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    fn execute_expire(&mut self, at: &mut At, client: u64, session: u64, why: u16, effects: &mut Effects) {
+    fn execute_expire(&mut self, at: &mut At, client: u64, session: u64, effects: &mut Effects) {
         if self.sessions.remove(client, session) {
             self.edges.heard.retain(|(of, _)| *of != client);
-            if why == 2 {
-                self.mark(Mark::SessionExpired);
-            }
+            self.mark(Mark::SessionExpired);
             at.index += self.machine.session_closed(*at, session, &mut self.scratch.feed);
             if self.answers(client) {
-                self.send_eviction(EdgeId(client), (session, why), None, effects);
+                self.send_eviction(EdgeId(client), (session, SESSION_EXPIRED), None, effects);
             }
         }
     }

@@ -10,11 +10,11 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
+use crate::shard::PIPELINE_MAX;
 use crate::shard::membership::DiskId;
 use crate::store::layout::SECTOR;
 use crate::store::sector::{self, Stamp, Zone, sectors_for};
 use crate::types::{EdgeId, Instant, ReplicaId};
-use crate::vsr::PIPELINE_MAX;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::edges::sessions::Session;
@@ -25,13 +25,9 @@ use crate::wire::entry::{
     Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, REQUEST_HEADER, RequestHeader, RequestKind,
 };
 use crate::wire::fields::BackupStorage;
+use crate::wire::flags::eviction::SESSION_UNKNOWN;
+use crate::wire::flags::prepare::{ANSWER, OF_THE_VIEW};
 use crate::wire::frame::{Command, Frame};
-
-/// In the flags of a prepare: it answers a request_prepare.
-pub(in crate::vsr) const ANSWER: u16 = 1;
-/// In the flags of a prepare: its sender is normal in the view of the frame, so that the entry is one of that view's log.
-/// Nothing else may move a head (H14): who is between views still has entries that the view left out.
-pub(in crate::vsr) const OF_THE_VIEW: u16 = 2;
 
 /// What waits for an entry.
 #[derive(Debug)]
@@ -204,7 +200,7 @@ impl<M: Machine> Replica<M> {
         else {
             if self.admitted(edge.0).is_none() {
                 self.mark(Mark::SessionUnknown);
-                self.send_eviction(edge, (request.session.get(), 1), Some(frame), effects);
+                self.send_eviction(edge, (request.session.get(), SESSION_UNKNOWN), Some(frame), effects);
             }
             return false;
         };

@@ -13,18 +13,17 @@ use super::journal::{Slot, SlotState};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
+use crate::shard::SUFFIX_MAX;
 use crate::store::layout::SECTOR;
 use crate::store::sector::{Zone, sectors_for};
 use crate::store::slot::{self, SlotFound};
 use crate::types::ReplicaId;
-use crate::vsr::SUFFIX_MAX;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
-use crate::vsr::lifecycle::rollback_check::RECALLS;
-use crate::vsr::maintenance::disk_full::NO_ROOM;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::view::abdication::Abdication;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
+use crate::wire::flags::ping::{DISK_FULL, NORMAL, RECALLS};
 use crate::wire::frame::{Command, Frame};
 
 /// Entries asked for at a time, and read at a time for one peer.
@@ -520,9 +519,15 @@ impl<M: Machine> Replica<M> {
         frame.header.op = self.durable_op.into();
         frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
         frame.header.set_lowest_linked_op(self.journal.low);
-        let no_room = if self.has_no_room() { NO_ROOM } else { 0 };
+        let no_room = if self.has_no_room() { DISK_FULL } else { 0 };
         // Who recalls confirms nothing.
-        let stands = if self.recalls() { RECALLS } else { u16::from(self.status == Status::Normal) };
+        let stands = if self.recalls() {
+            RECALLS
+        } else if self.status == Status::Normal {
+            NORMAL
+        } else {
+            0
+        };
         frame.header.flags = (stands | no_room).into();
         frame
     }
@@ -574,7 +579,7 @@ impl<M: Machine> Replica<M> {
             acked.lag = self.commit_max.saturating_sub(header.op.get());
         }
         self.yield_to_checkpoint(header.checkpoint_op(), effects);
-        if header.flags.get() & 1 == 0 {
+        if header.flags.get() & NORMAL == 0 {
             return;
         }
         if let Some(acked) = self.acked.get_mut(from) {

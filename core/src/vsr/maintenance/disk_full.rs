@@ -15,14 +15,10 @@ use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::normal::Pending;
 use crate::vsr::replica::{Replica, Status};
+use crate::wire::flags::ping::DISK_FULL;
+use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
 use crate::wire::frame::FrameHeader;
 
-/// In the flags of a ping and a pong: the disk of its sender has no room.
-pub(in crate::vsr) const NO_ROOM: u16 = 8;
-/// In the flags of a pong_client: no quorum has room on its disks, new publishes are to be refused.
-pub(crate) const SHARD_FULL: u16 = 2;
-/// In the flags of a pong_client: the primary has no quorum, and nobody else takes over.
-pub(crate) const NO_QUORUM: u16 = 8;
 /// Pings that a refusal counts for: the next one brings another, if nothing has changed.
 const COUNTS_FOR: u32 = 3;
 /// Nothing was committed for so long: what waits gets no further.
@@ -59,7 +55,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn note_room(&mut self, from: ReplicaId, header: &FrameHeader) {
         let mut said = core::mem::take(&mut self.fitness.space.said);
         said.retain(|(id, at)| *id != from && self.is_recent(*at));
-        if header.flags.get() & NO_ROOM != 0 {
+        if header.flags.get() & DISK_FULL != 0 {
             said.push((from, self.now.mono));
         }
         self.fitness.space.said = said;
@@ -67,7 +63,7 @@ impl<M: Machine> Replica<M> {
 
     /// The flags of a pong_client.
     pub(in crate::vsr) fn said_to_edges(&mut self) -> u16 {
-        let is_normal = u16::from(self.status == Status::Normal && !self.state_lost);
+        let is_normal = if self.status == Status::Normal && !self.state_lost { NORMAL } else { 0 };
         if self.lacks_quorum() {
             return is_normal | NO_QUORUM;
         }

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::store::grid::block::BLOCK_REF;
-use crate::vsr::checkpoint::block_io::{ASKED_MAX, FETCHES_MAX, OFFER, Purpose};
+use crate::vsr::checkpoint::block_io::{ASKED_MAX, FETCHES_MAX, Purpose};
+use crate::wire::flags::block::OFFER;
 
 /// One that no disk has.
 fn block(address: u64) -> BlockRef {

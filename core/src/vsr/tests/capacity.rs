@@ -1,7 +1,7 @@
 //! Room: in the log, on the disks, in the pool.
 
 use super::*;
-use crate::vsr::maintenance::disk_full::NO_ROOM;
+use crate::wire::flags::ping::DISK_FULL;
 
 #[test]
 fn the_pipeline_narrows_as_a_backup_is_about_to_fall_out_of_the_log() {
@@ -89,10 +89,10 @@ fn h35_requests_wait_for_room_when_a_quorum_is_there_and_none_has_any() {
     for (said, expected) in [
         (&[][..], (false, true)),
         (&[(1, 0)], (false, true)),
-        (&[(1, NO_ROOM)], (true, false)),
-        (&[(1, NO_ROOM), (1, 0)], (false, true)),
-        (&[(1, NO_ROOM), (2, 0)], (false, true)),
-        (&[(1, NO_ROOM), (2, NO_ROOM)], (true, false)),
+        (&[(1, DISK_FULL)], (true, false)),
+        (&[(1, DISK_FULL), (1, 0)], (false, true)),
+        (&[(1, DISK_FULL), (2, 0)], (false, true)),
+        (&[(1, DISK_FULL), (2, DISK_FULL)], (true, false)),
     ] {
         let mut one = replica(0);
         know_log(&mut one, 1);

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::store::superblock::{CHECKPOINT_REF, CheckpointRef};
-use crate::vsr::checkpoint::block_io::OFFER;
-use crate::vsr::edges::relay::PASSED_ON;
+use crate::wire::flags::block::OFFER;
+use crate::wire::flags::relay::PASSED_ON;
 
 #[test]
 fn h51_who_follows_from_before_a_state_that_was_taken_over_is_told_where_the_feed_begins() {

@@ -72,7 +72,7 @@ fn h35_nobody_is_refused_for_full_disks_before_a_request_has_waited() {
     let mut one = replica(0);
     pass(&mut one, Duration::from_secs(60));
     let mut ping = one.frame(Command::Ping).header;
-    ping.flags = crate::vsr::maintenance::disk_full::NO_ROOM.into();
+    ping.flags = crate::wire::flags::ping::DISK_FULL.into();
     IDS[1..].iter().for_each(|id| one.note_room(*id, &ping));
     one.enqueue(Pending::Request { client: 1, number: 1, payload: message(&one, &0_u8), came: one.now.mono });
     for (time, expected) in [(Duration::from_millis(250) - MOMENT, false), (MOMENT, true)] {
@@ -138,7 +138,7 @@ fn h18_who_hears_no_quorum_asks_for_the_next_view_and_tells_edges_for_as_long() 
     assert!(gives_up(&mut one));
     assert_eq!(
         (one.view_change.asked(), one.said_to_edges()),
-        (1, 1 | crate::vsr::maintenance::disk_full::NO_QUORUM)
+        (1, 1 | crate::wire::flags::pong_client::NO_QUORUM)
     );
     pass(&mut one, MOMENT);
     assert_eq!((gives_up(&mut one), one.said_to_edges()), (false, 1));

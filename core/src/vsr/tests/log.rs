@@ -4,7 +4,7 @@ use super::*;
 use crate::store::grid::block::BLOCK_HEADER;
 use crate::vsr::checkpoint::block_io::Purpose;
 use crate::vsr::log::journal::Traces;
-use crate::vsr::log::normal::ANSWER;
+use crate::wire::flags::prepare::ANSWER;
 
 #[test]
 fn an_entry_of_another_cluster_shard_or_view_is_not_taken_though_its_frame_is_ours() {

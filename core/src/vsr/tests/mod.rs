@@ -38,11 +38,10 @@ use core::time::Duration;
 use zerocopy::IntoBytes;
 
 use self::disk::Stored;
-use super::LINEARIZABLE;
 use super::checkpoint::superblock_writer::Writer;
 use super::diagnostics::marks::Mark;
 use super::disk_token::Waits;
-use super::log::normal::{OF_THE_VIEW, Pending};
+use super::log::normal::Pending;
 use super::replica::{Ignored, Replica, ShardConfig, StartOptions, Status, Timer, pool_classes};
 use crate::chat::{Chat, Limits};
 use crate::errors::ErrorCode;
@@ -55,6 +54,8 @@ use crate::store::layout::{Layout, SECTOR};
 use crate::store::superblock::Superblock;
 use crate::types::{Address, ClusterId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId, UnixNanos};
 use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, RequestHeader, RequestKind};
+use crate::wire::flags::prepare::OF_THE_VIEW;
+use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
 type One = Replica<Chat>;

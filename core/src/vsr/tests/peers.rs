@@ -1,8 +1,8 @@
 //! What peers are told and asked: what counts, recall, releases, checkpoints.
 
 use super::*;
-use crate::vsr::lifecycle::rollback_check::RECALLS;
 use crate::vsr::view::do_view_change::decode_suffix;
+use crate::wire::flags::ping::RECALLS;
 
 /// Starts, and both peers say that it once had the log of view 0 up to this op.
 fn recalled(had: u64) -> One {

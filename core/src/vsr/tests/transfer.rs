@@ -1,8 +1,9 @@
 //! State transfer, step by step.
 
 use super::*;
-use crate::vsr::checkpoint::block_io::{GONE, OFFER, PARTS_MAX, Purpose};
+use crate::vsr::checkpoint::block_io::{PARTS_MAX, Purpose};
 use crate::vsr::checkpoint::state_transfer::Sync;
+use crate::wire::flags::block::{GONE, OFFER};
 
 pub(super) fn take_offer(stored: &mut Stored, peer: &mut Stored) {
     stored.act(|one, effects| one.start_sync(IDS[0], effects));

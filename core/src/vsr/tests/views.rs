@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::vsr::view::do_view_change::{DoViewChange, decode_suffix};
-use crate::vsr::view::leader_transfer::PLANNED;
+use crate::wire::flags::start_view_change::PLANNED;
 
 fn vote(one: &mut One, from: usize, view: u64) {
     one.on_start_view_change(IDS[from], &frame!(one, StartViewChange, op = view), &mut vec![]);

@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use crate::vsr::SUFFIX_MAX;
+use crate::shard::SUFFIX_MAX;
 use crate::vsr::lifecycle::upgrade;
 use crate::wire::codec::Reader;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};

@@ -18,11 +18,8 @@ use crate::machine::Machine;
 use crate::types::{Address, EdgeId, Instant, Now, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Timer};
+use crate::wire::flags::hand_over::REFUSED;
 use crate::wire::frame::{Command, Frame};
-
-/// In the flags of a hand_over: the target declines. In those of a start_view_change: it was asked to lead.
-const REFUSED: u16 = 1;
-pub(in crate::vsr) const PLANNED: u16 = 1;
 
 /// One under way, at the primary.
 #[derive(Clone, Copy, Debug)]

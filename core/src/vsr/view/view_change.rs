@@ -23,18 +23,18 @@ use rand_chacha::rand_core::Rng;
 use zerocopy::IntoBytes;
 
 use super::do_view_change::{DoViewChange, decode_suffix};
-use super::leader_transfer::PLANNED;
 use crate::io::Effects;
 use crate::machine::Machine;
+use crate::shard::SUFFIX_MAX;
 use crate::shard::membership::{ByMember, Members};
 use crate::types::{Address, Instant, ReplicaId};
-use crate::vsr::SUFFIX_MAX;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::journal::SlotState;
 use crate::vsr::log::normal::Acked;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::transitions::stages;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
+use crate::wire::flags::start_view_change::PLANNED;
 use crate::wire::frame::{Command, Frame};
 
 #[derive(Debug)]

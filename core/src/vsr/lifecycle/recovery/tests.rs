@@ -6,7 +6,7 @@ use alloc::vec;
 use core::fmt;
 
 use super::*;
-use crate::chat::Limits;
+use crate::shard::limits::Limits;
 use crate::shard::membership::Members;
 use crate::store::superblock::ShardConfig;
 use crate::types::{ClusterId, ReplicaId, ShardId};
