@@ -21,6 +21,7 @@ pub mod edges;
 pub mod lifecycle;
 pub(crate) mod log;
 pub mod maintenance;
+mod ping;
 mod protocol_timeouts;
 pub mod replica;
 mod status;

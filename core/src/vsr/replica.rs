@@ -5,7 +5,6 @@
 //! out in order. The replica knows only what events tell it.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,16 +21,21 @@ use super::diagnostics::marks::{Mark, Marks};
 use super::disk_token::Waits;
 use super::edges::Edges;
 use super::edges::feed::Feed;
-use super::edges::reads::{ReadIndex, WaitingQuery};
+use super::edges::reads::Reads;
 use super::edges::sessions::Sessions;
 use super::lifecycle::reconfigure::Reconfiguration;
 use super::lifecycle::recovery::Recovery;
 use super::lifecycle::rollback_check::Recall;
 use super::lifecycle::upgrade::Release;
+use super::log::ack_state::AckState;
+use super::log::applied::Applied;
 use super::log::commit::Commit;
 use super::log::journal::Journal;
-use super::log::normal::{Acked, Pending};
+use super::log::pipeline::Pipeline;
+use super::log::progress::Progress;
+use super::log::reorder_buffer::ReorderBuffer;
 use super::log::repair::Repair;
+use super::log::write_state::WriteState;
 use super::maintenance::key_rotation::Rotation;
 use super::maintenance::scrub::Scrub;
 pub use super::protocol_timeouts::ProtocolTimeouts;
@@ -41,7 +45,7 @@ use super::timers::Timers;
 use super::view::abdication::Fitness;
 use super::view::clock::Clock;
 use super::view::failure_detector::Detector;
-use super::view::leader_transfer::{HandOver, HandOvers};
+use super::view::leader_transfer::LeaderTransfer;
 use super::view::view_change::ViewChange;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
 use crate::machine::Machine;
@@ -215,14 +219,6 @@ pub struct Stages {
     pub commit: u64,
 }
 
-/// A request in an entry that is not executed yet.
-#[derive(Debug)]
-pub(super) struct InFlight {
-    pub(super) op: u64,
-    pub(super) client: u64,
-    pub(super) number: u64,
-}
-
 /// See the module.
 #[derive(Debug)]
 pub struct Replica<M> {
@@ -250,41 +246,16 @@ pub struct Replica<M> {
 
     pub(super) machine: M,
     pub(super) sessions: Sessions,
-    /// Header of the last executed entry.
-    pub(super) executed: EntryHeader,
-    pub(super) executed_digest: Digest,
+    pub(super) applied: Applied,
     /// Our checkpoint can't be read: machine and sessions are not what `executed` says. See [`super::checkpoint::state_transfer`].
     pub(super) state_lost: bool,
     pub(super) commit: Commit,
     pub(super) commit_max: u64,
-    /// Up to here all of the log is durable at this replica.
-    pub(super) durable_op: u64,
-    /// What this backup last acknowledged in this view.
-    pub(super) acknowledged: u64,
-    /// Acknowledge again even if nothing is new: the primary seems not to know.
-    pub(super) ok_due: bool,
-    /// Backup: the room that it said last.
-    pub(super) room_said: u64,
+    pub(super) writes: WriteState,
+    pub(super) acks: AckState,
 
-    /// Primary: what each replica acknowledged in this view.
-    pub(super) acked: ByMember<Acked>,
-    /// Primary: when the commit number last went up, or something to commit came.
-    pub(super) progress: Instant,
-    /// Primary: the head as this view began; requests are admitted once it is executed.
-    pub(super) view_start: u64,
-    pub(super) queue: VecDeque<Pending>,
-    /// Primary: requests in entries that are not executed yet, for admission in order.
-    pub(super) in_flight: VecDeque<InFlight>,
-    /// Some entry could not be written when it came; or the disk refused it, and it is tried again later.
-    pub(super) unwritten: bool,
-    pub(super) refused: bool,
-    /// Primary: prepares whose time of birth is measured.
-    pub(super) births: VecDeque<(u64, Instant, Instant)>,
-    /// Backup: when the primary of this view was last heard, and prepares that came before their turn.
-    pub(super) primary_heard: Instant,
-    /// How much longer its silence is borne in this view than need be, in 1024ths: drawn anew for each, so that two
-    /// backups do not duel (H17).
-    pub(super) leniency: u32,
+    pub(super) progress: Progress,
+    pub(super) pipeline: Pipeline,
     /// When each peer was last heard.
     pub(super) peer_heard: ByMember<Instant>,
     pub(super) windows: Windows,
@@ -292,11 +263,9 @@ pub struct Replica<M> {
     pub(super) clock: Clock,
     pub(super) detector: Detector,
     pub(super) fitness: Fitness,
-    /// Primary: one that is under way.
-    pub(super) hand_over: Option<HandOver>,
-    pub(super) hand_overs: HandOvers,
+    pub(super) leader_transfer: LeaderTransfer,
     pub(super) edges: Edges,
-    pub(super) early: Vec<SharedBuffer>,
+    pub(super) reorder_buffer: ReorderBuffer,
 
     pub(super) view_change: ViewChange,
     pub(super) repair: Repair,
@@ -308,9 +277,7 @@ pub struct Replica<M> {
     pub(super) sync: Option<Sync>,
     pub(super) recovery: Option<Box<Recovery>>,
     pub(super) feed: Feed,
-    pub(super) reads: ReadIndex,
-    /// Reads whose answer waits for blocks.
-    pub(super) queries: Vec<WaitingQuery>,
+    pub(super) reads: Reads,
     pub(super) scratch: Scratch,
     pub(super) now: Now,
     told: Told,
@@ -351,24 +318,13 @@ impl<M: Machine> Replica<M> {
             machine,
             sessions: Sessions::new(config.sessions, config.window),
             state_lost: false,
-            executed: config.root(),
-            executed_digest: config.root().digest(),
+            applied: Applied::new(config.root()),
             commit: Commit::new(),
             commit_max: 0,
-            durable_op: 0,
-            acknowledged: 0,
-            ok_due: false,
-            room_said: 0,
-            acked: ByMember::new(members.ids(), &Acked::default()),
-            progress: Instant::default(),
-            view_start: 0,
-            queue: VecDeque::with_capacity(usize::from(config.sessions) * usize::from(config.window)),
-            in_flight: VecDeque::with_capacity(usize::from(config.sessions) * usize::from(config.window)),
-            unwritten: false,
-            refused: false,
-            births: VecDeque::with_capacity(crate::shard::PIPELINE_MAX),
-            primary_heard: Instant::default(),
-            leniency: 0,
+            writes: WriteState::default(),
+            acks: AckState::default(),
+            progress: Progress::new(&members),
+            pipeline: Pipeline::new(usize::from(config.sessions) * usize::from(config.window)),
             peer_heard: ByMember::new(members.ids(), &Instant::default()),
             windows: Windows::new(if hears_once { super::dispatch::senders_max(&config) } else { 0 }),
             recall: Recall::new(&members),
@@ -376,10 +332,9 @@ impl<M: Machine> Replica<M> {
             clock: Clock::new(&members),
             detector: Detector::new(&members),
             fitness: Fitness::default(),
-            hand_over: None,
-            hand_overs: HandOvers::default(),
+            leader_transfer: LeaderTransfer::default(),
             edges: Edges::default(),
-            early: Vec::with_capacity(usize::from(config.pipeline)),
+            reorder_buffer: ReorderBuffer::new(usize::from(config.pipeline)),
             view_change: ViewChange::new(&members),
             repair: Repair::default(),
             checkpointing: Checkpointing::default(),
@@ -389,8 +344,7 @@ impl<M: Machine> Replica<M> {
             sync: None,
             recovery: None,
             feed: Feed::new(),
-            reads: ReadIndex::new(&members),
-            queries: Vec::new(),
+            reads: Reads::new(&members),
             scratch: Scratch::default(),
             now: Now::default(),
             told: Told::default(),
@@ -636,7 +590,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(super) fn commit_min(&self) -> u64 {
-        self.executed.op.get()
+        self.applied.op()
     }
 
     /// Whether there is nobody else, not even a standby. Who was removed, and knows it, is not: the others have what it lacks.

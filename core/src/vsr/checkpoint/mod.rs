@@ -114,7 +114,7 @@ impl<M: Machine> Replica<M> {
     /// The newest entry was executed: an interval may end with it.
     pub(super) fn checkpoint_due(&mut self) {
         let Checkpointing { due, interval, pace, .. } = &mut self.checkpointing;
-        *due |= interval.ends_with(&self.executed, &self.config.layout);
+        *due |= interval.ends_with(self.applied.header(), &self.config.layout);
         pace.earn(interval, &self.config.layout, self.now.mono);
     }
 
@@ -151,7 +151,7 @@ impl<M: Machine> Replica<M> {
         self.encode_tail(&mut tail);
         let forest = self.machine.forest_mut();
         let was_full = forest.is_full();
-        forest.freeze(self.executed.op.get(), &tail);
+        forest.freeze(self.applied.op(), &tail);
         self.checkpointing.tail = tail;
         self.scrub.work_begins(forest.free_set());
         // The op that is executed next is committed: so what the checkpoint before released is nobody's any more.
@@ -166,7 +166,7 @@ impl<M: Machine> Replica<M> {
         if is_full != was_full {
             self.mark(if is_full { Mark::GridFull } else { Mark::GridFreed });
         }
-        self.checkpointing.enter(Stage::Working { header: self.executed });
+        self.checkpointing.enter(Stage::Working { header: *self.applied.header() });
         true
     }
 
@@ -394,7 +394,7 @@ impl<M: Machine> Replica<M> {
     pub(super) fn name_checkpoint(&mut self, checkpoint: CheckpointRef) {
         let commit = self.commit_max;
         // While a view changes, the log that the superblock speaks of is not the one in memory.
-        let witness = if self.status == Status::Normal { self.durable_op } else { 0 };
+        let witness = if self.status == Status::Normal { self.writes.durable_op() } else { 0 };
         self.superblock.change(|superblock| {
             superblock.checkpoint = checkpoint;
             superblock.transferring = false;
@@ -415,7 +415,7 @@ impl<M: Machine> Replica<M> {
             self.journal.base = durable.op();
             let cached_from = (self.commit_min() + 1).saturating_sub(2 * u64::from(self.config.pipeline));
             self.journal.let_go_below(cached_from.min(durable.op() + 1));
-            self.durable_op = self.durable_op.max(durable.op());
+            self.writes.advance(durable.op());
             self.checkpointing.cleared = self.machine.forest().cleared();
             if self.commit_max < self.commit_min() + self.config.layout.interval() {
                 self.blocks.held.forget();
@@ -425,7 +425,7 @@ impl<M: Machine> Replica<M> {
 
     fn encode_tail(&self, tail: &mut Vec<u8>) {
         tail.clear();
-        tail.extend_from_slice(self.executed.as_bytes());
+        tail.extend_from_slice(self.applied.header().as_bytes());
         tail.extend_from_slice(&[0; 8]);
         self.sessions.encode(tail);
         let sessions = (tail.len() - ENTRY_HEADER - 8) as u64;

@@ -350,11 +350,11 @@ impl<M: Machine> Replica<M> {
             self.forget_checkpoint();
             self.adopt(self.superblock.durable().checkpoint.header);
             // Whoever leads admits requests when it knows again which are new.
-            self.view_start = self.view_start.max(self.commit_max);
+            self.progress.raise_view_start(self.commit_max);
         }
         self.blocks.forget();
         self.scrub.forget();
-        self.reads.clear();
+        self.reads.drop_waiting();
         let shape = self.machine.forest().shape().clone();
         let Some(sync) = &mut self.sync else { return };
         let checkpoint =
@@ -544,7 +544,7 @@ impl<M: Machine> Replica<M> {
         self.look_again_for_old_key();
         self.adopt(header);
         self.journal.restart_at(&header);
-        self.durable_op = self.journal.base;
+        self.writes.reset(self.journal.base);
         self.repair.restart();
         if self.status == Status::ViewChange {
             self.mark(Mark::TransferInViewChange);

@@ -25,34 +25,29 @@ impl<M: Machine> Replica<M> {
         2 * usize::from(self.config.pipeline) + 1 + pieces + 1
     }
 
-    /// Requests that may wait and be in flight, together: the windows of all sessions.
-    pub(in crate::vsr) fn requests_max(&self) -> usize {
-        usize::from(self.config.sessions) * usize::from(self.config.window)
-    }
-
     /// All queues and tables that grow with what comes in, always in the same order.
     #[must_use]
     pub fn loads(&self) -> [Load; LOADS] {
         let sessions = usize::from(self.config.sessions);
-        let requests = self.requests_max();
+        let requests = self.pipeline.capacity();
         let (followers, pieces) = self.feed.holds();
         let (asked, slots) = self.repair.holds();
         let (fetched, served) = self.blocks.holds();
         let (heard, senders) = self.windows.holds();
         let load = |what, holds, limit| Load { what, holds, limit };
         [
-            load("requests that wait", self.queue.len(), requests),
-            load("requests in flight", self.in_flight.len(), requests),
-            load("entries in flight", self.births.len(), PIPELINE_MAX),
+            load("requests that wait", self.pipeline.queued().len(), requests),
+            load("requests in flight", self.pipeline.requests_in_flight(), requests),
+            load("entries in flight", self.pipeline.entries_in_flight(), PIPELINE_MAX),
             load("sessions", self.sessions.iter().count(), sessions),
             load("leases", self.edges.heard.len(), sessions),
-            load("early prepares", self.early.len(), usize::from(self.config.pipeline)),
+            load("early prepares", self.reorder_buffer.len(), usize::from(self.config.pipeline)),
             load("entries asked for", asked, BUDGET + 1),
             load("slots being read", slots, READS),
             load("blocks being fetched", fetched, FETCHES_MAX),
             load("blocks being read for peers", served, SERVED_MAX),
-            load("queries that wait for blocks", self.queries.len(), QUERIES_MAX),
-            load("reads that wait", self.reads.holds(), READS_MAX),
+            load("queries that wait for blocks", self.reads.parked(), QUERIES_MAX),
+            load("reads that wait", self.reads.waiting(), READS_MAX),
             load("followers", followers, FOLLOWERS),
             load("frames that the feed remembers", pieces, RING),
             load("senders whose frames count once", heard, senders),

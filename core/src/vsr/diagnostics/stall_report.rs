@@ -41,10 +41,15 @@ impl<M: Machine> Replica<M> {
             waits.push(format!("for headers below {}", self.journal.low));
         }
         if now.commit_max < now.op && now.is_primary {
-            waits.push(format!("for a quorum of op {} (acknowledged {:?})", now.commit_max + 1, self.acked));
+            waits.push(format!(
+                "for a quorum of op {} (acknowledged {:?})",
+                now.commit_max + 1,
+                self.progress.all()
+            ));
         }
-        if now.is_primary && !self.queue.is_empty() && !self.journal.has_room(now.op + 1) {
-            waits.push(format!("for room in the log (requests wait; acknowledged {:?})", self.acked));
+        if now.is_primary && self.pipeline.has_queued() && !self.journal.has_room(now.op + 1) {
+            waits
+                .push(format!("for room in the log (requests wait; acknowledged {:?})", self.progress.all()));
         }
         if self.waits_for_space() {
             waits.push("for room on the disks of a quorum (edges refuse what is new)".into());
@@ -57,8 +62,8 @@ impl<M: Machine> Replica<M> {
                 "for room in its grid ({used} blocks in use, {free} free, {wanted} have to be)"
             ));
         }
-        if self.durable_op < now.op {
-            let op = self.durable_op + 1;
+        if self.writes.durable_op() < now.op {
+            let op = self.writes.durable_op() + 1;
             waits.push(format!("for op {op} to be durable here ({})", self.slot_of(op)));
         }
         if !self.superblock.is_settled() {

@@ -8,7 +8,7 @@ use crate::io::Effects;
 use crate::machine::Machine;
 use crate::types::EdgeId;
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::Pending;
+use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Timer};
 use crate::wire::flags::eviction::SESSIONS_FULL;
 use crate::wire::frame::Frame;
@@ -72,8 +72,8 @@ impl<M: Machine> Replica<M> {
             let (client, heard) = self.edges.heard[at];
             let Some(session) = self.sessions.of_client(client).map(|one| one.session) else { continue };
             let waits = self
-                .queue
-                .iter()
+                .pipeline
+                .queued()
                 .any(|pending| matches!(pending, Pending::Expire { client: of, .. } if *of == client));
             if now.since(heard) >= lease && !waits {
                 self.edges.heard[at].1 = now;

@@ -88,7 +88,8 @@ impl<M: Machine> Replica<M> {
             let session = frame.header.session();
             let known = self.sessions.of_client(edge.0).is_some_and(|one| one.session == session);
             // Who answered it through a backup may have executed its registration before us.
-            let is_decided = self.commit_min() >= self.view_start && self.admitted(edge.0).is_none();
+            let is_decided =
+                self.commit_min() >= self.progress.view_start() && self.pipeline.admitted(edge.0).is_none();
             if session != 0 && !known && is_decided {
                 self.send_eviction(edge, (session, SESSION_UNKNOWN), Some(frame), effects);
             }
@@ -104,7 +105,7 @@ impl<M: Machine> Replica<M> {
 
     /// A new primary that has executed what earlier views left tells the edges, which need not search for it.
     pub(super) fn announce(&mut self, effects: &mut Effects) {
-        if self.edges.announced || self.commit_min() < self.view_start {
+        if self.edges.announced || self.commit_min() < self.progress.view_start() {
             return;
         }
         self.edges.announced = true;

@@ -16,16 +16,19 @@
 //!                              executed through the read's op ─ answer → edge
 //! ```
 
+mod state;
+
 use alloc::vec::Vec;
 
+pub(in crate::vsr) use self::state::Reads;
+use self::state::WaitingQuery;
 use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::{Machine, Unanswered};
-use crate::shard::membership::{ByMember, Members};
 use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks as GridBlocks;
-use crate::types::{EdgeId, Instant, ReplicaId};
+use crate::types::{EdgeId, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::chat::AnswerHead;
@@ -45,32 +48,6 @@ const QUERIES_READING: usize = 8;
 const WANTED_MAX: usize = 24;
 /// Tells the nonce of a round from that of a ping.
 const ROUND: u128 = 1 << 127;
-
-/// Linearizable reads under way.
-#[derive(Debug)]
-pub(in crate::vsr) struct ReadIndex {
-    /// Counts rounds of asking; the current one's number.
-    round: u64,
-    /// The last round that each voter confirmed.
-    confirmed: ByMember<u64>,
-    /// When the round was last asked for; `None`: nothing is being asked.
-    asked: Option<Instant>,
-    waiting: Vec<Waiting>,
-}
-
-/// A read whose answer needs blocks that are not in memory. What it got so far is its own, so that others can't drive it
-/// out of the cache before the last one is here.
-#[derive(Debug)]
-pub(in crate::vsr) struct WaitingQuery {
-    edge: EdgeId,
-    query: Frame,
-    blocks: Vec<(BlockRef, Vec<u8>)>,
-    /// What it needs next, and that among others which it is known to need then.
-    needs: BlockRef,
-    wants: Vec<BlockRef>,
-    /// They were referred to as the forest was at this [generation](Forest::generation).
-    generation: u64,
-}
 
 /// What a query finds: its own blocks, those on their way to the disk. It names those that it wants beside them.
 struct Found<'a> {
@@ -95,42 +72,6 @@ impl GridBlocks for Found<'_> {
     }
 }
 
-#[derive(Debug)]
-struct Waiting {
-    edge: EdgeId,
-    query: Frame,
-    /// The commit number as it came.
-    op: u64,
-    /// The first round that began after it came: once that is confirmed, we were primary then.
-    round: u64,
-}
-
-impl ReadIndex {
-    pub(in crate::vsr) fn new(members: &Members) -> Self {
-        let confirmed = ByMember::new(members.voters(), &0);
-        Self { round: 0, confirmed, asked: None, waiting: Vec::new() }
-    }
-
-    /// There are other members: whoever waits has a round of its own among them.
-    pub(in crate::vsr) fn reshape(&mut self, members: &Members) {
-        self.confirmed.reshape(members.voters());
-        self.asked = None;
-        let next = self.round + 1;
-        self.waiting.iter_mut().for_each(|read| read.round = next);
-    }
-
-    /// Reads that wait.
-    pub(in crate::vsr) fn holds(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// The view is over: whoever waits asks the next primary.
-    pub(in crate::vsr) fn clear(&mut self) {
-        self.waiting.clear();
-        self.asked = None;
-    }
-}
-
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_query(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
         if self.status == Status::Recovering || self.state_lost {
@@ -145,33 +86,29 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
-        if self.commit_min() < self.view_start {
+        if self.commit_min() < self.progress.view_start() {
             // What earlier views left is executed first; the edge asks again.
             return self.ignore(Ignored::NotNow);
         }
-        let id = frame.header.question_id();
-        let again = |read: &Waiting| read.edge == edge && read.query.header.question_id() == id;
-        if self.reads.waiting.iter().any(again) {
+        if self.reads.is_waiting(edge, frame) {
             return self.ignore(Ignored::Duplicate);
         }
-        if self.reads.waiting.len() >= READS_MAX {
+        if self.reads.waiting() >= READS_MAX {
             return self.ignore(Ignored::NoRoom);
         }
-        let round = self.reads.round + 1;
-        self.reads.waiting.push(Waiting { edge, query: frame.clone(), op: self.commit_max, round });
+        self.reads.wait(edge, frame.clone(), self.commit_max);
     }
 
     /// Begins a round for the reads that came since the last one began, and answers those that are confirmed.
     pub(in crate::vsr) fn reads_turn(&mut self, effects: &mut Effects) {
-        if self.reads.waiting.is_empty() || !self.is_primary() {
+        if self.reads.waiting() == 0 || !self.is_primary() {
             return;
         }
         // Before the next round begins: where reads come all the time there always is a next one to begin.
         self.answer_confirmed(effects);
-        let under_way = self.reads.asked.is_some() && !self.round_is_confirmed();
-        let wanted = self.reads.waiting.iter().any(|read| read.round > self.reads.round);
-        if wanted && !under_way {
-            self.reads.round += 1;
+        let under_way = self.reads.asked_at().is_some() && !self.round_is_confirmed();
+        if self.reads.needs_round() && !under_way {
+            self.reads.begin_round();
             self.ask_round(effects);
         }
         self.answer_confirmed(effects);
@@ -179,11 +116,11 @@ impl<M: Machine> Replica<M> {
 
     /// Another process of this replica counted its rounds from 1 on too.
     fn round_nonce(&self) -> u128 {
-        ROUND | u128::from(self.incarnation()) << 64 | u128::from(self.reads.round)
+        ROUND | u128::from(self.incarnation()) << 64 | u128::from(self.reads.round())
     }
 
     fn ask_round(&mut self, effects: &mut Effects) {
-        self.reads.asked = Some(self.now.mono);
+        self.reads.on_asked(self.now.mono);
         let mut frame = self.position_frame(Command::Ping);
         frame.header.set_probe(self.round_nonce());
         self.broadcast(&frame, effects);
@@ -192,7 +129,7 @@ impl<M: Machine> Replica<M> {
     /// With the heartbeat: a round whose pings were lost is asked for again.
     pub(in crate::vsr) fn ask_round_again(&mut self, effects: &mut Effects) {
         let late =
-            self.reads.asked.is_some_and(|asked| self.now.mono.since(asked) >= self.timeouts.heartbeat);
+            self.reads.asked_at().is_some_and(|asked| self.now.mono.since(asked) >= self.timeouts.heartbeat);
         if late && !self.round_is_confirmed() {
             self.mark(Mark::ReadRoundAgain);
             self.ask_round(effects);
@@ -203,7 +140,7 @@ impl<M: Machine> Replica<M> {
         let normal = frame.header.flags.get() & NORMAL != 0;
         let ours = frame.header.view.get() == self.view && normal && self.is_primary();
         if ours && frame.header.probe() == self.round_nonce() {
-            self.reads.confirmed.set(from, self.reads.round);
+            self.reads.on_confirmed(from);
         }
     }
 
@@ -211,8 +148,7 @@ impl<M: Machine> Replica<M> {
     fn round_is_confirmed(&self) -> bool {
         let quorums = self.members.quorums();
         let needed = usize::from(quorums.replicas - quorums.view_change + 1);
-        let confirmed = self.reads.confirmed.values().filter(|round| **round == self.reads.round);
-        confirmed.count() + 1 >= needed
+        self.reads.confirmations() + 1 >= needed
     }
 
     fn answer_confirmed(&mut self, effects: &mut Effects) {
@@ -221,31 +157,26 @@ impl<M: Machine> Replica<M> {
         if self.is_between_members() || !self.round_is_confirmed() {
             return;
         }
-        self.reads.asked = None;
-        let (round, commit) = (self.reads.round, self.commit_min());
-        let ready = |read: &Waiting| read.round <= round && read.op <= commit;
-        while let Some(at) = self.reads.waiting.iter().position(ready) {
-            let Waiting { edge, query, .. } = self.reads.waiting.swap_remove(at);
+        self.reads.end_round();
+        while let Some((edge, query)) = self.reads.take_ready(self.commit_min()) {
             self.answer(edge, &query, effects);
         }
     }
 
     fn answer(&mut self, edge: EdgeId, query: &Frame, effects: &mut Effects) {
-        let id = query.header.question_id();
-        let again = |one: &WaitingQuery| one.edge == edge && one.query.header.question_id() == id;
-        if self.queries.iter().any(again) {
+        if self.reads.is_parked(edge, query) {
             return self.ignore(Ignored::Duplicate);
         }
         let mut wants = Vec::new();
         match self.try_answer(edge, query, (&[], &mut wants), effects) {
             Ok(()) => {}
             Err(Unanswered::Malformed) => effects.push(Effect::Stop(Fatal::CheckpointLost)),
-            Err(Unanswered::Needs(_)) if self.queries.len() >= QUERIES_MAX => self.ignore(Ignored::NoRoom),
+            Err(Unanswered::Needs(_)) if self.reads.parked() >= QUERIES_MAX => self.ignore(Ignored::NoRoom),
             Err(Unanswered::Needs(needs)) => {
                 self.mark(Mark::QueryWaits);
                 let (query, blocks) = (query.clone(), Vec::new());
                 let generation = self.machine.forest().generation();
-                self.queries.push(WaitingQuery { edge, query, blocks, needs, wants, generation });
+                self.reads.park(WaitingQuery { edge, query, blocks, needs, wants, generation });
             }
         }
     }
@@ -291,15 +222,15 @@ impl<M: Machine> Replica<M> {
     /// somebody else.
     pub(in crate::vsr) fn queries_turn(&mut self, effects: &mut Effects) {
         if self.state_lost {
-            return self.queries.clear();
+            return self.reads.drop_parked();
         }
-        let mut queries = core::mem::take(&mut self.queries);
+        let mut queries = self.reads.take_parked();
         let mut reading = 0;
         queries.retain_mut(|query| {
             reading += 1;
             reading > QUERIES_READING || self.goes_on_waiting(query, effects)
         });
-        self.queries = queries;
+        self.reads.restore_parked(queries);
     }
 
     fn goes_on_waiting(&mut self, query: &mut WaitingQuery, effects: &mut Effects) -> bool {

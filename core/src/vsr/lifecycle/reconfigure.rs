@@ -21,7 +21,8 @@ use crate::machine::Machine;
 use crate::shard::membership::{Change, Members, Role};
 use crate::types::{Address, EdgeId, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::{Acked, Pending};
+use crate::vsr::log::pipeline::Pending;
+use crate::vsr::log::progress::Acked;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{ENTRY_HEADER, RequestKind, Requests};
@@ -144,7 +145,7 @@ impl<M: Machine> Replica<M> {
             return Err(ErrorCode::PrimaryNotSettled);
         }
         if let Change::Promote { id } = change {
-            next.bind(*id, self.acked.get(*id).and_then(|acked| acked.disk));
+            next.bind(*id, self.progress.of(*id).and_then(|acked| acked.disk));
         }
         let mut body = Vec::new();
         next.encode(&mut body);
@@ -160,7 +161,7 @@ impl<M: Machine> Replica<M> {
     #[must_use]
     pub fn is_changing(&self) -> bool {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { body } if !body.is_empty());
-        self.is_between_members() || self.queue.iter().any(waits)
+        self.is_between_members() || self.pipeline.queued().any(waits)
     }
 
     /// A change is in the log and this replica does not act by it yet, or what earlier views left (a change, maybe)
@@ -170,7 +171,7 @@ impl<M: Machine> Replica<M> {
         self.reconfiguration.proposed.is_some()
             || self.reconfiguration.logged.as_ref().is_some_and(|logged| logged.number > number)
             || self.superblock.wanted().members.number > number
-            || self.commit_min() < self.view_start
+            || self.commit_min() < self.progress.view_start()
     }
 
     /// Whether a replica's log is durable nearly to the head, and it acts by our members.
@@ -180,7 +181,7 @@ impl<M: Machine> Replica<M> {
         let heard = self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_patience());
         // What it had acknowledged may have been on a disk that it has no more: so what it says of its log counts too.
         let has_it = |acked: &Acked| acked.op >= near && acked.op > 0 && acked.lag <= pipeline;
-        id == self.me || (heard && self.acked.get(id).is_some_and(has_it))
+        id == self.me || (heard && self.progress.of(id).is_some_and(has_it))
     }
 
     /// Both the members now (without who leaves) and those to be must have quorums of voters that follow us.
@@ -200,7 +201,7 @@ impl<M: Machine> Replica<M> {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { .. });
         let flies = self.journal.head > self.commit_min()
             && self.journal.header(self.journal.head).is_some_and(|head| head.view.get() == self.view);
-        if !flies && !self.queue.iter().any(waits) {
+        if !flies && !self.pipeline.queued().any(waits) {
             self.enqueue(Pending::Reconfigure { body: Vec::new() });
         }
     }
@@ -285,13 +286,7 @@ impl<M: Machine> Replica<M> {
         }
         self.reconfiguration.leave_view();
         self.drop_changes();
-        self.acked.reshape(self.members.ids());
-        // An entry that is not committed may be of a view that is over. What somebody had of it before it had a vote, two
-        // changes ago perhaps, would make a quorum of today. Whoever has it says so again.
-        for id in self.members.ids().filter(|id| *id != self.me) {
-            let acked = self.acked.get_mut(id).expect("reshaped");
-            acked.op = acked.op.min(self.commit_max);
-        }
+        self.progress.reshape(&self.members, self.me, self.commit_max);
         self.peer_heard.reshape(self.members.ids());
         self.release.reshape(self.members.ids());
         self.comparison.reshape(&self.members);
@@ -320,7 +315,7 @@ impl<M: Machine> Replica<M> {
             Status::RecoveringHead => self.look_for_primary(effects),
             Status::Normal if self.members.primary_of(self.view) == before.primary_of(self.view) => {
                 self.mark(Mark::MembersStay);
-                self.ok_due = true;
+                self.acks.request();
                 self.on_heartbeat(effects);
                 self.ask_view_change_again(effects);
             }
@@ -433,7 +428,8 @@ impl<M: Machine> Replica<M> {
     /// and all that is committed is executed, they are those of another disk under our id (H23).
     fn hear_of_own_members(&mut self, members: &Members, effects: &mut Effects) {
         let newer = members.number > self.superblock.wanted().members.number;
-        let knows_all = self.is_primary() && self.commit_min() >= self.view_start.max(self.commit_max);
+        let knows_all =
+            self.is_primary() && self.commit_min() >= self.progress.view_start().max(self.commit_max);
         if newer && knows_all {
             return self.refuse_birth(effects);
         }

@@ -624,7 +624,7 @@ impl<M: Machine> Replica<M> {
             return self.end_for(&head);
         }
         self.commit_max = self.superblock.durable().commit.max(self.commit_min()).min(self.journal.head);
-        self.durable_op = self.journal.base;
+        self.writes.reset(self.journal.base);
         // Also where the head is uncertain: such a replica takes part again without [`Self::begin`]. (Found by the simulator:
         // seed 78.)
         self.set_scrub_timer();

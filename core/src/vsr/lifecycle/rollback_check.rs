@@ -238,7 +238,7 @@ impl<M: Machine> Replica<M> {
         }
         self.timers.clear(Timer::Recall);
         // What waited for this: an acknowledgement, or what it has for a new view.
-        self.ok_due = true;
+        self.acks.request();
         self.view_change_settled(effects);
         if self.status != Status::Normal {
             self.look_for_primary(effects);

@@ -13,7 +13,7 @@ use crate::machine::Machine;
 use crate::shard::membership::ByMember;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::Pending;
+use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::entry::{EntryHeader, RequestHeader, RequestKind, Requests};
 use crate::wire::frame::{Command, FrameHeader};
@@ -81,7 +81,7 @@ impl<M: Machine> Replica<M> {
     /// The release in force: that of the last executed op.
     #[must_use]
     pub fn release(&self) -> u32 {
-        self.executed.release.get()
+        self.applied.header().release.get()
     }
 
     /// That of the newest entry, executed or not.
@@ -111,7 +111,7 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn known_of(&self, member: ReplicaId) -> Known {
         if member == self.me {
-            let (acknowledged, runs) = (self.durable_op, self.release_to_say());
+            let (acknowledged, runs) = (self.writes.durable_op(), self.release_to_say());
             return Known { acknowledged, runs, silent: Some(Duration::ZERO) };
         }
         let Some(said) = self.release.said.get(member).filter(|said| said.newest > 0) else {
@@ -130,7 +130,7 @@ impl<M: Machine> Replica<M> {
 
     /// An upgrade waits for its entry or is in the log and not executed.
     pub(in crate::vsr) fn is_upgrading(&self) -> bool {
-        let waits = self.queue.iter().any(|pending| matches!(pending, Pending::Upgrade));
+        let waits = self.pipeline.queued().any(|pending| matches!(pending, Pending::Upgrade));
         waits || self.release_of_head() > self.release()
     }
 
@@ -153,7 +153,7 @@ impl<M: Machine> Replica<M> {
         if !self.all_run_next() {
             return self.mark(Mark::UpgradeWaits);
         }
-        if !self.is_changing() && self.hand_over.is_none() && !self.is_upgrading() {
+        if !self.is_changing() && !self.leader_transfer.is_active() && !self.is_upgrading() {
             self.mark(Mark::UpgradeProposed);
             self.enqueue(Pending::Upgrade);
         }
@@ -161,7 +161,7 @@ impl<M: Machine> Replica<M> {
 
     /// Before an entry is made: some member may have gone back meanwhile.
     pub(in crate::vsr) fn reconsider_upgrade(&mut self) {
-        let waits = self.queue.iter().any(|pending| matches!(pending, Pending::Upgrade));
+        let waits = self.pipeline.queued().any(|pending| matches!(pending, Pending::Upgrade));
         if waits && !self.all_run_next() {
             self.drop_upgrades();
         }

@@ -17,7 +17,7 @@
 //! that is dealt with as ever (repair, transfer). A primary that stands there alone gives up the lead; where a quorum does,
 //! requests wait until one of them has room.
 
-use super::normal::Acked;
+use super::progress::Acked;
 use crate::machine::Machine;
 use crate::vsr::checkpoint::pacer::STILL;
 use crate::vsr::replica::Replica;
@@ -40,7 +40,7 @@ impl<M: Machine> Replica<M> {
         let own = self.room();
         let mut rooms = [0; 7];
         let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
-        let said = counted.map(|id| match self.acked.get(id) {
+        let said = counted.map(|id| match self.progress.of(id) {
             _ if id == self.me => own,
             Some(said) if said.room > 0 && self.now.mono.since(said.room_at) <= STILL => said.room,
             Some(said) => said.checkpoint.map_or(u64::MAX, |checkpoint| self.journal.wall_after(checkpoint)),
@@ -58,7 +58,7 @@ impl<M: Machine> Replica<M> {
         let has_room = |acked: &Acked| {
             acked.checkpoint.is_some_and(|checkpoint| next <= self.journal.wall_after(checkpoint))
         };
-        !self.queue.is_empty() && !self.journal.has_room(next) && self.others_do(has_room)
+        self.pipeline.has_queued() && !self.journal.has_room(next) && self.others_do(has_room)
     }
 
     /// Entries that may be in flight: all of the pipeline, unless a backup that follows is about to fall behind what
@@ -67,7 +67,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn pipeline_allowed(&self) -> u64 {
         let (now, slots) = (self.now.mono, self.journal.slots());
         let follows = |acked: &&Acked| acked.op > 0 && now.since(acked.at) < self.resend_after() * 2;
-        let followers = self.acked.iter().filter(|(id, _)| *id != self.me).map(|(_, acked)| acked);
+        let followers = self.progress.all().iter().filter(|(id, _)| *id != self.me).map(|(_, acked)| acked);
         let lag = followers.filter(follows).map(|acked| self.journal.head.saturating_sub(acked.op)).max();
         match lag.unwrap_or(0) {
             lag if lag > slots * 3 / 4 => 0,
@@ -78,7 +78,7 @@ impl<M: Machine> Replica<M> {
 
     /// Backup: whether the primary may be waiting for room that there is now.
     pub(in crate::vsr) fn has_more_room(&self) -> bool {
-        let may_wait = self.room_said < self.journal.head + u64::from(self.config.pipeline);
-        may_wait && self.room() > self.room_said
+        let may_wait = self.acks.op_limit() < self.journal.head + u64::from(self.config.pipeline);
+        may_wait && self.room() > self.acks.op_limit()
     }
 }

@@ -16,6 +16,7 @@
 
 use core::time::Duration;
 
+use super::applied::Applied;
 use crate::io::Effects;
 use crate::machine::{At, Machine};
 use crate::types::{EdgeId, Instant};
@@ -114,7 +115,7 @@ impl<M: Machine> Replica<M> {
             // Headers are missing between: they are asked for.
             return false;
         }
-        let linked = self.journal.header(op).is_some_and(|header| header.parent == self.executed_digest);
+        let linked = self.journal.header(op).is_some_and(|header| header.parent == self.applied.digest());
         if !linked {
             self.ignore(Ignored::Unlinked);
         }
@@ -150,8 +151,7 @@ impl<M: Machine> Replica<M> {
         }
         self.reconfiguration.note_executed(header.view.get(), header.config.get());
         self.fitness.executed = self.now.mono;
-        self.executed = header;
-        self.executed_digest = self.journal.digest(op).expect("linked");
+        self.applied.set(header, self.journal.digest(op).expect("linked"));
     }
 
     /// An entry is executed: whoever waited for it hears of it, and the next ones are read.
@@ -228,15 +228,11 @@ impl<M: Machine> Replica<M> {
 
     /// Primary: an entry is through; its requests are no longer in flight, its times are known.
     fn forget_in_flight(&mut self, op: u64) {
-        while self.in_flight.front().is_some_and(|one| one.op <= op) {
-            self.in_flight.pop_front();
-        }
-        while let Some((_, made, quorum)) = self.births.front().filter(|(of, _, _)| *of <= op).copied() {
-            self.births.pop_front();
+        while let Some(entry) = self.pipeline.retire(op) {
             let now = self.now.mono;
             let stages = self.stages_mut();
-            stages.quorum += quorum.0.saturating_sub(made.0);
-            stages.commit += now.0.saturating_sub(quorum.0);
+            stages.quorum += entry.committed.0.saturating_sub(entry.prepared.0);
+            stages.commit += now.0.saturating_sub(entry.committed.0);
         }
     }
 
@@ -251,8 +247,7 @@ impl<M: Machine> Replica<M> {
 
     /// Takes over the state that a checkpoint holds.
     pub(in crate::vsr) fn adopt(&mut self, header: EntryHeader) {
-        self.executed = header;
-        self.executed_digest = header.digest();
+        self.applied = Applied::new(header);
         self.commit_max = self.commit_max.max(header.op.get());
         self.feed.reset();
         self.interval_begins();

@@ -1,8 +1,13 @@
 //! The replicated log: appending, acknowledging, committing and repairing entries.
 
+pub(crate) mod ack_state;
+pub(crate) mod applied;
 pub(crate) mod backpressure;
 pub(crate) mod commit;
 pub(crate) mod journal;
 pub(crate) mod normal;
+pub(crate) mod pipeline;
+pub(crate) mod progress;
 pub(crate) mod reorder_buffer;
 pub(crate) mod repair;
+pub(crate) mod write_state;

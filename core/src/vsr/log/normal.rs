@@ -3,79 +3,27 @@
 //! The one law: **`prepare_ok` leaves after the entry and everything below it is durable here** (H04), in the
 //! view that was durable before (H03). An acknowledgement therefore speaks for the whole log up to its op.
 
-use alloc::vec::Vec;
-
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::pipeline::Pending;
 use crate::io::{DiskOp, Effects};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
 use crate::shard::PIPELINE_MAX;
-use crate::shard::membership::DiskId;
 use crate::store::layout::SECTOR;
 use crate::store::sector::{self, Stamp, Zone, sectors_for};
-use crate::types::{EdgeId, Instant, ReplicaId};
+use crate::types::{EdgeId, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
 use crate::vsr::edges::sessions::Session;
 use crate::vsr::maintenance::key_rotation::{Part, may_write};
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::chat::OUTCOME;
-use crate::wire::entry::{
-    Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, REQUEST_HEADER, RequestHeader, RequestKind,
-};
+use crate::wire::entry::{Digest, ENTRY_HEADER, ENTRY_VERSION, EntryHeader, RequestHeader, RequestKind};
 use crate::wire::fields::BackupStorage;
 use crate::wire::flags::eviction::SESSION_UNKNOWN;
 use crate::wire::flags::prepare::{ANSWER, OF_THE_VIEW};
 use crate::wire::frame::{Command, Frame};
-
-/// What waits for an entry.
-#[derive(Debug)]
-pub(in crate::vsr) enum Pending {
-    Request {
-        client: u64,
-        number: u64,
-        payload: SharedBuffer,
-        came: Instant,
-    },
-    /// The members from the next entry on; empty: an entry that changes nothing.
-    Reconfigure {
-        body: Vec<u8>,
-    },
-    /// A session's lease ran out.
-    Expire {
-        client: u64,
-        session: u64,
-    },
-    /// The next release, from its entry on.
-    Upgrade,
-}
-
-impl Pending {
-    fn size(&self) -> usize {
-        match self {
-            Self::Request { payload, .. } => payload.len(),
-            Self::Expire { .. } | Self::Upgrade => REQUEST_HEADER,
-            Self::Reconfigure { body } => REQUEST_HEADER + body.len(),
-        }
-    }
-}
-
-/// The highest op that a replica acknowledged in this view, when it rose; the room that it last said it has, and when;
-/// the checkpoint that it has, and from which op on up to which it has the log, once it said so.
-#[derive(Clone, Copy, Debug, Default)]
-pub(in crate::vsr) struct Acked {
-    pub(in crate::vsr) op: u64,
-    pub(in crate::vsr) at: Instant,
-    pub(in crate::vsr) room: u64,
-    pub(in crate::vsr) room_at: Instant,
-    pub(in crate::vsr) checkpoint: Option<u64>,
-    pub(in crate::vsr) log: Option<(u64, u64)>,
-    /// By how much that was behind what was committed then.
-    pub(in crate::vsr) lag: u64,
-    /// The disk that acknowledged last, if it was made to join.
-    pub(in crate::vsr) disk: Option<DiskId>,
-}
 
 /// Entries in flight below which a small batch is not held back for company.
 const EAGER: u64 = 2;
@@ -101,7 +49,7 @@ impl<M: Machine> Replica<M> {
         if !fits || !self.machine.check(commands) {
             return self.ignore(Ignored::Malformed);
         }
-        if self.commit_min() < self.view_start {
+        if self.commit_min() < self.progress.view_start() {
             self.mark(Mark::RequestTooEarly);
             // What earlier views left is executed first: until then nobody knows which requests are new. The
             // edge sends again; this is over within a round trip.
@@ -120,24 +68,21 @@ impl<M: Machine> Replica<M> {
 
     /// Changes that waited are for other members; so are upgrades.
     pub(in crate::vsr) fn drop_changes(&mut self) {
-        self.queue.retain(|pending| !matches!(pending, Pending::Reconfigure { .. }));
+        self.pipeline.discard(|pending| matches!(pending, Pending::Reconfigure { .. }));
         self.drop_upgrades();
     }
 
     pub(in crate::vsr) fn drop_upgrades(&mut self) {
-        self.queue.retain(|pending| !matches!(pending, Pending::Upgrade));
+        self.pipeline.discard(|pending| matches!(pending, Pending::Upgrade));
     }
 
     /// A session that is evicted may leave requests behind in flight, beside which there is no room for all of its
     /// successor's: what finds none is sent again.
     pub(in crate::vsr) fn enqueue(&mut self, pending: Pending) {
-        let of_a_session = matches!(pending, Pending::Request { .. });
-        let beside = if of_a_session { self.in_flight.len() } else { 0 };
-        if self.queue.len() + beside >= self.requests_max() {
+        if !self.pipeline.enqueue(pending) {
             self.mark(Mark::QueueFull);
-            return self.ignore(Ignored::NoRoom);
+            self.ignore(Ignored::NoRoom);
         }
-        self.queue.push_back(pending);
     }
 
     fn admit_register(
@@ -146,7 +91,7 @@ impl<M: Machine> Replica<M> {
         (request, frame): (&RequestHeader, &Frame),
         effects: &mut Effects,
     ) -> bool {
-        if self.admitted(edge.0).is_some() {
+        if self.pipeline.admitted(edge.0).is_some() {
             self.ignore(Ignored::Duplicate);
             return false;
         }
@@ -198,7 +143,7 @@ impl<M: Machine> Replica<M> {
         let Some(session) =
             self.sessions.of_client(edge.0).filter(|one| one.session == request.session.get())
         else {
-            if self.admitted(edge.0).is_none() {
+            if self.pipeline.admitted(edge.0).is_none() {
                 self.mark(Mark::SessionUnknown);
                 self.send_eviction(edge, (request.session.get(), SESSION_UNKNOWN), Some(frame), effects);
             }
@@ -208,7 +153,7 @@ impl<M: Machine> Replica<M> {
         if self.reply_again(edge, request, effects) {
             return false;
         }
-        let last = self.admitted(edge.0).unwrap_or(0).max(executed);
+        let last = self.pipeline.admitted(edge.0).unwrap_or(0).max(executed);
         let next = number == last + 1 && number <= executed + self.sessions.window();
         if !next {
             self.ignore(if number <= last { Ignored::Duplicate } else { Ignored::Unlinked });
@@ -240,20 +185,10 @@ impl<M: Machine> Replica<M> {
         true
     }
 
-    /// The highest request number of a client that waits for an entry or is in one that is not executed yet.
-    pub(in crate::vsr) fn admitted(&self, client: u64) -> Option<u64> {
-        let waiting = self.queue.iter().filter_map(|pending| match pending {
-            Pending::Request { client: of, number, .. } if *of == client => Some(*number),
-            _ => None,
-        });
-        let in_flight = self.in_flight.iter().filter(|one| one.client == client).map(|one| one.number);
-        waiting.chain(in_flight).max()
-    }
-
     /// Bytes of an entry of what waits, as far as that fits.
     fn next_entry_size(&self) -> usize {
         let max = self.config.layout.entry_max();
-        let sizes = self.queue.iter().map(Pending::size);
+        let sizes = self.pipeline.queued().map(Pending::size);
         let sums = sizes.scan(ENTRY_HEADER, |sum, size| {
             *sum += size;
             Some(*sum)
@@ -262,7 +197,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn admits_entries(&self) -> bool {
-        !self.is_between_members() && self.hand_over.is_none() && self.time_is_known()
+        !self.is_between_members() && !self.leader_transfer.is_active() && self.time_is_known()
     }
 
     /// Primary: makes entries of what waits, as far as the pipeline and the log have room.
@@ -270,7 +205,7 @@ impl<M: Machine> Replica<M> {
         self.reconsider_upgrade();
         // Whatever else holds requests back is another reason.
         let mut starved = self.fitness.starved.take();
-        while !self.queue.is_empty() && self.admits_entries() {
+        while self.pipeline.has_queued() && self.admits_entries() {
             let flying = self.journal.head - self.commit_max;
             let wanted = flying < EAGER || self.next_entry_size() >= self.config.layout.entry_max() / 2;
             let allowed = self.pipeline_allowed();
@@ -302,15 +237,11 @@ impl<M: Machine> Replica<M> {
         }
         draft.resize(ENTRY_HEADER);
         let mut upgrade = 0;
-        while let Some(pending) = self.queue.front() {
-            if draft.len() + pending.size() > max {
-                break;
-            }
-            let pending = self.queue.pop_front().expect("looked at");
+        while let Some(pending) = self.pipeline.pop(max - draft.len()) {
             match pending {
                 Pending::Request { client, number, payload, came } => {
                     draft.extend(&payload).expect("measured");
-                    self.in_flight.push_back(crate::vsr::replica::InFlight { op, client, number });
+                    self.pipeline.on_batched(op, client, number);
                     let waited = self.now.mono.since(came).as_nanos();
                     self.stages_mut().batch_wait += u64::try_from(waited).unwrap_or(u64::MAX);
                     self.stages_mut().requests += 1;
@@ -334,7 +265,7 @@ impl<M: Machine> Replica<M> {
         }
         let header = self.next_header(&draft.bytes()[ENTRY_HEADER..], upgrade);
         draft.bytes_mut()[..ENTRY_HEADER].copy_from_slice(header.as_bytes());
-        self.births.push_back((op, self.now.mono, self.now.mono));
+        self.pipeline.on_prepared(op, self.now.mono);
         self.stages_mut().entries += 1;
         self.prepare(header, draft.seal(), effects);
         true
@@ -362,7 +293,7 @@ impl<M: Machine> Replica<M> {
     fn prepare(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
         if self.journal.head == self.commit_max {
-            self.progress = self.now.mono;
+            self.progress.on_advanced(self.now.mono);
         }
         self.journal.append(header, digest);
         self.detector.note_prepared(op, self.now.mono);
@@ -401,7 +332,7 @@ impl<M: Machine> Replica<M> {
         let slot_number = self.journal.slot_of(op);
         let place = self.config.place(Zone::Wal).under(self.sealing.as_deref());
         let offset = self.config.layout.slot_offset(slot_number);
-        let (witness, hurry) = (self.durable_op, self.machine.forest().hurries());
+        let (witness, hurry) = (self.writes.durable_op(), self.machine.forest().hurries());
         let Some(slot) = self.journal.get_mut(op) else { return };
         let (Some(entry), Some(digest), Some(header)) = (&slot.entry, slot.digest, slot.header) else {
             return;
@@ -412,7 +343,7 @@ impl<M: Machine> Replica<M> {
         let size = slot.traces.begin(op, sectors_for(entry.len()), hurry) * SECTOR;
         let is_free = |_: &_| may_write(&mut self.rotation, Part::Slot(slot_number));
         let Some(mut image) = self.pool.draft(size).filter(is_free) else {
-            self.unwritten = true;
+            self.writes.defer();
             return;
         };
         image.resize_to_overwrite(size);
@@ -425,7 +356,7 @@ impl<M: Machine> Replica<M> {
 
     /// Entries that could not be written when they came: the slot or the pool was busy, or the disk refused.
     pub(in crate::vsr) fn write_what_waits(&mut self, effects: &mut Effects) {
-        if core::mem::take(&mut self.unwritten) {
+        if self.writes.take_pending() {
             for op in self.first_to_write()..=self.journal.head {
                 self.write_entry(op, effects);
             }
@@ -445,13 +376,13 @@ impl<M: Machine> Replica<M> {
         }
         if !written {
             // Not at once: a disk that refuses may refuse for long.
-            self.refused = true;
+            self.writes.refuse();
             return self.mark(Mark::WriteRefused);
         }
         (slot.durable, slot.faulty) = (content, false);
         if overtaken {
             // The op that this slot is for changed meanwhile.
-            self.unwritten = true;
+            self.writes.defer();
             self.mark(Mark::WriteOvertaken);
         } else if slot.op + keep <= commit_min || slot.op > commit_min + keep {
             slot.entry = None;
@@ -460,10 +391,10 @@ impl<M: Machine> Replica<M> {
 
     /// Moves the mark up to which the log is durable here, and tells who waits for it.
     pub(in crate::vsr) fn advance_durable(&mut self, effects: &mut Effects) {
-        if self.journal.low > self.durable_op + 1 {
+        if self.journal.low > self.writes.durable_op() + 1 {
             return;
         }
-        self.durable_op = self.journal.durable_through(self.durable_op);
+        self.writes.advance(self.journal.durable_through(self.writes.durable_op()));
         // Whose state is lost or being replaced counts for no durability (H36).
         let settled =
             self.superblock.durable().log_view == self.view && self.sync.is_none() && !self.state_lost;
@@ -471,14 +402,14 @@ impl<M: Machine> Replica<M> {
             return;
         }
         // A new view may bring more of a log than our checkpoint allows for.
-        let through = self.durable_op.min(self.journal.wall());
+        let through = self.writes.durable_op().min(self.journal.wall());
         if self.is_primary() {
             self.note_acked(self.me, through);
             self.count_quorum();
         } else if !self.recalls() {
             // Taken in any case: one acknowledgement is enough for both reasons.
-            let due = core::mem::take(&mut self.ok_due) || self.has_more_room();
-            if due || through > self.acknowledged {
+            let due = self.acks.take_due() || self.has_more_room();
+            if due || through > self.acks.acknowledged() {
                 self.send_prepare_ok(through, effects);
             }
         }
@@ -486,13 +417,13 @@ impl<M: Machine> Replica<M> {
 
     fn send_prepare_ok(&mut self, through: u64, effects: &mut Effects) {
         let Some(digest) = self.journal.digest(through) else { return };
-        self.acknowledged = through;
         let mut frame = self.frame(Command::PrepareOk);
         frame.header.op = through.into();
         frame.header.set_entry_digest(digest.half());
-        self.room_said = self.room();
+        let op_limit = self.room();
+        self.acks.sent(through, op_limit);
         let disk = self.superblock.durable().disk;
-        frame.header.set_backup_storage(BackupStorage { op_limit: self.room_said, disk });
+        frame.header.set_backup_storage(BackupStorage { op_limit, disk });
         self.send(self.primary_of(self.view), frame, effects);
     }
 
@@ -507,19 +438,14 @@ impl<M: Machine> Replica<M> {
         if !same {
             return self.ignore(Ignored::Mismatch);
         }
-        let now = self.now.mono;
-        if let Some(acked) = self.acked.get_mut(from) {
-            let BackupStorage { op_limit, disk } = header.backup_storage();
-            (acked.room, acked.room_at, acked.disk) = (op_limit, now, disk);
-        }
+        self.progress.on_storage(from, header.backup_storage(), self.now.mono);
         self.note_acked(from, op);
         self.count_quorum();
     }
 
     fn note_acked(&mut self, replica: ReplicaId, op: u64) {
         let now = self.now.mono;
-        if let Some(acked) = self.acked.get_mut(replica).filter(|acked| acked.op < op) {
-            (acked.op, acked.at) = (op, now);
+        if self.progress.on_ack(replica, op, now) {
             self.detector.note_acked(replica, op, now);
             self.detector.note_answered(replica, now);
         }
@@ -529,7 +455,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn count_quorum(&mut self) {
         let mut acked = [0; 7];
         let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
-        let ops = counted.map(|id| self.acked.get(id).map_or(0, |acked| acked.op));
+        let ops = counted.map(|id| self.progress.of(id).map_or(0, |acked| acked.op));
         acked.iter_mut().zip(ops).for_each(|(into, op)| *into = op);
         acked.sort_unstable_by(|a, b| b.cmp(a));
         let mut committed = acked[usize::from(self.members.quorums().replication) - 1];
@@ -542,11 +468,9 @@ impl<M: Machine> Replica<M> {
             committed -= 1;
         }
         if committed > self.commit_max {
-            let newly = self.commit_max + 1..=committed;
-            (self.commit_max, self.progress) = (committed, self.now.mono);
-            for (_, _, quorum) in self.births.iter_mut().filter(|(op, ..)| newly.contains(op)) {
-                *quorum = self.now.mono;
-            }
+            self.pipeline.on_committed(self.commit_max + 1..=committed, self.now.mono);
+            self.progress.on_advanced(self.now.mono);
+            self.commit_max = committed;
         }
     }
 
@@ -575,6 +499,19 @@ impl<M: Machine> Replica<M> {
         self.accept_early(effects);
     }
 
+    /// Appends the buffered prepares that now follow the head.
+    pub(in crate::vsr) fn accept_early(&mut self, effects: &mut Effects) {
+        loop {
+            let next = self.journal.head + 1;
+            let Some(entry) = self.reorder_buffer.take(next) else { return };
+            let Some((header, _)) = EntryHeader::split(&entry) else { return };
+            self.accept(header, entry, effects);
+            if self.journal.head < next {
+                return;
+            }
+        }
+    }
+
     /// Takes an entry of this view's log in that is beyond the head, if it is the next one.
     pub(in crate::vsr) fn accept(&mut self, header: EntryHeader, entry: SharedBuffer, effects: &mut Effects) {
         let (op, digest) = (header.op.get(), header.digest());
@@ -592,7 +529,10 @@ impl<M: Machine> Replica<M> {
         }
         if op > head + 1 {
             self.repair.behind(op);
-            return self.keep_early(op, entry);
+            if self.reorder_buffer.insert(op, entry) {
+                self.mark(Mark::PrepareEarly);
+            }
+            return;
         }
         if self.journal.digest(head) != Some(header.parent) {
             self.mark(Mark::PrepareUnlinked);
@@ -621,8 +561,8 @@ impl<M: Machine> Replica<M> {
         slot.header = Some(header);
         if slot.durable == Some(digest) {
             // The primary sends again what we have: our acknowledgement was lost.
-            self.ok_due |= !answer;
             if !answer {
+                self.acks.request();
                 self.mark(Mark::PrepareAgain);
             }
             return self.ignore(Ignored::Duplicate);
@@ -650,8 +590,8 @@ impl<M: Machine> Replica<M> {
         if head > self.journal.head {
             self.repair.behind(head);
         }
-        if frame.header.commit.get() < self.acknowledged {
-            self.ok_due = true;
+        if frame.header.commit.get() < self.acks.acknowledged() {
+            self.acks.request();
         }
     }
 
@@ -683,7 +623,7 @@ impl<M: Machine> Replica<M> {
             return;
         }
         for peer in self.peers() {
-            let from = self.acked.get(peer).map_or(0, |acked| acked.op).max(self.commit_max) + 1;
+            let from = self.progress.of(peer).map_or(0, |acked| acked.op).max(self.commit_max) + 1;
             for op in (from..=self.journal.head).take(PIPELINE_MAX) {
                 if let Some(frame) = self.prepare_frame(op, false) {
                     self.send(peer, frame, effects);

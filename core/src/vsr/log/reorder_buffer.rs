@@ -1,50 +1,60 @@
-//! Prepares that overtook others, and wait for them.
+//! A backup's buffer for prepares that arrived before their predecessors.
 //!
-//! The one law: **of many the next ones stay.** Who has fallen behind hears new entries all the time, and what it asks for
-//! comes in any order, as disks read it: if what is far ahead kept its place, each request would bring an entry or two.
-//! (Measured: 85 ops a second, while the shard went on by 120; and without the other backup it stood still for a second.)
+//! Invariant: when the buffer is full, it keeps the lowest ops. A lagging backup receives new entries all the
+//! time, while those that it requested arrive in whatever order its peers' disks read them. If entries far
+//! ahead kept their places, each repair request would yield only one or two usable entries, and the backup
+//! could fall further behind.
+
+use alloc::vec::Vec;
 
 use zerocopy::FromBytes;
 
-use crate::io::Effects;
-use crate::machine::Machine;
 use crate::pool::SharedBuffer;
-use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::replica::Replica;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
 
-impl<M: Machine> Replica<M> {
-    /// One comes before its turn.
-    pub(in crate::vsr) fn keep_early(&mut self, op: u64, entry: SharedBuffer) {
-        if self.early.iter().any(|early| early[..ENTRY_HEADER] == entry[..ENTRY_HEADER]) {
-            return;
-        }
-        if self.early.len() >= usize::from(self.config.pipeline) {
-            let last = (0..self.early.len()).max_by_key(|at| op_of(&self.early[*at]));
-            let Some(last) = last.filter(|at| op_of(&self.early[*at]) > op) else { return };
-            self.early.swap_remove(last);
-        }
-        self.early.push(entry);
-        self.mark(Mark::PrepareEarly);
+/// See the module. All entries have been checked by the caller.
+#[derive(Debug)]
+pub(in crate::vsr) struct ReorderBuffer {
+    entries: Vec<SharedBuffer>,
+    capacity: usize,
+}
+
+impl ReorderBuffer {
+    pub(in crate::vsr) fn new(capacity: usize) -> Self {
+        Self { entries: Vec::with_capacity(capacity), capacity }
     }
 
-    /// Those whose turn it is.
-    pub(in crate::vsr) fn accept_early(&mut self, effects: &mut Effects) {
-        loop {
-            let next = self.journal.head + 1;
-            self.early.retain(|entry| op_of(entry) >= next);
-            let Some(at) = self.early.iter().position(|entry| op_of(entry) == next) else { return };
-            let entry = self.early.swap_remove(at);
-            let Some((header, _)) = EntryHeader::split(&entry) else { return };
-            self.accept(header, entry, effects);
-            if self.journal.head < next {
-                return;
-            }
+    /// Keeps the entry of `op`. Returns false if it is a duplicate, or the buffer is full and holds no higher
+    /// op.
+    pub(in crate::vsr) fn insert(&mut self, op: u64, entry: SharedBuffer) -> bool {
+        if self.entries.iter().any(|kept| kept[..ENTRY_HEADER] == entry[..ENTRY_HEADER]) {
+            return false;
         }
+        if self.entries.len() >= self.capacity {
+            let last = (0..self.entries.len()).max_by_key(|at| op_of(&self.entries[*at]));
+            let Some(last) = last.filter(|at| op_of(&self.entries[*at]) > op) else { return false };
+            self.entries.swap_remove(last);
+        }
+        self.entries.push(entry);
+        true
+    }
+
+    /// Takes the entry of `op`, if it is here, and drops all entries below it.
+    pub(in crate::vsr) fn take(&mut self, op: u64) -> Option<SharedBuffer> {
+        self.entries.retain(|entry| op_of(entry) >= op);
+        let at = self.entries.iter().position(|entry| op_of(entry) == op)?;
+        Some(self.entries.swap_remove(at))
+    }
+
+    pub(in crate::vsr) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(in crate::vsr) fn clear(&mut self) {
+        self.entries.clear();
     }
 }
 
-/// The op of an entry that was checked.
 fn op_of(entry: &SharedBuffer) -> u64 {
     EntryHeader::read_from_prefix(entry).map_or(0, |(header, _)| header.op.get())
 }

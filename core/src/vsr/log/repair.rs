@@ -23,8 +23,7 @@ use crate::vsr::disk_token::Waits;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::view::abdication::Abdication;
 use crate::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
-use crate::wire::flags::ping::{DISK_FULL, NORMAL, RECALLS};
-use crate::wire::frame::{Command, Frame};
+use crate::wire::frame::{Command, Frame, FrameHeader};
 
 /// Entries asked for at a time, and read at a time for one peer.
 pub(in crate::vsr) const BUDGET: usize = 8;
@@ -153,9 +152,9 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn first_to_write(&mut self) -> u64 {
         if let Some(first) = self.repair.rotten {
             let whole = self.journal.durable_through(self.journal.base.max(first - 1));
-            self.repair.rotten = Some(whole + 1).filter(|first| *first <= self.durable_op);
+            self.repair.rotten = Some(whole + 1).filter(|first| *first <= self.writes.durable_op());
         }
-        let first = self.repair.rotten.unwrap_or(self.durable_op + 1);
+        let first = self.repair.rotten.unwrap_or(self.writes.durable_op() + 1);
         first.max(self.journal.low)
     }
 
@@ -168,7 +167,7 @@ impl<M: Machine> Replica<M> {
         if op > self.journal.base {
             self.repair.rotten = Some(self.repair.rotten.map_or(op, |first| first.min(op)));
             // One that is in memory still is written from there.
-            self.unwritten = true;
+            self.writes.defer();
         } else if let Some(digest) = self.journal.digest(op) {
             self.ask_for_entry(op, &digest, effects);
         }
@@ -192,7 +191,7 @@ impl<M: Machine> Replica<M> {
         let done = if self.status == Status::Normal {
             self.commit_min()
         } else {
-            self.commit_min().max(self.durable_op)
+            self.commit_min().max(self.writes.durable_op())
         };
         done + 2 * u64::from(self.config.pipeline)
     }
@@ -311,7 +310,7 @@ impl<M: Machine> Replica<M> {
         if self.journal.low < before {
             self.repair.in_vain = (0, 0);
             self.repair.outstanding.clear();
-            self.unwritten = true;
+            self.writes.defer();
             self.repair_turn(effects);
         }
     }
@@ -474,124 +473,14 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    pub(in crate::vsr) fn on_ping_timer(&mut self, effects: &mut Effects) {
-        self.timers.set(Timer::Ping, self.in_a(self.timeouts.ping));
-        if self.say_farewell(effects) {
-            return;
-        }
-        self.promote_successors();
-        self.consider_upgrade();
-        self.retry_refused(effects);
-        if self.recovery.is_some() {
-            // No other frame before the incarnation is durable.
-            return self.call_roll_again(effects);
-        }
-        self.discard_next(effects);
-        self.repeat_for_view(effects);
-        self.peers().for_each(|peer| self.ping(peer, effects));
-        if self.is_primary() {
-            // While there is work, no heartbeat is due.
-            self.consider_abdicating(effects);
-        }
-    }
-
-    /// What the disk refused is written again, at a pace that a broken disk can stand.
-    fn retry_refused(&mut self, effects: &mut Effects) {
-        if !self.superblock.retry() {
-            // Without it no view can be entered and no checkpoint named: others had better go on.
-            effects.push(Effect::Stop(Fatal::SuperblockLost));
-        }
-        self.retry_blocks();
-        self.retry_parts();
-        self.unwritten |= core::mem::take(&mut self.refused);
-    }
-
-    /// Says where we stand, and asks the same, and what time it is.
-    pub(in crate::vsr) fn ping(&self, peer: ReplicaId, effects: &mut Effects) {
-        let mut frame = self.position_frame(Command::Ping);
-        frame.header.set_probe(self.time_question());
-        self.send(peer, frame, effects);
-    }
-
-    pub(in crate::vsr) fn position_frame(&self, command: Command) -> Frame {
-        let mut frame = self.frame(command);
-        // It is remembered, and held against what our disk has at the next start: only what is durable is said.
-        frame.header.op = self.durable_op.into();
-        frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
-        frame.header.set_lowest_linked_op(self.journal.low);
-        let no_room = if self.has_no_room() { DISK_FULL } else { 0 };
-        // Who recalls confirms nothing.
-        let stands = if self.recalls() {
-            RECALLS
-        } else if self.status == Status::Normal {
-            NORMAL
-        } else {
-            0
-        };
-        frame.header.flags = (stands | no_room).into();
-        frame
-    }
-
-    pub(in crate::vsr) fn send_pong(&self, to: ReplicaId, nonce: u128, effects: &mut Effects) {
-        let mut frame = self.position_frame(Command::Pong);
-        frame.header.set_probe(nonce);
-        self.send(to, frame, effects);
-    }
-
-    /// Says where we stand, what time it is, and to whom it matters what was heard of it.
-    pub(in crate::vsr) fn answer_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
-        let mut pong = self.position_frame(Command::Pong);
-        pong.header.set_probe(self.time_answer(frame.header.probe()));
-        if self.is_to_be_told(from, &frame.header) {
-            let Some(heard) = self.what_was_heard(from) else { return self.ignore(Ignored::NoRoom) };
-            pong.payload = Some(heard);
-        }
-        self.send(from, pong, effects);
-    }
-
-    pub(in crate::vsr) fn on_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
-        self.answer_ping(from, frame, effects);
-        self.ask_back(from, &frame.header, effects);
-        self.look_at_position(from, frame, effects);
-    }
-
-    pub(in crate::vsr) fn on_pong(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
-        self.confirm_round(from, frame);
-        let asked = self.note_answer(from, frame);
-        if !self.hear_of_us(from, frame, asked, effects) {
-            return;
-        }
-        if let Some(asked) = asked {
-            self.detector.note_trip(from, asked, self.now.mono);
-            if self.now.mono.since(asked) < self.peer_patience() {
-                self.detector.note_answered(from, self.now.mono);
-            }
-        }
-        self.look_at_position(from, frame, effects);
-    }
-
-    /// Where a peer stands: in a view that we missed, or with a log that no longer holds what we need.
-    fn look_at_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
-        let header = &frame.header;
-        self.note_room(from, header);
-        if let Some(acked) = self.acked.get_mut(from) {
-            acked.log = Some((header.lowest_linked_op(), header.op.get()));
-            acked.lag = self.commit_max.saturating_sub(header.op.get());
-        }
-        self.yield_to_checkpoint(header.checkpoint_op(), effects);
-        if header.flags.get() & NORMAL == 0 {
-            return;
-        }
-        if let Some(acked) = self.acked.get_mut(from) {
-            acked.checkpoint = Some(header.checkpoint_op());
-        }
-        if header.view.get() > self.view || (self.status != Status::Normal && header.view.get() == self.view)
-        {
-            return self.heard_of_view(header.view.get(), effects);
-        }
-        if self.is_backup() && header.view.get() == self.view && header.op.get() > self.journal.head {
-            self.repair.behind(header.op.get());
-        }
+    /// Reacts to a ping or pong of a normal peer that has moved past the entries missing here: a backup
+    /// starts a state transfer, and a primary abdicates.
+    pub(in crate::vsr) fn consider_transfer(
+        &mut self,
+        from: ReplicaId,
+        header: &FrameHeader,
+        effects: &mut Effects,
+    ) {
         let missing = self.first_missing();
         // Nobody's log holds it any more; or whoever's does can't read it, and the state past it will do.
         let given_up = self.repair.has_given_up(missing);
@@ -611,7 +500,7 @@ impl<M: Machine> Replica<M> {
 
     /// Primary to be: nobody gives what is missing, and a peer has a checkpoint past it. That one can lead, and nobody is to wait
     /// out all the patience for this view (H20). (Found by the simulator: seed 21225015774.)
-    fn yield_to_checkpoint(&mut self, checkpoint: u64, effects: &mut Effects) {
+    pub(in crate::vsr) fn yield_to_checkpoint(&mut self, checkpoint: u64, effects: &mut Effects) {
         if !self.view_change.is_repairing() || self.view_change.asked() > self.view {
             return;
         }
@@ -626,7 +515,7 @@ impl<M: Machine> Replica<M> {
     /// asked in vain. One log that does not reach back is no reason to give up a state: its replica may have restarted.
     fn may_be_had(&self, op: u64) -> bool {
         let (patience, (_, in_vain)) = (self.peer_patience(), self.repair.in_vain);
-        let has = |peer| match self.acked.get(peer).and_then(|acked| acked.log) {
+        let has = |peer| match self.progress.of(peer).and_then(|acked| acked.log) {
             Some((low, durable)) => (low..=durable).contains(&op) && self.hears(peer, patience),
             None => in_vain == 0,
         };

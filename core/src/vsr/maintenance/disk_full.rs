@@ -13,7 +13,7 @@ use core::time::Duration;
 use crate::machine::Machine;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::Pending;
+use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::flags::ping::DISK_FULL;
 use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
@@ -103,12 +103,12 @@ impl<M: Machine> Replica<M> {
     /// Since when nothing gets on: an entry waits to be committed, or a request for an entry.
     fn waits_since(&self) -> Option<Instant> {
         if self.journal.head > self.commit_max {
-            return Some(self.progress);
+            return Some(self.progress.advanced_at());
         }
-        let came = self.queue.iter().find_map(|pending| match pending {
+        let came = self.pipeline.queued().find_map(|pending| match pending {
             Pending::Request { came, .. } => Some(*came),
             _ => None,
         });
-        came.map(|came| came.max(self.progress))
+        came.map(|came| came.max(self.progress.advanced_at()))
     }
 }

@@ -291,7 +291,7 @@ impl<M: Machine> Replica<M> {
         let Stage::Writing { through } = rotation.stage else { return };
         rotation.stage = Stage::Waiting;
         // An entry may have waited for its slot.
-        self.unwritten = true;
+        self.writes.defer();
         match (written, through) {
             (true, true) => self.looked_at(effects),
             (true, false) => self.read_to_reseal(false, effects),

@@ -46,7 +46,7 @@ impl<M: Machine> Replica<M> {
         }
         // The time of the log, as it goes on: a clock that is wrong must not keep it going.
         let passed = u64::try_from(now.since(self.fitness.executed).as_nanos()).unwrap_or(u64::MAX);
-        let leads = self.machine.makes_room(self.executed.timestamp.get().saturating_add(passed));
+        let leads = self.machine.makes_room(self.applied.header().timestamp.get().saturating_add(passed));
         // Of what was found for one checkpoint the next look need not wait.
         let looked = if leads { Instant::default() } else { now };
         self.checkpointing.freeing = Freeing { found: leads.then_some(number), looked };

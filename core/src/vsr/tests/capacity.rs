@@ -8,7 +8,7 @@ fn the_pipeline_narrows_as_a_backup_is_about_to_fall_out_of_the_log() {
     let lagging = |lag: u64| {
         let mut one = replica(0);
         know_log(&mut one, lag + 1);
-        one.acked.get_mut(IDS[2]).unwrap().at = NOW.mono;
+        one.progress.all_mut().get_mut(IDS[2]).unwrap().at = NOW.mono;
         acknowledge(&mut one, IDS[1], 1);
         one
     };
@@ -21,7 +21,7 @@ fn the_room_of_the_shard_is_that_of_its_best_quorum() {
     for rooms in [[3, 5], [5, 3]] {
         let mut one = replica(0);
         for (id, room) in IDS[1..].iter().zip(rooms) {
-            let acked = one.acked.get_mut(*id).unwrap();
+            let acked = one.progress.all_mut().get_mut(*id).unwrap();
             (acked.room, acked.room_at) = (room, NOW.mono);
         }
         assert_eq!(one.room_of_shard(), 5);
@@ -50,7 +50,7 @@ fn room_counts_from_the_checkpoint_that_is_worked_at_also_when_the_next_is_due()
 fn a_backup_tells_of_more_room_when_a_pipeline_may_not_fit_what_it_said() {
     for (said, tells) in [(3, true), (4, false)] {
         let mut one = replica(1);
-        one.room_said = said;
+        one.acks.sent(0, said);
         assert_eq!(one.has_more_room(), tells);
     }
 }
@@ -67,7 +67,7 @@ fn h35_a_primary_stands_before_its_wall_if_something_waits_that_the_others_have_
     holds_unless(
         at_the_wall,
         |one| one.stands_before_wall(),
-        &[|one| one.queue.clear(), |one| one.journal.base = 16],
+        &[|one| one.pipeline.discard(|_| true), |one| one.journal.base = 16],
     );
 }
 
@@ -143,7 +143,7 @@ fn limits_are_no_higher_than_what_may_be_held() {
 fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
     let mut one = replica(0);
     for id in &IDS[1..] {
-        let acked = one.acked.get_mut(*id).unwrap();
+        let acked = one.progress.all_mut().get_mut(*id).unwrap();
         (acked.room, acked.room_at) = (1, one.now.mono);
     }
     for (time, room) in [(Duration::from_millis(250), 1), (MOMENT, one.room())] {

@@ -117,7 +117,8 @@ fn h32_with_a_checkpoint_the_superblock_says_what_is_committed_and_what_is_durab
     let checkpoint = Stored::at(17).one.superblock.durable().checkpoint;
     for (status, witness) in [(Status::Normal, 19), (Status::ViewChange, 0)] {
         let mut one = replica(1);
-        (one.status, one.commit_max, one.durable_op) = (status, 18, 19);
+        (one.status, one.commit_max) = (status, 18);
+        one.writes.reset(19);
         one.name_checkpoint(checkpoint);
         let wanted = one.superblock.wanted();
         assert_eq!((wanted.commit, wanted.witness, wanted.suffix_head()), (18, witness, 16));
@@ -131,7 +132,7 @@ fn h35_what_a_checkpoint_holds_is_durable_and_let_go_unless_it_is_among_the_newe
         let mut stored = Stored::new(replica(1));
         (0..head).for_each(|_| drop(execute(&mut stored.one, &[])));
         stored.rest();
-        assert_eq!((cached(&stored.one), stored.one.durable_op), (Vec::from_iter(kept..=head), 16));
+        assert_eq!((cached(&stored.one), stored.one.writes.durable_op()), (Vec::from_iter(kept..=head), 16));
     }
 }
 
@@ -193,7 +194,7 @@ fn h35_whether_entries_lead_to_room_is_looked_at_once_a_second_until_they_do() {
     let mut one = full();
     let makes_entry = |one: &mut One| {
         one.on_heartbeat(&mut vec![]);
-        one.queue.pop_front().is_some()
+        one.pipeline.pop(usize::MAX).is_some()
     };
     assert!(one.machine.forest().is_full() && !makes_entry(&mut one));
     (60..=1_024).for_each(|address| one.machine.forest_mut().writer().free.release(address));

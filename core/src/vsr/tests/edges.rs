@@ -29,10 +29,10 @@ fn h48_no_read_waits_for_a_state_that_is_given_up() {
     offer.header.flags = OFFER.into();
     offer.payload = Some(message(&one, &<[u8; CHECKPOINT_REF]>::try_from(bytes).unwrap()));
     one.on_block(IDS[1], &offer, &mut Effects::new());
-    assert_eq!(one.reads.holds(), 1);
+    assert_eq!(one.reads.waiting(), 1);
     flush_superblock(&mut one);
     one.sync_settled(&mut Effects::new());
-    assert_eq!(one.reads.holds(), 0);
+    assert_eq!(one.reads.waiting(), 0);
 }
 
 /// As when a primary takes over a peer's state: one session is gone from it, and another one is there that it never registered.
@@ -47,9 +47,9 @@ fn leases_follow_the_sessions_of_the_state() {
     for (time, ends) in [(lease, 0), (lease - MOMENT, 0), (MOMENT, 1), (lease, 1)] {
         pass(&mut one, time);
         one.on_lease_timer();
-        assert_eq!((one.edges.heard.len(), one.queue.len()), (1, ends));
+        assert_eq!((one.edges.heard.len(), one.pipeline.queued().len()), (1, ends));
     }
-    assert!(matches!(one.queue[0], Pending::Expire { client: 8, session: 2 }));
+    assert!(matches!(one.pipeline.queued().next(), Some(Pending::Expire { client: 8, session: 2 })));
 }
 
 fn passes_on(one: &mut One, edge: u64) -> bool {
@@ -146,7 +146,7 @@ fn h45_a_reset_leaves_half_of_a_lease_and_its_end_is_proposed_once() {
     one.on_peer_reset(Address::Edge(EdgeId(8)));
     let is_ended = |one: &mut One| {
         one.on_lease_timer();
-        matches!(one.queue.pop_front(), Some(Pending::Expire { client: 8, .. }))
+        matches!(one.pipeline.pop(usize::MAX), Some(Pending::Expire { client: 8, .. }))
     };
     holds_after(&mut one, ms(2_500), is_ended);
     assert_eq!((is_ended(&mut one), timer(&one, Timer::Lease)), (false, Some(ms(1_250))));
@@ -166,9 +166,9 @@ fn h45_a_ping_is_answered_with_an_eviction_only_when_that_is_decided() {
         )
     };
     let registers = |one: &mut One| {
-        one.in_flight.push_back(crate::vsr::replica::InFlight { op: 1, client: 7, number: 0 });
+        one.pipeline.on_batched(1, 7, 0);
     };
-    holds_unless(|| replica(0), evicts, &[|one| one.view_start = 1, registers]);
+    holds_unless(|| replica(0), evicts, &[|one| one.progress.raise_view_start(1), registers]);
 }
 
 #[test]

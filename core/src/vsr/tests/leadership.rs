@@ -13,7 +13,7 @@ fn gives_up(one: &mut One) -> bool {
 fn primary_with_a_slow_disk() -> One {
     let mut one = replica(0);
     know_log(&mut one, 1);
-    IDS[1..].iter().for_each(|id| one.acked.get_mut(*id).unwrap().op = 1);
+    IDS[1..].iter().for_each(|id| one.progress.all_mut().get_mut(*id).unwrap().op = 1);
     one
 }
 
@@ -47,7 +47,8 @@ fn h20_each_reason_to_give_up_may_pass_but_a_log_that_lacks_something() {
 fn h20_who_does_not_execute_what_is_committed_gives_up_in_the_end() {
     let mut one = replica(0);
     know_log(&mut one, 1);
-    (one.durable_op, one.commit_max) = (1, 1);
+    one.writes.reset(1);
+    one.commit_max = 1;
     for (time, expected) in [(one.timeouts.no_progress * 4, false), (MOMENT, true)] {
         pass(&mut one, time);
         assert_eq!(gives_up(&mut one), expected);
@@ -58,8 +59,10 @@ fn h20_who_does_not_execute_what_is_committed_gives_up_in_the_end() {
 fn h35_who_stands_before_its_wall_alone_gives_up_after_a_while() {
     let mut one = replica(0);
     know_log(&mut one, 32);
-    (one.durable_op, one.commit_max, one.executed) = (32, 32, one.header(32).unwrap());
-    IDS[1..].iter().for_each(|id| one.acked.get_mut(*id).unwrap().checkpoint = Some(16));
+    one.writes.reset(32);
+    one.commit_max = 32;
+    one.applied.set(one.header(32).unwrap(), one.applied.digest());
+    IDS[1..].iter().for_each(|id| one.progress.all_mut().get_mut(*id).unwrap().checkpoint = Some(16));
     one.enqueue(Pending::Expire { client: 1, session: 1 });
     for (time, expected) in [(one.timeouts.no_progress, false), (MOMENT, true)] {
         pass(&mut one, time);
@@ -84,7 +87,7 @@ fn h35_nobody_is_refused_for_full_disks_before_a_request_has_waited() {
 /// What replica 1 says when it is offered the lead of a view.
 fn offered(mut one: One, from: usize, view: u64) -> Vec<(u16, Command)> {
     let mut offer = one.frame(Command::HandOver);
-    (offer.header.op, offer.header.nonce) = (view.into(), one.executed_digest.half().into());
+    (offer.header.op, offer.header.nonce) = (view.into(), one.applied.digest().half().into());
     said_by(|effects| one.on_hand_over(IDS[from], &offer, effects))
 }
 
@@ -99,7 +102,7 @@ fn h58_the_lead_is_taken_from_the_primary_alone_and_for_a_view_of_ones_own() {
 fn h58_each_flaw_by_itself_is_a_reason_to_decline_the_lead() {
     let flaws: [fn(&mut One); 6] = [
         |one| one.state_lost = true,
-        |one| one.refused = true,
+        |one| one.writes.refuse(),
         |one| one.start_sync(IDS[0], &mut Effects::new()),
         |one| one.begin_recall(u64::MAX),
         |one| one.superblock.change(|superblock| superblock.commit += 1),
@@ -165,7 +168,7 @@ fn h20_who_has_no_buffer_for_what_waits_gives_up_after_a_while() {
         one.build_entries(&mut vec![]);
         gives_up(one)
     });
-    one.queue.clear();
+    one.pipeline.discard(|_| true);
     assert!(!gives_up(&mut one));
 }
 
@@ -215,7 +218,7 @@ fn h19_a_write_is_slow_after_eight_times_what_the_others_need_and_a_tenth_of_a_s
         flushes_in(&mut one, IDS[1], ms(theirs));
         flushes_in(&mut one, IDS[2], ms(1));
         holds_after(&mut one, ms(bound) + MOMENT, gives_up);
-        one.acked.get_mut(IDS[2]).unwrap().op = 0;
+        one.progress.all_mut().get_mut(IDS[2]).unwrap().op = 0;
         assert!(!gives_up(&mut one), "without it the others have no quorum");
     }
 }
@@ -233,7 +236,7 @@ fn h19_a_disk_that_was_slow_of_late_is_a_reason_only_while_the_others_go_on() {
         IDS.into_iter().zip([ours, ms(1), ms(1)]).for_each(|(id, time)| flushes_in(&mut one, id, time));
         let looks = [(); 2].map(|()| {
             pass(&mut one, ms(1_000));
-            one.acked.fill(&crate::vsr::log::normal::Acked {
+            one.progress.all_mut().fill(&crate::vsr::log::progress::Acked {
                 op,
                 at: one.now.mono.before(age),
                 ..Default::default()
@@ -262,7 +265,7 @@ fn h58_the_lead_goes_to_another_voter_that_follows() {
     for target in [IDS[0], NEWCOMER] {
         assert_eq!(one.hand_over(NOW, Some(target), &mut vec![]), Err(ErrorCode::ReplicaUnknown));
     }
-    one.acked.get_mut(IDS[2]).unwrap().lag = 9;
+    one.progress.all_mut().get_mut(IDS[2]).unwrap().lag = 9;
     assert_eq!(said_by(|effects| one.hand_over(NOW, None, effects).unwrap()), [(1, Command::HandOver)]);
 }
 

@@ -102,9 +102,9 @@ fn of_entries_that_come_early_the_next_ones_stay_and_the_gap_is_asked_for() {
     assert_eq!(said_by(|effects| one.repair_turn(effects)), [(0, Command::RequestPrepare)]);
     prepare(&mut one, &log[1]);
     assert_eq!(one.journal.head, 5);
-    one.early.push(message(&one, &log[5]));
+    assert!(one.reorder_buffer.insert(log[5].op.get(), message(&one, &log[5])));
     one.accept_early(&mut vec![]);
-    assert!(one.early.is_empty(), "what the log has passed holds no buffer");
+    assert_eq!(one.reorder_buffer.len(), 0, "what the log has passed holds no buffer");
 }
 
 #[test]
@@ -112,7 +112,8 @@ fn entries_are_filled_in_up_to_two_pipelines_ahead_of_what_is_done() {
     for (status, last) in [(Status::Normal, 8), (Status::ViewChange, 11)] {
         let mut one = replica(1);
         know_log(&mut one, 12);
-        (one.status, one.durable_op) = (status, 3);
+        one.status = status;
+        one.writes.reset(3);
         for header in &headers(&one, 12)[4..] {
             prepare(&mut one, header);
         }
@@ -154,9 +155,10 @@ fn h04_what_is_durable_counts_where_the_headers_reach_down_to_it() {
     for (low, durable) in [(1, 3), (2, 0)] {
         let mut one = replica(1);
         have_log(&mut one, 3);
-        (one.durable_op, one.journal.low) = (0, low);
+        one.writes.reset(0);
+        one.journal.low = low;
         one.advance_durable(&mut vec![]);
-        assert_eq!((one.durable_op, one.header(low - 1)), (durable, None));
+        assert_eq!((one.writes.durable_op(), one.header(low - 1)), (durable, None));
     }
 }
 

@@ -334,7 +334,11 @@ fn h41_what_is_under_the_old_key_is_written_and_what_is_under_none_is_read_twice
         let mut stored = rotating(2);
         read_under(&mut stored, keys);
         stored.complete_all();
-        assert_eq!((&stored.done[..], stored.one.unwritten), (done, anew > 0), "an entry may have waited");
+        assert_eq!(
+            (&stored.done[..], stored.one.writes.is_pending()),
+            (done, anew > 0),
+            "an entry may have waited"
+        );
         assert_eq!(
             stored.one.rotation().unwrap().to_string(),
             alloc::format!("2 % looked at, {anew} sectors sealed anew")

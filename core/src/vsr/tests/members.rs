@@ -35,7 +35,7 @@ fn members_at_all_their_limits_are_read() {
 fn h57_a_replica_follows_if_it_is_heard_and_within_a_pipeline() {
     let following = || {
         let mut one = replica(0);
-        (one.commit_max, one.acked.get_mut(IDS[1]).unwrap().op) = (9, 5);
+        (one.commit_max, one.progress.all_mut().get_mut(IDS[1]).unwrap().op) = (9, 5);
         one.on_ping(IDS[1], &frame!(one, Ping, op = 5), &mut vec![]);
         one
     };
@@ -144,7 +144,7 @@ fn h57_changes_and_upgrades_that_waited_were_for_other_members() {
     one.enqueue(Pending::Upgrade);
     want_entry(&mut one);
     act_by(&mut one, with_standby());
-    assert!(matches!(one.queue.make_contiguous(), [Pending::Expire { .. }]));
+    assert!(matches!(Vec::from_iter(one.pipeline.queued())[..], [Pending::Expire { .. }]));
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn h23_the_only_voter_ends_for_members_that_it_never_made_once_it_has_executed_a
     holds_unless(
         || one_of(voters(1), 0),
         ends,
-        &[|one| one.view_start = 1, |one| one.commit_max = 1, leave_view],
+        &[|one| one.progress.raise_view_start(1), |one| one.commit_max = 1, leave_view],
     );
 }
 

@@ -41,7 +41,7 @@ use self::disk::Stored;
 use super::checkpoint::superblock_writer::Writer;
 use super::diagnostics::marks::Mark;
 use super::disk_token::Waits;
-use super::log::normal::Pending;
+use super::log::pipeline::Pending;
 use super::replica::{Ignored, Replica, ShardConfig, StartOptions, Status, Timer, pool_classes};
 use crate::chat::{Chat, Limits};
 use crate::errors::ErrorCode;
@@ -278,7 +278,7 @@ fn flush_superblock(one: &mut One) {
 fn have_log(one: &mut One, head: u64) {
     know_log(one, head);
     (1..=head).for_each(|op| make_durable(one, op));
-    one.durable_op = head;
+    one.writes.reset(head);
 }
 
 fn make_durable(one: &mut One, op: u64) {

@@ -158,9 +158,9 @@ fn h23_answers_are_awaited_of_all_then_of_the_smaller_quorum_then_of_anybody() {
         one.on_recall_timer(&mut vec![]);
         assert_eq!((one.recall_waits_for(), timer(&one, Timer::Recall)), (awaited, Some(ms(again))));
     }
-    one.ok_due = false;
+    one.acks.take_due();
     hear(&mut one, IDS[0], 1, true);
-    assert_eq!((one.recalls(), one.ok_due, timer(&one, Timer::Recall)), (false, true, None));
+    assert_eq!((one.recalls(), one.acks.take_due(), timer(&one, Timer::Recall)), (false, true, None));
 }
 
 #[test]

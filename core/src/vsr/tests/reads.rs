@@ -55,7 +55,7 @@ fn h48_a_round_is_asked_for_again_after_a_heartbeat_while_somebody_waits_for_it(
     round(&mut one);
     let asks_again = |one: &mut One| !sent_by(|effects| one.ask_round_again(effects)).is_empty();
     holds_after(&mut one, ms(20), asks_again);
-    one.reads.clear();
+    one.reads.drop_waiting();
     pass(&mut one, ms(20));
     assert!(!asks_again(&mut one));
 }
@@ -67,7 +67,7 @@ fn h48_a_read_that_waits_for_its_op_to_be_executed_needs_no_further_round() {
     want_read(&mut one);
     let nonce = round(&mut one).unwrap();
     confirm(&mut one, IDS[1], nonce);
-    assert_eq!((round(&mut one), one.reads.holds()), (None, 1));
+    assert_eq!((round(&mut one), one.reads.waiting()), (None, 1));
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn so_many_reads_wait_and_each_of_them_once() {
             let mut query = history(&one, nonce, 1, 1);
             query.header.flags.set(flags);
             one.on_query(EdgeId(edge), &query, &mut vec![]);
-            one.reads.holds() + one.queries.len()
+            one.reads.waiting() + one.reads.parked()
         };
         assert_eq!([(7, 1), (7, 1), (8, 1), (7, 2)].map(&mut waiting), [1, 1, 2, 3]);
         assert_eq!((0..99).map(|nonce| waiting((9, nonce))).max(), Some(most));
@@ -115,7 +115,7 @@ fn eight_queries_read_at_a_time_and_what_one_has_read_the_next_finds_in_memory()
     stored.complete();
     for left in [2, 0] {
         stored.act(One::queries_turn);
-        assert_eq!((stored.one.queries.len(), stored.asked.len()), (left, 0));
+        assert_eq!((stored.one.reads.parked(), stored.asked.len()), (left, 0));
     }
 }
 
@@ -123,9 +123,9 @@ fn eight_queries_read_at_a_time_and_what_one_has_read_the_next_finds_in_memory()
 fn h34_a_query_that_has_waited_through_a_merge_reads_nothing_by_its_old_name() {
     let mut stored = Stored::at(33);
     ask(&mut stored, 1, 1, 1);
-    let waiting = core::mem::take(&mut stored.one.queries);
+    let waiting = stored.one.reads.take_parked();
     stored.go_to(161);
-    stored.one.queries = waiting;
+    stored.one.reads.restore_parked(waiting);
     stored.settle();
     assert!(says(&stored.said, Command::Answer) && !says(&stored.said, Command::RequestBlocks));
 }
@@ -139,8 +139,8 @@ fn a_query_is_dropped_when_nobody_has_one_of_its_blocks() {
     stored.turn();
     stored.refuse(DiskError::Read);
     stored.settle();
-    assert_eq!(stored.one.queries.len(), 1);
+    assert_eq!(stored.one.reads.parked(), 1);
     (0..8).for_each(|_| stored.act(One::on_blocks_timer));
     stored.turn();
-    assert!(stored.one.queries.is_empty() && !says(&stored.said, Command::Answer));
+    assert!(stored.one.reads.parked() == 0 && !says(&stored.said, Command::Answer));
 }

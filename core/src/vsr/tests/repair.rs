@@ -69,7 +69,7 @@ fn h14_the_next_headers_are_asked_for_as_soon_as_some_have_come() {
     let mut one = lacking_headers();
     assert_eq!([(); 2].map(|()| ops_of(|effects| one.repair_turn(effects)).len()), [1, 0]);
     assert!(hear_headers(&mut one, &[3]).is_empty());
-    assert_eq!((hear_headers(&mut one, &[8, 7]), one.unwritten), (vec![6], true));
+    assert_eq!((hear_headers(&mut one, &[8, 7]), one.writes.is_pending()), (vec![6], true));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use zerocopy::FromBytes as _;
 use super::*;
 use crate::vsr::edges::sessions::Sessions;
 use crate::vsr::log::normal::well_formed;
-use crate::vsr::replica::{InFlight, Stages};
+use crate::vsr::replica::Stages;
 use crate::wire::chat::{Command as ChatCommand, OUTCOME};
 use crate::wire::entry::{REQUEST_HEADER, Requests};
 
@@ -68,7 +68,7 @@ fn a_request_has_no_more_commands_than_a_reply_has_room_for() {
         one.config.layout.slot_sectors = 5;
         let many = one.config.layout.entry_max() / OUTCOME + more;
         ask(&mut one, &request(RequestKind::Commands, 1, 1, &command.repeat(many)));
-        assert_eq!(one.queue.len(), admitted);
+        assert_eq!(one.pipeline.queued().len(), admitted);
     }
 }
 
@@ -89,11 +89,11 @@ fn h45_a_session_is_said_to_be_unknown_unless_its_registration_is_under_way() {
 #[test]
 fn requests_in_flight_take_room_from_requests_alone() {
     let mut one = replica(0);
-    one.in_flight.extend((0..15).map(|number| InFlight { op: 1, client: 1, number }));
+    (0..15).for_each(|number| one.pipeline.on_batched(1, 1, number));
     (0..2).for_each(|_| enqueue(&mut one, 100));
-    assert_eq!(one.queue.len(), 1);
+    assert_eq!(one.pipeline.queued().len(), 1);
     (0..20).for_each(|_| want_entry(&mut one));
-    assert_eq!(one.queue.len(), 16);
+    assert_eq!(one.pipeline.queued().len(), 16);
 }
 
 #[test]
@@ -162,7 +162,11 @@ fn the_time_of_a_request_is_told_stage_by_stage() {
     acknowledge(&mut one, IDS[1], 2);
     one.commit_what_can(&mut vec![]);
     assert_eq!(one.stages(), Stages { entries: 1, requests: 2, batch_wait: 10, quorum: 30, commit: 7 });
-    assert_eq!(one.now.mono.since(one.progress), MOMENT * 7, "what is said again is no progress");
+    assert_eq!(
+        one.now.mono.since(one.progress.advanced_at()),
+        MOMENT * 7,
+        "what is said again is no progress"
+    );
 }
 
 #[test]
@@ -178,7 +182,7 @@ fn a_primary_sends_again_what_is_neither_acknowledged_nor_committed() {
     for (me, expected) in [(0, &[(1, 3), (2, 2), (2, 3)][..]), (1, &[])] {
         let mut one = replica(me);
         (0..3).for_each(|_| append(&mut one, &[]));
-        (one.commit_max, one.acked.get_mut(IDS[1]).unwrap().op) = (1, 2);
+        (one.commit_max, one.progress.all_mut().get_mut(IDS[1]).unwrap().op) = (1, 2);
         let again = frames_of(|effects| one.on_resend(effects));
         assert_eq!(
             again.iter().map(|(to, frame)| (*to, frame.header.op.get())).collect::<Vec<_>>(),
@@ -196,7 +200,7 @@ fn h15_an_entry_is_executed_on_the_state_of_the_one_before_and_on_no_other() {
     holds_unless(
         || replica(1),
         executes,
-        &[lose_state, ask_for_state, |one| one.executed_digest = Digest::ZERO],
+        &[lose_state, ask_for_state, |one| one.applied.set(*one.applied.header(), Digest::ZERO)],
     );
     let mut one = replica(1);
     append(&mut one, &[]);

@@ -178,7 +178,7 @@ fn h17_patience_follows_round_trips() {
 fn h17_silence_is_borne_as_configured_and_up_to_half_as_long_again() {
     for (leniency, ms) in [(0, 150), (512, 225)] {
         let mut one = replica(1);
-        one.leniency = leniency;
+        one.detector.begin_view_as_backup(leniency, one.now.mono);
         one.heard_primary();
         assert_eq!(one.deadline(), Some((one.in_a(Duration::from_millis(ms)), Timer::PrimarySilent)));
     }

@@ -104,7 +104,7 @@ fn h37_a_state_is_given_up_if_it_has_blocks() {
         take_offer(&mut stored, &mut peer);
         stored.settle();
         let one = &stored.one;
-        assert_eq!((one.state_lost, one.commit_min(), one.view_start), expected);
+        assert_eq!((one.state_lost, one.commit_min(), one.progress.view_start()), expected);
         assert!(!one.is_checkpointing() && one.blocks.is_idle());
         take_until(&mut stored, &mut peer, |_| false);
         assert_eq!(

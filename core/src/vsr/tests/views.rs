@@ -181,7 +181,7 @@ fn h24_a_view_is_asked_about_at_a_pace_and_of_others_than_its_primary_only_by_wh
 fn nothing_of_a_view_is_kept_for_the_next() {
     let mut one = serving();
     let payload = message(&one, &disk::story(2)[..]);
-    one.early.push(payload.clone());
+    assert!(one.reorder_buffer.insert(2, payload.clone()));
     one.enqueue(Pending::Request { client: 7, number: 1, payload, came: NOW.mono });
     one.enqueue(Pending::Reconfigure { body: encoded(&with_standby()) });
     one.build_entries(&mut vec![]);
@@ -316,9 +316,9 @@ fn h60_who_is_to_lead_a_log_that_it_cannot_run_ends() {
 #[test]
 fn h10_a_view_begins_when_its_log_is_durable_and_the_superblock_names_it() {
     let mut one = choosing(0);
-    one.acked.get_mut(IDS[0]).unwrap().op = 4;
+    one.progress.all_mut().get_mut(IDS[0]).unwrap().op = 4;
     hear_log(&mut one, 4, 1, true);
-    assert!(one.unwritten, "what is in memory of it is written");
+    assert!(one.writes.is_pending(), "what is in memory of it is written");
     one.journal.low = 1;
     let asked = said_by(|effects| one.continue_view_change(effects));
     assert_eq!(asked, [(2, Command::RequestPrepare); 4], "of who has shown its log");
@@ -327,7 +327,7 @@ fn h10_a_view_begins_when_its_log_is_durable_and_the_superblock_names_it() {
     assert!(says(&settle(&mut one), Command::StartView));
     let named = one.superblock.durable();
     assert_eq!((named.suffix_head(), named.witness, named.commit, one.log_view), (4, 4, 1, 4));
-    assert_eq!(IDS.map(|id| one.acked.get(id).unwrap().op), [0, 4, 0], "nothing of an older view counts");
+    assert_eq!(IDS.map(|id| one.progress.of(id).unwrap().op), [0, 4, 0], "nothing of an older view counts");
     assert!(one.reconfiguration.is_unread(4) && timer(&one, Timer::Resend).is_some());
 }
 
@@ -336,9 +336,10 @@ fn h14_no_view_begins_while_a_header_of_its_log_is_missing() {
     for durable in [0, 2] {
         let mut one = choosing(2);
         hear_log(&mut one, 2, 0, true);
-        (one.journal.low, one.durable_op) = (2, durable);
+        one.journal.low = 2;
+        one.writes.reset(durable);
         one.continue_view_change(&mut vec![]);
-        assert_eq!((one.view_change.is_repairing(), one.durable_op), (true, durable));
+        assert_eq!((one.view_change.is_repairing(), one.writes.durable_op()), (true, durable));
     }
 }
 
@@ -388,7 +389,7 @@ fn h07_a_backup_begins_a_view_with_what_is_committed_of_its_log_and_acknowledges
         one.on_start_view(IDS[0], &start, &mut vec![]);
         assert!(timer(&one, Timer::ViewChange).is_some(), "its superblock may never be written");
         settle(&mut one);
-        assert_eq!((one.commit_max, one.acknowledged, one.ok_due), (known, 0, true));
+        assert_eq!((one.commit_max, one.acks.acknowledged(), one.acks.take_due()), (known, 0, true));
         assert!(timer(&one, Timer::PrimarySilent).is_some());
     }
 }

@@ -10,7 +10,7 @@ use crate::io::Effects;
 use crate::machine::Machine;
 use crate::types::Instant;
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::Acked;
+use crate::vsr::log::progress::Acked;
 use crate::vsr::maintenance::disk_full::Space;
 use crate::vsr::replica::Replica;
 
@@ -189,32 +189,33 @@ impl<M: Machine> Replica<M> {
         let uncommitted = self.journal.head > self.commit_max;
         let unexecuted = self.commit_max > self.commit_min();
         let borne = self.timeouts.no_progress;
-        let stalled = self.durable_op < self.journal.head;
-        if !self.queue.is_empty() && self.fitness.starved.is_some_and(|since| now.since(since) > borne) {
+        let stalled = self.writes.durable_op() < self.journal.head;
+        if self.pipeline.has_queued() && self.fitness.starved.is_some_and(|since| now.since(since) > borne) {
             return true;
         }
-        if uncommitted && now.since(self.progress) > borne {
-            return !stalled && now.since(self.progress) > borne * 4 && self.others_have_room();
+        if uncommitted && now.since(self.progress.advanced_at()) > borne {
+            return !stalled && now.since(self.progress.advanced_at()) > borne * 4 && self.others_have_room();
         }
         // Where the log can't be written either, the disk is slow, or the others' stands still too.
-        if !stalled && self.stands_before_wall() && now.since(self.progress) > borne {
+        if !stalled && self.stands_before_wall() && now.since(self.progress.advanced_at()) > borne {
             return true;
         }
         // The others may act by members that our superblock does not get: nothing follows the change before.
-        let is_wanted = !self.queue.is_empty() || self.reads.holds() > 0;
+        let is_wanted = self.pipeline.has_queued() || self.reads.waiting() > 0;
         let between = is_wanted && self.is_between_members();
-        (unexecuted || between) && now.since(self.fitness.executed.max(self.progress)) > borne * 4
+        (unexecuted || between)
+            && now.since(self.fitness.executed.max(self.progress.advanced_at())) > borne * 4
     }
 
     /// Whether that holds for a quorum of the others, or for all of them.
     pub(in crate::vsr) fn others_do(&self, has: impl Fn(&Acked) -> bool) -> bool {
         let peers = self.members.voters().filter(|id| *id != self.me);
-        peers.filter(|id| self.acked.get(*id).is_some_and(&has)).count() >= self.without_us()
+        peers.filter(|id| self.progress.of(*id).is_some_and(&has)).count() >= self.without_us()
     }
 
     /// Our disk takes many times as long as those of a quorum of the others, or of all others, while they go on.
     fn has_slow_disk(&self) -> bool {
-        let (now, next) = (self.now.mono, self.durable_op + 1);
+        let (now, next) = (self.now.mono, self.writes.durable_op() + 1);
         let theirs = self.peers_flush();
         let bound = SLOW.max(theirs.unwrap_or_default() * SLOWER);
         // What it is at: they have it already.

@@ -12,48 +12,30 @@
 //! primary: refused, or not done in time: goes on as before
 //! ```
 
+mod state;
+
+pub use self::state::HandOvers;
+pub(in crate::vsr) use self::state::LeaderTransfer;
+use self::state::{Outcome, Transfer};
 use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects};
 use crate::machine::Machine;
-use crate::types::{Address, EdgeId, Instant, Now, ReplicaId};
+use crate::types::{Address, EdgeId, Now, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Timer};
 use crate::wire::flags::hand_over::REFUSED;
 use crate::wire::frame::{Command, Frame};
 
-/// One under way, at the primary.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::vsr) struct HandOver {
-    target: ReplicaId,
-    /// The next view that it leads.
-    view: u64,
-    until: Instant,
-    /// The target was told, not long ago.
-    told: bool,
-}
-
-/// What became of hand-overs that this replica began as primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HandOvers {
-    pub begun: u64,
-    /// The target led the view that was meant for it.
-    pub done: u64,
-    /// The target declined.
-    pub refused: u64,
-    /// It took too long, or another view came in between.
-    pub given_up: u64,
-}
-
 impl<M: Machine> Replica<M> {
     #[must_use]
     pub fn hand_overs(&self) -> HandOvers {
-        self.hand_overs
+        self.leader_transfer.totals()
     }
 
     /// Whether a hand-over of ours is under way: until we are normal in another view.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        self.hand_over.is_some()
+        self.leader_transfer.is_active()
     }
 
     /// Gives the lead to `target`, or to whoever is best at it. Errors say why that can't be now; the lead stays then.
@@ -67,10 +49,10 @@ impl<M: Machine> Replica<M> {
         if !self.is_primary() {
             return Err(ErrorCode::NoLeader);
         }
-        if self.hand_over.is_some() || self.is_changing() || self.view_change.asked() > self.view {
+        if self.leader_transfer.is_active() || self.is_changing() || self.view_change.asked() > self.view {
             return Err(ErrorCode::ChangeInFlight);
         }
-        if self.commit_min() < self.view_start {
+        if self.commit_min() < self.progress.view_start() {
             return Err(ErrorCode::PrimaryNotSettled);
         }
         let target = target.or_else(|| self.best_successor()).ok_or(ErrorCode::NotCaughtUp)?;
@@ -83,9 +65,8 @@ impl<M: Machine> Replica<M> {
         let leads = |view: &u64| self.primary_of(*view) == target;
         let view = (self.view + 1..).find(leads).expect("every voter leads some view");
         let until = self.in_a(self.protocol_timeouts.leader_transfer);
-        self.hand_over = Some(HandOver { target, view, until, told: false });
+        self.leader_transfer.start(Transfer { target, view, until });
         self.timers.set(Timer::HandOver, until);
-        self.hand_overs.begun += 1;
         self.hand_over_turn(effects);
         Ok(())
     }
@@ -93,7 +74,7 @@ impl<M: Machine> Replica<M> {
     /// The voter that acknowledged most, of those that follow.
     fn best_successor(&self) -> Option<ReplicaId> {
         let others = self.members.voters().filter(|id| *id != self.me && self.follows(*id));
-        others.max_by_key(|id| self.acked.get(*id).map(|acked| acked.op))
+        others.max_by_key(|id| self.progress.of(*id).map(|acked| acked.op))
     }
 
     /// An operator asks for it: the id of the target plus one, or zero for whoever is best.
@@ -113,38 +94,36 @@ impl<M: Machine> Replica<M> {
 
     /// Once nothing is in flight the target is told; again and again, until it leads or time is up.
     pub(in crate::vsr) fn hand_over_turn(&mut self, effects: &mut Effects) {
-        let Some(hand_over) = self.hand_over.filter(|hand_over| !hand_over.told) else { return };
+        let Some(hand_over) = self.leader_transfer.unsent() else { return };
         if self.commit_min() == self.journal.head {
             let mut frame = self.frame(Command::HandOver);
             frame.header.op = hand_over.view.into();
             frame.header.set_transfer_head(self.journal.head);
-            frame.header.set_head_digest(self.executed_digest.half());
+            frame.header.set_head_digest(self.applied.digest().half());
             self.send(hand_over.target, frame, effects);
             self.timers.set(Timer::HandOver, self.in_a(self.resend_after()).min(hand_over.until));
-            self.hand_over = Some(HandOver { told: true, ..hand_over });
+            self.leader_transfer.sent();
         }
     }
 
     /// The turn that follows tells the target again, unless time is up.
     pub(in crate::vsr) fn on_hand_over_timer(&mut self) {
-        let Some(hand_over) = self.hand_over else { return };
+        let Some(hand_over) = self.leader_transfer.active() else { return };
         if self.now.mono >= hand_over.until {
             self.mark(Mark::HandOverTimedOut);
-            self.hand_over = None;
-            self.hand_overs.given_up += 1;
+            self.leader_transfer.finish(Outcome::GivenUp);
         } else {
             self.timers.set(Timer::HandOver, hand_over.until);
-            self.hand_over = Some(HandOver { told: false, ..hand_over });
+            self.leader_transfer.resend();
         }
     }
 
     /// Another view has begun.
     pub(in crate::vsr) fn end_hand_over(&mut self) {
-        if let Some(hand_over) = self.hand_over.take() {
+        if let Some(hand_over) = self.leader_transfer.active() {
             let done = hand_over.view == self.view;
             self.mark(if done { Mark::HandOverDone } else { Mark::HandOverOther });
-            self.hand_overs.done += u64::from(done);
-            self.hand_overs.given_up += u64::from(!done);
+            self.leader_transfer.finish(if done { Outcome::Done } else { Outcome::GivenUp });
         }
     }
 
@@ -155,11 +134,10 @@ impl<M: Machine> Replica<M> {
             return;
         }
         if header.flags.get() & REFUSED != 0 {
-            let ours = self.hand_over.filter(|ours| ours.target == from && ours.view == view);
+            let ours = self.leader_transfer.active().filter(|ours| ours.target == from && ours.view == view);
             if ours.is_some() && self.is_primary() {
                 self.mark(Mark::HandOverRefused);
-                self.hand_over = None;
-                self.hand_overs.refused += 1;
+                self.leader_transfer.finish(Outcome::Refused);
             }
             return;
         }
@@ -187,12 +165,12 @@ impl<M: Machine> Replica<M> {
     fn is_fit_to_lead(&mut self, head: u64, digest: u128) -> bool {
         let same = self.journal.head == head
             && self.journal.digest(head).is_some_and(|ours| ours.half() == digest)
-            && self.durable_op == head
+            && self.writes.durable_op() == head
             && self.first_missing() > head;
         let sound = self.sync.is_none()
             && !self.state_lost
             && !self.recalls()
-            && !self.refused
+            && !self.writes.is_refused()
             && self.superblock.is_settled();
         same && sound && self.clock_outside().is_none()
     }

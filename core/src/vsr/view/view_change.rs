@@ -30,7 +30,6 @@ use crate::shard::membership::{ByMember, Members};
 use crate::types::{Address, Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::journal::SlotState;
-use crate::vsr::log::normal::Acked;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::transitions::stages;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader};
@@ -152,14 +151,13 @@ impl fmt::Display for ViewChange {
 
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn heard_primary(&mut self) {
-        let gap = self.now.mono.since(self.primary_heard);
+        let gap = self.detector.on_primary_heard(self.now.mono);
         if gap >= self.timeouts.heartbeat / 2 {
             // While it has work it is heard more often; only what is as far apart as heartbeats tells of them.
             self.detector.note_heartbeat(gap.min(self.timeouts.primary_silent.most));
         }
-        self.primary_heard = self.now.mono;
         self.view_change.withdraw();
-        let silence = self.silence_borne() * (1024 + self.leniency) / 1024;
+        let silence = self.detector.with_jitter(self.silence_borne());
         self.timers.set(Timer::PrimarySilent, self.in_a(silence));
     }
 
@@ -315,12 +313,10 @@ impl<M: Machine> Replica<M> {
         self.view_change.dvcs.fill(&None);
         self.reconfiguration.leave_view();
         self.release.leave_view();
-        self.queue.clear();
-        self.in_flight.clear();
-        self.births.clear();
+        self.pipeline.clear();
         self.edges.heard.clear();
-        self.early.clear();
-        self.reads.clear();
+        self.reorder_buffer.clear();
+        self.reads.drop_waiting();
         self.repair.restart();
         for timer in [Timer::Heartbeat, Timer::PrimarySilent, Timer::Resend, Timer::Lease] {
             self.timers.clear(timer);
@@ -595,8 +591,8 @@ impl<M: Machine> Replica<M> {
 
     fn install_suffix(&mut self, suffix: &[EntryHeader]) {
         self.journal.install(suffix, self.commit_min());
-        self.durable_op = self.journal.base;
-        self.unwritten = true;
+        self.writes.reset(self.journal.base);
+        self.writes.defer();
     }
 
     /// The primary to be has the whole log on its disk: make it the log of the new view.
@@ -606,10 +602,10 @@ impl<M: Machine> Replica<M> {
         }
         let low = self.journal.low;
         let first = self.commit_min() + 1;
-        if low <= self.durable_op + 1 {
-            self.durable_op = self.journal.durable_through(self.durable_op);
+        if low <= self.writes.durable_op() + 1 {
+            self.writes.advance(self.journal.durable_through(self.writes.durable_op()));
         }
-        if low > first || self.durable_op < self.journal.head {
+        if low > first || self.writes.durable_op() < self.journal.head {
             self.mark(Mark::LogRepaired);
             return self.repair_turn(effects);
         }
@@ -638,12 +634,10 @@ impl<M: Machine> Replica<M> {
         self.end_hand_over();
         self.view_change.rounds = 0;
         self.view_change.asked = 0;
-        self.acked.fill(&Acked::default());
-        self.view_start = self.journal.head;
-        self.reconfiguration.begin_view(self.view_start);
-        self.edges.announced = false;
         let now = self.now.mono;
-        self.progress = now;
+        self.progress.begin_view(self.journal.head, now);
+        self.reconfiguration.begin_view(self.progress.view_start());
+        self.edges.announced = false;
         self.peer_heard.fill(&now);
         self.detector.begin_view(now);
         self.fitness.begin_view(now);
@@ -657,10 +651,8 @@ impl<M: Machine> Replica<M> {
         self.end_hand_over();
         self.view_change.rounds = 0;
         self.view_change.asked = 0;
-        self.acknowledged = 0;
-        self.ok_due = true;
-        self.leniency = self.random.next_u32() % 512;
-        self.primary_heard = self.now.mono;
+        self.acks.begin_view();
+        self.detector.begin_view_as_backup(self.random.next_u32() % 512, self.now.mono);
         self.heard_primary();
     }
 
@@ -712,7 +704,7 @@ impl<M: Machine> Replica<M> {
         let (head, commit_min) = (headers[0].op.get(), self.commit_min());
         let contradicts = headers
             .iter()
-            .any(|header| header.op.get() == commit_min && header.digest() != self.executed_digest);
+            .any(|header| header.op.get() == commit_min && header.digest() != self.applied.digest());
         if head < commit_min || contradicts {
             return self.ignore(Ignored::Mismatch);
         }

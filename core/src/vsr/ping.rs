@@ -1,0 +1,135 @@
+//! Pings and pongs between replicas, and the periodic work that runs on the ping timer.
+//!
+//! Both frames carry the sender's position: its view, durable op, checkpoint and the start of its log. The
+//! same exchange measures round trips and clock offsets, confirms linearizable reads and answers rollback
+//! checks.
+//!
+//! Invariant: a position reports only what is durable. Peers remember it and compare it with the sender's
+//! data file after its next restart.
+
+use super::replica::{Ignored, Replica, Status, Timer};
+use crate::io::{Effect, Effects, Fatal};
+use crate::machine::Machine;
+use crate::types::ReplicaId;
+use crate::wire::flags::ping::{DISK_FULL, NORMAL, RECALLS};
+use crate::wire::frame::{Command, Frame};
+
+impl<M: Machine> Replica<M> {
+    pub(super) fn on_ping_timer(&mut self, effects: &mut Effects) {
+        self.timers.set(Timer::Ping, self.in_a(self.timeouts.ping));
+        if self.say_farewell(effects) {
+            return;
+        }
+        self.promote_successors();
+        self.consider_upgrade();
+        self.retry_refused(effects);
+        if self.recovery.is_some() {
+            // Only bootstrap pings may be sent before recovery completes.
+            return self.call_roll_again(effects);
+        }
+        self.discard_next(effects);
+        self.repeat_for_view(effects);
+        self.peers().for_each(|peer| self.ping(peer, effects));
+        if self.is_primary() {
+            // A busy primary sends no heartbeats, so the heartbeat timer would never check this.
+            self.consider_abdicating(effects);
+        }
+    }
+
+    /// Repeats the writes that the disk refused, at a rate that a failing disk can bear.
+    fn retry_refused(&mut self, effects: &mut Effects) {
+        if !self.superblock.retry() {
+            // Without its superblock the replica can neither enter a view nor record a checkpoint.
+            effects.push(Effect::Stop(Fatal::SuperblockLost));
+        }
+        self.retry_blocks();
+        self.retry_parts();
+        self.writes.retry();
+    }
+
+    /// Sends our position to `peer`, and asks for the peer's position and wall clock.
+    pub(super) fn ping(&self, peer: ReplicaId, effects: &mut Effects) {
+        let mut frame = self.position_frame(Command::Ping);
+        frame.header.set_probe(self.time_question());
+        self.send(peer, frame, effects);
+    }
+
+    /// A ping or pong that carries this replica's position.
+    pub(super) fn position_frame(&self, command: Command) -> Frame {
+        let mut frame = self.frame(command);
+        frame.header.op = self.writes.durable_op().into();
+        frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
+        frame.header.set_lowest_linked_op(self.journal.low);
+        let no_room = if self.has_no_room() { DISK_FULL } else { 0 };
+        // A replica confirms nothing until its rollback check is complete.
+        let stands = if self.recalls() {
+            RECALLS
+        } else if self.status == Status::Normal {
+            NORMAL
+        } else {
+            0
+        };
+        frame.header.flags = (stands | no_room).into();
+        frame
+    }
+
+    pub(super) fn send_pong(&self, to: ReplicaId, nonce: u128, effects: &mut Effects) {
+        let mut frame = self.position_frame(Command::Pong);
+        frame.header.set_probe(nonce);
+        self.send(to, frame, effects);
+    }
+
+    /// Sends our position and wall clock and, if the peer needs it for a rollback check, what we remember of
+    /// it.
+    pub(super) fn answer_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        let mut pong = self.position_frame(Command::Pong);
+        pong.header.set_probe(self.time_answer(frame.header.probe()));
+        if self.is_to_be_told(from, &frame.header) {
+            let Some(heard) = self.what_was_heard(from) else { return self.ignore(Ignored::NoRoom) };
+            pong.payload = Some(heard);
+        }
+        self.send(from, pong, effects);
+    }
+
+    pub(super) fn on_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        self.answer_ping(from, frame, effects);
+        self.ask_back(from, &frame.header, effects);
+        self.look_at_position(from, frame, effects);
+    }
+
+    pub(super) fn on_pong(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        self.confirm_round(from, frame);
+        let asked = self.note_answer(from, frame);
+        if !self.hear_of_us(from, frame, asked, effects) {
+            return;
+        }
+        if let Some(asked) = asked {
+            self.detector.note_trip(from, asked, self.now.mono);
+            if self.now.mono.since(asked) < self.peer_patience() {
+                self.detector.note_answered(from, self.now.mono);
+            }
+        }
+        self.look_at_position(from, frame, effects);
+    }
+
+    /// Records a peer's position, which may reveal a view that we missed or a log that has moved past our
+    /// needs.
+    fn look_at_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        let header = &frame.header;
+        self.note_room(from, header);
+        self.progress.on_position(from, (header.lowest_linked_op(), header.op.get()), self.commit_max);
+        self.yield_to_checkpoint(header.checkpoint_op(), effects);
+        if header.flags.get() & NORMAL == 0 {
+            return;
+        }
+        self.progress.on_checkpoint(from, header.checkpoint_op());
+        if header.view.get() > self.view || (self.status != Status::Normal && header.view.get() == self.view)
+        {
+            return self.heard_of_view(header.view.get(), effects);
+        }
+        if self.is_backup() && header.view.get() == self.view && header.op.get() > self.journal.head {
+            self.repair.behind(header.op.get());
+        }
+        self.consider_transfer(from, header, effects);
+    }
+}
