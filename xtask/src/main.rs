@@ -5,11 +5,13 @@ mod bugs;
 mod built;
 mod errors;
 mod hazards;
+mod layers;
 mod mutants;
 mod nest;
 mod processes;
 mod purity;
 mod repository;
+mod sizes;
 mod tidy;
 
 use std::process::{Command, ExitCode};

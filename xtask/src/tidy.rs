@@ -7,6 +7,7 @@
 use std::fs;
 
 use crate::repository::{Outcome, files, root, verdict};
+use crate::{layers, sizes};
 
 const MAX_FILE_LINES: usize = 800;
 const MAX_FUNCTION_LINES: usize = 70;
@@ -27,8 +28,9 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         return Err("tidy takes no argument".into());
     }
     let root = root();
-    let mut complaints = Vec::new();
-    for name in files(&root)? {
+    let names = files(&root)?;
+    let mut complaints = sizes::check_folders(&names);
+    for name in names {
         let path = root.join(&name);
         let size = fs::metadata(&path)?.len();
         if size > MAX_FILE_BYTES {
@@ -38,6 +40,8 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         // What is no text has no lines to judge.
         if let Ok(text) = String::from_utf8(fs::read(&path)?) {
             complaints.extend(judge(&name, &text));
+            complaints.extend(layers::check(&name, &text));
+            complaints.extend(sizes::check_page(&name, &text));
         }
     }
     Ok(verdict("tidy", &complaints))
