@@ -10,9 +10,8 @@ use core::fmt;
 use crate::errors::ErrorCode;
 use crate::pool::{Draft, SharedBuffer};
 use crate::shard::membership::Members;
-use crate::store::forest::WorkError;
+use crate::shard::release::WrongRelease;
 use crate::types::{Address, ConnectionId, Now, ShardId};
-use crate::vsr::lifecycle::upgrade::WrongRelease;
 use crate::wire::frame::Frame;
 
 /// Matches a completion to its disk operation. Chosen by the state machine and opaque to the IO
@@ -98,16 +97,6 @@ pub enum Fatal {
     BegunOtherwise,
     /// The log has ops of a release that this binary does not support.
     Release(WrongRelease),
-}
-
-impl Fatal {
-    /// The fatal error for failed checkpoint work.
-    pub(crate) fn of_work(why: WorkError) -> Self {
-        match why {
-            WorkError::Full => Self::GridFull,
-            WorkError::Malformed => Self::CheckpointLost,
-        }
-    }
 }
 
 impl fmt::Display for Fatal {

@@ -5,12 +5,14 @@ mod bugs;
 mod built;
 mod errors;
 mod hazards;
+mod layers;
 mod links;
 mod mutants;
 mod nest;
 mod processes;
 mod purity;
 mod repository;
+mod sizes;
 mod tidy;
 mod tutorial;
 

@@ -8,15 +8,13 @@
 
 use super::EdgeTimeouts;
 use crate::types::{Instant, ReplicaId};
+use crate::wire::flags::committed::{PARTIAL, RESET};
 use crate::wire::frame::Frame;
 
 /// Maximum follow requests per renewal interval before the edge skips to the present and reads the gap from
 /// history. Each request resends everything missing, up to 48 frames. On a link that reorders frames only the
 /// first few are usable, so the requests would otherwise multiply. See `core/tests/edge/reordering.rs`.
 const FOLLOWINGS: u32 = 8;
-
-const RESET: u16 = 1;
-const PARTIAL: u16 = 2;
 
 #[derive(Debug)]
 pub(super) struct Feed {

@@ -2,7 +2,7 @@
 
 use super::Edge;
 use super::reads::READS_MAX;
-use crate::vsr::diagnostics::load::Load;
+use crate::metrics::Load;
 
 /// Number of entries that [`Edge::loads`] returns.
 pub const LOADS: usize = 8;

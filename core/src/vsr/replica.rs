@@ -5,7 +5,6 @@
 //! effects must be carried out in order. Events are the replica's only input.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,16 +21,21 @@ use super::diagnostics::marks::{Mark, Marks};
 use super::disk_token::Waits;
 use super::edges::Edges;
 use super::edges::feed::Feed;
-use super::edges::reads::{ReadIndex, WaitingQuery};
+use super::edges::reads::Reads;
 use super::edges::sessions::Sessions;
 use super::lifecycle::reconfigure::Reconfiguration;
 use super::lifecycle::recovery::Recovery;
 use super::lifecycle::rollback_check::Recall;
-use super::lifecycle::upgrade::{Release, Releases};
+use super::lifecycle::upgrade::Release;
+use super::log::ack_state::AckState;
+use super::log::applied::Applied;
 use super::log::commit::Commit;
 use super::log::journal::Journal;
-use super::log::normal::{Acked, Pending};
+use super::log::pipeline::Pipeline;
+use super::log::progress::Progress;
+use super::log::reorder_buffer::ReorderBuffer;
 use super::log::repair::Repair;
+use super::log::write_state::WriteState;
 use super::maintenance::key_rotation::Rotation;
 use super::maintenance::scrub::Scrub;
 pub use super::protocol_timeouts::ProtocolTimeouts;
@@ -41,13 +45,14 @@ use super::timers::Timers;
 use super::view::abdication::Fitness;
 use super::view::clock::Clock;
 use super::view::failure_detector::Detector;
-use super::view::leader_transfer::{HandOver, HandOvers};
+use super::view::leader_transfer::LeaderTransfer;
 use super::view::view_change::ViewChange;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
 use crate::machine::Machine;
 use crate::pool::{Class, Pool, SharedBuffer};
 use crate::replay::Windows;
 use crate::shard::membership::{ByMember, Members};
+use crate::shard::release::Releases;
 use crate::store::home::Home;
 use crate::store::sealing::Sealer;
 use crate::store::superblock::Superblock;
@@ -217,14 +222,6 @@ pub struct Stages {
     pub commit: u64,
 }
 
-/// A request in an entry that is not executed yet.
-#[derive(Debug)]
-pub(super) struct InFlight {
-    pub(super) op: u64,
-    pub(super) client: u64,
-    pub(super) number: u64,
-}
-
 /// A replica of one shard, which runs the state machine `M`. The module documentation explains how to drive
 /// it.
 #[derive(Debug)]
@@ -253,43 +250,17 @@ pub struct Replica<M> {
 
     pub(super) machine: M,
     pub(super) sessions: Sessions,
-    /// Header of the last executed entry.
-    pub(super) executed: EntryHeader,
-    pub(super) executed_digest: Digest,
-    /// Our checkpoint is unusable, so the machine and sessions do not match `executed`. See
+    pub(super) applied: Applied,
+    /// Our checkpoint is unusable, so the machine and sessions do not match `applied`. See
     /// [`super::checkpoint::state_transfer`].
     pub(super) state_lost: bool,
     pub(super) commit: Commit,
     pub(super) commit_max: u64,
-    /// The log is durable on this replica up to this op.
-    pub(super) durable_op: u64,
-    /// What this backup last acknowledged in this view.
-    pub(super) acknowledged: u64,
-    /// Acknowledge again even if nothing is new, because the primary seems to have missed it.
-    pub(super) ok_due: bool,
-    /// Backup: the soft op limit that it last reported.
-    pub(super) room_said: u64,
+    pub(super) writes: WriteState,
+    pub(super) acks: AckState,
 
-    /// Primary: what each replica acknowledged in this view.
-    pub(super) acked: ByMember<Acked>,
-    /// Primary: when the commit number last rose, or an entry entered an empty pipeline.
-    pub(super) progress: Instant,
-    /// Primary: the head when this view started. Requests are admitted once it is executed.
-    pub(super) view_start: u64,
-    pub(super) queue: VecDeque<Pending>,
-    /// Primary: requests in entries that are not executed yet, for admission in order.
-    pub(super) in_flight: VecDeque<InFlight>,
-    /// `unwritten`: an entry's write is retried in the next turn. `refused`: one failed and is retried
-    /// later.
-    pub(super) unwritten: bool,
-    pub(super) refused: bool,
-    /// Primary: each entry in flight, with the times when it was prepared and when it reached a quorum.
-    pub(super) births: VecDeque<(u64, Instant, Instant)>,
-    /// Backup: when the primary of this view was last seen.
-    pub(super) primary_heard: Instant,
-    /// Jitter added to the primary timeout in this view, in units of 1/1024, so that backups do not time
-    /// out together (H17).
-    pub(super) leniency: u32,
+    pub(super) progress: Progress,
+    pub(super) pipeline: Pipeline,
     /// When each peer's last frame arrived.
     pub(super) peer_heard: ByMember<Instant>,
     pub(super) windows: Windows,
@@ -297,11 +268,9 @@ pub struct Replica<M> {
     pub(super) clock: Clock,
     pub(super) detector: Detector,
     pub(super) fitness: Fitness,
-    /// Primary: the leader transfer in progress.
-    pub(super) hand_over: Option<HandOver>,
-    pub(super) hand_overs: HandOvers,
+    pub(super) leader_transfer: LeaderTransfer,
     pub(super) edges: Edges,
-    pub(super) early: Vec<SharedBuffer>,
+    pub(super) reorder_buffer: ReorderBuffer,
 
     pub(super) view_change: ViewChange,
     pub(super) repair: Repair,
@@ -313,9 +282,7 @@ pub struct Replica<M> {
     pub(super) sync: Option<Sync>,
     pub(super) recovery: Option<Box<Recovery>>,
     pub(super) feed: Feed,
-    pub(super) reads: ReadIndex,
-    /// Reads whose answer waits for blocks.
-    pub(super) queries: Vec<WaitingQuery>,
+    pub(super) reads: Reads,
     pub(super) scratch: Scratch,
     pub(super) now: Now,
     told: Told,
@@ -356,24 +323,13 @@ impl<M: Machine> Replica<M> {
             machine,
             sessions: Sessions::new(config.sessions, config.window),
             state_lost: false,
-            executed: config.root(),
-            executed_digest: config.root().digest(),
+            applied: Applied::new(config.root()),
             commit: Commit::new(),
             commit_max: 0,
-            durable_op: 0,
-            acknowledged: 0,
-            ok_due: false,
-            room_said: 0,
-            acked: ByMember::new(members.ids(), &Acked::default()),
-            progress: Instant::default(),
-            view_start: 0,
-            queue: VecDeque::with_capacity(usize::from(config.sessions) * usize::from(config.window)),
-            in_flight: VecDeque::with_capacity(usize::from(config.sessions) * usize::from(config.window)),
-            unwritten: false,
-            refused: false,
-            births: VecDeque::with_capacity(super::PIPELINE_MAX),
-            primary_heard: Instant::default(),
-            leniency: 0,
+            writes: WriteState::default(),
+            acks: AckState::default(),
+            progress: Progress::new(&members),
+            pipeline: Pipeline::new(usize::from(config.sessions) * usize::from(config.window)),
             peer_heard: ByMember::new(members.ids(), &Instant::default()),
             windows: Windows::new(if hears_once { super::dispatch::senders_max(&config) } else { 0 }),
             recall: Recall::new(&members),
@@ -381,10 +337,9 @@ impl<M: Machine> Replica<M> {
             clock: Clock::new(&members),
             detector: Detector::new(&members),
             fitness: Fitness::default(),
-            hand_over: None,
-            hand_overs: HandOvers::default(),
+            leader_transfer: LeaderTransfer::default(),
             edges: Edges::default(),
-            early: Vec::with_capacity(usize::from(config.pipeline)),
+            reorder_buffer: ReorderBuffer::new(usize::from(config.pipeline)),
             view_change: ViewChange::new(&members),
             repair: Repair::default(),
             checkpointing: Checkpointing::default(),
@@ -394,8 +349,7 @@ impl<M: Machine> Replica<M> {
             sync: None,
             recovery: None,
             feed: Feed::new(),
-            reads: ReadIndex::new(&members),
-            queries: Vec::new(),
+            reads: Reads::new(&members),
             scratch: Scratch::default(),
             now: Now::default(),
             told: Told::default(),
@@ -642,7 +596,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(super) fn commit_min(&self) -> u64 {
-        self.executed.op.get()
+        self.applied.op()
     }
 
     /// Whether this is the only member, with no standby. A removed replica is not: others have what it

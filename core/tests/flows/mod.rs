@@ -14,8 +14,8 @@ use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_COPIES, SUPERBLOCK_ZONE};
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{Address, Instant};
-use tigerchat_core::vsr::LINEARIZABLE;
 use tigerchat_core::wire::entry::RequestKind;
+use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
 /// A number above this is a random value, a digest or a time. The trace replaces it with a stable name.

@@ -1,13 +1,13 @@
 //! Tests of the superblock: which of the four copies wins, and validation of copies whose checksums match.
 
 use tigerchat_core::chat::Limits;
+use tigerchat_core::shard::SUFFIX_MAX;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::grid::block::BlockRef;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::store::sector::{self, Found, Stamp, Zone};
 use tigerchat_core::store::superblock::{Birth, CheckpointRef, OpenError, ShardConfig, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
-use tigerchat_core::vsr::SUFFIX_MAX;
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER};
 

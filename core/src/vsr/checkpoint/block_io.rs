@@ -30,6 +30,7 @@ use crate::vsr::disk_token::Waits;
 use crate::vsr::maintenance::key_rotation::{Part, may_write};
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::codec::Reader;
+use crate::wire::flags::block::{GONE, OFFER};
 use crate::wire::frame::{Command, Frame};
 
 /// Maximum number of concurrent fetches for history pages. One page may need this many.
@@ -48,11 +49,6 @@ pub(in crate::vsr) const SERVED_MAX: usize = 24;
 const IN_VAIN_MAX: u32 = 8;
 /// Maximum number of blocks in the cache.
 pub const CACHED_MAX: usize = 256;
-
-/// Flag of a `block`: the payload holds references to blocks that the sender does not have.
-pub(in crate::vsr) const GONE: u16 = 1;
-/// Flag of a `block`: the payload describes the sender's checkpoint. In `request_blocks` it asks for that.
-pub(in crate::vsr) const OFFER: u16 = 2;
 
 /// The block cache and the block operations in flight.
 #[derive(Debug)]

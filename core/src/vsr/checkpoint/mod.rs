@@ -40,7 +40,7 @@ use super::maintenance::wipe::Wiping;
 use super::replica::{Replica, Status};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
-use crate::store::forest::{Forest, Standing};
+use crate::store::forest::{Forest, Standing, WorkError};
 use crate::store::grid::block::{self, BlockRef};
 use crate::store::sector::Zone;
 use crate::store::superblock::CheckpointRef;
@@ -114,7 +114,7 @@ impl<M: Machine> Replica<M> {
     /// Counts the entry just executed, which may end an interval.
     pub(super) fn checkpoint_due(&mut self) {
         let Checkpointing { due, interval, pace, .. } = &mut self.checkpointing;
-        *due |= interval.ends_with(&self.executed, &self.config.layout);
+        *due |= interval.ends_with(self.applied.header(), &self.config.layout);
         pace.earn(interval, &self.config.layout, self.now.mono);
     }
 
@@ -152,7 +152,7 @@ impl<M: Machine> Replica<M> {
         self.encode_tail(&mut tail);
         let forest = self.machine.forest_mut();
         let was_full = forest.is_full();
-        forest.freeze(self.executed.op.get(), &tail);
+        forest.freeze(self.applied.op(), &tail);
         self.checkpointing.tail = tail;
         self.scrub.work_begins(forest.free_set());
         // The next op is committed, so the blocks that the previous checkpoint released can be reused.
@@ -167,7 +167,7 @@ impl<M: Machine> Replica<M> {
         if is_full != was_full {
             self.mark(if is_full { Mark::GridFull } else { Mark::GridFreed });
         }
-        self.checkpointing.enter(Stage::Working { header: self.executed });
+        self.checkpointing.enter(Stage::Working { header: *self.applied.header() });
         true
     }
 
@@ -258,7 +258,7 @@ impl<M: Machine> Replica<M> {
                 Ok(Standing::Due | Standing::Complete) => return self.flush_checkpoint(header, effects),
                 Err(why) => {
                     self.forget_checkpoint();
-                    return effects.push(Effect::Stop(Fatal::of_work(why)));
+                    return effects.push(Effect::Stop(fatal_of(why)));
                 }
             }
             let made = self.machine.forest_mut().writer().made() - before;
@@ -398,7 +398,7 @@ impl<M: Machine> Replica<M> {
     pub(super) fn name_checkpoint(&mut self, checkpoint: CheckpointRef) {
         let commit = self.commit_max;
         // During a view change, the log in memory is not the one that the superblock describes.
-        let witness = if self.status == Status::Normal { self.durable_op } else { 0 };
+        let witness = if self.status == Status::Normal { self.writes.durable_op() } else { 0 };
         self.superblock.change(|superblock| {
             superblock.checkpoint = checkpoint;
             superblock.transferring = false;
@@ -419,7 +419,7 @@ impl<M: Machine> Replica<M> {
             self.journal.base = durable.op();
             let cached_from = (self.commit_min() + 1).saturating_sub(2 * u64::from(self.config.pipeline));
             self.journal.let_go_below(cached_from.min(durable.op() + 1));
-            self.durable_op = self.durable_op.max(durable.op());
+            self.writes.advance(durable.op());
             self.checkpointing.cleared = self.machine.forest().cleared();
             if self.commit_max < self.commit_min() + self.config.layout.interval() {
                 self.blocks.held.forget();
@@ -429,7 +429,7 @@ impl<M: Machine> Replica<M> {
 
     fn encode_tail(&self, tail: &mut Vec<u8>) {
         tail.clear();
-        tail.extend_from_slice(self.executed.as_bytes());
+        tail.extend_from_slice(self.applied.header().as_bytes());
         tail.extend_from_slice(&[0; 8]);
         self.sessions.encode(tail);
         let sessions = (tail.len() - ENTRY_HEADER - 8) as u64;
@@ -453,5 +453,13 @@ impl<M: Machine> Replica<M> {
         reader.finish()?;
         self.machine.restore(forest)?;
         Ok(header)
+    }
+}
+
+/// Why the replica stops when the work of a checkpoint fails.
+fn fatal_of(error: WorkError) -> Fatal {
+    match error {
+        WorkError::Full => Fatal::GridFull,
+        WorkError::Malformed => Fatal::CheckpointLost,
     }
 }

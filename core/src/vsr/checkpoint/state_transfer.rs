@@ -34,7 +34,7 @@ use core::fmt;
 
 use zerocopy::FromBytes;
 
-use super::block_io::{ASKED_MAX, GONE, OFFER, PARTS_MAX};
+use super::block_io::{ASKED_MAX, PARTS_MAX};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::SharedBuffer;
@@ -48,6 +48,7 @@ use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::vsr::transitions::stages;
 use crate::wire::codec::Reader;
 use crate::wire::entry::EntryHeader;
+use crate::wire::flags::block::{GONE, OFFER};
 use crate::wire::frame::{Command, Frame};
 
 /// Unanswered requests after which a checkpoint is abandoned. No peer may have all of it any more.
@@ -356,11 +357,11 @@ impl<M: Machine> Replica<M> {
             self.forget_checkpoint();
             self.adopt(self.superblock.durable().checkpoint.header);
             // A primary admits requests only once it can detect duplicates again.
-            self.view_start = self.view_start.max(self.commit_max);
+            self.progress.raise_view_start(self.commit_max);
         }
         self.blocks.forget();
         self.scrub.forget();
-        self.reads.clear();
+        self.reads.drop_waiting();
         let shape = self.machine.forest().shape().clone();
         let Some(sync) = &mut self.sync else { return };
         let checkpoint =
@@ -550,7 +551,7 @@ impl<M: Machine> Replica<M> {
         self.look_again_for_old_key();
         self.adopt(header);
         self.journal.restart_at(&header);
-        self.durable_op = self.journal.base;
+        self.writes.reset(self.journal.base);
         self.repair.restart();
         if self.status == Status::ViewChange {
             self.mark(Mark::TransferInViewChange);

@@ -41,10 +41,17 @@ impl<M: Machine> Replica<M> {
             waits.push(format!("for headers below {}", self.journal.low));
         }
         if now.commit_max < now.op && now.is_primary {
-            waits.push(format!("for a quorum of op {} (acknowledged {:?})", now.commit_max + 1, self.acked));
+            waits.push(format!(
+                "for a quorum of op {} (acknowledged {:?})",
+                now.commit_max + 1,
+                self.progress.all()
+            ));
         }
-        if now.is_primary && !self.queue.is_empty() && !self.journal.has_room(now.op + 1) {
-            waits.push(format!("for space in the log (requests queued; acknowledged {:?})", self.acked));
+        if now.is_primary && self.pipeline.has_queued() && !self.journal.has_room(now.op + 1) {
+            waits.push(format!(
+                "for space in the log (requests queued; acknowledged {:?})",
+                self.progress.all()
+            ));
         }
         if self.waits_for_space() {
             waits.push("for disk space on a quorum (edges reject new writes)".into());
@@ -57,8 +64,8 @@ impl<M: Machine> Replica<M> {
                 "for space in its grid ({used} blocks in use, {free} free, {wanted} must be free)"
             ));
         }
-        if self.durable_op < now.op {
-            let op = self.durable_op + 1;
+        if self.writes.durable_op() < now.op {
+            let op = self.writes.durable_op() + 1;
             waits.push(format!("for op {op} to be durable here ({})", self.slot_of(op)));
         }
         if !self.superblock.is_settled() {

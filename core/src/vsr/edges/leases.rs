@@ -3,13 +3,14 @@
 //! Invariant: a session ends only through an op, and not while its edge is in contact. Only the primary
 //! knows when an edge was last seen, so it proposes the expiry, and all replicas execute it alike.
 
-use super::sessions::{NO_ROOM, Session};
+use super::sessions::Session;
 use crate::io::Effects;
 use crate::machine::Machine;
 use crate::types::EdgeId;
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::Pending;
+use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Timer};
+use crate::wire::flags::eviction::SESSIONS_FULL;
 use crate::wire::frame::Frame;
 
 impl<M: Machine> Replica<M> {
@@ -35,7 +36,7 @@ impl<M: Machine> Replica<M> {
         effects: &mut Effects,
     ) {
         self.mark(Mark::SessionRefused);
-        self.send_eviction(edge, (0, NO_ROOM), asked, effects);
+        self.send_eviction(edge, (0, SESSIONS_FULL), asked, effects);
     }
 
     /// Handles the loss of an edge's connection. The edge has at most half a lease to reconnect.
@@ -71,8 +72,8 @@ impl<M: Machine> Replica<M> {
             let (client, heard) = self.edges.heard[at];
             let Some(session) = self.sessions.of_client(client).map(|one| one.session) else { continue };
             let waits = self
-                .queue
-                .iter()
+                .pipeline
+                .queued()
                 .any(|pending| matches!(pending, Pending::Expire { client: of, .. } if *of == client));
             if now.since(heard) >= lease && !waits {
                 self.edges.heard[at].1 = now;

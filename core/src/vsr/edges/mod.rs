@@ -17,6 +17,7 @@ use crate::io::{Effect, Effects};
 use crate::machine::Machine;
 use crate::types::{Address, EdgeId, Instant};
 use crate::wire::entry::{ENTRY_HEADER, RequestHeader};
+use crate::wire::flags::eviction::SESSION_UNKNOWN;
 use crate::wire::frame::{Command, Frame};
 
 /// Local state about edges, in addition to their replicated sessions.
@@ -87,9 +88,10 @@ impl<M: Machine> Replica<M> {
             let session = frame.header.session();
             let known = self.sessions.of_client(edge.0).is_some_and(|one| one.session == session);
             // A relaying backup may have executed the registration, and answered it, before we did.
-            let is_decided = self.commit_min() >= self.view_start && self.admitted(edge.0).is_none();
+            let is_decided =
+                self.commit_min() >= self.progress.view_start() && self.pipeline.admitted(edge.0).is_none();
             if session != 0 && !known && is_decided {
-                self.send_eviction(edge, (session, 1), Some(frame), effects);
+                self.send_eviction(edge, (session, SESSION_UNKNOWN), Some(frame), effects);
             }
         } else {
             self.pass_on(edge, frame, effects);
@@ -103,7 +105,7 @@ impl<M: Machine> Replica<M> {
 
     /// Announces a new primary to the edges, once it has executed the entries of earlier views.
     pub(super) fn announce(&mut self, effects: &mut Effects) {
-        if self.edges.announced || self.commit_min() < self.view_start {
+        if self.edges.announced || self.commit_min() < self.progress.view_start() {
             return;
         }
         self.edges.announced = true;

@@ -16,19 +16,24 @@
 //!                              executed through the read's op ─ answer → edge
 //! ```
 
+mod state;
+
 use alloc::vec::Vec;
 
+pub(in crate::vsr) use self::state::Reads;
+use self::state::WaitingQuery;
 use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::{Machine, Unanswered};
-use crate::shard::membership::{ByMember, Members};
 use crate::store::forest::Forest;
 use crate::store::grid::block::BlockRef;
 use crate::store::history::reader::Blocks as GridBlocks;
-use crate::types::{EdgeId, Instant, ReplicaId};
+use crate::types::{EdgeId, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::wire::chat::AnswerHead;
+use crate::wire::flags::ping::NORMAL;
+use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
 
 /// Maximum number of waiting linearizable reads. Further ones are dropped, and the edge retries.
@@ -42,36 +47,8 @@ pub(in crate::vsr) const QUERIES_MAX: usize = 32;
 const QUERIES_READING: usize = 8;
 /// Maximum number of blocks that one query waits for.
 const WANTED_MAX: usize = 24;
-/// Flag of a linearizable query: the answer reflects everything that any client saw before it.
-pub const LINEARIZABLE: u16 = 1;
-/// Distinguishes the nonce of a confirmation round from that of an ordinary ping.
+/// Tells the nonce of a round from that of a ping.
 const ROUND: u128 = 1 << 127;
-
-/// Linearizable reads in progress.
-#[derive(Debug)]
-pub(in crate::vsr) struct ReadIndex {
-    /// The number of the current confirmation round.
-    round: u64,
-    /// The last round that each voter confirmed.
-    confirmed: ByMember<u64>,
-    /// When the round's pings were last sent; `None` if no round is in progress.
-    asked: Option<Instant>,
-    waiting: Vec<Waiting>,
-}
-
-/// A read that needs blocks from disk. It keeps its own copies, so that they cannot be evicted from the
-/// cache before the last one arrives.
-#[derive(Debug)]
-pub(in crate::vsr) struct WaitingQuery {
-    edge: EdgeId,
-    query: Frame,
-    blocks: Vec<(BlockRef, Vec<u8>)>,
-    /// The block that it needs next. `wants` holds that one and those it is known to need later.
-    needs: BlockRef,
-    wants: Vec<BlockRef>,
-    /// The [generation](Forest::generation) of the forest in which those references were valid.
-    generation: u64,
-}
 
 /// The blocks available to a query: its own and those being written. Collects the others that it needs.
 struct Found<'a> {
@@ -96,43 +73,6 @@ impl GridBlocks for Found<'_> {
     }
 }
 
-#[derive(Debug)]
-struct Waiting {
-    edge: EdgeId,
-    query: Frame,
-    /// The commit number when the read arrived.
-    op: u64,
-    /// The first round that starts after the read arrived. Its confirmation proves that we were primary
-    /// then.
-    round: u64,
-}
-
-impl ReadIndex {
-    pub(in crate::vsr) fn new(members: &Members) -> Self {
-        let confirmed = ByMember::new(members.voters(), &0);
-        Self { round: 0, confirmed, asked: None, waiting: Vec::new() }
-    }
-
-    /// Adopts a new membership. Waiting reads need a new round among the new voters.
-    pub(in crate::vsr) fn reshape(&mut self, members: &Members) {
-        self.confirmed.reshape(members.voters());
-        self.asked = None;
-        let next = self.round + 1;
-        self.waiting.iter_mut().for_each(|read| read.round = next);
-    }
-
-    /// Number of waiting reads.
-    pub(in crate::vsr) fn holds(&self) -> usize {
-        self.waiting.len()
-    }
-
-    /// Drops all waiting reads when the view ends. Edges retry with the next primary.
-    pub(in crate::vsr) fn clear(&mut self) {
-        self.waiting.clear();
-        self.asked = None;
-    }
-}
-
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_query(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
         if self.status == Status::Recovering || self.state_lost {
@@ -147,33 +87,29 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
-        if self.commit_min() < self.view_start {
+        if self.commit_min() < self.progress.view_start() {
             // The entries of earlier views must be executed first. The edge retries.
             return self.ignore(Ignored::NotNow);
         }
-        let id = frame.header.question_id();
-        let again = |read: &Waiting| read.edge == edge && read.query.header.question_id() == id;
-        if self.reads.waiting.iter().any(again) {
+        if self.reads.is_waiting(edge, frame) {
             return self.ignore(Ignored::Duplicate);
         }
-        if self.reads.waiting.len() >= READS_MAX {
+        if self.reads.waiting() >= READS_MAX {
             return self.ignore(Ignored::NoRoom);
         }
-        let round = self.reads.round + 1;
-        self.reads.waiting.push(Waiting { edge, query: frame.clone(), op: self.commit_max, round });
+        self.reads.wait(edge, frame.clone(), self.commit_max);
     }
 
     /// Answers confirmed reads, and starts a round for those that arrived since the last one started.
     pub(in crate::vsr) fn reads_turn(&mut self, effects: &mut Effects) {
-        if self.reads.waiting.is_empty() || !self.is_primary() {
+        if self.reads.waiting() == 0 || !self.is_primary() {
             return;
         }
         // Answer before starting the next round: under constant load there is always a next round.
         self.answer_confirmed(effects);
-        let under_way = self.reads.asked.is_some() && !self.round_is_confirmed();
-        let wanted = self.reads.waiting.iter().any(|read| read.round > self.reads.round);
-        if wanted && !under_way {
-            self.reads.round += 1;
+        let under_way = self.reads.asked_at().is_some() && !self.round_is_confirmed();
+        if self.reads.needs_round() && !under_way {
+            self.reads.begin_round();
             self.ask_round(effects);
         }
         self.answer_confirmed(effects);
@@ -181,11 +117,11 @@ impl<M: Machine> Replica<M> {
 
     /// Includes the incarnation, because every process numbers its rounds from 1.
     fn round_nonce(&self) -> u128 {
-        ROUND | u128::from(self.incarnation()) << 64 | u128::from(self.reads.round)
+        ROUND | u128::from(self.incarnation()) << 64 | u128::from(self.reads.round())
     }
 
     fn ask_round(&mut self, effects: &mut Effects) {
-        self.reads.asked = Some(self.now.mono);
+        self.reads.on_asked(self.now.mono);
         let mut frame = self.position_frame(Command::Ping);
         frame.header.set_probe(self.round_nonce());
         self.broadcast(&frame, effects);
@@ -194,7 +130,7 @@ impl<M: Machine> Replica<M> {
     /// Resends the pings of an unconfirmed round. Runs with each heartbeat.
     pub(in crate::vsr) fn ask_round_again(&mut self, effects: &mut Effects) {
         let late =
-            self.reads.asked.is_some_and(|asked| self.now.mono.since(asked) >= self.timeouts.heartbeat);
+            self.reads.asked_at().is_some_and(|asked| self.now.mono.since(asked) >= self.timeouts.heartbeat);
         if late && !self.round_is_confirmed() {
             self.mark(Mark::ReadRoundAgain);
             self.ask_round(effects);
@@ -202,10 +138,10 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(in crate::vsr) fn confirm_round(&mut self, from: ReplicaId, frame: &Frame) {
-        let normal = frame.header.flags.get() & 1 == 1;
+        let normal = frame.header.flags.get() & NORMAL != 0;
         let ours = frame.header.view.get() == self.view && normal && self.is_primary();
         if ours && frame.header.probe() == self.round_nonce() {
-            self.reads.confirmed.set(from, self.reads.round);
+            self.reads.on_confirmed(from);
         }
     }
 
@@ -213,8 +149,7 @@ impl<M: Machine> Replica<M> {
     fn round_is_confirmed(&self) -> bool {
         let quorums = self.members.quorums();
         let needed = usize::from(quorums.replicas - quorums.view_change + 1);
-        let confirmed = self.reads.confirmed.values().filter(|round| **round == self.reads.round);
-        confirmed.count() + 1 >= needed
+        self.reads.confirmations() + 1 >= needed
     }
 
     fn answer_confirmed(&mut self, effects: &mut Effects) {
@@ -223,31 +158,26 @@ impl<M: Machine> Replica<M> {
         if self.is_between_members() || !self.round_is_confirmed() {
             return;
         }
-        self.reads.asked = None;
-        let (round, commit) = (self.reads.round, self.commit_min());
-        let ready = |read: &Waiting| read.round <= round && read.op <= commit;
-        while let Some(at) = self.reads.waiting.iter().position(ready) {
-            let Waiting { edge, query, .. } = self.reads.waiting.swap_remove(at);
+        self.reads.end_round();
+        while let Some((edge, query)) = self.reads.take_ready(self.commit_min()) {
             self.answer(edge, &query, effects);
         }
     }
 
     fn answer(&mut self, edge: EdgeId, query: &Frame, effects: &mut Effects) {
-        let id = query.header.question_id();
-        let again = |one: &WaitingQuery| one.edge == edge && one.query.header.question_id() == id;
-        if self.queries.iter().any(again) {
+        if self.reads.is_parked(edge, query) {
             return self.ignore(Ignored::Duplicate);
         }
         let mut wants = Vec::new();
         match self.try_answer(edge, query, (&[], &mut wants), effects) {
             Ok(()) => {}
             Err(Unanswered::Malformed) => effects.push(Effect::Stop(Fatal::CheckpointLost)),
-            Err(Unanswered::Needs(_)) if self.queries.len() >= QUERIES_MAX => self.ignore(Ignored::NoRoom),
+            Err(Unanswered::Needs(_)) if self.reads.parked() >= QUERIES_MAX => self.ignore(Ignored::NoRoom),
             Err(Unanswered::Needs(needs)) => {
                 self.mark(Mark::QueryWaits);
                 let (query, blocks) = (query.clone(), Vec::new());
                 let generation = self.machine.forest().generation();
-                self.queries.push(WaitingQuery { edge, query, blocks, needs, wants, generation });
+                self.reads.park(WaitingQuery { edge, query, blocks, needs, wants, generation });
             }
         }
     }
@@ -293,15 +223,15 @@ impl<M: Machine> Replica<M> {
     /// the edge asks another replica.
     pub(in crate::vsr) fn queries_turn(&mut self, effects: &mut Effects) {
         if self.state_lost {
-            return self.queries.clear();
+            return self.reads.drop_parked();
         }
-        let mut queries = core::mem::take(&mut self.queries);
+        let mut queries = self.reads.take_parked();
         let mut reading = 0;
         queries.retain_mut(|query| {
             reading += 1;
             reading > QUERIES_READING || self.goes_on_waiting(query, effects)
         });
-        self.queries = queries;
+        self.reads.restore_parked(queries);
     }
 
     fn goes_on_waiting(&mut self, query: &mut WaitingQuery, effects: &mut Effects) -> bool {

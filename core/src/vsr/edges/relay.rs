@@ -18,11 +18,8 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::normal::well_formed;
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::entry::RequestKind;
+use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame, NUMBER_MAX};
-
-/// Flag of an edge's frame: a backup should forward it to the primary. In a `pong_client` it means that the
-/// primary received the ping that way.
-pub(crate) const PASSED_ON: u16 = 4;
 
 /// The edges whose requests this backup forwards, and when each sent its last one.
 #[derive(Debug, Default)]

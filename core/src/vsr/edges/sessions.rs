@@ -10,8 +10,9 @@ use alloc::vec::Vec;
 
 use crate::wire::codec::{Malformed, Reader};
 
-/// Eviction reason: the registration was refused because all sessions are in use.
-pub const NO_ROOM: u16 = 3;
+// Names that release 0.1.0 published.
+#[doc(hidden)]
+pub use crate::wire::flags::eviction::SESSIONS_FULL as NO_ROOM;
 
 /// A reply, kept in case its request is retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

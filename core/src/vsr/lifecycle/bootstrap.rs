@@ -28,11 +28,8 @@ use crate::store::superblock::Birth;
 use crate::types::ReplicaId;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica};
+use crate::wire::flags::ping::{STAGE_BITS, STAGE_SHIFT};
 use crate::wire::frame::{Command, Frame, FrameHeader};
-
-/// Position of the sender's stage in ping and pong flags: above bit 0, below the disk-full flag.
-const STAGE_SHIFT: u32 = 1;
-const STAGE_BITS: u16 = 3;
 
 /// The answers that a bootstrapping replica has collected.
 #[derive(Debug)]

@@ -21,10 +21,12 @@ use crate::machine::Machine;
 use crate::shard::membership::{Change, Members, Role};
 use crate::types::{Address, EdgeId, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::{Acked, Pending};
+use crate::vsr::log::pipeline::Pending;
+use crate::vsr::log::progress::Acked;
 use crate::vsr::replica::{Ignored, Replica, Status, Timer};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{ENTRY_HEADER, RequestKind, Requests};
+use crate::wire::flags::members::{BOOTSTRAPPING, FROM_PRIMARY};
 use crate::wire::frame::{Command, Frame};
 
 #[derive(Debug, Default)]
@@ -104,7 +106,9 @@ impl<M: Machine> Replica<M> {
         if let Some(mut answer) = self.members_frame(true) {
             answer.header.set_answer_to(&frame.header);
             answer.header.set_error(result.err());
-            answer.header.flags = (u16::from(self.is_primary()) | u16::from(self.calls_roll()) << 1).into();
+            let primary = if self.is_primary() { FROM_PRIMARY } else { 0 };
+            let bootstrapping = if self.calls_roll() { BOOTSTRAPPING } else { 0 };
+            answer.header.flags = (primary | bootstrapping).into();
             effects.push(Effect::Send { to: Address::Edge(operator), frame: answer });
         }
     }
@@ -141,7 +145,7 @@ impl<M: Machine> Replica<M> {
             return Err(ErrorCode::PrimaryNotSettled);
         }
         if let Change::Promote { id } = change {
-            next.bind(*id, self.acked.get(*id).and_then(|acked| acked.disk));
+            next.bind(*id, self.progress.of(*id).and_then(|acked| acked.disk));
         }
         let mut body = Vec::new();
         next.encode(&mut body);
@@ -158,7 +162,7 @@ impl<M: Machine> Replica<M> {
     #[must_use]
     pub fn is_changing(&self) -> bool {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { body } if !body.is_empty());
-        self.is_between_members() || self.queue.iter().any(waits)
+        self.is_between_members() || self.pipeline.queued().any(waits)
     }
 
     /// Whether new entries must wait: a logged change is not adopted yet, or entries of earlier views,
@@ -168,7 +172,7 @@ impl<M: Machine> Replica<M> {
         self.reconfiguration.proposed.is_some()
             || self.reconfiguration.logged.as_ref().is_some_and(|logged| logged.number > number)
             || self.superblock.wanted().members.number > number
-            || self.commit_min() < self.view_start
+            || self.commit_min() < self.progress.view_start()
     }
 
     /// Whether a replica is alive and has the log durable to within one pipeline of the commit number.
@@ -178,7 +182,7 @@ impl<M: Machine> Replica<M> {
         let heard = self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_patience());
         // It may have lost the disk that acknowledged, so its reported log must be recent too.
         let has_it = |acked: &Acked| acked.op >= near && acked.op > 0 && acked.lag <= pipeline;
-        id == self.me || (heard && self.acked.get(id).is_some_and(has_it))
+        id == self.me || (heard && self.progress.of(id).is_some_and(has_it))
     }
 
     /// Checks that the current members (without `leaving`) and the next ones have quorums of caught-up
@@ -199,7 +203,7 @@ impl<M: Machine> Replica<M> {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { .. });
         let flies = self.journal.head > self.commit_min()
             && self.journal.header(self.journal.head).is_some_and(|head| head.view.get() == self.view);
-        if !flies && !self.queue.iter().any(waits) {
+        if !flies && !self.pipeline.queued().any(waits) {
             self.enqueue(Pending::Reconfigure { body: Vec::new() });
         }
     }
@@ -285,13 +289,7 @@ impl<M: Machine> Replica<M> {
         }
         self.reconfiguration.leave_view();
         self.drop_changes();
-        self.acked.reshape(self.members.ids());
-        // An uncommitted entry may belong to an old view. An acknowledgement from before its sender became
-        // a voter must not count in today's quorum. Replicas that have the entry acknowledge it again.
-        for id in self.members.ids().filter(|id| *id != self.me) {
-            let acked = self.acked.get_mut(id).expect("reshaped");
-            acked.op = acked.op.min(self.commit_max);
-        }
+        self.progress.reshape(&self.members, self.me, self.commit_max);
         self.peer_heard.reshape(self.members.ids());
         self.release.reshape(self.members.ids());
         self.comparison.reshape(&self.members);
@@ -320,7 +318,7 @@ impl<M: Machine> Replica<M> {
             Status::RecoveringHead => self.look_for_primary(effects),
             Status::Normal if self.members.primary_of(self.view) == before.primary_of(self.view) => {
                 self.mark(Mark::MembersStay);
-                self.ok_due = true;
+                self.acks.request();
                 self.on_heartbeat(effects);
                 self.ask_view_change_again(effects);
             }
@@ -435,7 +433,8 @@ impl<M: Machine> Replica<M> {
     /// executed everything and still sees a newer one, another disk with our id committed it (H23).
     fn hear_of_own_members(&mut self, members: &Members, effects: &mut Effects) {
         let newer = members.number > self.superblock.wanted().members.number;
-        let knows_all = self.is_primary() && self.commit_min() >= self.view_start.max(self.commit_max);
+        let knows_all =
+            self.is_primary() && self.commit_min() >= self.progress.view_start().max(self.commit_max);
         if newer && knows_all {
             return self.refuse_birth(effects);
         }

@@ -41,11 +41,12 @@ use rand_chacha::rand_core::Rng;
 
 use self::blank_slots::BlankSlots;
 use super::bootstrap::RollCall;
-use super::upgrade::{Releases, WrongRelease};
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::{Pool, SharedBuffer};
+use crate::shard::PIPELINE_MAX;
 use crate::shard::membership::DiskId;
+use crate::shard::release::{Releases, WrongRelease};
 use crate::store::forest::Opening;
 use crate::store::grid::block::BlockRef;
 use crate::store::home::Home;
@@ -55,7 +56,6 @@ use crate::store::sector::{self, Found, Place, Zone, is_zero, sectors_for};
 use crate::store::slot::{self, SlotFound};
 use crate::store::superblock::{Birth, OpenError, Superblock};
 use crate::types::Now;
-use crate::vsr::PIPELINE_MAX;
 use crate::vsr::checkpoint::superblock_writer::Writer;
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::disk_token::Waits;
@@ -633,7 +633,7 @@ impl<M: Machine> Replica<M> {
             return self.end_for(&head);
         }
         self.commit_max = self.superblock.durable().commit.max(self.commit_min()).min(self.journal.head);
-        self.durable_op = self.journal.base;
+        self.writes.reset(self.journal.base);
         // Also with an uncertain head, since such a replica rejoins without calling `begin`.
         self.set_scrub_timer();
         if !newborn {

@@ -30,12 +30,8 @@ use crate::vsr::transitions::stages;
 use crate::vsr::view::do_view_change::DoViewChange;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::EntryHeader;
+use crate::wire::flags::ping::{NORMAL, RECALLS};
 use crate::wire::frame::{Command, Frame, FrameHeader, NUMBER_MAX};
-
-/// Flag of a ping or pong: the sender's rollback check is pending. In a ping it requests an answer.
-pub(in crate::vsr) const RECALLS: u16 = 16;
-/// Flag of a ping or pong: the sender is normal in its view, and its report is binding.
-const NORMAL: u16 = 1;
 
 stages! {
     /// The answers that the rollback check waits for.
@@ -245,7 +241,7 @@ impl<M: Machine> Replica<M> {
         }
         self.timers.clear(Timer::Recall);
         // Send what the check held back: an acknowledgement or a `do_view_change`.
-        self.ok_due = true;
+        self.acks.request();
         self.view_change_settled(effects);
         if self.status != Status::Normal {
             self.look_for_primary(effects);

@@ -6,58 +6,21 @@
 //! The active release is that of the newest entry, so logs, suffixes, superblocks and checkpoints all carry
 //! it. The primary raises it with an op once every member supports the next one.
 
-use core::fmt;
 use core::time::Duration;
 
-use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::shard::membership::ByMember;
-use crate::types::{FIRST_RELEASE, Instant, RELEASE, ReplicaId};
+use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::Pending;
+use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Status};
 use crate::wire::entry::{EntryHeader, RequestHeader, RequestKind, Requests};
 use crate::wire::frame::{Command, FrameHeader};
 
-/// The range of releases that a binary supports, inclusive. It is set at startup and never stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Releases {
-    pub oldest: u32,
-    pub newest: u32,
-    /// Advertise only the active release, so that the shard does not upgrade.
-    pub hold: bool,
-}
-
-impl Releases {
-    /// The releases that this build supports.
-    pub const OURS: Self = Self { oldest: FIRST_RELEASE, newest: RELEASE, hold: false };
-
-    #[must_use]
-    pub fn runs(&self, release: u32) -> bool {
-        (self.oldest..=self.newest).contains(&release)
-    }
-}
-
-/// The binary does not support the release that the log or data file needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WrongRelease {
-    pub needed: u32,
-    pub oldest: u32,
-    pub newest: u32,
-}
-
-impl fmt::Display for WrongRelease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { needed, oldest, newest } = self;
-        let older = if needed < oldest { "an older" } else { "a newer" };
-        write!(
-            f,
-            "{}: it has ops of release {needed}, this binary runs {oldest} to {newest}: start it with {older} one",
-            ErrorCode::ReleaseUnfit.entry().code
-        )
-    }
-}
+// Paths that release 0.1.0 published.
+#[doc(hidden)]
+pub use crate::shard::release::{Releases, WrongRelease};
 
 /// What a member's newest process reported: the release that it supports, and the view and op it
 /// acknowledged.
@@ -119,7 +82,7 @@ impl<M: Machine> Replica<M> {
     /// The active release: that of the last executed op.
     #[must_use]
     pub fn release(&self) -> u32 {
-        self.executed.release.get()
+        self.applied.header().release.get()
     }
 
     /// The release of the newest entry, executed or not.
@@ -150,7 +113,7 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn known_of(&self, member: ReplicaId) -> Known {
         if member == self.me {
-            let (acknowledged, runs) = (self.durable_op, self.release_to_say());
+            let (acknowledged, runs) = (self.writes.durable_op(), self.release_to_say());
             return Known { acknowledged, runs, silent: Some(Duration::ZERO) };
         }
         let Some(said) = self.release.said.get(member).filter(|said| said.newest > 0) else {
@@ -169,7 +132,7 @@ impl<M: Machine> Replica<M> {
 
     /// Whether an upgrade is queued, or is in the log and not executed.
     pub(in crate::vsr) fn is_upgrading(&self) -> bool {
-        let waits = self.queue.iter().any(|pending| matches!(pending, Pending::Upgrade));
+        let waits = self.pipeline.queued().any(|pending| matches!(pending, Pending::Upgrade));
         waits || self.release_of_head() > self.release()
     }
 
@@ -192,7 +155,7 @@ impl<M: Machine> Replica<M> {
         if !self.all_run_next() {
             return self.mark(Mark::UpgradeWaits);
         }
-        if !self.is_changing() && self.hand_over.is_none() && !self.is_upgrading() {
+        if !self.is_changing() && !self.leader_transfer.is_active() && !self.is_upgrading() {
             self.mark(Mark::UpgradeProposed);
             self.enqueue(Pending::Upgrade);
         }
@@ -200,7 +163,7 @@ impl<M: Machine> Replica<M> {
 
     /// Drops a queued upgrade if a member was downgraded in the meantime.
     pub(in crate::vsr) fn reconsider_upgrade(&mut self) {
-        let waits = self.queue.iter().any(|pending| matches!(pending, Pending::Upgrade));
+        let waits = self.pipeline.queued().any(|pending| matches!(pending, Pending::Upgrade));
         if waits && !self.all_run_next() {
             self.drop_upgrades();
         }

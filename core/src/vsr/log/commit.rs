@@ -16,6 +16,7 @@
 
 use core::time::Duration;
 
+use super::applied::Applied;
 use crate::io::Effects;
 use crate::machine::{At, Machine};
 use crate::types::{EdgeId, Instant};
@@ -23,6 +24,7 @@ use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::replica::{Ignored, Replica, Status};
 use crate::vsr::transitions::stages;
 use crate::wire::entry::{ENTRY_HEADER, EntryHeader, RequestHeader, RequestKind, Requests};
+use crate::wire::flags::eviction::SESSION_EXPIRED;
 
 /// Maximum number of entries executed per turn while later ones are still being read from disk.
 const BEHIND_MAX: usize = 2;
@@ -113,7 +115,7 @@ impl<M: Machine> Replica<M> {
             // Headers are missing in between. Repair requests them.
             return false;
         }
-        let linked = self.journal.header(op).is_some_and(|header| header.parent == self.executed_digest);
+        let linked = self.journal.header(op).is_some_and(|header| header.parent == self.applied.digest());
         if !linked {
             self.ignore(Ignored::Unlinked);
         }
@@ -140,7 +142,7 @@ impl<M: Machine> Replica<M> {
             match RequestKind::from_code(request.kind.get()) {
                 Some(RequestKind::Commands) => self.execute_commands(&mut at, &request, commands, effects),
                 Some(RequestKind::Register) => self.execute_register(at, client, effects),
-                Some(RequestKind::Expire) => self.execute_expire(&mut at, client, session, 2, effects),
+                Some(RequestKind::Expire) => self.execute_expire(&mut at, client, session, effects),
                 Some(RequestKind::Reconfigure) if commands.is_empty() => self.execute_nothing(at),
                 Some(RequestKind::Reconfigure) => self.execute_reconfigure(commands),
                 Some(RequestKind::Upgrade) => self.mark(Mark::UpgradeExecuted),
@@ -149,8 +151,7 @@ impl<M: Machine> Replica<M> {
         }
         self.reconfiguration.note_executed(header.view.get(), header.config.get());
         self.fitness.executed = self.now.mono;
-        self.executed = header;
-        self.executed_digest = self.journal.digest(op).expect("linked");
+        self.applied.set(header, self.journal.digest(op).expect("linked"));
     }
 
     /// Publishes an executed entry, releases its resources and reads ahead.
@@ -214,30 +215,24 @@ impl<M: Machine> Replica<M> {
         }
     }
 
-    fn execute_expire(&mut self, at: &mut At, client: u64, session: u64, why: u16, effects: &mut Effects) {
+    fn execute_expire(&mut self, at: &mut At, client: u64, session: u64, effects: &mut Effects) {
         if self.sessions.remove(client, session) {
             self.edges.heard.retain(|(of, _)| *of != client);
-            if why == 2 {
-                self.mark(Mark::SessionExpired);
-            }
+            self.mark(Mark::SessionExpired);
             at.index += self.machine.session_closed(*at, session, &mut self.scratch.feed);
             if self.answers(client) {
-                self.send_eviction(EdgeId(client), (session, why), None, effects);
+                self.send_eviction(EdgeId(client), (session, SESSION_EXPIRED), None, effects);
             }
         }
     }
 
     /// Primary: removes an executed entry's requests from the in-flight list and records its latency.
     fn forget_in_flight(&mut self, op: u64) {
-        while self.in_flight.front().is_some_and(|one| one.op <= op) {
-            self.in_flight.pop_front();
-        }
-        while let Some((_, made, quorum)) = self.births.front().filter(|(of, _, _)| *of <= op).copied() {
-            self.births.pop_front();
+        while let Some(entry) = self.pipeline.retire(op) {
             let now = self.now.mono;
             let stages = self.stages_mut();
-            stages.quorum += quorum.0.saturating_sub(made.0);
-            stages.commit += now.0.saturating_sub(quorum.0);
+            stages.quorum += entry.committed.0.saturating_sub(entry.prepared.0);
+            stages.commit += now.0.saturating_sub(entry.committed.0);
         }
     }
 
@@ -252,8 +247,7 @@ impl<M: Machine> Replica<M> {
 
     /// Sets the last executed entry to that of a checkpoint.
     pub(in crate::vsr) fn adopt(&mut self, header: EntryHeader) {
-        self.executed = header;
-        self.executed_digest = header.digest();
+        self.applied = Applied::new(header);
         self.commit_max = self.commit_max.max(header.op.get());
         self.feed.reset();
         self.interval_begins();

@@ -13,16 +13,12 @@ use core::time::Duration;
 use crate::machine::Machine;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
-use crate::vsr::log::normal::Pending;
+use crate::vsr::log::pipeline::Pending;
 use crate::vsr::replica::{Replica, Status};
+use crate::wire::flags::ping::DISK_FULL;
+use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
 use crate::wire::frame::FrameHeader;
 
-/// Flag of a ping or pong: the sender's disk is full.
-pub(in crate::vsr) const NO_ROOM: u16 = 8;
-/// Flag of a `pong_client`: no quorum has disk space, so the edge should reject new publishes.
-pub(crate) const SHARD_FULL: u16 = 2;
-/// Flag of a `pong_client`: the primary has no quorum, and no other replica has taken over.
-pub(crate) const NO_QUORUM: u16 = 8;
 /// Ping intervals for which a disk-full error counts. The retry renews it if the disk is still full.
 const COUNTS_FOR: u32 = 3;
 /// Waiting requests count as stalled after this long without a commit.
@@ -59,7 +55,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn note_room(&mut self, from: ReplicaId, header: &FrameHeader) {
         let mut said = core::mem::take(&mut self.fitness.space.said);
         said.retain(|(id, at)| *id != from && self.is_recent(*at));
-        if header.flags.get() & NO_ROOM != 0 {
+        if header.flags.get() & DISK_FULL != 0 {
             said.push((from, self.now.mono));
         }
         self.fitness.space.said = said;
@@ -67,7 +63,7 @@ impl<M: Machine> Replica<M> {
 
     /// The flags of a pong_client.
     pub(in crate::vsr) fn said_to_edges(&mut self) -> u16 {
-        let is_normal = u16::from(self.status == Status::Normal && !self.state_lost);
+        let is_normal = if self.status == Status::Normal && !self.state_lost { NORMAL } else { 0 };
         if self.lacks_quorum() {
             return is_normal | NO_QUORUM;
         }
@@ -108,12 +104,12 @@ impl<M: Machine> Replica<M> {
     /// Since when an entry has waited for its commit, or a request for its entry.
     fn waits_since(&self) -> Option<Instant> {
         if self.journal.head > self.commit_max {
-            return Some(self.progress);
+            return Some(self.progress.advanced_at());
         }
-        let came = self.queue.iter().find_map(|pending| match pending {
+        let came = self.pipeline.queued().find_map(|pending| match pending {
             Pending::Request { came, .. } => Some(*came),
             _ => None,
         });
-        came.map(|came| came.max(self.progress))
+        came.map(|came| came.max(self.progress.advanced_at()))
     }
 }

@@ -1,8 +1,8 @@
 //! Exchanges with peers: replay protection, the rollback check, releases and checkpoint comparison.
 
 use super::*;
-use crate::vsr::lifecycle::rollback_check::RECALLS;
 use crate::vsr::view::do_view_change::decode_suffix;
+use crate::wire::flags::ping::RECALLS;
 
 /// A restarted replica whose peers both report that it once had the log of view 0 up to op `had`.
 fn recalled(had: u64) -> One {
@@ -158,9 +158,9 @@ fn h23_answers_are_awaited_of_all_then_of_the_smaller_quorum_then_of_anybody() {
         one.on_recall_timer(&mut vec![]);
         assert_eq!((one.recall_waits_for(), timer(&one, Timer::Recall)), (awaited, Some(ms(again))));
     }
-    one.ok_due = false;
+    one.acks.take_due();
     hear(&mut one, IDS[0], 1, true);
-    assert_eq!((one.recalls(), one.ok_due, timer(&one, Timer::Recall)), (false, true, None));
+    assert_eq!((one.recalls(), one.acks.take_due(), timer(&one, Timer::Recall)), (false, true, None));
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! State transfer, step by step.
 
 use super::*;
-use crate::vsr::checkpoint::block_io::{GONE, OFFER, PARTS_MAX, Purpose};
+use crate::vsr::checkpoint::block_io::{PARTS_MAX, Purpose};
 use crate::vsr::checkpoint::state_transfer::Sync;
+use crate::wire::flags::block::{GONE, OFFER};
 
 pub(super) fn take_offer(stored: &mut Stored, peer: &mut Stored) {
     stored.act(|one, effects| one.start_sync(IDS[0], effects));
@@ -103,7 +104,7 @@ fn h37_a_state_is_given_up_if_it_has_blocks() {
         take_offer(&mut stored, &mut peer);
         stored.settle();
         let one = &stored.one;
-        assert_eq!((one.state_lost, one.commit_min(), one.view_start), expected);
+        assert_eq!((one.state_lost, one.commit_min(), one.progress.view_start()), expected);
         assert!(!one.is_checkpointing() && one.blocks.is_idle());
         take_until(&mut stored, &mut peer, |_| false);
         assert_eq!(
