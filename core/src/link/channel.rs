@@ -19,7 +19,7 @@ pub struct Peer {
     pub grant: Grant,
 }
 
-/// See the module.
+/// The sequence numbers and the peer key of one link.
 #[derive(Debug)]
 pub struct Channel {
     peer: Peer,

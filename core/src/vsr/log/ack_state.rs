@@ -1,6 +1,6 @@
 //! What a backup last sent in a `prepare_ok`, and whether it owes the primary another.
 
-/// See the module.
+/// A backup's last acknowledgement.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct AckState {
     acknowledged: u64,

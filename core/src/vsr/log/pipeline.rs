@@ -56,7 +56,7 @@ pub(in crate::vsr) struct EntryTimes {
     pub(in crate::vsr) committed: Instant,
 }
 
-/// See the module. Empty unless the replica is the primary.
+/// The queued and in-flight requests. Empty unless the replica is the primary.
 #[derive(Debug)]
 pub(in crate::vsr) struct Pipeline {
     queue: VecDeque<Pending>,

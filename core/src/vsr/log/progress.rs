@@ -30,7 +30,7 @@ pub(in crate::vsr) struct Acked {
     pub(in crate::vsr) disk: Option<DiskId>,
 }
 
-/// See the module.
+/// What each member has reported in this view.
 #[derive(Debug)]
 pub(in crate::vsr) struct Progress {
     acked: ByMember<Acked>,

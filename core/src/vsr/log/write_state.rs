@@ -1,6 +1,6 @@
 //! How far the log is durable on this replica, and whether any entries still have to be written.
 
-/// See the module.
+/// The durable op and the pending log writes.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct WriteState {
     durable_op: u64,

@@ -40,7 +40,7 @@ pub(in crate::vsr) struct WaitingQuery {
     pub(super) generation: u64,
 }
 
-/// See the module.
+/// The reads that wait for a confirmation round or for blocks.
 #[derive(Debug)]
 pub(in crate::vsr) struct Reads {
     /// The number of the latest round of confirmation.

@@ -42,7 +42,7 @@ impl Estimate {
     }
 }
 
-/// See the module. An estimate is `None` until there are enough samples.
+/// Latency estimates and times of last contact. An estimate is `None` until there are enough samples.
 #[derive(Debug)]
 pub(in crate::vsr) struct Detector {
     /// Backup: when the primary of this view was last heard.

@@ -35,7 +35,7 @@ pub struct HandOvers {
     pub given_up: u64,
 }
 
-/// See the module.
+/// The active transfer and the counts of outcomes.
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct LeaderTransfer {
     active: Option<Transfer>,
