@@ -185,8 +185,8 @@ impl Shelf {
 impl Buffer {
     fn give_back(self: Arc<Self>) {
         if let Some(home) = self.home.upgrade() {
-            let home_at_last = home.warm.push(self).or_else(|buffer| home.free.push(buffer));
-            assert!(home_at_last.is_ok(), "a buffer was returned twice");
+            let was_returned = home.warm.push(self).or_else(|buffer| home.free.push(buffer));
+            assert!(was_returned.is_ok(), "a buffer was returned twice");
         }
     }
 }
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn who_needs_few_buffers_at_a_time_gets_the_same_few_again() {
+    fn recently_returned_buffers_are_reused() {
         let pool = Pool::new(&[Class { size: 64, count: 8 * WARM }]);
         let all: Vec<Draft> = (0..8 * WARM).map(|_| pool.draft(64).unwrap()).collect();
         drop(all);

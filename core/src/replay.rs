@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn one_process_counts_until_a_later_one_speaks_or_another_one_answers() {
+    fn an_incarnation_is_current_until_a_later_one_sends_or_another_answers() {
         let mut windows = Windows::new(1);
         assert!(hear(&mut windows, (3, 5), 10));
         assert!(!hear(&mut windows, (2, 900), 20));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn of_more_senders_than_there_is_room_for_those_are_forgotten_who_do_not_matter() {
+    fn a_full_table_evicts_the_longest_silent_unprotected_sender() {
         let mut windows = Windows::new(3);
         let mut from = |id: u64, counter, now| {
             let keeps = |other| other == Address::Edge(EdgeId(1));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_is_remembered_everything_counts() {
+    fn a_limit_of_zero_disables_replay_detection() {
         let mut windows = Windows::new(0);
         assert_eq!([1, 1].map(|counter| hear(&mut windows, (1, counter), 1)), [true; 2]);
     }

@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_is_the_same_but_for_whose_it_is() {
+    fn a_restored_log_differs_only_in_its_cluster() {
         let old = old();
         let mut reborn = begin(&old).unwrap();
         let mut parent = reborn.config().root().digest();
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_no_new_cluster_is_refused() {
+    fn invalid_restores_are_refused() {
         let old = old();
         let begin = |old: &Superblock, cluster, replica| {
             Reborn::begin(old, cluster, ReplicaId(replica), &mut |_| None).err()

@@ -84,18 +84,18 @@ struct Few<'a> {
     /// Blocks announced as needed so far, including the one that is missing.
     expected: u32,
     /// A block was requested after the budget ran out.
-    are_spent: bool,
+    is_exhausted: bool,
 }
 
 impl Blocks for Few<'_> {
     fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
-        self.are_spent = self.left == 0;
+        self.is_exhausted = self.left == 0;
         self.left = self.left.checked_sub(1)?;
         self.blocks.get(reference)
     }
 
     fn expect(&mut self, reference: &BlockRef) {
-        if !self.are_spent && self.expected <= self.left {
+        if !self.is_exhausted && self.expected <= self.left {
             self.expected += 1;
             self.blocks.expect(reference);
         }
@@ -153,7 +153,7 @@ fn history(
     let from = if from == 0 { (head + 1).saturating_sub(u64::from(limit)).max(first) } else { from };
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return Ok(()) };
     let mut messages = reader::Page::new(id, from, Direction::Up, limit, first, head);
-    let mut few = Few { blocks, left: BLOCKS_MAX, expected: 0, are_spent: false };
+    let mut few = Few { blocks, left: BLOCKS_MAX, expected: 0, is_exhausted: false };
     let (mut next, mut is_whole) = (from, Ok(()));
     let ended = messages.go_on(&chat.forest.view(), &mut few, &mut |record| {
         match message::event(&chat.forest, record) {
@@ -169,7 +169,7 @@ fn history(
     is_whole?;
     match ended {
         // The first block holds at least one message, so the page is not empty.
-        Ended::Needs(_) if few.are_spent => {}
+        Ended::Needs(_) if few.is_exhausted => {}
         Ended::Needs(reference) => return Err(Unanswered::Needs(reference)),
         Ended::Done => {}
     }

@@ -325,7 +325,7 @@ impl Dedup {
             }
             let entry = &mut self.authors[author as usize];
             (entry.first, entry.last) = (first, of_author.last().map_or(first, |newest| newest.3));
-            self.enter_ages(author);
+            self.update_author_heap(author);
         }
         self.authors().all(|(_, author)| author.keys > 0)
     }
@@ -375,11 +375,11 @@ impl Dedup {
         } else {
             self.authors[author as usize].root = self.merge(root, slot).0;
         }
-        self.enter_ages(author);
+        self.update_author_heap(author);
     }
 
     /// Inserts an author into the heap of authors, or updates their position.
-    fn enter_ages(&mut self, author: u32) {
+    fn update_author_heap(&mut self, author: u32) {
         if self.authors[author as usize].place == NONE {
             self.authors[author as usize].place = self.by_age.len() as u32;
             self.by_age.push(author);
@@ -404,7 +404,7 @@ impl Dedup {
         if entry.keys > 0 {
             self.settle(author);
         } else {
-            self.leave_ages(author);
+            self.remove_from_author_heap(author);
         }
         (slot, links.unix_ms)
     }
@@ -464,7 +464,7 @@ impl Dedup {
         self.set_place(at, author);
     }
 
-    fn leave_ages(&mut self, author: u32) {
+    fn remove_from_author_heap(&mut self, author: u32) {
         let at = self.authors[author as usize].place as usize;
         self.authors[author as usize].place = NONE;
         self.by_age.swap_remove(at);

@@ -354,7 +354,7 @@ impl Links {
         Ok(())
     }
 
-    fn must_be_through(&self) -> Result<(), Wrong> {
+    fn require_all_messages(&self) -> Result<(), Wrong> {
         if self.next <= self.head.head {
             return Err(self.wrong("seq", self.next, "the last line"));
         }
@@ -390,7 +390,7 @@ impl Writer {
     /// Returns the last line and a summary. `unproven` is the number of trailing messages not known to be
     /// committed. Fails if messages are missing.
     pub fn end(self, unproven: u64) -> Result<(Vec<u8>, Verified), Wrong> {
-        self.links.must_be_through()?;
+        self.links.require_all_messages()?;
         let Self { links, hash } = self;
         let (line, sha256) = end_line(&links, unproven, hash);
         Ok((line, verified(links, unproven, sha256)))
@@ -528,7 +528,7 @@ impl Verifier {
     fn end(&mut self, line: &[u8]) -> Result<(), Wrong> {
         let parsed: EndLine = self.parse(line, "the last line of an export")?;
         let Some(links) = &self.links else { return Ok(()) };
-        links.must_be_through()?;
+        links.require_all_messages()?;
         if parsed.count.0 != links.count() {
             return Err(self.wrong("count", links.count(), parsed.count.0));
         }

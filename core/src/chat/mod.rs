@@ -272,7 +272,7 @@ impl Machine for Chat {
     }
 
     fn makes_room(&self, time: u64) -> bool {
-        self.forest.frees() || self.is_more_gone(time)
+        self.forest.frees() || self.has_expired_messages(time)
     }
 
     fn session_closed(&mut self, _at: At, session: u64, feed: &mut Vec<u8>) -> u32 {

@@ -39,14 +39,14 @@ struct Few<'a> {
     /// Unread blocks announced so far as needed later.
     expected: usize,
     /// A block was requested after the budget ran out.
-    are_spent: bool,
+    is_exhausted: bool,
 }
 
 impl Blocks for Few<'_> {
     fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
         let is_known = self.seen.contains(reference);
-        self.are_spent = !is_known && self.seen.len() >= self.most;
-        if self.are_spent {
+        self.is_exhausted = !is_known && self.seen.len() >= self.most;
+        if self.is_exhausted {
             return None;
         }
         if !is_known {
@@ -57,7 +57,7 @@ impl Blocks for Few<'_> {
 
     fn expect(&mut self, reference: &BlockRef) {
         let is_known = self.seen.contains(reference);
-        if is_known || !self.are_spent && self.seen.len() + self.expected < self.most {
+        if is_known || !self.is_exhausted && self.seen.len() + self.expected < self.most {
             self.expected += usize::from(!is_known);
             self.blocks.expect(reference);
         }
@@ -75,7 +75,7 @@ struct Line {
 }
 
 /// The requested range: up to `newer` messages starting at `at`, and up to `older` messages before `at`.
-struct Wish {
+struct PageRange {
     at: u64,
     newer: u32,
     older: u32,
@@ -98,7 +98,8 @@ pub(super) fn answer(
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
-    let mut few = Few { blocks, seen: Vec::new(), most: BLOCKS_MAX as usize, expected: 0, are_spent: false };
+    let mut few =
+        Few { blocks, seen: Vec::new(), most: BLOCKS_MAX as usize, expected: 0, is_exhausted: false };
     let line = match Line::of(chat, id, query.thread, &mut few)? {
         Ok(line) => line,
         Err(error) => {
@@ -162,7 +163,7 @@ impl Line {
         }
     }
 
-    fn wish(&self, chat: &Chat, query: &PageQuery<'_>, few: &mut Few<'_>) -> Refused<Wish> {
+    fn wish(&self, chat: &Chat, query: &PageQuery<'_>, few: &mut Few<'_>) -> Refused<PageRange> {
         let (limit, end) = (query.limit, self.last + 1);
         let (at, newer, older) = match query.span {
             Span::Newest => (end, 0, limit),
@@ -183,18 +184,18 @@ impl Line {
         if at > highest {
             return Ok(Err(ErrorCode::PositionAhead));
         }
-        Ok(Ok(Wish { at, newer, older, until: until.max(at) }))
+        Ok(Ok(PageRange { at, newer, older, until: until.max(at) }))
     }
 
     /// Writes the requested range to the answer: newer messages ascending, then older ones descending.
     fn take(
         &self,
         chat: &Chat,
-        wish: &Wish,
+        wish: &PageRange,
         few: &mut Few<'_>,
         page: &mut Page<'_>,
     ) -> Result<Got, Unanswered> {
-        let Wish { at, newer, older, until } = *wish;
+        let PageRange { at, newer, older, until } = *wish;
         // If both directions are requested, reserve half of the blocks and bytes for the older messages.
         let kept = if newer > 0 && older > 0 { few.left() / 2 } else { 0 };
         let room = if kept > 0 { page.answer.remaining() / 2 } else { 0 };
@@ -298,7 +299,7 @@ impl Line {
         })?;
         is_whole?;
         match ended {
-            Ended::Needs(reference) if !few.are_spent => Err(Unanswered::Needs(reference)),
+            Ended::Needs(reference) if !few.is_exhausted => Err(Unanswered::Needs(reference)),
             Ended::Needs(_) | Ended::Done => Ok(()),
         }
     }

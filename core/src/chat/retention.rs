@@ -40,7 +40,7 @@ use crate::wire::codec::Malformed;
 use crate::wire::retention::{Policy, Retain, Retained};
 
 /// Rooms that the hand visits per command.
-const LOOKED_AT: u32 = 2;
+const SWEEP_STEPS: u32 = 2;
 /// Marks excluded when computing a mark's width: the one being filled and the one expiring.
 const SPARE: u32 = 2;
 const SECOND: u64 = 1_000_000_000;
@@ -78,7 +78,7 @@ impl Retention {
     }
 
     /// Whether messages may expire without a publish in their room, so that the clock and the hand must run.
-    pub(super) fn wanders(&self) -> bool {
+    pub(super) fn needs_sweep(&self) -> bool {
         self.marks > 0 && (self.shard.oldest_s().is_some() || self.rooms > 0 || !self.tenants.is_empty())
     }
 
@@ -116,10 +116,10 @@ impl Chat {
     }
 
     /// Whether any room would have messages to cut once the shard clock reaches `time` (Unix nanoseconds).
-    pub(super) fn is_more_gone(&self, time: u64) -> bool {
+    pub(super) fn has_expired_messages(&self, time: u64) -> bool {
         let clock = self.retention.clock.max(seconds(time));
         let is_behind = |id: RoomId| self.forest.first(id) < self.first_at(id, clock);
-        self.retention.wanders() && (0..self.rooms.len()).any(is_behind)
+        self.retention.needs_sweep() && (0..self.rooms.len()).any(is_behind)
     }
 
     fn first_at(&self, id: RoomId, clock: u32) -> u64 {
@@ -163,10 +163,10 @@ impl Chat {
 
     /// Advances the hand and the clock after a command that had an effect.
     pub(super) fn passed(&mut self, time: u64) {
-        if !self.retention.wanders() {
+        if !self.retention.needs_sweep() {
             return;
         }
-        for _ in 0..LOOKED_AT.min(self.rooms.len()) {
+        for _ in 0..SWEEP_STEPS.min(self.rooms.len()) {
             let id = self.retention.hand % self.rooms.len();
             self.cut_off(id);
             self.retention.hand = (id + 1) % self.rooms.len();

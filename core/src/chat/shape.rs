@@ -14,15 +14,15 @@ use crate::store::layout::Layout;
 const PAGE_BYTES: usize = 4000;
 /// Maximum number of block writes in flight.
 const UNDER_WAY: u32 = 16;
-/// One checkpoint processes `1 / ERASING_SHARE` of the erasure limit, and at least `ERASED_LEAST` erasures.
+/// One checkpoint processes `1 / ERASING_SHARE` of the erasure limit, and at least `ERASURES_PER_WORK_MIN` erasures.
 const ERASING_SHARE: u32 = 16;
-const ERASED_LEAST: u32 = 4;
+const ERASURES_PER_WORK_MIN: u32 = 4;
 /// Maximum bytes by which a message's records exceed its command: the extra record fields and the thread entry.
-const RECORD_BEYOND: u64 = 136;
+const RECORD_OVERHEAD: u64 = 136;
 /// Bytes of the smallest command that appends a message.
-const COMMAND_LEAST: u64 = 68;
+const COMMAND_BYTES_MIN: u64 = 68;
 /// Typical record size in bytes, used to preallocate the memtable's record positions.
-const USUAL_RECORD: u64 = 256;
+const RECORD_BYTES_TYPICAL: u64 = 256;
 
 /// The forest shape for these limits and this data file layout.
 #[must_use]
@@ -40,12 +40,12 @@ pub fn forest_shape(limits: &Limits, layout: &Layout) -> ForestShape {
         page_bytes: page_bytes as u32,
         tables: tables::shapes(limits, page_bytes),
         erasures_max: limits.erasures,
-        erasures_per_work: (limits.erasures / ERASING_SHARE).max(ERASED_LEAST),
+        erasures_per_work: (limits.erasures / ERASING_SHARE).max(ERASURES_PER_WORK_MIN),
         erasure_bytes: history::record_max(erase::BODY_MAX as u32),
         under_way: UNDER_WAY,
-        interval_records: (interval / USUAL_RECORD) as u32,
+        interval_records: (interval / RECORD_BYTES_TYPICAL) as u32,
         interval_bytes: interval as u32,
-        interval_bytes_max: entries + entries / COMMAND_LEAST * RECORD_BEYOND,
+        interval_bytes_max: entries + entries / COMMAND_BYTES_MIN * RECORD_OVERHEAD,
     }
 }
 

@@ -33,7 +33,7 @@ use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
 /// Thread slots swept per publish.
-const LOOKED_AT: u32 = 2;
+const SWEEP_STEPS: u32 = 2;
 
 /// The row of a thread that has replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -151,7 +151,7 @@ impl Threads {
             return;
         }
         let mut hand = tables::hand(forest, self.limit).unwrap_or(0);
-        for _ in 0..LOOKED_AT {
+        for _ in 0..SWEEP_STEPS {
             self.tidy_one(forest, hand);
             hand = if hand + 1 < self.limit { hand + 1 } else { 0 };
         }

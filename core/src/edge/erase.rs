@@ -56,7 +56,7 @@ impl Edge {
         let refused = self.push_erasure(connection, (id, seq, key), query, head, message.as_ref());
         if let Err(error) = refused {
             let named = if error == ErrorCode::PositionAhead { head.head } else { 0 };
-            self.say_error(connection, id, error, named, effects);
+            self.send_error(connection, id, error, named, effects);
             self.close_if_http(connection, effects);
         }
     }

@@ -14,7 +14,7 @@ use crate::wire::frame::Frame;
 /// Maximum follow requests per renewal interval before the edge skips to the present and reads the gap from
 /// history. Each request resends everything missing, up to 48 frames. On a link that reorders frames only the
 /// first few are usable, so the requests would otherwise multiply. See `core/tests/edge/reordering.rs`.
-const FOLLOWINGS: u32 = 8;
+const FOLLOW_REQUESTS_MAX: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Feed {
@@ -82,7 +82,7 @@ impl Feed {
 
     /// The op at which a follow request starts. Zero means now; missed messages are then read from history.
     pub(super) fn wanted(&self) -> u64 {
-        if self.cursor == 0 || self.followings >= FOLLOWINGS { 0 } else { self.cursor + 1 }
+        if self.cursor == 0 || self.followings >= FOLLOW_REQUESTS_MAX { 0 } else { self.cursor + 1 }
     }
 
     pub(super) fn on_committed(&mut self, frame: &Frame, now: Instant) -> Step {
@@ -175,10 +175,10 @@ mod tests {
 
     /// On a link that reorders frames, every follow request hits a gap after a few frames.
     #[test]
-    fn h51_who_meets_gap_after_gap_goes_on_from_now() {
+    fn h51_repeated_gaps_make_the_feed_skip_to_the_present() {
         let mut feed = Feed::new(EdgeTimeouts::default(), Instant(0));
         feed.cursor = 7;
-        for nonce in 1..u128::from(FOLLOWINGS) {
+        for nonce in 1..u128::from(FOLLOW_REQUESTS_MAX) {
             feed.followed(nonce, Instant(0));
             assert_eq!(feed.wanted(), 8);
         }

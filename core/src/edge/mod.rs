@@ -221,7 +221,7 @@ pub struct Edge {
     /// Presence changes that could not be queued for the shard yet.
     unreported: BTreeSet<(TenantId, String, String)>,
     /// When the shard first rejected a presence report because its table was full.
-    unseen_since: Option<Instant>,
+    presence_refused_at: Option<Instant>,
     stats: EdgeStats,
 }
 
@@ -264,7 +264,7 @@ impl Edge {
             guests: 0,
             is_short: false,
             unreported: BTreeSet::new(),
-            unseen_since: None,
+            presence_refused_at: None,
             stats: EdgeStats::default(),
         }
     }
@@ -322,7 +322,7 @@ impl Edge {
             self.follow(effects);
         }
         self.session.turn_ended(now.mono, &self.pool, effects);
-        self.read_on_those_who_wait(effects);
+        self.resume_waiting_reads(effects);
         let mut touched = core::mem::take(&mut self.touched);
         for connection in touched.drain(..) {
             self.read_on(connection, effects);
@@ -455,7 +455,7 @@ impl Edge {
             }
             Command::Eviction => {
                 if self.session.on_eviction(frame, self.now.mono) {
-                    self.send_all_away(effects);
+                    self.disconnect_all_clients(effects);
                 }
             }
             Command::Committed => match self.feed.on_committed(frame, self.now.mono) {
@@ -493,10 +493,10 @@ impl Edge {
     }
 
     /// Disconnects all clients so that they use other edges: the shard has no session for this one.
-    fn send_all_away(&mut self, effects: &mut EdgeEffects) {
+    fn disconnect_all_clients(&mut self, effects: &mut EdgeEffects) {
         let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
         for connection in connections {
-            self.say_error(connection, 0, ErrorCode::TooManyEdges, 0, effects);
+            self.send_error(connection, 0, ErrorCode::TooManyEdges, 0, effects);
             self.close(connection, CloseCode::GOING_AWAY, effects);
         }
         // No clients remain. They retry their unanswered commands elsewhere, with the same keys.
@@ -532,13 +532,13 @@ impl Edge {
                 EdgeTimer::Follow => {
                     self.feed.look_around(self.session.next_replica(self.feed.replica), now);
                     if !self.feed.follow_due {
-                        self.say_follow(effects);
+                        self.send_follow(effects);
                     }
                     self.session.renew(now, effects);
                     self.follow_at = now.after(self.timeouts.follow_renew);
                 }
                 EdgeTimer::Ping => {
-                    let shortest_ping = self.look_after_clients(effects);
+                    let shortest_ping = self.check_clients(effects);
                     self.ping_at = now.after(PING_EVERY.min(shortest_ping));
                 }
             }
@@ -549,10 +549,10 @@ impl Edge {
     fn follow(&mut self, effects: &mut EdgeEffects) {
         let nonce = u128::from(self.random.next_u64()) + 1;
         self.feed.followed(nonce, self.now.mono);
-        self.say_follow(effects);
+        self.send_follow(effects);
     }
 
-    fn say_follow(&self, effects: &mut EdgeEffects) {
+    fn send_follow(&self, effects: &mut EdgeEffects) {
         let mut frame = self.session.frame(Command::Follow);
         frame.header.op = self.feed.wanted().into();
         frame.header.set_follow_id(self.feed.nonce);
@@ -604,7 +604,7 @@ impl Edge {
         }
     }
 
-    fn say_error(
+    fn send_error(
         &mut self,
         to: ConnectionId,
         id: u32,

@@ -128,7 +128,7 @@ impl Edge {
     ) {
         if let Some(error) = head.error {
             let first = if thread > 0 { head.thread[0] } else { head.first };
-            self.say_error(connection, id, error, first, effects);
+            self.send_error(connection, id, error, first, effects);
             return self.close_if_http(connection, effects);
         }
         let Some(client) = self.connections.get(&connection) else { return };

@@ -150,7 +150,7 @@ impl Edge {
     }
 
     /// Gives free read slots to the connections that are waiting for one.
-    pub(super) fn read_on_those_who_wait(&mut self, effects: &mut EdgeEffects) {
+    pub(super) fn resume_waiting_reads(&mut self, effects: &mut EdgeEffects) {
         while self.reads.list.len() < READS_MAX
             && let Some(connection) = self.reads.waiting.pop_front()
         {
@@ -215,7 +215,7 @@ impl Edge {
     fn gave_up(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
         match purpose {
             Purpose::History { id, .. } | Purpose::Presence { id } | Purpose::Erase { id, .. } => {
-                self.say_error(connection, id, ErrorCode::Behind, 0, effects);
+                self.send_error(connection, id, ErrorCode::Behind, 0, effects);
                 self.close_if_http(connection, effects);
             }
             Purpose::Subscription { room } => self.subscription_unanswered(connection, room, effects),
@@ -230,17 +230,17 @@ impl Edge {
     }
 
     /// Whether a client already holds buffers or has another read in flight.
-    fn has_its_part(&self, connection: ConnectionId) -> bool {
+    fn has_fair_share(&self, connection: ConnectionId) -> bool {
         let questions = self.reads.list.iter().filter(|read| read.connection == connection).count();
         questions > 1 || self.connections.get(&connection).is_some_and(|client| client.queued > 0)
     }
 
     /// Drops an answer because buffers are scarce and this client already has its share. Its subscriptions
     /// resume when it drains its output or its other read completes.
-    fn not_read(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
+    fn shed_answer(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
         match purpose {
             Purpose::History { id, .. } | Purpose::Presence { id } | Purpose::Erase { id, .. } => {
-                self.say_error(connection, id, ErrorCode::Overloaded, 0, effects);
+                self.send_error(connection, id, ErrorCode::Overloaded, 0, effects);
                 self.close_if_http(connection, effects);
             }
             Purpose::Subscription { room } => {
@@ -265,9 +265,9 @@ impl Edge {
             return;
         };
         let is_short = self.is_short_for(frame.body().len());
-        if is_short && self.has_its_part(self.reads.list[at].connection) {
+        if is_short && self.has_fair_share(self.reads.list[at].connection) {
             let Read { connection, purpose, .. } = self.reads.list.swap_remove(at);
-            return self.not_read(connection, purpose, effects);
+            return self.shed_answer(connection, purpose, effects);
         }
         let is_behind =
             head.error == Some(ErrorCode::Behind) || frame.header.commit.get() < self.reads.list[at].floor;

@@ -111,15 +111,15 @@ impl Edge {
         let Some(client) = self.connections.get(&connection) else { return };
         let Some(user) = client.user.clone() else { return };
         if !crate::chat::is_room_name(name) {
-            return self.say_error(connection, id, ErrorCode::RoomNameInvalid, 0, effects);
+            return self.send_error(connection, id, ErrorCode::RoomNameInvalid, 0, effects);
         }
         let full = client.subscriptions.len() >= self.config.limits.subscriptions as usize;
         let known = self.rooms.find(user.tenant, name);
         if known.is_some_and(|room| client.subscriptions.iter().any(|one| one.room == room)) {
-            return self.say_error(connection, id, ErrorCode::AlreadySubscribed, 0, effects);
+            return self.send_error(connection, id, ErrorCode::AlreadySubscribed, 0, effects);
         }
         if full {
-            return self.say_error(connection, id, ErrorCode::TooManySubscriptions, 0, effects);
+            return self.send_error(connection, id, ErrorCode::TooManySubscriptions, 0, effects);
         }
         let (next, limit) = match since {
             Since::Now => (0, 0),
@@ -345,7 +345,7 @@ impl Edge {
         subscription.asked = false;
         if let SubscriptionState::Opening { id, .. } = subscription.state {
             self.drop_subscription(connection, at);
-            return self.say_error(connection, id, ErrorCode::Behind, 0, effects);
+            return self.send_error(connection, id, ErrorCode::Behind, 0, effects);
         }
         self.touch(connection);
     }
@@ -374,7 +374,7 @@ impl Edge {
             if let Some(error) = error {
                 self.drop_subscription(connection, at);
                 let named = if error == ErrorCode::PositionGone { head.first } else { head.head };
-                return self.say_error(connection, id, error, named, effects);
+                return self.send_error(connection, id, error, named, effects);
             }
             let first_message = RoomEvent::decode(&mut reader.clone());
             next = match (next, first_message) {

@@ -39,16 +39,16 @@ impl Edge {
         let full = self.connections.len() >= self.config.limits.connections as usize;
         self.connections.insert(connection, Connection::new(transport, &self.config.limits, self.now.mono));
         if full {
-            self.say_error(connection, 0, ErrorCode::TooManyConnections, 0, effects);
+            self.send_error(connection, 0, ErrorCode::TooManyConnections, 0, effects);
             return self.close(connection, CloseCode::TOO_MANY_CONNECTIONS, effects);
         }
         if self.session.is_refused() {
-            self.say_error(connection, 0, ErrorCode::TooManyEdges, 0, effects);
+            self.send_error(connection, 0, ErrorCode::TooManyEdges, 0, effects);
             return self.close(connection, CloseCode::GOING_AWAY, effects);
         }
         let user = token.and_then(|token| auth::authenticate(&self.config, token));
         if token.is_some() && user.is_none() {
-            self.say_error(connection, 0, ErrorCode::Unauthenticated, 0, effects);
+            self.send_error(connection, 0, ErrorCode::Unauthenticated, 0, effects);
             return self.close(connection, CloseCode::UNAUTHENTICATED, effects);
         }
         let client = self.connections.get_mut(&connection).expect("just made");
@@ -95,7 +95,7 @@ impl Edge {
     /// Handles input that exceeded the size limit. An oversized line can be skipped; a WebSocket frame cannot.
     pub(super) fn overrun(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) {
         self.heard(connection);
-        self.say_error(connection, 0, ErrorCode::FrameTooLarge, 0, effects);
+        self.send_error(connection, 0, ErrorCode::FrameTooLarge, 0, effects);
         match self.connections.get(&connection).map(|client| client.transport) {
             Some(Transport::WebSocket) => self.close(connection, CloseCode::PROTOCOL, effects),
             _ => self.close_if_http(connection, effects),
@@ -126,7 +126,7 @@ impl Edge {
             client.room = room;
         }
         if let Err(Refused { id, error }) = refused {
-            self.say_error(connection, id, error, 0, effects);
+            self.send_error(connection, id, error, 0, effects);
             if transport == Transport::Http && error == ErrorCode::Unauthenticated {
                 return self.close(connection, CloseCode::UNAUTHENTICATED, effects);
             }
@@ -295,7 +295,7 @@ impl Edge {
             client.subscriptions.iter().find(|one| one.room == at).ok_or(ErrorCode::NotSubscribed)?;
         if let SubscriptionState::Opening { id, .. } = subscription.state {
             // The pending subscribe needs an answer too.
-            self.say_error(connection, id, ErrorCode::NotSubscribed, 0, effects);
+            self.send_error(connection, id, ErrorCode::NotSubscribed, 0, effects);
         }
         self.unsubscribe(connection, at);
         let write = |out: &mut Vec<u8>, transport| write_unsubscribed(out, transport, id, room);
@@ -506,7 +506,7 @@ impl Edge {
         if what == Waiting::Join {
             client.joining.pop_front();
         }
-        self.say_error(connection, id, error, 0, effects);
+        self.send_error(connection, id, error, 0, effects);
         self.close_if_http(connection, effects);
     }
 
@@ -514,7 +514,7 @@ impl Edge {
         let Waiter { connection, id, what } = waiter;
         if what == Waiting::Nobody {
             if outcome.error == Some(ErrorCode::TooManyPresent) {
-                self.unseen_since.get_or_insert(self.now.mono);
+                self.presence_refused_at.get_or_insert(self.now.mono);
             }
             return;
         }
@@ -523,7 +523,7 @@ impl Edge {
         client.floor = client.floor.max(outcome.op);
         let joined = if what == Waiting::Join { client.joining.pop_front() } else { None };
         if let Some(error) = outcome.error {
-            self.say_error(connection, id, error, outcome.seq, effects);
+            self.send_error(connection, id, error, outcome.seq, effects);
             return self.close_if_http(connection, effects);
         }
         match what {
@@ -572,7 +572,7 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         if let Some(error) = head.error {
-            self.say_error(connection, id, error, 0, effects);
+            self.send_error(connection, id, error, 0, effects);
         } else {
             self.frame_for(
                 connection,
@@ -584,9 +584,13 @@ impl Edge {
     }
 
     /// Pings silent clients and closes those that timed out. Returns the shortest ping interval in use.
-    pub(super) fn look_after_clients(&mut self, effects: &mut EdgeEffects) -> Duration {
+    pub(super) fn check_clients(&mut self, effects: &mut EdgeEffects) -> Duration {
         let (now, mut shortest_ping) = (self.now.mono, self.config.limits.ping);
-        if self.unseen_since.take_if(|since| now.since(*since) >= self.timeouts.presence_retry).is_some() {
+        if self
+            .presence_refused_at
+            .take_if(|since| now.since(*since) >= self.timeouts.presence_retry)
+            .is_some()
+        {
             self.report_presence();
         }
         self.report_rest();
@@ -606,7 +610,7 @@ impl Edge {
             if now.since(client.drained) >= self.timeouts.client_stuck {
                 self.close(connection, CloseCode::SLOW_CONSUMER, effects);
             } else if client.user.is_none() && now.since(client.opened) >= self.timeouts.client_login {
-                self.say_error(connection, 0, ErrorCode::Unauthenticated, 0, effects);
+                self.send_error(connection, 0, ErrorCode::Unauthenticated, 0, effects);
                 self.close(connection, CloseCode::UNAUTHENTICATED, effects);
             } else if client.transport == Transport::WebSocket {
                 let (silent, ping) = (now.since(client.heard), client.ping);

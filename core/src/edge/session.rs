@@ -113,7 +113,7 @@ pub(super) struct Session {
     /// When the primary last reported that no quorum has disk space. Cleared by a pong without that flag.
     full: Option<Instant>,
     /// Moving average of the reply time.
-    answered_in: Duration,
+    reply_time: Duration,
     /// Consecutive resends without a reply.
     in_vain: u32,
     next_number: u64,
@@ -166,7 +166,7 @@ impl Session {
             refused: None,
             search: None,
             full: None,
-            answered_in: Duration::ZERO,
+            reply_time: Duration::ZERO,
             in_vain: 0,
             next_number: 1,
             filling: None,
@@ -202,7 +202,7 @@ impl Session {
         if self.is_refused() {
             return self.timeouts.register_retry;
         }
-        let first = (self.answered_in * LATE).max(self.timeouts.resend_min);
+        let first = (self.reply_time * LATE).max(self.timeouts.resend_min);
         (first * (1 << self.in_vain.min(4))).min(self.timeouts.resend_max)
     }
 
@@ -459,7 +459,7 @@ impl Session {
         (self.search, self.in_vain) = (None, 0);
         let Request { waiters, since, sent, again, .. } = self.sent.pop_front().expect("looked at");
         if !again {
-            self.answered_in = (self.answered_in * 7 + now.since(sent)) / 8;
+            self.reply_time = (self.reply_time * 7 + now.since(sent)) / 8;
         }
         Answered::Reply { waiters, since }
     }
@@ -626,7 +626,7 @@ mod tests {
 
     /// With more edges than sessions and a slow shard, edges evict each other before any request is answered.
     #[test]
-    fn who_is_evicted_again_and_again_holds_no_more_requests_for_it() {
+    fn repeated_evictions_do_not_grow_the_request_queue() {
         let limits = EdgeLimits::for_shard(4096, 2);
         let (pool, now) = (Pool::lazy(&limits.pool_classes(0)), Instant::default());
         let config = EdgeConfig {

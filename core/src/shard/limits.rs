@@ -170,7 +170,7 @@ impl Limits {
     pub fn decode(bytes: &[u8; LIMITS], wal_slots: u32) -> Result<Self, Malformed> {
         let mut fields = Reader::new(bytes);
         let (fan_out, erasures) = if wal_slots <= TINY_SLOTS { MERGING_TINY } else { MERGING };
-        let or_usual = |size: u32, usual: u32| if size == 0 { usual } else { size };
+        let or_fallback = |size: u32, usual: u32| if size == 0 { usual } else { size };
         let limits = Self {
             rooms: fields.u32()?,
             keys: fields.u32()?,
@@ -182,8 +182,8 @@ impl Limits {
             room_age_s: fields.u32()?,
             tenants: fields.u32()?,
             marks: fields.u32()?,
-            fan_out: or_usual(fields.u32()?, fan_out),
-            erasures: or_usual(fields.u32()?, erasures),
+            fan_out: or_fallback(fields.u32()?, fan_out),
+            erasures: or_fallback(fields.u32()?, erasures),
             names: match fields.u32()? {
                 0 => false,
                 1 => true,

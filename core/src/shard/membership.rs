@@ -507,7 +507,7 @@ mod tests {
 
     /// Covers every shard size, including even ones and those with standbys.
     #[test]
-    fn h57_a_change_costs_no_primary_the_lead_whatever_is_changed() {
+    fn h57_no_change_deposes_a_remaining_primary() {
         for replicas in 2..=7 {
             let first = Members::first(replicas, replicas / 2 + 1).unwrap();
             for view in 0..3 * u64::from(replicas) {

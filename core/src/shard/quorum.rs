@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_may_be_gone_as_neither_decision_needs() {
+    fn tolerated_failures_follow_the_larger_quorum() {
         let of = |replicas, copies| Quorums::of(replicas, copies).unwrap().tolerated();
         assert_eq!([of(1, 1), of(3, 2), of(5, 3), of(5, 2), of(6, 3)], [0, 1, 2, 1, 2]);
     }

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn h23_a_home_is_known_by_its_inode_and_by_when_that_was_made_where_that_is_told() {
+    fn h23_file_identity_is_inode_and_creation_time_if_known() {
         let home = |inode, made| Home { inode, made };
         assert!(home(7, 5).is(&home(7, 5)));
         assert!(!home(7, 5).is(&home(8, 5)), "another file");

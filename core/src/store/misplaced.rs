@@ -57,7 +57,7 @@ mod tests {
     use crate::types::{ClusterId, ReplicaId, ShardId};
 
     #[test]
-    fn h42_a_sector_in_anothers_place_is_known_by_its_own_and_a_damaged_one_is_nobodys() {
+    fn h42_a_misplaced_sector_is_traced_and_a_corrupt_one_is_not() {
         let layout = Layout { wal_slots: 8, slot_sectors: 2, block_sectors: 2, blocks_max: 64, grid_step: 8 };
         let config = ShardConfig {
             cluster: ClusterId(1),

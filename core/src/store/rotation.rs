@@ -76,7 +76,7 @@ pub struct Counts {
 }
 
 /// Maximum number of scans.
-const LOOKS: u32 = 4;
+const SCANS_MAX: u32 = 4;
 /// Sectors per read.
 const CHUNK: usize = 64;
 
@@ -134,7 +134,7 @@ pub fn finish(
     // key before any sector depends on it.
     replace(file, envelope)?;
     let mut rewritten = 0;
-    for _ in 0..LOOKS {
+    for _ in 0..SCANS_MAX {
         let mut look = Look {
             place: superblock.config.place(Zone::Wal).under(Some(sealing)),
             counts: Counts::default(),
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn h41_a_rotated_file_says_what_it_said_and_the_old_key_opens_nothing_of_it() {
+    fn h41_rotation_preserves_contents_and_retires_the_old_key() {
         let old = Toy::new(1);
         let before = file(&old);
         let expected = seen(&before, &old);

@@ -712,7 +712,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_ours_is_told_apart() {
+    fn foreign_files_and_versions_get_distinct_errors() {
         assert_eq!(Superblock::open(&[]), Err(OpenError::TooShort));
         assert_eq!(Superblock::open(&[0; SUPERBLOCK_ZONE]), Err(OpenError::NotTigerChat));
         for (found, what) in [(1, "no release reads it"), (9, "start one that runs release 1")] {

@@ -23,7 +23,7 @@ impl<M: Machine> Replica<M> {
     /// Whether recovery is still reading the disk, as opposed to waiting for the membership or for
     /// bootstrap.
     fn reads_disk(&self) -> bool {
-        self.status == Status::Recovering && !self.waits_for_members() && !self.calls_roll()
+        self.status == Status::Recovering && !self.waits_for_members() && !self.is_bootstrapping()
     }
 
     pub(super) fn on_frame(&mut self, from: Address, frame: Frame, effects: &mut Effects) {
@@ -52,7 +52,7 @@ impl<M: Machine> Replica<M> {
                 let tells = header.command() == Command::Members && frame.payload.is_some();
                 let same = self.compare_members(replica, header.config.get(), tells, effects);
                 if ![0, self.sizes].contains(&header.sizes.get()) {
-                    return self.hear_of_other_sizes(replica, effects);
+                    return self.on_size_mismatch(replica, effects);
                 }
                 if header.command() == Command::Members {
                     return self.on_members(&frame, effects);
@@ -60,11 +60,11 @@ impl<M: Machine> Replica<M> {
                 if self.peer_heard.get(replica).is_none() {
                     return self.ignore(Ignored::Stranger);
                 }
-                if self.is_about_birth(replica, &frame, effects) {
+                if self.handle_bootstrap_frame(replica, &frame, effects) {
                     return;
                 }
                 if !counts {
-                    return self.on_what_was_said_again(replica, &frame, effects);
+                    return self.on_replayed_frame(replica, &frame, effects);
                 }
                 self.remember(replica, &frame.header);
                 if !same && is_vote(header.command()) {
@@ -83,7 +83,7 @@ impl<M: Machine> Replica<M> {
 
     /// Handles a peer formatted with other sizes, which would execute the log differently (H39). A running
     /// replica ignores it. A starting replica exits if that peer is a voter.
-    fn hear_of_other_sizes(&mut self, from: ReplicaId, effects: &mut Effects) {
+    fn on_size_mismatch(&mut self, from: ReplicaId, effects: &mut Effects) {
         let begins = self.status == Status::Recovering || self.recalls();
         if begins && (self.members.is_unknown() || self.members.is_voter(from)) {
             effects.push(Effect::Stop(Fatal::SizesDiffer));
@@ -106,7 +106,7 @@ impl<M: Machine> Replica<M> {
 
     /// Drops a replayed frame, but still answers a ping with one pong. The sender may be running on a
     /// rolled-back file and must find out (H23).
-    fn on_what_was_said_again(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+    fn on_replayed_frame(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         if frame.header.command() == Command::Ping && self.status != Status::Recovering {
             self.answer_ping(from, frame, effects);
         }
@@ -143,9 +143,9 @@ impl<M: Machine> Replica<M> {
             Command::Block => self.on_block(from, &frame, effects),
             Command::HandOver => self.on_hand_over(from, &frame, effects),
             Command::Checkpoint => self.on_checkpoint(from, &frame, effects),
-            Command::PingClient | Command::Request | Command::Query => self.on_passed_on(&frame, effects),
+            Command::PingClient | Command::Request | Command::Query => self.on_forwarded(&frame, effects),
             Command::PongClient | Command::Eviction | Command::Answer => {
-                self.pass_back(from, &frame, effects);
+                self.forward_to_edge(from, &frame, effects);
             }
             _ => self.ignore(Ignored::NotNow),
         }

@@ -11,13 +11,13 @@ use super::replica::{Ignored, Replica, Status, Timer};
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::types::ReplicaId;
-use crate::wire::flags::ping::{DISK_FULL, NORMAL, RECALLS};
+use crate::wire::flags::ping::{DISK_FULL, NORMAL, ROLLBACK_CHECK_PENDING};
 use crate::wire::frame::{Command, Frame};
 
 impl<M: Machine> Replica<M> {
     pub(super) fn on_ping_timer(&mut self, effects: &mut Effects) {
-        self.timers.set(Timer::Ping, self.in_a(self.timeouts.ping));
-        if self.say_farewell(effects) {
+        self.timers.set(Timer::Ping, self.deadline_in(self.timeouts.ping));
+        if self.announce_removal(effects) {
             return;
         }
         self.promote_successors();
@@ -25,7 +25,7 @@ impl<M: Machine> Replica<M> {
         self.retry_refused(effects);
         if self.recovery.is_some() {
             // Only bootstrap pings may be sent before recovery completes.
-            return self.call_roll_again(effects);
+            return self.poll_bootstrap_again(effects);
         }
         self.discard_next(effects);
         self.repeat_for_view(effects);
@@ -50,7 +50,7 @@ impl<M: Machine> Replica<M> {
     /// Sends our position to `peer`, and asks for the peer's position and wall clock.
     pub(super) fn ping(&self, peer: ReplicaId, effects: &mut Effects) {
         let mut frame = self.position_frame(Command::Ping);
-        frame.header.set_probe(self.time_question());
+        frame.header.set_probe(self.time_probe_nonce());
         self.send(peer, frame, effects);
     }
 
@@ -60,10 +60,10 @@ impl<M: Machine> Replica<M> {
         frame.header.op = self.writes.durable_op().into();
         frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
         frame.header.set_lowest_linked_op(self.journal.low);
-        let no_room = if self.has_no_room() { DISK_FULL } else { 0 };
+        let no_room = if self.is_own_disk_full() { DISK_FULL } else { 0 };
         // A replica confirms nothing until its rollback check is complete.
         let stands = if self.recalls() {
-            RECALLS
+            ROLLBACK_CHECK_PENDING
         } else if self.status == Status::Normal {
             NORMAL
         } else {
@@ -83,9 +83,9 @@ impl<M: Machine> Replica<M> {
     /// it.
     pub(super) fn answer_ping(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let mut pong = self.position_frame(Command::Pong);
-        pong.header.set_probe(self.time_answer(frame.header.probe()));
-        if self.is_to_be_told(from, &frame.header) {
-            let Some(heard) = self.what_was_heard(from) else { return self.ignore(Ignored::NoRoom) };
+        pong.header.set_probe(self.time_reply_nonce(frame.header.probe()));
+        if self.needs_rollback_report(from, &frame.header) {
+            let Some(heard) = self.rollback_report_of(from) else { return self.ignore(Ignored::NoRoom) };
             pong.payload = Some(heard);
         }
         self.send(from, pong, effects);
@@ -100,12 +100,12 @@ impl<M: Machine> Replica<M> {
     pub(super) fn on_pong(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         self.confirm_round(from, frame);
         let asked = self.note_answer(from, frame);
-        if !self.hear_of_us(from, frame, asked, effects) {
+        if !self.on_rollback_report(from, frame, asked, effects) {
             return;
         }
         if let Some(asked) = asked {
             self.detector.note_trip(from, asked, self.now.mono);
-            if self.now.mono.since(asked) < self.peer_patience() {
+            if self.now.mono.since(asked) < self.peer_timeout() {
                 self.detector.note_answered(from, self.now.mono);
             }
         }
@@ -116,7 +116,7 @@ impl<M: Machine> Replica<M> {
     /// needs.
     fn look_at_position(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let header = &frame.header;
-        self.note_room(from, header);
+        self.note_disk_full_flag(from, header);
         self.progress.on_position(from, (header.lowest_linked_op(), header.op.get()), self.commit_max);
         self.yield_to_checkpoint(header.checkpoint_op(), effects);
         if header.flags.get() & NORMAL == 0 {

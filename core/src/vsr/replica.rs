@@ -382,21 +382,21 @@ impl<M: Machine> Replica<M> {
     /// acknowledgements.
     pub fn turn_ended(&mut self, now: Now, effects: &mut Effects) {
         self.now = now;
-        if self.ends_for_release(effects) {
+        if self.stop_if_release_too_new(effects) {
             return;
         }
         if self.recovery.is_some() {
             return self.recovery_turn(effects);
         }
         self.superblock.pump(&self.pool, effects);
-        self.write_what_waits(effects);
+        self.write_pending_entries(effects);
         self.look_for_change(effects);
         self.advance_durable(effects);
-        self.commit_what_can(effects);
+        self.execute_committed(effects);
         self.sync_turn(effects);
         if self.is_primary() {
             self.build_entries(effects);
-            self.commit_what_can(effects);
+            self.execute_committed(effects);
             self.hand_over_turn(effects);
             self.announce(effects);
         }
@@ -439,7 +439,7 @@ impl<M: Machine> Replica<M> {
             Timer::Lease => self.on_lease_timer(),
             Timer::Freeing => self.make_room(),
             Timer::HandOver => self.on_hand_over_timer(),
-            Timer::Recall => self.on_recall_timer(effects),
+            Timer::Recall => self.on_rollback_check_timer(effects),
         }
     }
 
@@ -661,7 +661,7 @@ impl<M: Machine> Replica<M> {
         // During a view change, `commit_max` may belong to the newer view and must not be sent in the old
         // (H07).
         header.commit = if view == self.view { self.commit_max } else { 0 }.into();
-        header.release = self.release_to_say().into();
+        header.release = self.advertised_release().into();
         Frame { header, payload: None }
     }
 
@@ -681,7 +681,7 @@ impl<M: Machine> Replica<M> {
         base + Duration::from_nanos(self.random.next_u64() % half)
     }
 
-    pub(super) fn in_a(&self, while_: Duration) -> Instant {
+    pub(super) fn deadline_in(&self, while_: Duration) -> Instant {
         self.now.mono.after(while_)
     }
 

@@ -15,7 +15,7 @@ pub(crate) mod ping {
     pub(crate) const DISK_FULL: u16 = 8;
     /// The sender has not finished its rollback check, so [`NORMAL`] is clear. In a ping, this asks the
     /// receiver for what it remembers of the sender.
-    pub(crate) const RECALLS: u16 = 16;
+    pub(crate) const ROLLBACK_CHECK_PENDING: u16 = 16;
 }
 
 /// The flag that `ping_client`, `request`, `query` and `pong_client` share.

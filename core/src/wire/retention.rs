@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_for_retention_is_told_each_policy() {
+    fn retention_queries_and_answers_round_trip() {
         let (mut bytes, query) = (Vec::new(), Query::Retention { tenant: TenantId(2), room: "r" });
         query.encode(&mut bytes).unwrap();
         assert_eq!(Query::decode(&bytes), Ok(query));

@@ -54,7 +54,7 @@ fn wait(world: &mut World, quarters: u32) {
 }
 
 #[test]
-fn a_big_room_hears_who_comes_and_of_life_and_nobody_is_let_go() {
+fn a_big_room_gets_presence_and_pings_without_disconnects() {
     let mut world = world();
     let crowd = crowd(&mut world, 2_300);
     world.client(0, 1, "bob");
@@ -120,7 +120,7 @@ fn h55_clients_that_do_not_read_take_no_service_from_others() {
 
 /// Every room has a page to catch up on and the client reads nothing: the edge reads ahead only a little.
 #[test]
-fn h55_who_comes_back_to_many_rooms_is_read_them_one_after_the_other() {
+fn h55_a_client_catches_up_on_many_rooms_a_few_at_a_time() {
     let mut world = world();
     let ada = world.client(EDGE, 1, "ada");
     let text = "x".repeat(900);
@@ -168,7 +168,7 @@ fn h55_who_comes_back_to_many_rooms_is_read_them_one_after_the_other() {
 
 /// Output queued in the same turn as the client check has had no chance to drain.
 #[test]
-fn who_was_told_nothing_for_long_is_not_taken_for_one_who_does_not_read() {
+fn an_idle_client_is_not_taken_for_a_slow_consumer() {
     let mut world = world();
     let bob = world.client(0, 1, "bob");
     let line = world.open(EDGE, 2, Transport::Line);

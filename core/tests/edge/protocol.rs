@@ -325,7 +325,7 @@ fn each_command_over_http_ends_its_connection_with_the_answer() {
 }
 
 #[test]
-fn who_sends_a_frame_that_is_too_large_hears_which_and_is_let_go_only_if_nobody_could_read_it() {
+fn an_oversized_frame_gets_an_error_and_closes_the_connection_only_if_unreadable() {
     let mut world = World::new();
     let client = world.open(0, 1, Transport::WebSocket);
     let body = "x".repeat(70 << 10);
@@ -404,7 +404,7 @@ fn who_leaves_while_the_edge_has_no_room_for_the_report_is_no_ghost_afterwards()
 /// The shard tracks two users. A third appears within a minute of someone leaving, without any action of
 /// theirs.
 #[test]
-fn who_found_no_room_among_those_present_is_shown_once_there_is_some() {
+fn presence_is_reported_again_once_the_table_has_space() {
     let mut world = World::on(Cluster::with_present(2));
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(0, 2, "bob"));
     let cyd = world.client(1, 3, "cyd");
@@ -464,7 +464,7 @@ fn a_line_client_may_join_and_speak_in_one_breath() {
 }
 
 #[test]
-fn who_reads_back_is_told_how_to_go_on_in_every_form() {
+fn history_pages_say_how_to_continue_in_every_encoding() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     for number in 1..=5 {
@@ -685,7 +685,7 @@ fn h35_where_no_quorum_has_room_what_is_new_is_refused_by_number_until_there_is(
 
 /// Connection slots are for clients that authenticate.
 #[test]
-fn who_never_says_who_it_is_is_let_go() {
+fn a_client_that_never_authenticates_is_disconnected() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     let silent = world.open(0, 2, Transport::WebSocket);

@@ -95,7 +95,7 @@ fn an_edge_that_nobody_knows_registers_again_later_and_later() {
 }
 
 #[test]
-fn h57_who_leads_is_asked_later_and_later_until_a_new_primary_says_so() {
+fn h57_the_search_for_the_primary_backs_off_until_one_answers() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     publish_unheard(&mut world, ada, 10);

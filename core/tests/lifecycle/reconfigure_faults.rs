@@ -246,7 +246,7 @@ fn h57_what_old_members_have_of_an_entry_behind_a_change_is_not_lost_with_one_di
 
 /// 4 was promoted and has since lost its disk. A lagging member still lists it as a standby.
 #[test]
-fn h23_a_voter_on_a_new_disk_gets_no_vote_by_the_word_of_who_is_behind() {
+fn h23_a_voter_on_a_new_disk_gets_no_vote_through_a_lagging_member() {
     let mut cluster = with_standbys(4, 1);
     cut(&mut cluster, &[2], &[0, 1, 3, 4]);
     assert_eq!(cluster.change(&promote(4)), None);

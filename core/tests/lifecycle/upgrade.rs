@@ -188,7 +188,7 @@ fn h60_an_upgrade_that_met_a_downgrade_is_undone_and_the_shard_serves_under_the_
 }
 
 #[test]
-fn h60_who_went_back_too_late_lets_the_upgrade_not_in_and_ends_when_it_is_committed() {
+fn h60_a_late_downgrade_refuses_the_upgrade_entry_and_exits_when_it_commits() {
     let mut cluster = served(3);
     let last = all_but_one(&mut cluster);
     restart(&mut cluster, last, NEW);

@@ -45,7 +45,7 @@ fn heartbeats(cluster: &mut Cluster, time: Duration) -> usize {
 
 /// A primary that receives nothing must stop its heartbeats. One with a bad clock serves until it is replaced.
 #[test]
-fn who_gives_up_falls_silent_only_if_it_does_harm_by_sounding_alive() {
+fn an_abdicating_primary_stops_heartbeats_only_if_they_do_harm() {
     for (why, silent) in [(Abdication::HearsNobody, true), (Abdication::Clock, false)] {
         let mut cluster = ready();
         // Its start_view_change frames are lost, so it keeps sending them.
@@ -242,7 +242,7 @@ fn h17_who_hears_its_primary_again_asks_for_no_other_any_more() {
 
 /// A replica sends no start_view for a view that it has not reached.
 #[test]
-fn who_is_asked_how_a_view_began_says_it_of_its_own_unless_that_is_an_older_one() {
+fn a_start_view_is_sent_for_the_own_view_unless_a_newer_one_is_requested() {
     let mut cluster = ready();
     assert_eq!(cluster.hand_over(1), None);
     cluster.pass(Duration::from_millis(50));
@@ -397,7 +397,7 @@ fn h60_the_next_primary_takes_time_on_from_where_the_last_one_was() {
 }
 
 #[test]
-fn how_many_voters_are_heard_counts_who_says_it() {
+fn the_count_of_reachable_voters_includes_the_reporter() {
     let mut cluster = ready();
     let heard = |cluster: &Cluster| cluster.replica(0).quorum_heard(Duration::from_millis(300));
     assert_eq!(heard(&cluster), (3, 2));

@@ -247,7 +247,7 @@ fn h36_what_a_checkpoint_replaces_stays_in_the_log_until_that_is_named() {
 
 /// The replica requests a batch of entries, and the next batch as soon as that arrives.
 #[test]
-fn h20_who_lacks_much_has_it_without_waiting_in_between() {
+fn h20_a_long_repair_does_not_pause_between_batches() {
     let mut cluster = Cluster::with_slots(3, 64);
     cluster.config.pipeline = 8;
     let mut cluster = cluster.formatted_anew().with_room();

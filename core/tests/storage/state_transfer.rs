@@ -321,7 +321,7 @@ fn h31_a_start_writes_nothing_before_what_it_has_read_is_surely_on_the_disk() {
 /// The ops that it needs are still in its peers' logs. That its own log is not in memory yet is no reason for a
 /// transfer.
 #[test]
-fn h20_who_comes_back_with_a_log_that_goes_on_in_those_of_the_others_takes_no_state() {
+fn h20_a_replica_within_reach_of_its_peers_logs_does_no_state_transfer() {
     let mut cluster = ready(3, 1);
     publish_to(&mut cluster, 23);
     cluster.pass(Duration::from_millis(50));
@@ -337,7 +337,7 @@ fn h20_who_comes_back_with_a_log_that_goes_on_in_those_of_the_others_takes_no_st
 
 /// Its log starts with the entry of the transferred checkpoint, which is in none of its slots.
 #[test]
-fn h27_who_has_taken_a_checkpoint_shows_its_entry_as_one_that_it_has() {
+fn h27_the_entry_of_a_transferred_checkpoint_is_reported_as_present() {
     let mut cluster = ready(3, 1);
     cluster.crash(2);
     publish_to(&mut cluster, 41);

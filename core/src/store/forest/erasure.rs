@@ -25,13 +25,13 @@ use crate::wire::entry::Digest;
 /// A checkpoint wipes up to one in this many blocks below the high-water mark.
 const WIPE_SHARE: u64 = 64;
 /// The lower bound of that quota, in blocks.
-const WIPE_LEAST: u64 = 16;
+const WIPE_MIN: u64 = 16;
 /// The same two values for an urgent wipe.
-const WIPE_SHARE_HURRIED: u64 = 8;
-const WIPE_LEAST_HURRIED: u64 = 4096;
+const WIPE_SHARE_URGENT: u64 = 8;
+const WIPE_MIN_URGENT: u64 = 4096;
 /// The number of checkpoints that an urgent erasure speeds up: the one that erases, one more if a
 /// compaction was partway through the block, the rest of a wipe in progress, and a full wipe.
-pub(super) const HURRY: u64 = 2 * WIPE_SHARE_HURRIED + 3;
+pub(super) const HURRY: u64 = 2 * WIPE_SHARE_URGENT + 3;
 
 /// The result of one erasure step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,9 +176,9 @@ impl Forest {
     }
 
     /// The maximum number of blocks that one checkpoint wipes, given the high-water mark `end`.
-    fn wiped_most(&self, end: u64) -> u64 {
+    fn wipe_quota(&self, end: u64) -> u64 {
         let (share, least) =
-            if self.hurries { (WIPE_SHARE_HURRIED, WIPE_LEAST_HURRIED) } else { (WIPE_SHARE, WIPE_LEAST) };
+            if self.hurries { (WIPE_SHARE_URGENT, WIPE_MIN_URGENT) } else { (WIPE_SHARE, WIPE_MIN) };
         (end / share).max(least)
     }
 
@@ -191,7 +191,7 @@ impl Forest {
     pub(super) fn wipe_expected(&self) -> u64 {
         let end = self.high_water;
         let free = end.saturating_sub(self.writer.free.used());
-        if self.wipe == 0 { 0 } else { self.wiped_most(end).min(free) }
+        if self.wipe == 0 { 0 } else { self.wipe_quota(end).min(free) }
     }
 
     /// Writes zeros over the next free block. Returns false when this checkpoint has wiped enough.
@@ -199,7 +199,7 @@ impl Forest {
         let free = &self.writer.free;
         let end = self.high_water();
         let left = free.free().saturating_sub(self.trailer_max(self.writer.made()));
-        if self.wipe == 0 || left == 0 || work.wiped >= self.wiped_most(end) {
+        if self.wipe == 0 || left == 0 || work.wiped >= self.wipe_quota(end) {
             return false;
         }
         let next = (self.wipe..=end).find(|address| free.is_free(*address));

@@ -59,7 +59,8 @@ impl Forest {
     #[must_use]
     pub fn blocks_needed(&self, bytes: u64) -> u64 {
         let levels = self.tree.levels.len() as u64;
-        let blocks = self.run_max(bytes) + self.growth_max() + levels * self.step_least() + self.pages_max();
+        let blocks =
+            self.run_max(bytes) + self.growth_max() + levels * self.step_blocks_min() + self.pages_max();
         blocks + self.trailer_max(blocks)
     }
 
@@ -72,7 +73,7 @@ impl Forest {
         // contents are stored twice.
         let now = self.tree.levels.len() as u64;
         let levels = LEVELS.max(now + 2);
-        let merges = levels * 2 * u64::from(self.shape.fan_out) + (levels - now) * self.step_least();
+        let merges = levels * 2 * u64::from(self.shape.fan_out) + (levels - now) * self.step_blocks_min();
         // Page blocks may take twice the size of the pages before they are compacted.
         needed + merges + self.pages_max() + self.trailer_max(needed)
     }
@@ -83,7 +84,7 @@ impl Forest {
     #[must_use]
     pub fn blocks_wanted(&self, bytes: u64) -> u64 {
         let share = self.shape.grid.blocks_max / FOR_ERASURES_SHARE;
-        let erasures = self.erasures_need() + share.max(FOR_ERASURES);
+        let erasures = self.erasure_blocks_needed() + share.max(FOR_ERASURES);
         self.blocks_kept(bytes) + self.run_max(Admits::Anything.bytes(self)) + erasures
     }
 
@@ -92,7 +93,7 @@ impl Forest {
     pub(super) fn admitted(&self, free: u64, kept: u64, wanted: u64) -> Admits {
         if free >= wanted {
             Admits::Anything
-        } else if free >= kept + self.erasures_need() {
+        } else if free >= kept + self.erasure_blocks_needed() {
             Admits::Erasures
         } else {
             Admits::Nothing
@@ -102,7 +103,7 @@ impl Forest {
     /// Blocks needed by an interval of only erasures: their records, plus one checkpoint's
     /// rewrites. Each erasure may rewrite the block that readers use and one that a compaction has
     /// partly consumed.
-    fn erasures_need(&self) -> u64 {
+    fn erasure_blocks_needed(&self) -> u64 {
         let anew = 2 * u64::from(self.shape.erasures_per_work) + 1;
         self.run_max(Admits::Erasures.bytes(self)) + anew * STEP_BLOCKS as u64
     }
@@ -137,13 +138,13 @@ impl Forest {
 
     /// The minimum bytes in a records block other than a run's last. A block is closed only when
     /// the next record does not fit.
-    fn filled_least(&self) -> u64 {
+    fn block_fill_min(&self) -> u64 {
         self.shape.grid.body_max() as u64 - u64::from(self.shape.record_max)
     }
 
     /// Worst-case blocks, including the index, for a run with `bytes` of records.
     fn run_max(&self, bytes: u64) -> u64 {
-        with_index(bytes.div_ceil(self.filled_least()))
+        with_index(bytes.div_ceil(self.block_fill_min()))
     }
 
     /// Worst-case growth of history through compaction alone, in blocks. Records that pack well in
@@ -151,7 +152,7 @@ impl Forest {
     fn growth_max(&self) -> u64 {
         let body = self.shape.grid.body_max() as u64;
         let growth = |bytes: u64, blocks: usize, runs: &mut dyn Iterator<Item = &Run>| {
-            let more = bytes.div_ceil(self.filled_least()).saturating_sub(blocks as u64);
+            let more = bytes.div_ceil(self.block_fill_min()).saturating_sub(blocks as u64);
             let (index, used) = runs.fold((more * ENTRY as u64, 0), |(bytes, blocks), run| {
                 (bytes + run.index_bytes() as u64, blocks + run.index.len() as u64)
             });
@@ -177,9 +178,9 @@ impl Forest {
 
     /// Blocks that a compaction step may always create. This is enough to finish one input block,
     /// since each input has at most one partly consumed block.
-    pub(super) fn step_least(&self) -> u64 {
+    pub(super) fn step_blocks_min(&self) -> u64 {
         let blocks = 1 + u64::from(self.shape.fan_out);
-        with_index((blocks * self.shape.grid.body_max() as u64).div_ceil(self.filled_least()) + 2)
+        with_index((blocks * self.shape.grid.body_max() as u64).div_ceil(self.block_fill_min()) + 2)
     }
 
     /// Blocks needed to write every table page.

@@ -93,7 +93,7 @@ enum Stage {
 pub(super) const SWEPT: usize = 4;
 /// While the grid is full, compaction is paced as if each interval added this many blocks, because
 /// only compaction frees space.
-const BROUGHT_WHILE_FULL: usize = 64;
+const PACE_WHILE_FULL: usize = 64;
 
 impl Work {
     pub(super) fn new(tree: &Tree, hurried: Option<usize>, kept: u64, kept_from_erasures: u64) -> Self {
@@ -282,13 +282,13 @@ impl Forest {
     /// Input blocks that a job consumes in this checkpoint, if there is space for its output.
     /// `brought` is the number of blocks that the interval added.
     pub(super) fn quota(&self, job: &Job, is_hurried: bool, brought: usize) -> usize {
-        let brought = if self.is_full() { brought.max(BROUGHT_WHILE_FULL) } else { brought };
-        let in_measure = match job.purpose {
+        let brought = if self.is_full() { brought.max(PACE_WHILE_FULL) } else { brought };
+        let paced_quota = match job.purpose {
             // At this pace the merge ends by the time as much new data has arrived as it merges.
             Purpose::Merge if !is_hurried => brought,
             Purpose::Merge | Purpose::Sweep { .. } => SWEPT * (brought + 1),
         };
-        in_measure.max(job.quota(self.number)).min(job.remaining())
+        paced_quota.max(job.quota(self.number)).min(job.remaining())
     }
 
     fn merge_step(&mut self, work: &mut Work, level: usize) -> Result<Standing, WorkError> {
@@ -302,7 +302,7 @@ impl Forest {
         };
         if work.step.is_none() {
             // Respect the reserve, but always allow each level its minimum step.
-            let others = work.kept.min(self.writer.free.free().saturating_sub(self.step_least()));
+            let others = work.kept.min(self.writer.free.free().saturating_sub(self.step_blocks_min()));
             let quota = self.quota(job, work.hurried == Some(level), work.run.run.entries.len());
             work.step = Some(Step::new(job, quota, others + STEP_BLOCKS as u64));
         }

@@ -378,7 +378,7 @@ mod tests {
 
     /// Older files have no digest prefix in their stamps, so their blocks are verified by hashing.
     #[test]
-    fn a_block_without_a_name_is_digested() {
+    fn a_block_without_a_digest_prefix_is_hashed() {
         let (reference, payload) = made(5, &[3; 8000]);
         let (other, _) = made(5, &[4; 8000]);
         let mut image = vec![0; SHAPE.block_bytes()];

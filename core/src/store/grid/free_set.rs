@@ -247,7 +247,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn those_in_use_are_counted_between_any_two(
+        fn used_blocks_are_counted_in_any_range(
             used in prop::collection::btree_set(1u64..=300, 0..200),
             (from, to) in (0u64..=300, 0u64..=300),
         ) {

@@ -26,7 +26,7 @@ const GROUPS: u32 = 8192;
 /// Chunks per partition in a full interval, enough that the half-empty last one wastes little.
 const CHUNKS: usize = 16;
 /// Minimum chunk size in bytes, so that the small configurations of the simulator use chunks too.
-const CHUNK_LEAST: usize = 2048;
+const CHUNK_MIN: usize = 2048;
 /// An allocation larger than one part in this many of a chunk is placed on its own. This bounds the
 /// waste per chunk.
 const LARGE: usize = 8;
@@ -57,7 +57,7 @@ impl Arena {
     /// Creates an arena that holds `bytes` bytes before it must grow.
     pub(super) fn new(rooms: u32, bytes: usize) -> Self {
         let shift = rooms.div_ceil(GROUPS).next_power_of_two().ilog2();
-        let chunk = (bytes / (PARTITIONS * CHUNKS)).next_power_of_two().max(CHUNK_LEAST);
+        let chunk = (bytes / (PARTITIONS * CHUNKS)).next_power_of_two().max(CHUNK_MIN);
         let mut arena = Self {
             bytes: Vec::with_capacity(bytes + bytes.div_ceil(LARGE - 1) + PARTITIONS * chunk),
             taken: 0,
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn borders_move_to_where_people_spoke_the_last_time() {
+    fn partitions_rebalance_by_the_last_interval() {
         let (mut arena, rooms) = (Arena::new(640, BYTES), [0, 1]);
         let mut are_apart = |rooms: &[u32]| {
             let chunks = chunks_of(&mut arena, rooms);

@@ -31,7 +31,7 @@ const RECORD: usize = 256;
 
 /// Entries of `rooms` per cache line. With more active rooms than cache lines, clearing the whole
 /// array is faster than clearing each.
-const ROOMS_OF_LINE: usize = 8;
+const ROOMS_PER_CACHE_LINE: usize = 8;
 
 /// The null place.
 const NONE: u32 = u32::MAX;
@@ -109,7 +109,7 @@ impl Memtable {
 
     /// Empties the table. This delays commits at each freeze, so it must be fast.
     pub fn clear(&mut self) {
-        if self.spoken.len() > self.rooms.len() / ROOMS_OF_LINE {
+        if self.spoken.len() > self.rooms.len() / ROOMS_PER_CACHE_LINE {
             self.rooms.fill((NONE, NONE));
         } else {
             self.spoken.iter().for_each(|room| self.rooms[*room as usize] = (NONE, NONE));

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_stays_in_its_place_and_is_a_list_like_any_other() {
+    fn dropping_the_front_moves_no_elements() {
         let mut rest = of(&[1, 2, 3, 4, 5, 6]);
         let place = rest[3..].as_ptr();
         rest.forget(1);

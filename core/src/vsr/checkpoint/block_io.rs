@@ -306,7 +306,7 @@ impl<M: Machine> Replica<M> {
             }
             return;
         }
-        self.found_rotten(Mark::BlockRotten);
+        self.note_corruption(Mark::BlockRotten);
         self.blocks.held.lost(reference.address);
         self.blocks.fetches[at].stage =
             if self.is_alone() { Stage::Lost } else { Stage::Asking { in_vain: 0 } };
@@ -327,7 +327,7 @@ impl<M: Machine> Replica<M> {
             self.request_blocks(to, &wanted, effects);
         }
         let after = self.jittered(self.resend_after());
-        self.timers.set(Timer::Blocks, self.in_a(after));
+        self.timers.set(Timer::Blocks, self.deadline_in(after));
     }
 
     pub(in crate::vsr) fn request_blocks(
@@ -539,7 +539,7 @@ mod tests {
     /// A transfer waits for every write in flight, which could otherwise overwrite a transferred block
     /// (H37).
     #[test]
-    fn h37_blocks_that_are_repaired_are_on_their_way_too() {
+    fn h37_repair_writes_count_as_in_flight() {
         let is_writing = |writing, repairs| Blocks { writing, repairs, ..blocks() }.is_writing();
         assert_eq!(
             [(0, 0), (1, 0), (0, 1)].map(|(of_work, others)| is_writing(of_work, others)),

@@ -271,7 +271,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// The progress of the checkpoint work, if any.
-    pub(super) fn work_under_way(&self) -> Option<&Pace> {
+    pub(super) fn checkpoint_progress(&self) -> Option<&Pace> {
         self.is_making_blocks().then_some(&self.checkpointing.pace)
     }
 
@@ -418,7 +418,7 @@ impl<M: Machine> Replica<M> {
             self.checkpointing.enter(Stage::Idle);
             self.journal.base = durable.op();
             let cached_from = (self.commit_min() + 1).saturating_sub(2 * u64::from(self.config.pipeline));
-            self.journal.let_go_below(cached_from.min(durable.op() + 1));
+            self.journal.evict_below(cached_from.min(durable.op() + 1));
             self.writes.advance(durable.op());
             self.checkpointing.cleared = self.machine.forest().cleared();
             if self.commit_max < self.commit_min() + self.config.layout.interval() {

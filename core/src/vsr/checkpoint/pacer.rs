@@ -18,7 +18,7 @@ use crate::types::Instant;
 /// and maintenance between checkpoints.
 const EIGHTHS: u64 = 7;
 /// At most 1/16 of the work is deferred, so that it still finishes within the interval.
-const PUT_OFF_SHARE: u64 = 16;
+const DEFERRED_SHARE: u64 = 16;
 /// Units of effort per block. A small entry's share is less than one block.
 const PARTS: u64 = 16;
 /// Effort of reading a block: about half that of building one.
@@ -77,7 +77,7 @@ impl Pace {
     pub(in crate::vsr) fn earn(&mut self, interval: &Interval, layout: &Layout, now: Instant) {
         let share = (interval.passed(layout, self.expected * 8) / EIGHTHS).saturating_sub(self.earned);
         self.put_off = if interval.is_crowded() {
-            (self.put_off + share).min(self.expected / PUT_OFF_SHARE)
+            (self.put_off + share).min(self.expected / DEFERRED_SHARE)
         } else {
             self.put_off.saturating_sub(share)
         };

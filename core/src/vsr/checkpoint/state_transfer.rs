@@ -197,7 +197,7 @@ impl<M: Machine> Replica<M> {
         frame.header.flags = OFFER.into();
         self.send(sync.from, frame, effects);
         let after = self.jittered(self.resend_after());
-        self.timers.set(Timer::Repair, self.in_a(after));
+        self.timers.set(Timer::Repair, self.deadline_in(after));
     }
 
     /// Tries another peer after a timeout. If no peer supplies the next block, any other checkpoint will
@@ -217,7 +217,7 @@ impl<M: Machine> Replica<M> {
             if sync.stage != Stage::Asking {
                 sync.restart();
             } else if !self.state_lost && sync.writing.is_empty() {
-                return self.turn_to_the_log(effects);
+                return self.fall_back_to_log_repair(effects);
             }
         }
         self.mark(Mark::TransferOther);
@@ -234,7 +234,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Returns to log repair because no peer offers a checkpoint. The log may suffice by now.
-    fn turn_to_the_log(&mut self, effects: &mut Effects) {
+    fn fall_back_to_log_repair(&mut self, effects: &mut Effects) {
         self.mark(Mark::TransferForLog);
         self.sync = None;
         self.repair.restart();
@@ -299,7 +299,7 @@ impl<M: Machine> Replica<M> {
         }
         if offer.header.release.get() > self.release.binary.newest {
             // This binary cannot run that state's release.
-            return self.end_for(&offer.header);
+            return self.require_release_of(&offer.header);
         }
         sync.enter(Stage::Quiescing);
         (sync.target, sync.view, sync.in_vain) = (Some(offer), frame.header.view.get(), 0);
@@ -374,7 +374,7 @@ impl<M: Machine> Replica<M> {
     fn take_parts(&mut self, effects: &mut Effects) {
         loop {
             if self.take_front().is_err() {
-                return self.transfer_was_wrong();
+                return self.restart_invalid_transfer();
             }
             if !self.begin_part(effects) {
                 break;
@@ -475,7 +475,7 @@ impl<M: Machine> Replica<M> {
         let to = sync.from;
         wanted.chunks(ASKED_MAX).for_each(|some| self.request_blocks(to, some, effects));
         let after = self.jittered(self.resend_after());
-        self.timers.set(Timer::Repair, self.in_a(after));
+        self.timers.set(Timer::Repair, self.deadline_in(after));
     }
 
     pub(in crate::vsr) fn on_part_ended(&mut self, address: u32, written: bool) {
@@ -506,14 +506,14 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Restarts the transfer after a block matched its digest but did not form a valid checkpoint.
-    fn transfer_was_wrong(&mut self) {
+    fn restart_invalid_transfer(&mut self) {
         self.ignore(Ignored::Mismatch);
         self.mark(Mark::TransferWrong);
         if let Some(sync) = &mut self.sync {
             sync.restart();
         }
         let again = self.jittered(self.resend_after());
-        self.timers.set(Timer::Repair, self.in_a(again));
+        self.timers.set(Timer::Repair, self.deadline_in(again));
     }
 
     /// Records the checkpoint in the superblock once all blocks are durable. The replica first moves to the
@@ -548,7 +548,7 @@ impl<M: Machine> Replica<M> {
         // A checkpoint that was due belonged to the old state.
         self.forget_checkpoint();
         self.state_lost = false;
-        self.look_again_for_old_key();
+        self.repeat_rotation_pass();
         self.adopt(header);
         self.journal.restart_at(&header);
         self.writes.reset(self.journal.base);

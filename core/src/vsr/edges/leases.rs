@@ -52,7 +52,7 @@ impl<M: Machine> Replica<M> {
         self.edges.heard.clear();
         let now = self.now.mono;
         self.edges.heard.extend(self.sessions.iter().map(|session| (session.client, now)));
-        self.timers.set(Timer::Lease, self.in_a(self.timeouts.session_lease / 4));
+        self.timers.set(Timer::Lease, self.deadline_in(self.timeouts.session_lease / 4));
     }
 
     pub(in crate::vsr) fn on_lease_timer(&mut self) {
@@ -80,6 +80,6 @@ impl<M: Machine> Replica<M> {
                 self.enqueue(Pending::Expire { client, session });
             }
         }
-        self.timers.set(Timer::Lease, self.in_a(lease / 4));
+        self.timers.set(Timer::Lease, self.deadline_in(lease / 4));
     }
 }

@@ -121,7 +121,7 @@ impl<M: Machine> Replica<M> {
         frame.header.op = self.journal.head.into();
         frame.header.commit = self.commit_min().into();
         frame.header.set_primary(self.primary_of(self.view));
-        frame.header.flags = self.said_to_edges().into();
+        frame.header.flags = self.pong_client_flags().into();
         if self.is_primary() {
             frame.header.set_session(self.sessions.of_client(edge.0).map_or(0, |session| session.session));
         }

@@ -155,7 +155,7 @@ impl<M: Machine> Replica<M> {
     fn answer_confirmed(&mut self, effects: &mut Effects) {
         // Peers may already use a membership that is not durable here, and elect a primary without any of
         // the confirming voters. From two voters to three, for example, we alone would confirm.
-        if self.is_between_members() || !self.round_is_confirmed() {
+        if self.is_membership_unsettled() || !self.round_is_confirmed() {
             return;
         }
         self.reads.end_round();
@@ -229,12 +229,12 @@ impl<M: Machine> Replica<M> {
         let mut reading = 0;
         queries.retain_mut(|query| {
             reading += 1;
-            reading > QUERIES_READING || self.goes_on_waiting(query, effects)
+            reading > QUERIES_READING || self.advance_query(query, effects)
         });
         self.reads.restore_parked(queries);
     }
 
-    fn goes_on_waiting(&mut self, query: &mut WaitingQuery, effects: &mut Effects) -> bool {
+    fn advance_query(&mut self, query: &mut WaitingQuery, effects: &mut Effects) -> bool {
         // Checkpoints may pass while a query waits. Its references may then be stale, and a repair must not
         // overwrite the block that now has the address (H34).
         if query.generation != self.machine.forest().generation() && !self.still_needs(query, effects) {

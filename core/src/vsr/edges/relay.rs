@@ -52,7 +52,7 @@ impl<M: Machine> Replica<M> {
     /// this replica is not executing and so would not learn the result.
     pub(in crate::vsr) fn pass_on(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) -> bool {
         let is_asked = frame.header.flags.get() & PASSED_ON != 0;
-        let learns = !self.state_lost && self.sync.is_none() && !self.execution_stands_still();
+        let learns = !self.state_lost && self.sync.is_none() && !self.is_execution_stalled();
         if !is_asked || !self.is_backup() || !learns {
             return false;
         }
@@ -87,7 +87,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Primary: handles an edge's frame that a backup forwarded.
-    pub(in crate::vsr) fn on_passed_on(&mut self, frame: &Frame, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_forwarded(&mut self, frame: &Frame, effects: &mut Effects) {
         if !self.is_primary() {
             return self.ignore(Ignored::NotNow);
         }
@@ -114,7 +114,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Backup: forwards the primary's answer to an edge.
-    pub(in crate::vsr) fn pass_back(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+    pub(in crate::vsr) fn forward_to_edge(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
         let is_ours = frame.header.view.get() == self.view && from == self.primary_of(self.view);
         if !self.is_backup() || !is_ours {
             return self.ignore(Ignored::NotNow);

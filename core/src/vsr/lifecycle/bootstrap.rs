@@ -33,7 +33,7 @@ use crate::wire::frame::{Command, Frame, FrameHeader};
 
 /// The answers that a bootstrapping replica has collected.
 #[derive(Debug)]
-pub(in crate::vsr) struct RollCall {
+pub(in crate::vsr) struct BootstrapPoll {
     /// A nonce chosen by this process, which proves that an answer is fresh.
     question: u128,
     /// The stage that each voter reported.
@@ -42,39 +42,39 @@ pub(in crate::vsr) struct RollCall {
     asked_by: ByMember<Option<(u128, Birth)>>,
 }
 
-impl RollCall {
+impl BootstrapPoll {
     /// Whether all other voters reported `Ready` to this process, so that no replica has a history. A
     /// replica that finished bootstrap because a peer participates may instead be running on a rolled-back
     /// disk.
-    pub(in crate::vsr) fn found_nobody_born(&self) -> bool {
+    pub(in crate::vsr) fn all_peers_were_ready(&self) -> bool {
         self.heard.values().all(|heard| is_enough(*heard, true))
     }
 }
 
 impl<M: Machine> Replica<M> {
     /// Whether this replica is still bootstrapping.
-    pub(in crate::vsr) fn calls_roll(&self) -> bool {
-        self.roll_call().is_some()
+    pub(in crate::vsr) fn is_bootstrapping(&self) -> bool {
+        self.bootstrap_poll().is_some()
     }
 
-    fn roll_call(&self) -> Option<&RollCall> {
-        self.recovery.as_ref()?.roll_call.as_ref()
+    fn bootstrap_poll(&self) -> Option<&BootstrapPoll> {
+        self.recovery.as_ref()?.bootstrap_poll.as_ref()
     }
 
     /// Announces our stage, which is now durable, and polls the other voters.
-    pub(in crate::vsr) fn call_roll(&mut self, effects: &mut Effects) {
-        if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.roll_call.is_none()) {
+    pub(in crate::vsr) fn poll_bootstrap(&mut self, effects: &mut Effects) {
+        if let Some(recovery) = self.recovery.as_mut().filter(|recovery| recovery.bootstrap_poll.is_none()) {
             let question = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
             let others = || self.members.voters().filter(|id| *id != self.me);
             let (heard, asked_by) = (ByMember::new(others(), &None), ByMember::new(others(), &None));
-            recovery.roll_call = Some(RollCall { question, heard, asked_by });
+            recovery.bootstrap_poll = Some(BootstrapPoll { question, heard, asked_by });
         }
-        self.call_roll_again(effects);
+        self.poll_bootstrap_again(effects);
     }
 
     /// Polls all peers. This repeats periodically, because some may not be up yet.
-    pub(in crate::vsr) fn call_roll_again(&mut self, effects: &mut Effects) {
-        if let Some(roll) = self.roll_call() {
+    pub(in crate::vsr) fn poll_bootstrap_again(&mut self, effects: &mut Effects) {
+        if let Some(roll) = self.bootstrap_poll() {
             let ping = self.stage_frame(Command::Ping, roll.question);
             self.broadcast(&ping, effects);
         }
@@ -89,7 +89,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Handles a member's frame if either side is bootstrapping. Returns true if the frame was consumed.
-    pub(in crate::vsr) fn is_about_birth(
+    pub(in crate::vsr) fn handle_bootstrap_frame(
         &mut self,
         from: ReplicaId,
         frame: &Frame,
@@ -99,22 +99,22 @@ impl<M: Machine> Replica<M> {
             self.ignore(Ignored::Malformed);
             return true;
         };
-        match (self.calls_roll(), said) {
+        match (self.is_bootstrapping(), said) {
             (false, Birth::Born) => return false,
             // A non-voter participates without bootstrap, so its stage proves nothing.
-            (true, Birth::Born) if self.members.is_voter(from) => self.hear_of_history(effects),
+            (true, Birth::Born) if self.members.is_voter(from) => self.on_peer_bootstrapped(effects),
             (true, Birth::Born) => self.ignore(Ignored::NotNow),
             (false, _) if frame.header.command() == Command::Ping => {
                 self.send_pong(from, frame.header.probe(), effects);
             }
             (false, _) => self.ignore(Ignored::NotNow),
-            (true, _) => self.on_roll_call(from, said, frame, effects),
+            (true, _) => self.on_bootstrap_poll(from, said, frame, effects),
         }
         true
     }
 
     /// Handles a ping or pong from another bootstrapping replica.
-    fn on_roll_call(&mut self, from: ReplicaId, said: Birth, frame: &Frame, effects: &mut Effects) {
+    fn on_bootstrap_poll(&mut self, from: ReplicaId, said: Birth, frame: &Frame, effects: &mut Effects) {
         let nonce = frame.header.probe();
         let own = self.superblock.durable();
         let is_ready = own.birth == Birth::Ready;
@@ -122,7 +122,7 @@ impl<M: Machine> Replica<M> {
         if frame.header.bootstrap_digest() != own.beginning() {
             return effects.push(Effect::Stop(Fatal::BegunOtherwise));
         }
-        let Some(roll) = self.recovery.as_mut().and_then(|recovery| recovery.roll_call.as_mut()) else {
+        let Some(roll) = self.recovery.as_mut().and_then(|recovery| recovery.bootstrap_poll.as_mut()) else {
             return;
         };
         if frame.header.command() == Command::Pong {
@@ -133,7 +133,7 @@ impl<M: Machine> Replica<M> {
             if roll.heard.get(from) != Some(&Some(Birth::Ready)) {
                 roll.heard.set(from, Some(said));
             }
-            return self.grow_up();
+            return self.advance_bootstrap();
         }
         // The peer has come up or advanced, and we need its answer. Ask once per such change.
         let missing = !roll.heard.get(from).is_some_and(|heard| is_enough(*heard, is_ready));
@@ -150,7 +150,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Advances to the next stage if all other voters are far enough. The stage counts once it is durable.
-    fn grow_up(&mut self) {
+    fn advance_bootstrap(&mut self) {
         if !self.superblock.is_settled() || !self.waits_to_begin_for().is_empty() {
             return;
         }
@@ -166,9 +166,9 @@ impl<M: Machine> Replica<M> {
 
     /// A peer already participates, so all voters were `Ready`. A disk that is not has replaced one that
     /// was.
-    pub(in crate::vsr) fn hear_of_history(&mut self, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_peer_bootstrapped(&mut self, effects: &mut Effects) {
         if self.superblock.durable().birth == Birth::Formatted {
-            return self.refuse_birth(effects);
+            return self.stop_as_reformatted(effects);
         }
         if self.superblock.wanted().birth != Birth::Born {
             self.mark(Mark::BornLate);
@@ -177,7 +177,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Exits, because this disk lacks what an earlier disk with our id may have acknowledged.
-    pub(in crate::vsr) fn refuse_birth(&mut self, effects: &mut Effects) {
+    pub(in crate::vsr) fn stop_as_reformatted(&mut self, effects: &mut Effects) {
         self.mark(Mark::BirthRefused);
         effects.push(Effect::Stop(Fatal::FormattedAnew));
     }
@@ -185,7 +185,7 @@ impl<M: Machine> Replica<M> {
     /// The voters whose answers this replica needs to finish bootstrap. Empty if it needs none.
     #[must_use]
     pub fn waits_to_begin_for(&self) -> Vec<ReplicaId> {
-        let Some(roll) = self.roll_call() else { return Vec::new() };
+        let Some(roll) = self.bootstrap_poll() else { return Vec::new() };
         let is_ready = self.superblock.durable().birth == Birth::Ready;
         let missing = |id: &ReplicaId| roll.heard.get(*id).is_some_and(|heard| !is_enough(*heard, is_ready));
         self.members.voters().filter(missing).collect()

@@ -42,11 +42,11 @@ pub(in crate::vsr) struct Reconfiguration {
     /// The view and config number of the last entry executed.
     settled: (u64, u32),
     /// How many more times a replica that was removed while down announces the membership before it exits.
-    farewells: u32,
+    removal_announcements: u32,
 }
 
 /// About a second of pings.
-const FAREWELLS: u32 = 10;
+const REMOVAL_ANNOUNCEMENTS: u32 = 10;
 
 impl Reconfiguration {
     /// Forgets the primary's pending change when its view ends.
@@ -107,7 +107,7 @@ impl<M: Machine> Replica<M> {
             answer.header.set_answer_to(&frame.header);
             answer.header.set_error(result.err());
             let primary = if self.is_primary() { FROM_PRIMARY } else { 0 };
-            let bootstrapping = if self.calls_roll() { BOOTSTRAPPING } else { 0 };
+            let bootstrapping = if self.is_bootstrapping() { BOOTSTRAPPING } else { 0 };
             answer.header.flags = (primary | bootstrapping).into();
             effects.push(Effect::Send { to: Address::Edge(operator), frame: answer });
         }
@@ -141,7 +141,7 @@ impl<M: Machine> Replica<M> {
         }
         if self.reconfiguration.settled != (self.view, self.members.number) {
             self.mark(Mark::ChangeTooEarly);
-            self.enqueue_settling();
+            self.enqueue_noop();
             return Err(ErrorCode::PrimaryNotSettled);
         }
         if let Change::Promote { id } = change {
@@ -162,12 +162,12 @@ impl<M: Machine> Replica<M> {
     #[must_use]
     pub fn is_changing(&self) -> bool {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { body } if !body.is_empty());
-        self.is_between_members() || self.pipeline.queued().any(waits)
+        self.is_membership_unsettled() || self.pipeline.queued().any(waits)
     }
 
     /// Whether new entries must wait: a logged change is not adopted yet, or entries of earlier views,
     /// which may include a change, are not executed.
-    pub(in crate::vsr) fn is_between_members(&self) -> bool {
+    pub(in crate::vsr) fn is_membership_unsettled(&self) -> bool {
         let number = self.members.number;
         self.reconfiguration.proposed.is_some()
             || self.reconfiguration.logged.as_ref().is_some_and(|logged| logged.number > number)
@@ -179,7 +179,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn follows(&self, id: ReplicaId) -> bool {
         let pipeline = u64::from(self.config.pipeline);
         let near = self.commit_max.saturating_sub(pipeline);
-        let heard = self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_patience());
+        let heard = self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_timeout());
         // It may have lost the disk that acknowledged, so its reported log must be recent too.
         let has_it = |acked: &Acked| acked.op >= near && acked.op > 0 && acked.lag <= pipeline;
         id == self.me || (heard && self.progress.of(id).is_some_and(has_it))
@@ -199,7 +199,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Queues a no-op entry with the current view and config number, unless one is queued or in flight.
-    pub(in crate::vsr) fn enqueue_settling(&mut self) {
+    pub(in crate::vsr) fn enqueue_noop(&mut self) {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { .. });
         let flies = self.journal.head > self.commit_min()
             && self.journal.header(self.journal.head).is_some_and(|head| head.view.get() == self.view);
@@ -277,7 +277,7 @@ impl<M: Machine> Replica<M> {
             return;
         }
         if self.superblock.durable().has_vote_of_another_disk() {
-            return self.refuse_birth(effects);
+            return self.stop_as_reformatted(effects);
         }
         let before = core::mem::replace(&mut self.members, self.superblock.durable().members.clone());
         if !before.is_unknown() && self.members.get(self.me).is_none() {
@@ -303,16 +303,16 @@ impl<M: Machine> Replica<M> {
             self.finish_recovery(effects);
         }
         if !before.is_voter(self.me) && self.members.is_voter(self.me) {
-            self.recall_as_voter();
+            self.check_rollback_as_voter();
             self.watch_as_voter();
         }
         if !starts {
-            self.go_on_after(&before, effects);
+            self.resume_after_reconfiguration(&before, effects);
         }
     }
 
     /// Continues under the new membership, in the current view or the next.
-    fn go_on_after(&mut self, before: &Members, effects: &mut Effects) {
+    fn resume_after_reconfiguration(&mut self, before: &Members, effects: &mut Effects) {
         match self.status {
             Status::Recovering => {}
             Status::RecoveringHead => self.look_for_primary(effects),
@@ -334,7 +334,7 @@ impl<M: Machine> Replica<M> {
     fn leave_view_of(&mut self, before: &Members, effects: &mut Effects) {
         self.mark(Mark::MembersLeave);
         if self.status == Status::Normal && before.primary_of(self.view) == self.me {
-            self.say_heartbeat(effects);
+            self.send_heartbeat(effects);
         }
         self.enter_view_change(self.view + 1);
     }
@@ -343,22 +343,22 @@ impl<M: Machine> Replica<M> {
     fn leave_shard(&mut self, effects: &mut Effects) {
         self.mark(Mark::MembersGone);
         if self.is_primary() {
-            self.say_heartbeat(effects);
+            self.send_heartbeat(effects);
         }
         effects.push(Effect::Stop(Fatal::Removed));
     }
 
     /// Starts the exit of a replica that was removed while down. It first announces the membership: others
     /// that were down too may lack a quorum of the old membership without it.
-    pub(in crate::vsr) fn take_leave(&mut self) {
-        self.reconfiguration.farewells = FAREWELLS;
+    pub(in crate::vsr) fn begin_removal_announcements(&mut self) {
+        self.reconfiguration.removal_announcements = REMOVAL_ANNOUNCEMENTS;
         self.timers.set(Timer::Ping, self.now.mono);
     }
 
     /// Runs with each round of pings. Returns whether this replica is leaving.
-    pub(in crate::vsr) fn say_farewell(&mut self, effects: &mut Effects) -> bool {
-        let Some(left) = self.reconfiguration.farewells.checked_sub(1) else { return false };
-        self.reconfiguration.farewells = left;
+    pub(in crate::vsr) fn announce_removal(&mut self, effects: &mut Effects) -> bool {
+        let Some(left) = self.reconfiguration.removal_announcements.checked_sub(1) else { return false };
+        self.reconfiguration.removal_announcements = left;
         let others: Vec<ReplicaId> = self.members.ids().collect();
         others.into_iter().for_each(|id| self.tell_members(id, effects));
         if left == 0 {
@@ -405,13 +405,13 @@ impl<M: Machine> Replica<M> {
             Ok(_) if self.members.is_unknown() && !is_from_primary => {}
             // A replica is promoted only after acknowledging the log, so that was another disk.
             Ok(members) if self.members.is_unknown() && members.is_voter(self.me) => {
-                self.refuse_birth(effects);
+                self.stop_as_reformatted(effects);
             }
-            Ok(members) if self.calls_roll() && members.number > self.members.number => {
-                self.hear_of_history(effects);
+            Ok(members) if self.is_bootstrapping() && members.number > self.members.number => {
+                self.on_peer_bootstrapped(effects);
             }
-            Ok(members) if self.alone_makes_members() && members.get(self.me).is_some() => {
-                self.hear_of_own_members(&members, effects);
+            Ok(members) if self.is_sole_voter_in_newest_membership() && members.get(self.me).is_some() => {
+                self.on_members_as_sole_voter(&members, effects);
             }
             Ok(members) if !members.is_unknown() => {
                 if members.number > self.superblock.wanted().members.number {
@@ -424,19 +424,19 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Whether this replica is the only voter in the newest membership that it knows.
-    fn alone_makes_members(&self) -> bool {
+    fn is_sole_voter_in_newest_membership(&self) -> bool {
         let members = &self.superblock.wanted().members;
         members.is_voter(self.me) && members.voters().count() == 1
     }
 
     /// A sole voter commits every change itself, so its log contains all newer memberships. If it has
     /// executed everything and still sees a newer one, another disk with our id committed it (H23).
-    fn hear_of_own_members(&mut self, members: &Members, effects: &mut Effects) {
+    fn on_members_as_sole_voter(&mut self, members: &Members, effects: &mut Effects) {
         let newer = members.number > self.superblock.wanted().members.number;
         let knows_all =
             self.is_primary() && self.commit_min() >= self.progress.view_start().max(self.commit_max);
         if newer && knows_all {
-            return self.refuse_birth(effects);
+            return self.stop_as_reformatted(effects);
         }
         self.ignore(Ignored::NotNow);
     }

@@ -40,7 +40,7 @@ use core::ops::RangeInclusive;
 use rand_chacha::rand_core::Rng;
 
 use self::blank_slots::BlankSlots;
-use super::bootstrap::RollCall;
+use super::bootstrap::BootstrapPoll;
 use crate::io::{DiskOp, Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::pool::{Pool, SharedBuffer};
@@ -84,7 +84,7 @@ pub(in crate::vsr) struct Recovery {
     /// The data that may remain in each slot.
     traces: Vec<Traces>,
     /// Set when all reads are done and bootstrap is not yet complete.
-    pub(in crate::vsr) roll_call: Option<RollCall>,
+    pub(in crate::vsr) bootstrap_poll: Option<BootstrapPoll>,
 }
 
 /// A block of the checkpoint.
@@ -336,7 +336,7 @@ impl<M: Machine> Replica<M> {
         }
         let (blocks, found, whole) = (VecDeque::new(), vec![SlotFound::Blank; slots], Vec::new());
         let traces = vec![Traces::unknown(replica.config.layout.slot_sectors); slots];
-        let (submitted, in_flight, roll_call) = (0, 0, None);
+        let (submitted, in_flight, bootstrap_poll) = (0, 0, None);
         replica.recovery = Some(Box::new(Recovery {
             stage,
             home,
@@ -348,10 +348,10 @@ impl<M: Machine> Replica<M> {
             whole,
             blank: BlankSlots::default(),
             traces,
-            roll_call,
+            bootstrap_poll,
         }));
         replica.view_change.never_vote_in(replica.view);
-        replica.timers.set(Timer::Ping, replica.in_a(replica.timeouts.ping));
+        replica.timers.set(Timer::Ping, replica.deadline_in(replica.timeouts.ping));
         replica.recovery_turn(effects);
         Ok(replica)
     }
@@ -460,7 +460,7 @@ impl<M: Machine> Replica<M> {
             }
             Waits::SlotRecovered { slot } if matches!(recovery.stage, Stage::Slots | Stage::Blanks) => {
                 let found = self.look_at(slot, read.as_deref(), slot::look_at_first);
-                if read.is_none() || self.is_of_interest(&found) {
+                if read.is_none() || self.needs_full_read(&found) {
                     recovery.whole.push(slot);
                 }
                 recovery.found[slot as usize] = found;
@@ -580,7 +580,7 @@ impl<M: Machine> Replica<M> {
 
     /// Whether a slot with this first sector must be read in full: it holds an entry above the checkpoint,
     /// or a torn write. Blank slots are decided later, by [`Recovery::after_slot_reads`].
-    fn is_of_interest(&self, first: &SlotFound) -> bool {
+    fn needs_full_read(&self, first: &SlotFound) -> bool {
         match first {
             SlotFound::Entry { header, .. } => header.op.get() > self.commit_min(),
             SlotFound::Torn { .. } => true,
@@ -616,13 +616,14 @@ impl<M: Machine> Replica<M> {
             return;
         }
         if self.superblock.durable().has_vote_of_another_disk() {
-            return self.refuse_birth(effects);
+            return self.stop_as_reformatted(effects);
         }
         if self.superblock.durable().birth != Birth::Born {
-            return self.call_roll(effects);
+            return self.poll_bootstrap(effects);
         }
-        let Recovery { found, traces, roll_call, .. } = *self.recovery.take().expect("ready");
-        let newborn = roll_call.is_some_and(|roll| roll.found_nobody_born()) || self.incarnation() == 1;
+        let Recovery { found, traces, bootstrap_poll, .. } = *self.recovery.take().expect("ready");
+        let newborn =
+            bootstrap_poll.is_some_and(|roll| roll.all_peers_were_ready()) || self.incarnation() == 1;
         let (certain, ours_through) = self.rebuild_log(&found);
         for (slot, traces) in (0..).zip(traces) {
             self.journal.at_mut(slot).traces = traces;
@@ -630,16 +631,16 @@ impl<M: Machine> Replica<M> {
         // A newer binary may have acknowledged this entry, so it cannot be ignored.
         if let Some(head) = self.journal.header(self.journal.head).filter(|head| !self.can_run(head)) {
             let head = *head;
-            return self.end_for(&head);
+            return self.require_release_of(&head);
         }
         self.commit_max = self.superblock.durable().commit.max(self.commit_min()).min(self.journal.head);
         self.writes.reset(self.journal.base);
         // Also with an uncertain head, since such a replica rejoins without calling `begin`.
         self.set_scrub_timer();
         if !newborn {
-            self.begin_recall(ours_through);
+            self.begin_rollback_check(ours_through);
         }
-        self.look_for_old_key();
+        self.start_rotation_pass();
         if self.superblock.durable().checkpoint.number > 0 {
             self.begin_wiping();
         }
@@ -650,9 +651,9 @@ impl<M: Machine> Replica<M> {
             }
             // No primary tells a removed replica where its log ends.
             if self.members.get(self.me).is_none() {
-                return self.take_leave();
+                return self.begin_removal_announcements();
             }
-            self.ask_for_recall(effects);
+            self.request_rollback_check(effects);
             return self.look_for_primary(effects);
         }
         self.begin(newborn, effects);
@@ -705,7 +706,7 @@ impl<M: Machine> Replica<M> {
     /// unless no other replica, not even a standby, can hold entries that it sent but did not write.
     pub(in crate::vsr) fn begin(&mut self, newborn: bool, effects: &mut Effects) {
         if self.members.get(self.me).is_none() {
-            return self.take_leave();
+            return self.begin_removal_announcements();
         }
         // With a restored log, it would prepare entries before it has seen any peer finish bootstrap.
         let first_start = newborn && self.members.number == 0 && self.journal.head == 0;

@@ -30,7 +30,7 @@ use crate::vsr::transitions::stages;
 use crate::vsr::view::do_view_change::DoViewChange;
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::EntryHeader;
-use crate::wire::flags::ping::{NORMAL, RECALLS};
+use crate::wire::flags::ping::{NORMAL, ROLLBACK_CHECK_PENDING};
 use crate::wire::frame::{Command, Frame, FrameHeader, NUMBER_MAX};
 
 stages! {
@@ -92,7 +92,7 @@ impl Said {
         let (view, op) = (header.view.get(), header.op.get());
         let flags = header.flags.get();
         let (log, checkpoint) = match header.command() {
-            Command::Ping | Command::Pong if flags & RECALLS != 0 => return None,
+            Command::Ping | Command::Pong if flags & ROLLBACK_CHECK_PENDING != 0 => return None,
             Command::Ping | Command::Pong if flags & NORMAL != 0 => ((view, op), header.checkpoint_op()),
             Command::Ping | Command::Pong => ((0, 0), header.checkpoint_op()),
             Command::PrepareOk => ((view, op), 0),
@@ -168,12 +168,12 @@ impl<M: Machine> Replica<M> {
 
     /// Starts the check after recovery of an existing replica. Every ping carries the request from now on.
     /// Beyond `ours_through`, the log of a newer view was being installed.
-    pub(in crate::vsr) fn begin_recall(&mut self, ours_through: u64) {
+    pub(in crate::vsr) fn begin_rollback_check(&mut self, ours_through: u64) {
         self.ask_all(true, ours_through);
     }
 
     /// Starts the check after a promotion. The disk may be a snapshot from before an earlier promotion.
-    pub(in crate::vsr) fn recall_as_voter(&mut self) {
+    pub(in crate::vsr) fn check_rollback_as_voter(&mut self) {
         if self.recovery.is_none() && !self.recalls() {
             self.mark(Mark::RecallAsVoter);
             self.ask_all(false, u64::MAX);
@@ -190,7 +190,7 @@ impl<M: Machine> Replica<M> {
         let (stage, since) = (Stage::Everybody, self.now.mono);
         (self.recall.had, self.recall.ours_through) = (found.log, ours_through);
         self.recall.question = Some(Question { stage, since, starts, found, answered, asked_back });
-        self.timers.set(Timer::Recall, self.in_a(self.timeouts.heartbeat));
+        self.timers.set(Timer::Recall, self.deadline_in(self.timeouts.heartbeat));
     }
 
     /// How many more voters must answer before the rollback check completes. Zero if none is pending.
@@ -209,7 +209,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Lowers the number of required answers after a timeout, and asks again.
-    pub(in crate::vsr) fn on_recall_timer(&mut self, effects: &mut Effects) {
+    pub(in crate::vsr) fn on_rollback_check_timer(&mut self, effects: &mut Effects) {
         let Some(question) = &mut self.recall.question else { return };
         // A quorum may never answer: of five replicas, two may be down and the link to a third cut.
         let is_overdue = self.now.mono.since(question.since) >= self.protocol_timeouts.rollback_check;
@@ -219,20 +219,20 @@ impl<M: Machine> Replica<M> {
             Stage::Quorum | Stage::Anybody | Stage::Refused => {}
         }
         let again = if is_overdue { self.timeouts.ping } else { self.timeouts.heartbeat };
-        self.timers.set(Timer::Recall, self.in_a(again));
-        self.ask_for_recall(effects);
-        self.perhaps_end_recall(effects);
+        self.timers.set(Timer::Recall, self.deadline_in(again));
+        self.request_rollback_check(effects);
+        self.try_finish_rollback_check(effects);
     }
 
     /// Pings the voters that have not answered.
-    pub(in crate::vsr) fn ask_for_recall(&self, effects: &mut Effects) {
+    pub(in crate::vsr) fn request_rollback_check(&self, effects: &mut Effects) {
         let Some(question) = &self.recall.question else { return };
         for (id, _) in question.answered.iter().filter(|(_, answered)| !**answered) {
             self.ping(id, effects);
         }
     }
 
-    fn perhaps_end_recall(&mut self, effects: &mut Effects) {
+    fn try_finish_rollback_check(&mut self, effects: &mut Effects) {
         if self.recall_waits_for() > 0 {
             return;
         }
@@ -266,13 +266,13 @@ impl<M: Machine> Replica<M> {
     /// Whether the pong must carry what we remember of the sender: it asks, or we know a later incarnation
     /// of it. If the ping is merely a delayed one from a dead process, the answer tells the current process
     /// nothing new.
-    pub(in crate::vsr) fn is_to_be_told(&self, from: ReplicaId, ping: &FrameHeader) -> bool {
+    pub(in crate::vsr) fn needs_rollback_report(&self, from: ReplicaId, ping: &FrameHeader) -> bool {
         let later = |said: &Said| said.incarnation > ping.incarnation.get();
-        ping.flags.get() & RECALLS != 0 || self.recall.said.get(from).is_some_and(later)
+        ping.flags.get() & ROLLBACK_CHECK_PENDING != 0 || self.recall.said.get(from).is_some_and(later)
     }
 
     /// Encodes what we remember of a replica, for a pong. `None` without a buffer; the peer asks again.
-    pub(in crate::vsr) fn what_was_heard(&self, of: ReplicaId) -> Option<SharedBuffer> {
+    pub(in crate::vsr) fn rollback_report_of(&self, of: ReplicaId) -> Option<SharedBuffer> {
         let said = self.recall.said.get(of).copied().unwrap_or_default();
         let mut draft = self.pool.draft(Said::BYTES)?;
         draft.extend(&said.encode()).ok()?;
@@ -281,7 +281,7 @@ impl<M: Machine> Replica<M> {
 
     /// Pings a peer that has just started and whose answer we need, once per incarnation of that peer.
     pub(in crate::vsr) fn ask_back(&mut self, from: ReplicaId, ping: &FrameHeader, effects: &mut Effects) {
-        let (incarnation, comes) = (ping.incarnation.get(), ping.flags.get() & RECALLS != 0);
+        let (incarnation, comes) = (ping.incarnation.get(), ping.flags.get() & ROLLBACK_CHECK_PENDING != 0);
         let Some(question) = self.recall.question.as_mut().filter(|_| comes) else { return };
         let is_missing = question.answered.get(from) == Some(&false);
         if is_missing && question.asked_back.get(from) != Some(&incarnation) {
@@ -292,7 +292,7 @@ impl<M: Machine> Replica<M> {
 
     /// Checks what a pong's sender remembers of us. `asked` is the send time of the ping, if it was ours.
     /// Returns false if our data file was rolled back.
-    pub(in crate::vsr) fn hear_of_us(
+    pub(in crate::vsr) fn on_rollback_report(
         &mut self,
         from: ReplicaId,
         pong: &Frame,
@@ -324,7 +324,7 @@ impl<M: Machine> Replica<M> {
         self.note_had(said.log);
         if let Some(question) = self.recall.question.as_mut().filter(|_| answers) {
             question.answered.set(from, true);
-            self.perhaps_end_recall(effects);
+            self.try_finish_rollback_check(effects);
         }
         true
     }
@@ -371,7 +371,11 @@ impl<M: Machine> Replica<M> {
 
     /// Whether the best log of a view change may lack committed ops: a replica once had more of it, and too
     /// few others never did to prove that the next op is uncommitted.
-    pub(in crate::vsr) fn lacks_what_was_had(&self, best: &DoViewChange, shown: &[&DoViewChange]) -> bool {
+    pub(in crate::vsr) fn may_lack_committed_ops(
+        &self,
+        best: &DoViewChange,
+        shown: &[&DoViewChange],
+    ) -> bool {
         let had_next = |log: &&&DoViewChange| log.log_view == best.log_view && log.had > best.head();
         let witnesses = shown.iter().filter(had_next).count();
         let others = shown.len() - witnesses;

@@ -91,7 +91,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// The release that our frames advertise.
-    pub(in crate::vsr) fn release_to_say(&self) -> u32 {
+    pub(in crate::vsr) fn advertised_release(&self) -> u32 {
         let binary = self.release.binary;
         if binary.hold { self.release_of_head().min(binary.newest) } else { binary.newest }
     }
@@ -113,7 +113,7 @@ impl<M: Machine> Replica<M> {
 
     pub(in crate::vsr) fn known_of(&self, member: ReplicaId) -> Known {
         if member == self.me {
-            let (acknowledged, runs) = (self.writes.durable_op(), self.release_to_say());
+            let (acknowledged, runs) = (self.writes.durable_op(), self.advertised_release());
             return Known { acknowledged, runs, silent: Some(Duration::ZERO) };
         }
         let Some(said) = self.release.said.get(member).filter(|said| said.newest > 0) else {
@@ -126,7 +126,7 @@ impl<M: Machine> Replica<M> {
 
     /// Whether a member has advertised support for a release.
     pub(in crate::vsr) fn runs_release(&self, member: ReplicaId, release: u32) -> bool {
-        let said = if member == self.me { self.release_to_say() } else { self.release.said_by(member) };
+        let said = if member == self.me { self.advertised_release() } else { self.release.said_by(member) };
         said >= release
     }
 
@@ -139,7 +139,7 @@ impl<M: Machine> Replica<M> {
     /// Whether every member recently advertised the release after that of the head.
     fn all_run_next(&self) -> bool {
         let next = self.release_of_head() + 1;
-        let (now, patience) = (self.now.mono, self.peer_patience());
+        let (now, patience) = (self.now.mono, self.peer_timeout());
         let recent = |id: ReplicaId| {
             id == self.me || self.release.said.get(id).is_some_and(|said| now.since(said.at) < patience)
         };
@@ -149,7 +149,7 @@ impl<M: Machine> Replica<M> {
     /// Proposes an upgrade if all members support it. Runs with each round of pings.
     pub(in crate::vsr) fn consider_upgrade(&mut self) {
         let next = self.release_of_head() + 1;
-        if !self.is_primary() || self.release_to_say() < next {
+        if !self.is_primary() || self.advertised_release() < next {
             return;
         }
         if !self.all_run_next() {
@@ -196,12 +196,12 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Exits at the end of this turn, because the log would need an entry that this binary cannot run.
-    pub(in crate::vsr) fn end_for(&mut self, header: &EntryHeader) {
+    pub(in crate::vsr) fn require_release_of(&mut self, header: &EntryHeader) {
         self.release.needed = Some(header.release.get());
     }
 
     /// Stops the replica if its binary is too old. Returns whether it did.
-    pub(in crate::vsr) fn ends_for_release(&mut self, effects: &mut Effects) -> bool {
+    pub(in crate::vsr) fn stop_if_release_too_new(&mut self, effects: &mut Effects) -> bool {
         if let Some((op, release)) = self.release.beyond
             && self.status == Status::Normal
             && op <= self.commit_max

@@ -25,7 +25,7 @@ use crate::vsr::replica::Replica;
 impl<M: Machine> Replica<M> {
     /// The soft op limit of this replica.
     pub(in crate::vsr) fn room(&self) -> u64 {
-        let (wall, work) = (self.journal.wall(), self.work_under_way());
+        let (wall, work) = (self.journal.wall(), self.checkpoint_progress());
         if work.is_some_and(|work| work.stands_still(self.now.mono)) {
             return wall;
         }
@@ -36,14 +36,16 @@ impl<M: Machine> Replica<M> {
     /// Primary: the highest op that both this replica and a quorum allow. A peer without a recent report is
     /// assumed to allow its hard limit, because the report may have been lost. No primary could commit
     /// beyond a quorum's hard limits, so such entries are not prepared and cause no abdication (H35).
-    pub(in crate::vsr) fn room_of_shard(&self) -> u64 {
+    pub(in crate::vsr) fn shard_soft_op_limit(&self) -> u64 {
         let own = self.room();
         let mut rooms = [0; 7];
         let counted = self.members.voters().filter(|id| self.reconfiguration.counts(*id));
         let said = counted.map(|id| match self.progress.of(id) {
             _ if id == self.me => own,
-            Some(said) if said.room > 0 && self.now.mono.since(said.room_at) <= STILL => said.room,
-            Some(said) => said.checkpoint.map_or(u64::MAX, |checkpoint| self.journal.wall_after(checkpoint)),
+            Some(said) if said.room > 0 && self.now.mono.since(said.soft_limit_at) <= STILL => said.room,
+            Some(said) => {
+                said.checkpoint.map_or(u64::MAX, |checkpoint| self.journal.op_limit_after(checkpoint))
+            }
             None => u64::MAX,
         });
         rooms.iter_mut().zip(said).for_each(|(into, room)| *into = room);
@@ -54,12 +56,12 @@ impl<M: Machine> Replica<M> {
     /// Primary: whether requests wait at our own op limit while a quorum of peers has space. Our checkpoint
     /// is then stuck, for example because a full disk rejects new blocks while the preallocated log stays
     /// writable.
-    pub(in crate::vsr) fn stands_before_wall(&self) -> bool {
+    pub(in crate::vsr) fn is_alone_at_op_limit(&self) -> bool {
         let next = self.journal.head + 1;
         let has_room = |acked: &Acked| {
-            acked.checkpoint.is_some_and(|checkpoint| next <= self.journal.wall_after(checkpoint))
+            acked.checkpoint.is_some_and(|checkpoint| next <= self.journal.op_limit_after(checkpoint))
         };
-        self.pipeline.has_queued() && !self.journal.has_room(next) && self.others_do(has_room)
+        self.pipeline.has_queued() && !self.journal.has_room(next) && self.holds_for_peer_quorum(has_room)
     }
 
     /// How many entries may be in flight. This is the full pipeline unless a live backup is about to fall
@@ -78,7 +80,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Backup: whether our soft limit has risen and the primary may be waiting for it.
-    pub(in crate::vsr) fn has_more_room(&self) -> bool {
+    pub(in crate::vsr) fn soft_op_limit_rose(&self) -> bool {
         let may_wait = self.acks.op_limit() < self.journal.head + u64::from(self.config.pipeline);
         may_wait && self.room() > self.acks.op_limit()
     }

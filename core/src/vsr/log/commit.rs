@@ -67,7 +67,7 @@ impl Commit {
 
 impl<M: Machine> Replica<M> {
     /// Executes as far as possible; starts reading what is not in memory.
-    pub(in crate::vsr) fn commit_what_can(&mut self, effects: &mut Effects) {
+    pub(in crate::vsr) fn execute_committed(&mut self, effects: &mut Effects) {
         self.commit.stage.enter(Stage::Idle);
         self.commit.behind = 0;
         while let Some(next) = self.commit_stage(effects) {
@@ -79,7 +79,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Whether execution has stalled here, for any reason. Other replicas may already know the results.
-    pub(in crate::vsr) fn execution_stands_still(&self) -> bool {
+    pub(in crate::vsr) fn is_execution_stalled(&self) -> bool {
         self.commit.waits.is_some_and(|(_, since)| self.now.mono.since(since) >= STANDS_STILL)
     }
 
@@ -143,7 +143,7 @@ impl<M: Machine> Replica<M> {
                 Some(RequestKind::Commands) => self.execute_commands(&mut at, &request, commands, effects),
                 Some(RequestKind::Register) => self.execute_register(at, client, effects),
                 Some(RequestKind::Expire) => self.execute_expire(&mut at, client, session, effects),
-                Some(RequestKind::Reconfigure) if commands.is_empty() => self.execute_nothing(at),
+                Some(RequestKind::Reconfigure) if commands.is_empty() => self.execute_noop(at),
                 Some(RequestKind::Reconfigure) => self.execute_reconfigure(commands),
                 Some(RequestKind::Upgrade) => self.mark(Mark::UpgradeExecuted),
                 None => {}

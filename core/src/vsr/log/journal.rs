@@ -193,14 +193,14 @@ impl Journal {
     /// The op limit of a replica with this checkpoint: the last op that it may acknowledge before its next
     /// checkpoint is durable. That op has a slot, and at most one interval ends before it. `checkpoint` may
     /// be any number that a peer reported. For one older than ours, the true limit may be lower.
-    pub(in crate::vsr) fn wall_after(&self, checkpoint: u64) -> u64 {
+    pub(in crate::vsr) fn op_limit_after(&self, checkpoint: u64) -> u64 {
         let last = checkpoint.saturating_add(self.slots());
         self.ends.second_after(checkpoint).map_or(last, |end| end.min(last))
     }
 
     /// This replica's op limit.
     pub(in crate::vsr) fn wall(&self) -> u64 {
-        self.wall_after(self.base)
+        self.op_limit_after(self.base)
     }
 
     /// Whether `op` is above the checkpoint and within the op limit.
@@ -337,7 +337,7 @@ impl Journal {
 
     /// Evicts cached entries below `op`. An entry whose write failed is not retried once a checkpoint
     /// covers it, so nothing else would release its buffer.
-    pub(in crate::vsr) fn let_go_below(&mut self, op: u64) {
+    pub(in crate::vsr) fn evict_below(&mut self, op: u64) {
         let old = self.slots.iter_mut().filter(|slot| slot.op < op && slot.writing.is_none());
         old.for_each(|slot| slot.entry = None);
     }
@@ -420,7 +420,7 @@ mod tests {
 
     /// A one-sector entry is written to an unread slot of eight sectors.
     #[test]
-    fn only_a_hurry_writes_over_what_nobody_has_looked_at() {
+    fn an_unread_slot_is_padded_only_in_a_hurry() {
         for hurry in [false, true] {
             let mut traces = Traces::unknown(8);
             assert_eq!(traces.begin(5, 1, hurry), if hurry { 8 } else { 1 });
@@ -459,7 +459,7 @@ mod tests {
         let mut journal = Journal::new(layout, &log[0]);
         assert_eq!(journal.wall(), 64, "nothing is known of what comes");
         log[1..].iter().for_each(|header| journal.append(*header, header.digest()));
-        assert_eq!((journal.wall(), journal.wall_after(6), journal.wall_after(39)), (6, 12, 103));
+        assert_eq!((journal.wall(), journal.op_limit_after(6), journal.op_limit_after(39)), (6, 12, 103));
         journal.base = 3;
         assert_eq!((journal.wall(), journal.has_room(9), journal.has_room(10)), (9, true, false));
 
@@ -501,7 +501,7 @@ mod tests {
 
     /// The suffix of a longer log leaves a gap to our headers. The suffix that replaces it closes the gap.
     #[test]
-    fn h14_what_one_suffix_was_not_linked_to_the_next_one_is() {
+    fn h14_a_later_suffix_relinks_headers_below_a_gap() {
         let log = log(40);
         let mut journal = knows_above(&log[..=20], 0);
         let suffix = |from: usize, to: usize| log[from..=to].iter().rev().copied().collect::<Vec<_>>();
@@ -514,7 +514,7 @@ mod tests {
     /// The old log is fully on disk, and the new view's log has a gap just above the executed op. No entry
     /// of the old log counts as durable in that gap.
     #[test]
-    fn h32_what_a_new_view_cut_off_is_not_said_to_have_been_durable() {
+    fn h32_truncated_entries_do_not_count_as_durable() {
         let before = log(20);
         let mut journal = knows_above(&before, 0);
         (1..=20).for_each(|op| journal.get_mut(op).unwrap().durable = Some(before[op as usize].digest()));

@@ -197,7 +197,7 @@ impl<M: Machine> Replica<M> {
     }
 
     fn admits_entries(&self) -> bool {
-        !self.is_between_members() && !self.leader_transfer.is_active() && self.time_is_known()
+        !self.is_membership_unsettled() && !self.leader_transfer.is_active() && self.time_is_known()
     }
 
     /// Primary: batches queued requests into entries while the pipeline and the log have space.
@@ -216,7 +216,7 @@ impl<M: Machine> Replica<M> {
             if !wanted || flying >= allowed || !self.journal.has_room(next) {
                 return;
             }
-            if next > self.room_of_shard() {
+            if next > self.shard_soft_op_limit() {
                 return self.mark(Mark::EntriesHeld);
             }
             if !self.build_entry(effects) {
@@ -301,8 +301,8 @@ impl<M: Machine> Replica<M> {
         let frame = self.prepare_frame(op, false).expect("just appended");
         self.broadcast(&frame, effects);
         self.write_entry(op, effects);
-        self.timers.hasten(Timer::Resend, self.in_a(self.resend_after()));
-        self.timers.set(Timer::Heartbeat, self.in_a(self.timeouts.heartbeat));
+        self.timers.hasten(Timer::Resend, self.deadline_in(self.resend_after()));
+        self.timers.set(Timer::Heartbeat, self.deadline_in(self.timeouts.heartbeat));
     }
 
     /// Builds a `prepare` from the cached entry of an op.
@@ -355,7 +355,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Retries entries that were not written because the slot or the pool was busy, or the write failed.
-    pub(in crate::vsr) fn write_what_waits(&mut self, effects: &mut Effects) {
+    pub(in crate::vsr) fn write_pending_entries(&mut self, effects: &mut Effects) {
         if self.writes.take_pending() {
             for op in self.first_to_write()..=self.journal.head {
                 self.write_entry(op, effects);
@@ -408,7 +408,7 @@ impl<M: Machine> Replica<M> {
             self.count_quorum();
         } else if !self.recalls() {
             // Always clear the flag: one acknowledgement serves both purposes.
-            let due = self.acks.take_due() || self.has_more_room();
+            let due = self.acks.take_due() || self.soft_op_limit_rose();
             if due || through > self.acks.acknowledged() {
                 self.send_prepare_ok(through, effects);
             }
@@ -599,16 +599,16 @@ impl<M: Machine> Replica<M> {
         if !self.is_primary() {
             return;
         }
-        self.timers.set(Timer::Heartbeat, self.in_a(self.timeouts.heartbeat));
+        self.timers.set(Timer::Heartbeat, self.deadline_in(self.timeouts.heartbeat));
         if !self.consider_abdicating(effects) {
             return;
         }
         self.ask_round_again(effects);
         self.make_room();
-        self.say_heartbeat(effects);
+        self.send_heartbeat(effects);
     }
 
-    pub(in crate::vsr) fn say_heartbeat(&self, effects: &mut Effects) {
+    pub(in crate::vsr) fn send_heartbeat(&self, effects: &mut Effects) {
         let mut frame = self.frame(Command::Commit);
         frame.header.op = self.journal.head.into();
         frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
@@ -630,7 +630,7 @@ impl<M: Machine> Replica<M> {
                 }
             }
         }
-        self.timers.set(Timer::Resend, self.in_a(self.resend_after()));
+        self.timers.set(Timer::Resend, self.deadline_in(self.resend_after()));
     }
 
     /// Takes the commit number from a frame of our view (H07: only of our view). If `alive` is set and the

@@ -19,7 +19,7 @@ pub(in crate::vsr) struct Acked {
     /// The soft op limit in its last acknowledgement, or zero before the first.
     pub(in crate::vsr) room: u64,
     /// When that acknowledgement arrived.
-    pub(in crate::vsr) room_at: Instant,
+    pub(in crate::vsr) soft_limit_at: Instant,
     /// The op of its checkpoint.
     pub(in crate::vsr) checkpoint: Option<u64>,
     /// The lowest linked op and the highest durable op of its log.
@@ -83,7 +83,7 @@ impl Progress {
     /// Records the soft op limit and the disk that came with an acknowledgement.
     pub(in crate::vsr) fn on_storage(&mut self, member: ReplicaId, storage: BackupStorage, now: Instant) {
         if let Some(acked) = self.acked.get_mut(member) {
-            (acked.room, acked.room_at, acked.disk) = (storage.op_limit, now, storage.disk);
+            (acked.room, acked.soft_limit_at, acked.disk) = (storage.op_limit, now, storage.disk);
         }
     }
 

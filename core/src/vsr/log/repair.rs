@@ -86,7 +86,7 @@ impl Repair {
     }
 
     /// Records a timeout while `missing` was the first missing op.
-    fn note_in_vain(&mut self, missing: u64) {
+    fn note_failed_attempt(&mut self, missing: u64) {
         let (op, times) = self.in_vain;
         self.in_vain = (missing, if op == missing { times + 1 } else { 1 });
         self.attempts += 1;
@@ -122,7 +122,7 @@ impl<M: Machine> Replica<M> {
         if self.sync.is_some() {
             return self.sync_timed_out(effects);
         }
-        self.repair.note_in_vain(self.first_missing());
+        self.repair.note_failed_attempt(self.first_missing());
         self.repair.outstanding.clear();
         self.ask_for_missing(effects);
     }
@@ -141,7 +141,7 @@ impl<M: Machine> Replica<M> {
         };
         if asked {
             let after = self.jittered(self.resend_after());
-            self.timers.set(Timer::Repair, self.in_a(after));
+            self.timers.set(Timer::Repair, self.deadline_in(after));
         } else {
             self.timers.clear(Timer::Repair);
             self.repair.attempts = 0;
@@ -163,7 +163,7 @@ impl<M: Machine> Replica<M> {
     /// Repairs an entry that was durable here and is now corrupt. It is requested until it arrives, because
     /// a peer may be unreachable or have lost it too. An entry below the checkpoint is requested only once:
     /// this replica does not need it, and peers may have overwritten it.
-    pub(in crate::vsr) fn mend_entry(&mut self, op: u64, effects: &mut Effects) {
+    pub(in crate::vsr) fn repair_corrupt_entry(&mut self, op: u64, effects: &mut Effects) {
         if self.is_alone() {
             return;
         }
@@ -462,7 +462,7 @@ impl<M: Machine> Replica<M> {
         }
         (slot.durable, slot.faulty) = (None, true);
         self.mark(Mark::EntryRotten);
-        self.mend_entry(op, effects);
+        self.repair_corrupt_entry(op, effects);
         if is_alone && op > self.commit_min() {
             effects.push(Effect::Stop(Fatal::LogLost));
         }
@@ -490,7 +490,7 @@ impl<M: Machine> Replica<M> {
         let missing = self.first_missing();
         // No peer's log holds the entry in readable form, and this peer's checkpoint covers it.
         let given_up = self.repair.has_given_up(missing);
-        let nowhere = header.lowest_linked_op() > missing && !self.may_be_had(missing);
+        let nowhere = header.lowest_linked_op() > missing && !self.peer_may_have(missing);
         let lost = (nowhere || given_up) && header.checkpoint_op() >= missing;
         if header.view.get() != self.view || !lost {
             return;
@@ -519,8 +519,8 @@ impl<M: Machine> Replica<M> {
 
     /// Whether a live peer reported that its log holds `op`, or a peer has not reported yet and no request
     /// has timed out. One short log does not justify a state transfer: that peer may have just restarted.
-    fn may_be_had(&self, op: u64) -> bool {
-        let (patience, (_, in_vain)) = (self.peer_patience(), self.repair.in_vain);
+    fn peer_may_have(&self, op: u64) -> bool {
+        let (patience, (_, in_vain)) = (self.peer_timeout(), self.repair.in_vain);
         let has = |peer| match self.progress.of(peer).and_then(|acked| acked.log) {
             Some((low, durable)) => (low..=durable).contains(&op) && self.hears(peer, patience),
             None => in_vain == 0,

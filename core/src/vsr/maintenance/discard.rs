@@ -162,7 +162,7 @@ mod tests {
 
     /// A block that counts as discarded is skipped by wipes, so a write must clear that state.
     #[test]
-    fn h41_where_somebody_wrote_again_something_is_left() {
+    fn h41_a_write_clears_the_discarded_state() {
         let grid = GridShape { offset: 0, block_sectors: 1, blocks_max: 102, step: 256 };
         let mut discarding = Discarding { chunks: alloc::vec![false, true, true], ..Discarding::default() };
         let has = |discarding: &Discarding| [4, 5, 8, 9, 13].map(|address| discarding.has(&grid, address));

@@ -39,11 +39,11 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Whether our disk recently reported that it is full.
-    pub(in crate::vsr) fn has_no_room(&self) -> bool {
+    pub(in crate::vsr) fn is_own_disk_full(&self) -> bool {
         self.fitness.space.refused.is_some_and(|at| self.is_recent(at))
     }
 
-    fn said_no_room(&self, peer: ReplicaId) -> bool {
+    fn peer_disk_is_full(&self, peer: ReplicaId) -> bool {
         self.fitness.space.said.iter().any(|(of, at)| *of == peer && self.is_recent(*at))
     }
 
@@ -52,7 +52,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Records the disk-full flag of a ping or pong.
-    pub(in crate::vsr) fn note_room(&mut self, from: ReplicaId, header: &FrameHeader) {
+    pub(in crate::vsr) fn note_disk_full_flag(&mut self, from: ReplicaId, header: &FrameHeader) {
         let mut said = core::mem::take(&mut self.fitness.space.said);
         said.retain(|(id, at)| *id != from && self.is_recent(*at));
         if header.flags.get() & DISK_FULL != 0 {
@@ -62,7 +62,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// The flags of a pong_client.
-    pub(in crate::vsr) fn said_to_edges(&mut self) -> u16 {
+    pub(in crate::vsr) fn pong_client_flags(&mut self) -> u16 {
         let is_normal = if self.status == Status::Normal && !self.state_lost { NORMAL } else { 0 };
         if self.lacks_quorum() {
             return is_normal | NO_QUORUM;
@@ -82,8 +82,9 @@ impl<M: Machine> Replica<M> {
             return false;
         }
         let is_there = |id: &ReplicaId| *id == self.me || self.hears(*id, self.timeouts.ping * COUNTS_FOR);
-        let has_room =
-            |id: &ReplicaId| !(if *id == self.me { self.has_no_room() } else { self.said_no_room(*id) });
+        let has_room = |id: &ReplicaId| {
+            !(if *id == self.me { self.is_own_disk_full() } else { self.peer_disk_is_full(*id) })
+        };
         let (mut there, mut with_room) = (0, 0);
         for id in self.members.voters().filter(is_there) {
             there += 1;
@@ -95,8 +96,8 @@ impl<M: Machine> Replica<M> {
 
     /// Primary: whether another primary might find a quorum with disk space: one without us, or one with us
     /// and a reachable peer.
-    pub(in crate::vsr) fn others_have_room(&self) -> bool {
-        let with_room = || self.members.voters().filter(|id| *id != self.me && !self.said_no_room(*id));
+    pub(in crate::vsr) fn others_have_disk_space(&self) -> bool {
+        let with_room = || self.members.voters().filter(|id| *id != self.me && !self.peer_disk_is_full(*id));
         let is_heard = with_room().any(|id| self.hears(id, self.timeouts.ping * COUNTS_FOR));
         with_room().count() + usize::from(is_heard) >= usize::from(self.members.quorums().replication)
     }

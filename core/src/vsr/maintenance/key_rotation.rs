@@ -211,7 +211,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Starts a pass over the file.
-    pub(in crate::vsr) fn look_for_old_key(&mut self) {
+    pub(in crate::vsr) fn start_rotation_pass(&mut self) {
         let blocks = self.last_block();
         let Some(rotation) = &mut self.rotation else { return };
         rotation.parts = u64::from(rotation.layout.wal_slots) + blocks;
@@ -222,7 +222,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Forces another pass after a state transfer, which may have extended the file.
-    pub(in crate::vsr) fn look_again_for_old_key(&mut self) {
+    pub(in crate::vsr) fn repeat_rotation_pass(&mut self) {
         if let Some(rotation) = &mut self.rotation {
             rotation.found = true;
         }
@@ -234,7 +234,7 @@ impl<M: Machine> Replica<M> {
         let slots = u64::from(wal_slots);
         let chunks = |sectors: u32| u64::from(sectors.div_ceil(CHUNK));
         let looks = slots * chunks(slot_sectors) + (rotation.parts - slots) * chunks(block_sectors);
-        self.timers.set(Timer::Rotation, self.in_a(pace_of(self.timeouts.scrub_cycle, looks)));
+        self.timers.set(Timer::Rotation, self.deadline_in(pace_of(self.timeouts.scrub_cycle, looks)));
     }
 
     /// Reads the next chunk, unless one is in progress or its part is being written. Pauses while the state
@@ -317,7 +317,7 @@ impl<M: Machine> Replica<M> {
             return;
         };
         if rotation.found || self.state_lost || self.sync.is_some() {
-            return self.look_for_old_key();
+            return self.start_rotation_pass();
         }
         rotation.stage = Stage::Naming;
         self.superblock.change(|superblock| {
@@ -348,7 +348,7 @@ mod tests {
 
     /// Slots and blocks are larger than a chunk, as in production.
     #[test]
-    fn h41_a_look_comes_by_each_sector_once() {
+    fn h41_a_rotation_pass_visits_each_sector_once() {
         let mut rotation = rotation();
         let mut seen = Vec::new();
         loop {
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn h41_nobody_writes_where_it_writes_and_it_reads_nowhere_where_somebody_writes() {
+    fn h41_rotation_and_other_writes_exclude_each_other() {
         let mut rotation = Some(rotation());
         assert!(may_write(&mut rotation, Part::Slot(2)));
         let looks = rotation.as_mut().unwrap();

@@ -30,14 +30,14 @@ pub(in crate::vsr) struct Freeing {
 impl<M: Machine> Replica<M> {
     /// Primary: queues a no-op entry if that helps. Runs with each heartbeat and after each such entry.
     pub(in crate::vsr) fn make_room(&mut self) {
-        if !self.is_primary() || !self.machine.forest().is_full() || !self.leads_to_room() {
+        if !self.is_primary() || !self.machine.forest().is_full() || !self.noops_free_space() {
             return;
         }
-        self.enqueue_settling();
-        self.timers.set(Timer::Freeing, self.in_a(PACE));
+        self.enqueue_noop();
+        self.timers.set(Timer::Freeing, self.deadline_in(PACE));
     }
 
-    fn leads_to_room(&mut self) -> bool {
+    fn noops_free_space(&mut self) -> bool {
         let (number, now) = (self.machine.forest().number(), self.now.mono);
         if self.checkpointing.freeing.found == Some(number) {
             return true;
@@ -58,7 +58,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Executes a no-op entry. It advances time, which may be all that retention needs to free a full grid.
-    pub(in crate::vsr) fn execute_nothing(&mut self, at: At) {
+    pub(in crate::vsr) fn execute_noop(&mut self, at: At) {
         self.scratch.reply.clear();
         self.machine.apply(at, 0, &[], &mut self.scratch.reply, &mut self.scratch.feed);
     }

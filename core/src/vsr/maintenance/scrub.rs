@@ -129,7 +129,7 @@ impl<M: Machine> Replica<M> {
         self.scrub.counts
     }
 
-    pub(in crate::vsr) fn found_rotten(&mut self, what: Mark) {
+    pub(in crate::vsr) fn note_corruption(&mut self, what: Mark) {
         self.mark(what);
         self.scrub.counts.rotten += 1;
     }
@@ -141,7 +141,7 @@ impl<M: Machine> Replica<M> {
         if self.scrub.counts.logs == 0 {
             pace = pace.min(FIRST);
         }
-        self.timers.set(Timer::Scrub, self.in_a(pace));
+        self.timers.set(Timer::Scrub, self.deadline_in(pace));
     }
 
     /// Starts the next read, unless the last one is still pending.
@@ -208,7 +208,7 @@ impl<M: Machine> Replica<M> {
                 (Some(digest), SlotState::Clean) => {
                     return self.read_to_scrub(number, Expected::Entry(digest), effects);
                 }
-                (Some(_), SlotState::Faulty) => return self.mend_entry(op, effects),
+                (Some(_), SlotState::Faulty) => return self.repair_corrupt_entry(op, effects),
                 (None, _) if is_unknown => return self.read_to_scrub(number, Expected::Anything, effects),
                 _ => {}
             }
@@ -236,7 +236,7 @@ impl<M: Machine> Replica<M> {
         self.scrub.reading_copies -= 1;
         let is_same = self.scrub.sequence == self.superblock.durable().sequence;
         if is_same && !self.superblock.holds(copy as usize, read.map(|message| &message[..])) {
-            self.found_rotten(Mark::SuperblockRotten);
+            self.note_corruption(Mark::SuperblockRotten);
             self.scrub.rotten_copies[copy as usize / 2] += 1;
         }
         let [first, second] = self.scrub.rotten_copies;
@@ -303,11 +303,11 @@ impl<M: Machine> Replica<M> {
             self.scrub.doubted = Some(number);
             return self.read_to_scrub(number, expected, effects);
         }
-        self.found_rotten(Mark::EntryRotten);
+        self.note_corruption(Mark::EntryRotten);
         let slot = self.journal.at_mut(number);
         (slot.durable, slot.faulty) = (None, true);
         let op = slot.op;
-        self.mend_entry(op, effects);
+        self.repair_corrupt_entry(op, effects);
     }
 
     /// Finishes the current block once it has arrived, from disk or a peer, or is lost.

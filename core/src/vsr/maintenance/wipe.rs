@@ -51,7 +51,7 @@ impl<M: Machine> Replica<M> {
     /// Starts a pass after a restart or state transfer. No wipe may be in flight.
     pub(in crate::vsr) fn begin_wiping(&mut self) {
         self.checkpointing.wiping = Wiping::default();
-        self.timers.set(Timer::Wiping, self.in_a(self.wiping_pace()));
+        self.timers.set(Timer::Wiping, self.deadline_in(self.wiping_pace()));
     }
 
     fn wiping_pace(&self) -> core::time::Duration {
@@ -62,7 +62,7 @@ impl<M: Machine> Replica<M> {
         if self.checkpointing.wiping.stage == Stage::Done {
             return;
         }
-        self.timers.set(Timer::Wiping, self.in_a(self.wiping_pace()));
+        self.timers.set(Timer::Wiping, self.deadline_in(self.wiping_pace()));
         let wiping = &mut self.checkpointing.wiping;
         wiping.owed = (wiping.owed + 1).min(OWED_MAX);
         self.wipe_what_is_owed(effects);

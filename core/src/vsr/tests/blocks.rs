@@ -48,7 +48,7 @@ fn a_request_names_as_many_blocks_as_are_served_for_one() {
 }
 
 #[test]
-fn h29_who_is_alone_reads_a_block_twice_or_without_a_buffer_anew() {
+fn h29_a_single_replica_retries_a_failed_block_read() {
     for buffers in [0, 1] {
         let mut one = one_of(voters(1), 0);
         one.fetch(block(3), Purpose::Page, &mut vec![]);

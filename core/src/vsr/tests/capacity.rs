@@ -22,41 +22,41 @@ fn the_room_of_the_shard_is_that_of_its_best_quorum() {
         let mut one = replica(0);
         for (id, room) in IDS[1..].iter().zip(rooms) {
             let acked = one.progress.all_mut().get_mut(*id).unwrap();
-            (acked.room, acked.room_at) = (room, NOW.mono);
+            (acked.room, acked.soft_limit_at) = (room, NOW.mono);
         }
-        assert_eq!(one.room_of_shard(), 5);
+        assert_eq!(one.shard_soft_op_limit(), 5);
     }
 }
 
 #[test]
-fn room_grows_with_the_work_and_reaches_the_wall_when_that_stands_still() {
+fn the_soft_op_limit_follows_checkpoint_work_until_it_stalls() {
     let mut stored = Stored::working_at(16);
     assert_eq!(stored.one.room(), 21, "a quarter of an interval, and the deferred sixteenth");
     stored.settle();
-    let expected = stored.one.work_under_way().unwrap().expected();
+    let expected = stored.one.checkpoint_progress().unwrap().expected();
     let made = stored.one.machine.forest_mut().writer().made();
     assert_eq!(stored.one.room(), 21 + 16 * made / expected);
     holds_after(&mut stored.one, ms(250) + MOMENT, |one| one.room() == 32);
 }
 
 #[test]
-fn room_counts_from_the_checkpoint_that_is_worked_at_also_when_the_next_is_due() {
+fn the_soft_op_limit_counts_from_the_checkpoint_in_progress() {
     let mut stored = Stored::working_at(16);
     (18..=32).for_each(|_| stored.execute_next());
     assert_eq!([8, 16, 20].map(|ops| stored.one.op_expected_at(|whole| whole * ops / 16)), [32, 32, 36]);
 }
 
 #[test]
-fn a_backup_tells_of_more_room_when_a_pipeline_may_not_fit_what_it_said() {
+fn a_backup_reports_a_higher_op_limit_when_the_primary_may_be_waiting() {
     for (said, tells) in [(3, true), (4, false)] {
         let mut one = replica(1);
         one.acks.sent(0, said);
-        assert_eq!(one.has_more_room(), tells);
+        assert_eq!(one.soft_op_limit_rose(), tells);
     }
 }
 
 #[test]
-fn h35_a_primary_stands_before_its_wall_if_something_waits_that_the_others_have_room_for() {
+fn h35_a_primary_detects_that_it_alone_is_at_the_op_limit() {
     let at_the_wall = || {
         let mut one = replica(0);
         know_log(&mut one, 32);
@@ -66,7 +66,7 @@ fn h35_a_primary_stands_before_its_wall_if_something_waits_that_the_others_have_
     };
     holds_unless(
         at_the_wall,
-        |one| one.stands_before_wall(),
+        |one| one.is_alone_at_op_limit(),
         &[|one| one.pipeline.discard(|_| true), |one| one.journal.base = 16],
     );
 }
@@ -80,7 +80,7 @@ fn hear(one: &mut One, from: usize, flags: u16) {
 fn h35_a_full_disk_counts_for_three_pings() {
     let mut one = replica(0);
     one.disk_is_full();
-    holds_after(&mut one, ms(300) + MOMENT, |one| !one.has_no_room());
+    holds_after(&mut one, ms(300) + MOMENT, |one| !one.is_own_disk_full());
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn h35_requests_wait_for_room_when_a_quorum_is_there_and_none_has_any() {
         wait(&mut one, ms(1_000));
         said.iter().for_each(|(from, flags)| hear(&mut one, *from, *flags));
         wait(&mut one, ms(200));
-        assert_eq!((one.waits_for_space(), one.others_have_room()), expected, "{said:?}");
+        assert_eq!((one.waits_for_space(), one.others_have_disk_space()), expected, "{said:?}");
     }
 }
 
@@ -145,10 +145,10 @@ fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
     let mut one = replica(0);
     for id in &IDS[1..] {
         let acked = one.progress.all_mut().get_mut(*id).unwrap();
-        (acked.room, acked.room_at) = (1, one.now.mono);
+        (acked.room, acked.soft_limit_at) = (1, one.now.mono);
     }
     for (time, room) in [(Duration::from_millis(250), 1), (MOMENT, one.room())] {
         pass(&mut one, time);
-        assert_eq!(one.room_of_shard(), room);
+        assert_eq!(one.shard_soft_op_limit(), room);
     }
 }

@@ -31,7 +31,7 @@ fn h36_the_work_begins_when_the_next_op_is_known_to_be_committed() {
 #[test]
 fn blocks_are_made_in_the_measure_of_ops_so_that_seven_eighths_of_the_interval_are_enough() {
     let mut stored = Stored::working_at(16);
-    let expected = stored.one.work_under_way().unwrap().expected();
+    let expected = stored.one.checkpoint_progress().unwrap().expected();
     for ops in 1..=6 {
         stored.settle();
         // After the scenario's small first entries these count as crowded, so 1/16 is deferred. A step may
@@ -54,7 +54,7 @@ fn when_it_is_quiet_a_turn_makes_two_blocks() {
 /// Entries not known to be committed earn no work, and the entry that would report their commit does not
 /// fit.
 #[test]
-fn before_the_wall_the_work_is_not_held_back() {
+fn checkpoint_work_is_unpaced_at_the_op_limit() {
     for (head, is_named) in [(31, false), (32, true)] {
         let mut stored = Stored::working_at(16);
         (18..=head).for_each(|op| append(&mut stored.one, &disk::story(op)));
@@ -139,7 +139,7 @@ fn h35_what_a_checkpoint_holds_is_durable_and_let_go_unless_it_is_among_the_newe
 }
 
 #[test]
-fn what_is_held_is_forgotten_by_who_follows_within_an_interval() {
+fn verified_blocks_are_forgotten_once_the_replica_has_caught_up() {
     for (commit, is_held) in [(32, false), (33, true)] {
         let (mut stored, block) = (Stored::working_at(16), BlockRef { address: 999, digest: Digest::ZERO });
         stored.one.blocks.held.seen(&block);
@@ -222,7 +222,7 @@ fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
         };
         execute(&mut stored.one, &requests);
         stored.act(|one, effects| one.write_entry(op, effects));
-        let expected = stored.one.work_under_way().map(|work| work.expected());
+        let expected = stored.one.checkpoint_progress().map(|work| work.expected());
         stored.settle();
         assert!(stored.one.room() > op, "work that keeps pace holds nothing back: {op}");
         assert!(op % 128 != 127 || !stored.one.is_checkpointing(), "nothing is left over: {op}");

@@ -6,7 +6,7 @@ use crate::wire::flags::block::OFFER;
 use crate::wire::flags::relay::PASSED_ON;
 
 #[test]
-fn h51_who_follows_from_before_a_state_that_was_taken_over_is_told_where_the_feed_begins() {
+fn h51_a_follower_is_reset_after_a_state_transfer() {
     let mut one = replica(1);
     one.publish(1, &mut Effects::new());
     one.adopt(headers(&one, 16)[16]);
@@ -70,7 +70,7 @@ fn h18_a_backup_answers_as_many_edges_as_there_are_sessions() {
 fn h18_a_backup_that_executes_nothing_passes_nothing_on() {
     let mut one = replica(1);
     one.commit_max = 1;
-    one.commit_what_can(&mut Effects::new());
+    one.execute_committed(&mut Effects::new());
     for (time, expected) in [(Duration::from_millis(100) - MOMENT, true), (MOMENT, false)] {
         pass(&mut one, time);
         assert_eq!(passes_on(&mut one, 1), expected);
@@ -230,7 +230,7 @@ fn h18_execution_stands_still_since_the_same_entry_first_waited() {
     let mut one = replica(1);
     one.commit_max = 1;
     holds_after(&mut one, ms(100), |one| {
-        one.commit_what_can(&mut vec![]);
-        one.execution_stands_still()
+        one.execute_committed(&mut vec![]);
+        one.is_execution_stalled()
     });
 }

@@ -18,7 +18,7 @@ fn primary_with_a_slow_disk() -> One {
 }
 
 #[test]
-fn h19_a_slow_disk_is_borne_for_a_while_and_longer_by_who_leads_again() {
+fn h19_a_slow_disk_is_tolerated_longer_after_an_abdication() {
     let mut one = primary_with_a_slow_disk();
     let borne = one.timeouts.unfit;
     for (time, expected) in [(Duration::ZERO, false), (borne - MOMENT, false), (MOMENT, true)] {
@@ -35,7 +35,7 @@ fn h19_a_slow_disk_is_borne_for_a_while_and_longer_by_who_leads_again() {
 }
 
 #[test]
-fn h20_each_reason_to_give_up_may_pass_but_a_log_that_lacks_something() {
+fn h20_every_abdication_can_be_canceled_except_for_missing_entries() {
     for why in Abdication::ALL {
         let mut one = replica(0);
         one.abdicate(why, &mut Effects::new());
@@ -44,7 +44,7 @@ fn h20_each_reason_to_give_up_may_pass_but_a_log_that_lacks_something() {
 }
 
 #[test]
-fn h20_who_does_not_execute_what_is_committed_gives_up_in_the_end() {
+fn h20_a_primary_with_stalled_execution_abdicates() {
     let mut one = replica(0);
     know_log(&mut one, 1);
     one.writes.reset(1);
@@ -56,7 +56,7 @@ fn h20_who_does_not_execute_what_is_committed_gives_up_in_the_end() {
 }
 
 #[test]
-fn h35_who_stands_before_its_wall_alone_gives_up_after_a_while() {
+fn h35_a_primary_alone_at_the_op_limit_abdicates() {
     let mut one = replica(0);
     know_log(&mut one, 32);
     one.writes.reset(32);
@@ -76,7 +76,7 @@ fn h35_nobody_is_refused_for_full_disks_before_a_request_has_waited() {
     pass(&mut one, Duration::from_secs(60));
     let mut ping = one.frame(Command::Ping).header;
     ping.flags = crate::wire::flags::ping::DISK_FULL.into();
-    IDS[1..].iter().for_each(|id| one.note_room(*id, &ping));
+    IDS[1..].iter().for_each(|id| one.note_disk_full_flag(*id, &ping));
     one.enqueue(Pending::Request { client: 1, number: 1, payload: message(&one, &0_u8), came: one.now.mono });
     for (time, expected) in [(Duration::from_millis(250) - MOMENT, false), (MOMENT, true)] {
         pass(&mut one, time);
@@ -104,7 +104,7 @@ fn h58_each_flaw_by_itself_is_a_reason_to_decline_the_lead() {
         |one| one.state_lost = true,
         |one| one.writes.refuse(),
         |one| one.start_sync(IDS[0], &mut Effects::new()),
-        |one| one.begin_recall(u64::MAX),
+        |one| one.begin_rollback_check(u64::MAX),
         |one| one.superblock.change(|superblock| superblock.commit += 1),
         |one| know_log(one, 1),
     ];
@@ -135,18 +135,18 @@ fn h17_who_begins_to_lead_asks_for_no_further_view() {
 }
 
 #[test]
-fn h18_who_hears_no_quorum_asks_for_the_next_view_and_tells_edges_for_as_long() {
+fn h18_a_primary_without_a_quorum_abdicates_and_notifies_edges() {
     let mut one = replica(0);
     wait(&mut one, ms(1_000));
     assert!(gives_up(&mut one));
     assert_eq!(
-        (one.view_change.asked(), one.said_to_edges()),
+        (one.view_change.asked(), one.pong_client_flags()),
         (1, 1 | crate::wire::flags::pong_client::NO_QUORUM)
     );
     pass(&mut one, MOMENT);
-    assert_eq!((gives_up(&mut one), one.said_to_edges()), (false, 1));
+    assert_eq!((gives_up(&mut one), one.pong_client_flags()), (false, 1));
     lose_state(&mut one);
-    assert_eq!(one.said_to_edges(), 0, "it cannot serve without a state");
+    assert_eq!(one.pong_client_flags(), 0, "it cannot serve without a state");
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn h18_a_primary_that_is_too_busy_for_heartbeats_looks_at_itself_with_its_pings(
 }
 
 #[test]
-fn h20_who_has_no_buffer_for_what_waits_gives_up_after_a_while() {
+fn h20_a_primary_without_buffers_abdicates() {
     let mut one = serving();
     want_entry(&mut one);
     leave_buffers(&mut one, 0);
@@ -173,7 +173,7 @@ fn h20_who_has_no_buffer_for_what_waits_gives_up_after_a_while() {
 }
 
 #[test]
-fn h20_an_entry_without_a_quorum_is_borne_from_when_the_first_such_one_was_made() {
+fn h20_the_progress_timeout_counts_from_the_oldest_uncommitted_entry() {
     let mut one = serving();
     for op in [2, 3] {
         pass(&mut one, ms(1_000));
@@ -186,7 +186,7 @@ fn h20_an_entry_without_a_quorum_is_borne_from_when_the_first_such_one_was_made(
 }
 
 #[test]
-fn h57_who_stays_between_members_gives_up_only_if_somebody_waits() {
+fn h57_a_stalled_reconfiguration_causes_abdication_only_if_requests_wait() {
     for want in [want_entry, want_read] {
         let mut one = replica(0);
         pass(&mut one, ms(9_000));
@@ -249,7 +249,7 @@ fn h19_a_disk_that_was_slow_of_late_is_a_reason_only_while_the_others_go_on() {
 
 #[test]
 fn h19_the_others_are_a_quorum_without_us_or_all_of_them() {
-    assert_eq!([2, 3, 5].map(|many| one_of(voters(many), 0).without_us()), [1, 2, 3]);
+    assert_eq!([2, 3, 5].map(|many| one_of(voters(many), 0).peer_quorum()), [1, 2, 3]);
 }
 
 #[test]

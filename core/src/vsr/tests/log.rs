@@ -42,7 +42,7 @@ fn an_entry_that_replaces_one_on_its_way_to_the_disk_is_written_after_it() {
     one.on_slot_written(1, true);
     assert_eq!(one.journal.durable_through(0), 0);
     assert_eq!(
-        submitted(&effects_of(|effects| one.write_what_waits(effects))),
+        submitted(&effects_of(|effects| one.write_pending_entries(effects))),
         [Waits::SlotWritten { slot: 1 }]
     );
 }
@@ -144,7 +144,7 @@ fn h35_an_entry_that_the_disk_refused_is_written_again_with_the_next_ping() {
     let mut stored = Stored::new(replica(1));
     stored.execute_next();
     stored.refuse(DiskError::Full);
-    assert!(stored.one.has_no_room());
+    assert!(stored.one.is_own_disk_full());
     assert_eq!(submitted(&turn(&mut stored.one)), []);
     stored.act(One::on_ping_timer);
     assert_eq!(submitted(&turn(&mut stored.one)), [Waits::SlotWritten { slot: 1 }]);
@@ -270,7 +270,7 @@ fn h36_ends_before_our_checkpoint_stay_known_for_peers_that_have_an_older_one() 
         one.journal.base = one.journal.head / 2 * 2;
         one.journal.append(*header, header.digest());
     }
-    assert_eq!([0, 2, 4].map(|checkpoint| one.journal.wall_after(checkpoint)), [4, 6, 8]);
+    assert_eq!([0, 2, 4].map(|checkpoint| one.journal.op_limit_after(checkpoint)), [4, 6, 8]);
 }
 
 #[test]

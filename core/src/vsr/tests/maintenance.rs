@@ -185,7 +185,7 @@ fn discarded(stored: &mut Stored) -> Vec<u32> {
 }
 
 #[test]
-fn free_blocks_go_back_but_for_a_step_of_the_file_or_a_quarter_of_what_is_in_use() {
+fn free_blocks_beyond_the_reserve_are_discarded() {
     let (mut stored, held) = (with_holes([2, 20, 23]), BlockRef { address: 18, digest: Digest::ZERO });
     stored.one.blocks.held.seen(&held);
     stored.rot_block(18);
@@ -218,7 +218,7 @@ fn the_grid_is_gone_through_once_for_each_checkpoint_and_what_was_written_since_
 }
 
 #[test]
-fn h37_nothing_goes_back_while_somebody_may_be_about_to_use_it_nor_after_a_refusal() {
+fn h37_no_discard_while_blocks_may_be_allocated_or_after_a_failure() {
     let due = || {
         let mut stored = with_holes([60]);
         stored.go_to(16);
@@ -300,7 +300,7 @@ fn rotating(sectors: u32) -> Stored {
         ..StartOptions::with_seed([7; 32])
     };
     let mut one = normal_on(Superblock { envelope, ..Superblock::born(config, voters(3)) }, start);
-    one.look_for_old_key();
+    one.start_rotation_pass();
     Stored::new(one)
 }
 
@@ -348,7 +348,7 @@ fn h41_what_is_under_the_old_key_is_written_and_what_is_under_none_is_read_twice
 }
 
 #[test]
-fn h41_a_part_is_read_by_who_has_its_state_when_nobody_reads_or_writes_there() {
+fn h41_rotation_reads_only_idle_parts_and_only_with_a_state() {
     fn write_everywhere(one: &mut One) {
         (0..32).for_each(|at| {
             assert!(
@@ -371,7 +371,7 @@ fn h41_a_look_begins_anywhere_and_takes_three_quarters_of_a_cycle() {
     stored.one.timeouts.scrub_cycle = ms(80 * 40);
     let firsts = [(); 5].map(|()| {
         stored.asked.clear();
-        stored.one.look_for_old_key();
+        stored.one.start_rotation_pass();
         read_under(&mut stored, [0, 0])
     });
     assert!(firsts != [firsts[0]; 5] && timer(&stored.one, Timer::Rotation) == Some(ms(30)));

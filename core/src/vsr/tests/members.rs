@@ -64,14 +64,14 @@ fn h57_no_change_is_made_after_which_those_who_follow_could_not_elect() {
 }
 
 #[test]
-fn h57_who_leaves_does_not_count_for_that() {
+fn h57_a_departing_voter_does_not_count_for_its_removal() {
     let mut one = serving();
     assert_eq!(ask(&mut one, &Change::Remove { id: IDS[2] }), None);
     assert_eq!(IDS.map(|id| one.reconfiguration.counts(id)), [true, true, false]);
 }
 
 #[test]
-fn h57_nor_does_it_with_a_later_primary_that_finds_the_change_in_its_log() {
+fn h57_a_departing_voter_does_not_count_for_an_inherited_removal() {
     use RequestKind::{Commands, Reconfigure};
     for (kind, number, commit, counts) in [
         (Reconfigure, 1, 0, false),
@@ -140,7 +140,7 @@ fn h57_a_checkpoint_brings_its_members_or_that_they_are_those_of_format() {
 #[test]
 fn h57_changes_and_upgrades_that_waited_were_for_other_members() {
     let mut one = replica(0);
-    one.enqueue_settling();
+    one.enqueue_noop();
     one.enqueue(Pending::Upgrade);
     want_entry(&mut one);
     act_by(&mut one, with_standby());
@@ -175,7 +175,7 @@ fn h57_a_primary_that_loses_its_view_by_a_change_says_what_is_committed() {
 #[test]
 fn h57_who_finds_that_it_was_removed_says_so_ten_times_beginning_at_once() {
     let mut one = one_of(without(2), 2);
-    one.take_leave();
+    one.begin_removal_announcements();
     assert_eq!(timer(&one, Timer::Ping), Some(Duration::ZERO));
     assert_eq!((1..20).find(|_| ends(&effects_of(|effects| one.on_ping_timer(effects))).is_some()), Some(10));
 }

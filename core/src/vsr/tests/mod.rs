@@ -337,7 +337,7 @@ fn append(one: &mut One, requests: &[u8]) {
 fn execute(one: &mut One, requests: &[u8]) -> Effects {
     append(one, requests);
     one.commit_max = one.journal.head;
-    effects_of(|effects| one.commit_what_can(effects))
+    effects_of(|effects| one.execute_committed(effects))
 }
 
 /// The primary of three replicas. Op 1, which all have, registered session 1 of [`EDGE`].
@@ -366,7 +366,7 @@ fn prepare(one: &mut One, header: &EntryHeader) -> Effects {
 /// Records an instant clock sample from a peer whose clock is `ahead` of ours.
 fn hear_clock(one: &mut One, from: ReplicaId, ahead: Duration) {
     let wall = u128::from(one.now.wall.0) + ahead.as_nanos();
-    one.note_answer(from, &frame!(one, Pong, nonce = wall << 64 | one.time_question()));
+    one.note_answer(from, &frame!(one, Pong, nonce = wall << 64 | one.time_probe_nonce()));
 }
 
 /// The first three, and [`NEWCOMER`] as a standby.

@@ -2,24 +2,24 @@
 
 use super::*;
 use crate::vsr::view::do_view_change::decode_suffix;
-use crate::wire::flags::ping::RECALLS;
+use crate::wire::flags::ping::ROLLBACK_CHECK_PENDING;
 
 /// A restarted replica whose peers both report that it once had the log of view 0 up to op `had`.
 fn recalled(had: u64) -> One {
     let mut one = replica(2);
     one.superblock.change(|superblock| superblock.incarnation += 1);
     flush_superblock(&mut one);
-    one.begin_recall(u64::MAX);
+    one.begin_rollback_check(u64::MAX);
     let mut pong = one.frame(Command::Pong);
     pong.payload = Some(message(&one, &[0, 0, 0, had, 0].map(u64::to_le_bytes)));
     for id in &IDS[..2] {
-        assert!(one.hear_of_us(*id, &pong, Some(one.now.mono), &mut Effects::new()));
+        assert!(one.on_rollback_report(*id, &pong, Some(one.now.mono), &mut Effects::new()));
     }
     one
 }
 
 #[test]
-fn h23_what_others_heard_to_be_here_is_never_nacked_up_to_the_last_op_of_it() {
+fn h23_ops_that_peers_remember_are_never_nacked() {
     let mut one = recalled(2);
     know_log(&mut one, 3);
     one.enter_view_change(1);
@@ -30,7 +30,7 @@ fn h23_what_others_heard_to_be_here_is_never_nacked_up_to_the_last_op_of_it() {
 }
 
 #[test]
-fn h23_what_was_had_is_given_up_for_the_log_of_a_newer_view_alone() {
+fn h23_remembered_ops_are_dropped_only_for_a_newer_log() {
     for (log_view, left) in [(0, 5), (1, 2)] {
         let mut one = recalled(5);
         one.give_up_for(log_view, &headers(&one, 2)[2..]);
@@ -57,10 +57,13 @@ fn h23_each_frame_that_binds_its_sender_to_a_view_is_remembered() {
 #[test]
 fn h23_who_does_not_answer_is_asked_again_and_a_vote_does_not_begin_the_question_anew() {
     let mut one = replica(1);
-    one.begin_recall(u64::MAX);
+    one.begin_rollback_check(u64::MAX);
     assert_eq!(one.recall_waits_for(), 2);
-    assert_eq!(said_by(|effects| one.on_recall_timer(effects)), [(0, Command::Ping), (2, Command::Ping)]);
-    one.recall_as_voter();
+    assert_eq!(
+        said_by(|effects| one.on_rollback_check_timer(effects)),
+        [(0, Command::Ping), (2, Command::Ping)]
+    );
+    one.check_rollback_as_voter();
     assert_eq!(one.recall_waits_for(), 1);
 }
 
@@ -77,7 +80,7 @@ fn h23_of_what_is_said_again_only_a_ping_is_answered() {
 
 #[test]
 fn h60_a_shard_moves_on_only_by_what_its_members_said_of_late() {
-    let patience = replica(0).peer_patience();
+    let patience = replica(0).peer_timeout();
     for (age, expected) in [(patience - MOMENT, true), (patience, false)] {
         let mut one = replica(0);
         one.release.binary.newest = one.release() + 1;
@@ -106,12 +109,13 @@ fn h23_what_is_remembered_is_the_most_that_was_said_and_no_more() {
         receive(&mut one, NEWCOMER, 1, most);
         receive(&mut one, NEWCOMER, 2, least);
         assert_eq!(
-            &one.what_was_heard(NEWCOMER).unwrap()[..],
+            &one.rollback_report_of(NEWCOMER).unwrap()[..],
             heard.map(u64::to_le_bytes).as_bytes(),
             "{command:?}"
         );
-        let is_told =
-            |incarnation| one.is_to_be_told(NEWCOMER, &frame!(one, Ping, incarnation = incarnation).header);
+        let is_told = |incarnation| {
+            one.needs_rollback_report(NEWCOMER, &frame!(one, Ping, incarnation = incarnation).header)
+        };
         assert_eq!([0, 1, 2].map(is_told), [true, false, false]);
     }
 }
@@ -120,18 +124,18 @@ fn h23_what_is_remembered_is_the_most_that_was_said_and_no_more() {
 fn hear(one: &mut One, from: ReplicaId, incarnation: u64, answers: bool) -> bool {
     let pong =
         carrying(one, [incarnation, 0, 0, 0, 0].map(u64::to_le_bytes).as_bytes(), one.frame(Command::Pong));
-    one.hear_of_us(from, &pong, answers.then_some(one.now.mono), &mut vec![])
+    one.on_rollback_report(from, &pong, answers.then_some(one.now.mono), &mut vec![])
 }
 
 fn recalling(members: Members) -> One {
     let superblock = Superblock { incarnation: 2, ..Superblock::born(config(1), members) };
     let mut one = normal_on(superblock, StartOptions::with_seed([7; 32]));
-    one.begin_recall(u64::MAX);
+    one.begin_rollback_check(u64::MAX);
     one
 }
 
 #[test]
-fn h23_a_file_is_older_if_a_later_process_was_heard_or_one_of_its_number_before_it_spoke() {
+fn h23_a_later_or_reused_incarnation_reveals_a_rollback() {
     let most = crate::wire::frame::NUMBER_MAX;
     for (heard, answers, goes_on) in
         [(1, true, true), (2, false, true), (2, true, false), (most, false, false)]
@@ -155,7 +159,7 @@ fn h23_answers_are_awaited_of_all_then_of_the_smaller_quorum_then_of_anybody() {
     assert_eq!(one.recall_waits_for(), 6);
     for (time, awaited, again) in [(ms(300) - MOMENT, 2, 20), (MOMENT, 1, 100)] {
         wait(&mut one, time);
-        one.on_recall_timer(&mut vec![]);
+        one.on_rollback_check_timer(&mut vec![]);
         assert_eq!((one.recall_waits_for(), timer(&one, Timer::Recall)), (awaited, Some(ms(again))));
     }
     one.acks.take_due();
@@ -168,8 +172,14 @@ fn h23_each_process_that_comes_and_has_not_answered_is_asked_back_once() {
     let mut one = recalling(voters(3));
     act_by(&mut one, with_fourth_voter());
     hear(&mut one, IDS[0], 1, true);
-    let pings =
-        [(0, 1, RECALLS), (2, 1, 0), (2, 1, RECALLS), (3, 1, RECALLS), (3, 1, RECALLS), (3, 2, RECALLS)];
+    let pings = [
+        (0, 1, ROLLBACK_CHECK_PENDING),
+        (2, 1, 0),
+        (2, 1, ROLLBACK_CHECK_PENDING),
+        (3, 1, ROLLBACK_CHECK_PENDING),
+        (3, 1, ROLLBACK_CHECK_PENDING),
+        (3, 2, ROLLBACK_CHECK_PENDING),
+    ];
     let asked = pings.map(|(from, incarnation, flags)| {
         let ping = frame!(one, Ping, incarnation = incarnation, flags = flags).header;
         sent_by(|effects| one.ask_back(ReplicaId(from), &ping, effects)).len()
@@ -178,7 +188,7 @@ fn h23_each_process_that_comes_and_has_not_answered_is_asked_back_once() {
 }
 
 #[test]
-fn h23_what_was_had_is_shown_for_a_new_view_and_ends_where_the_chosen_log_is_another() {
+fn h23_remembered_ops_are_reported_and_end_where_the_chosen_log_diverges() {
     let mut one = recalled(5);
     leave_view(&mut one);
     flush_superblock(&mut one);
@@ -189,7 +199,7 @@ fn h23_what_was_had_is_shown_for_a_new_view_and_ends_where_the_chosen_log_is_ano
 }
 
 #[test]
-fn h23_what_somebody_had_is_waited_for_until_a_nack_quorum_of_its_members_never_did() {
+fn h23_a_view_change_waits_for_remembered_ops_until_a_nack_quorum() {
     for (others, config, is_logged, waits) in
         [(1, 1, true, true), (2, 1, false, false), (2, 0, true, false), (2, 0, false, true)]
     {
@@ -207,7 +217,7 @@ fn h23_what_somebody_had_is_waited_for_until_a_nack_quorum_of_its_members_never_
             had: 0,
         };
         let once = crate::vsr::view::do_view_change::DoViewChange { had: 1, ..never.clone() };
-        assert_eq!(one.lacks_what_was_had(&never, &[&once, &never, &never][..=others]), waits);
+        assert_eq!(one.may_lack_committed_ops(&never, &[&once, &never, &never][..=others]), waits);
     }
 }
 
@@ -221,7 +231,7 @@ fn an_earlier_process_counts_again_only_by_answering_a_later_question() {
         later.seal(one.peer(IDS[0]), one.address(), 2, 1);
         one.on_frame(one.peer(IDS[0]), later, &mut vec![]);
         wait(&mut one, ms(1));
-        earlier.header.nonce.set(if answers { one.time_answer(one.time_question()) } else { 0 });
+        earlier.header.nonce.set(if answers { one.time_reply_nonce(one.time_probe_nonce()) } else { 0 });
         receive(&mut one, IDS[0], 1, earlier);
         assert_eq!(ignored(&one, Ignored::SaidAgain) == 0, counts);
     }
@@ -261,7 +271,7 @@ fn h60_no_upgrade_is_made_if_a_member_went_back_while_it_waited() {
 }
 
 #[test]
-fn h60_of_two_processes_the_one_counts_that_is_let_through_or_else_the_later() {
+fn h60_the_release_comes_from_the_accepted_or_else_the_later_process() {
     for (hears_once, runs) in [(true, 1), (false, 2)] {
         let mut one = normal_on(
             Superblock::born(config(0), voters(3)),
@@ -309,7 +319,11 @@ fn h60_an_old_binary_ends_when_the_first_entry_beyond_it_is_committed_in_the_sam
         leave_view(one);
         one.status = Status::Normal;
     };
-    holds_unless(refusing, |one| one.ends_for_release(&mut vec![]), &[|one| one.commit_max = 0, next_view]);
+    holds_unless(
+        refusing,
+        |one| one.stop_if_release_too_new(&mut vec![]),
+        &[|one| one.commit_max = 0, next_view],
+    );
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn an_entry_that_was_read_stays_in_memory_if_it_is_executed_soon() {
         stored.act(|one, effects| one.write_entry(op, effects));
     }
     stored.complete_all();
-    stored.one.journal.let_go_below(15);
+    stored.one.journal.evict_below(15);
     skip_to(&mut stored.one, 2);
     (1..=14).for_each(|op| stored.act(|one, effects| one.read_own(op, effects)));
     stored.complete_all();
@@ -120,7 +120,7 @@ fn while_committed_entries_are_being_read_a_turn_executes_two() {
         (1..=4).for_each(|op| cache(&mut one, op));
         one.commit_max = commit;
         assert_eq!(
-            (submitted_by(|effects| one.commit_what_can(effects)).len(), one.commit_min()),
+            (submitted_by(|effects| one.execute_committed(effects)).len(), one.commit_min()),
             (reads, executed)
         );
         assert!(!one.read_ahead(5, &mut vec![]), "no later entry is being read");
@@ -173,7 +173,7 @@ fn hear(one: &mut One, from: usize, (low, durable): (u64, u64), checkpoint: u64)
 }
 
 #[test]
-fn h34_a_state_is_asked_for_when_nobody_who_is_there_has_the_entry_and_a_checkpoint_has() {
+fn h34_state_transfer_starts_when_no_live_peer_has_the_entry() {
     for (other, is_there, low, checkpoint, expected) in [
         (2, true, 2, 1, true),
         (2, true, 2, 0, false),
@@ -192,7 +192,7 @@ fn h34_a_state_is_asked_for_when_nobody_who_is_there_has_the_entry_and_a_checkpo
 }
 
 #[test]
-fn h34_a_state_is_asked_for_when_the_same_entry_was_nine_times_in_vain() {
+fn h34_state_transfer_starts_after_nine_failed_repairs() {
     let get_on: [fn(&mut One); 3] = [
         |one| one.repair.restart(),
         |one| assert_eq!(hear_headers(one, &[8]), [7]),
@@ -211,7 +211,7 @@ fn h34_a_state_is_asked_for_when_the_same_entry_was_nine_times_in_vain() {
 }
 
 #[test]
-fn h34_who_has_not_said_what_its_log_has_is_waited_for_until_something_was_in_vain() {
+fn h34_a_silent_peer_delays_state_transfer_until_a_repair_fails() {
     let mut one = lacking_headers();
     one.repair.restart();
     hear(&mut one, 0, (5, 20), 16);

@@ -104,7 +104,7 @@ fn an_entry_is_filled_to_the_byte_and_no_further() {
         enqueue(&mut one, max - ENTRY_HEADER - change + more);
         one.enqueue(Pending::Reconfigure { body: vec![0; 10] });
         assert_eq!(build(&mut one), sizes);
-        assert!(one.is_between_members(), "nothing follows a change");
+        assert!(one.is_membership_unsettled(), "nothing follows a change");
     }
 }
 
@@ -121,7 +121,7 @@ fn behind_two_entries_in_flight_one_waits_until_it_is_half_full() {
 }
 
 #[test]
-fn h20_an_entry_takes_two_buffers_and_who_made_one_has_not_starved() {
+fn h20_an_entry_needs_two_buffers_and_resets_starvation() {
     for (buffers, made, since) in [(1, 0, Instant(1)), (2, 1, NOW.mono)] {
         let mut one = serving();
         (0..2).for_each(|_| enqueue(&mut one, 5_000));
@@ -139,7 +139,7 @@ fn h60_an_entry_has_the_view_and_the_release_of_its_making_and_own_requests_are_
     let said = one.frame(Command::Ping).header;
     IDS[1..].iter().for_each(|id| one.note_release(*id, &said));
     one.on_ping_timer(&mut vec![]);
-    one.enqueue_settling();
+    one.enqueue_noop();
     build(&mut one);
     let (header, prepare) = (one.header(2).unwrap(), one.prepare_frame(2, false).unwrap());
     assert_eq!((header.view.get(), header.release.get()), (3, one.release() + 1));
@@ -160,7 +160,7 @@ fn the_time_of_a_request_is_told_stage_by_stage() {
     IDS[1..].iter().for_each(|id| acknowledge(&mut one, *id, 2));
     wait(&mut one, MOMENT * 7);
     acknowledge(&mut one, IDS[1], 2);
-    one.commit_what_can(&mut vec![]);
+    one.execute_committed(&mut vec![]);
     assert_eq!(one.stages(), Stages { entries: 1, requests: 2, batch_wait: 10, quorum: 30, commit: 7 });
     assert_eq!(
         one.now.mono.since(one.progress.advanced_at()),
@@ -205,7 +205,7 @@ fn h15_an_entry_is_executed_on_the_state_of_the_one_before_and_on_no_other() {
     let mut one = replica(1);
     append(&mut one, &[]);
     (one.journal.low, one.commit_max) = (1, 1);
-    one.commit_what_can(&mut vec![]);
+    one.execute_committed(&mut vec![]);
     assert_eq!(one.commit_min(), 1, "the header of the state itself is not needed");
 }
 

@@ -50,7 +50,7 @@ fn h05_only_a_new_shard_begins_with_the_primary_that_its_file_names() {
 }
 
 #[test]
-fn h23_who_is_uncertain_of_its_head_asks_at_once_what_was_heard_of_it() {
+fn h23_an_uncertain_head_starts_the_rollback_check_at_once() {
     let stored = Stored::started(Superblock { witness: 1, ..used_before(1) }.zone());
     assert!(stored.one.status == Status::RecoveringHead && says(&stored.said, Command::Ping));
 }
@@ -154,7 +154,7 @@ fn hear(stored: &mut Stored, from: usize, command: Command, birth: Birth, nonce:
 }
 
 #[test]
-fn h23_in_a_roll_call_a_peer_is_asked_back_once_for_each_news_that_we_wait_for() {
+fn h23_bootstrap_pings_a_peer_back_once_per_awaited_change() {
     let mut stored = unborn(Birth::Ready);
     let pings = [(Birth::Formatted, 1), (Birth::Ready, 1), (Birth::Ready, 1), (Birth::Ready, 2)];
     let asked = pings.map(|(birth, nonce)| hear(&mut stored, 0, Command::Ping, birth, nonce));
@@ -162,7 +162,7 @@ fn h23_in_a_roll_call_a_peer_is_asked_back_once_for_each_news_that_we_wait_for()
 }
 
 #[test]
-fn h23_who_is_born_because_somebody_takes_part_asks_what_was_heard_of_it() {
+fn h23_a_late_bootstrap_runs_the_rollback_check() {
     for (second, recalls) in [(Birth::Ready, false), (Birth::Born, true)] {
         let mut stored = unborn(Birth::Ready);
         let question = sent(&stored.said)[0].nonce.get();

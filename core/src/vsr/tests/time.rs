@@ -12,7 +12,7 @@ fn h17_patience_stays_within_its_bounds_whatever_is_measured() {
             one.detector.note_trip(IDS[0], NOW.mono, NOW.mono.after(time));
             one.detector.note_heartbeat(time);
         }
-        let all = [one.resend_after(), one.view_change_patience(), one.peer_patience(), one.silence_borne()];
+        let all = [one.resend_after(), one.view_change_timeout(), one.peer_timeout(), one.primary_timeout()];
         assert_eq!(all.map(|time| time.as_millis()), expected);
     }
 }
@@ -22,7 +22,7 @@ fn h17_the_round_trip_that_counts_is_the_last_one_of_a_quorum() {
     let mut one = replica(0);
     act_by(&mut one, with_fourth_voter());
     for (id, trip) in [(IDS[1], 90), (IDS[2], 10), (NEWCOMER, 30)].repeat(100) {
-        let pong = frame!(one, Pong, nonce = one.time_answer(one.time_question()));
+        let pong = frame!(one, Pong, nonce = one.time_reply_nonce(one.time_probe_nonce()));
         wait(&mut one, ms(trip));
         one.on_pong(id, &pong, &mut vec![]);
     }
@@ -30,14 +30,14 @@ fn h17_the_round_trip_that_counts_is_the_last_one_of_a_quorum() {
 }
 
 #[test]
-fn h17_silence_is_borne_for_three_heartbeats_and_what_comes_oftener_is_none() {
+fn h17_the_primary_timeout_is_three_heartbeats_and_ignores_short_gaps() {
     for (gap, borne) in [(ms(10) - MOMENT, 150), (ms(10), 100), (ms(70), 210)] {
         let mut one = replica(1);
         for _ in 0..100 {
             wait(&mut one, gap);
             one.heard_primary();
         }
-        assert_eq!(one.silence_borne().as_millis(), borne);
+        assert_eq!(one.primary_timeout().as_millis(), borne);
     }
 }
 
@@ -45,7 +45,7 @@ fn h17_silence_is_borne_for_three_heartbeats_and_what_comes_oftener_is_none() {
 fn h18_a_late_answer_does_not_show_that_the_way_is_open() {
     for (trip, answered) in [(ms(300) - MOMENT, 1), (ms(300), 0)] {
         let mut one = replica(0);
-        let pong = frame!(one, Pong, nonce = one.time_answer(one.time_question()));
+        let pong = frame!(one, Pong, nonce = one.time_reply_nonce(one.time_probe_nonce()));
         wait(&mut one, trip);
         one.on_pong(IDS[1], &pong, &mut vec![]);
         assert_eq!(one.voters_answered(ms(1)), answered);
@@ -113,7 +113,7 @@ fn clocks_agree_within_the_tolerance_and_what_they_may_have_drifted() {
 fn a_slow_answer_does_not_blur_what_a_quick_one_said() {
     let mut one = replica(0);
     hear_clock(&mut one, IDS[1], ms(900));
-    let pong = frame!(one, Pong, nonce = u128::from(NOW.wall.0 + 900_000_000) << 64 | one.time_question());
+    let pong = frame!(one, Pong, nonce = u128::from(NOW.wall.0 + 900_000_000) << 64 | one.time_probe_nonce());
     wait(&mut one, ms(800));
     assert!(one.note_answer(IDS[1], &pong).is_some() && !one.clocks_agree());
 }
@@ -132,9 +132,9 @@ fn without_an_agreed_time_it_goes_on_from_the_last_entry_whoever_made_it() {
 #[test]
 fn only_a_question_for_the_time_is_answered_with_it() {
     let one = replica(1);
-    assert_eq!(one.time_answer(1), u128::from(NOW.wall.0) << 64 | 1);
+    assert_eq!(one.time_reply_nonce(1), u128::from(NOW.wall.0) << 64 | 1);
     for other in [0, 1 << 64 | 1, 1 << 127 | 1] {
-        assert_eq!(one.time_answer(other), other);
+        assert_eq!(one.time_reply_nonce(other), other);
     }
 }
 
@@ -143,7 +143,7 @@ fn only_a_question_for_the_time_is_answered_with_it() {
 fn only_the_answer_to_a_question_of_this_process_tells_the_time() {
     let mut one = replica(1);
     one.now.mono = Instant(1 << 48 | 1);
-    let (question, answer) = (one.time_question(), one.time_answer(one.time_question()));
+    let (question, answer) = (one.time_probe_nonce(), one.time_reply_nonce(one.time_probe_nonce()));
     let nonces = [answer, question, answer | 1 << 127, answer ^ 1 << 48];
     let asked = nonces.map(|nonce| one.asked_at(&frame!(one, Pong, nonce = nonce)));
     assert_eq!(asked, [Some(one.now.mono), None, None, None]);
@@ -161,7 +161,7 @@ fn a_turn_ends_at_its_own_time() {
 fn a_clock_that_was_never_set_tells_no_time() {
     for (wall, is_known) in [(0, false), (1, true)] {
         let mut one = replica(0);
-        one.note_answer(IDS[1], &frame!(one, Pong, nonce = wall << 64 | one.time_question()));
+        one.note_answer(IDS[1], &frame!(one, Pong, nonce = wall << 64 | one.time_probe_nonce()));
         assert_eq!(one.time_is_known(), is_known);
     }
 }
@@ -170,17 +170,17 @@ fn a_clock_that_was_never_set_tells_no_time() {
 fn h17_patience_follows_round_trips() {
     let (mut one, trip) = (replica(1), Duration::from_millis(50));
     (0..100).for_each(|_| one.detector.note_trip(IDS[0], one.now.mono, one.now.mono.after(trip)));
-    let measured = [one.resend_after(), one.view_change_patience(), one.peer_patience()];
+    let measured = [one.resend_after(), one.view_change_timeout(), one.peer_timeout()];
     assert_eq!(measured.map(|time| time.as_millis()), [100, 400, 350]);
 }
 
 #[test]
-fn h17_silence_is_borne_as_configured_and_up_to_half_as_long_again() {
+fn h17_the_primary_timeout_has_up_to_half_of_it_as_jitter() {
     for (leniency, ms) in [(0, 150), (512, 225)] {
         let mut one = replica(1);
         one.detector.begin_view_as_backup(leniency, one.now.mono);
         one.heard_primary();
-        assert_eq!(one.deadline(), Some((one.in_a(Duration::from_millis(ms)), Timer::PrimarySilent)));
+        assert_eq!(one.deadline(), Some((one.deadline_in(Duration::from_millis(ms)), Timer::PrimarySilent)));
     }
 }
 
@@ -190,7 +190,7 @@ fn an_answer_of_any_clock_says_when_it_was_asked_for_until_it_is_stale() {
         let (mut one, mut peer) = (replica(1), replica(2));
         peer.now.wall = UnixNanos(wall);
         let (asked, mut pong) = (one.now.mono, peer.frame(Command::Pong));
-        pong.header.nonce = peer.time_answer(one.time_question()).into();
+        pong.header.nonce = peer.time_reply_nonce(one.time_probe_nonce()).into();
         for (time, expected) in [(Duration::from_secs(10), Some(asked)), (MOMENT, None)] {
             pass(&mut one, time);
             assert_eq!(one.asked_at(&pong), expected);

@@ -66,7 +66,7 @@ fn h34_who_has_no_state_asks_one_after_the_other_without_end() {
 }
 
 #[test]
-fn who_turns_to_the_log_again_forgets_how_far_it_was_said_to_reach() {
+fn falling_back_to_log_repair_forgets_the_reported_head() {
     let mut one = replica(1);
     one.repair.behind(9);
     ask_for_state(&mut one);

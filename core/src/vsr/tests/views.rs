@@ -161,7 +161,7 @@ fn h17_a_view_that_does_not_come_is_asked_about_and_the_next_one_asked_for() {
 }
 
 #[test]
-fn h24_a_view_is_asked_about_at_a_pace_and_of_others_than_its_primary_only_by_who_knows_its_head() {
+fn h24_start_view_requests_are_paced_and_go_to_backups_only_with_a_certain_head() {
     for status in [Status::Normal, Status::RecoveringHead] {
         let mut one = replica(1);
         one.status = status;
@@ -199,7 +199,7 @@ fn nothing_of_a_view_is_kept_for_the_next() {
 }
 
 #[test]
-fn h27_a_log_is_shown_with_what_is_here_what_never_was_and_neither_of_what_is_damaged() {
+fn h27_a_faulty_entry_is_reported_as_neither_present_nor_nacked() {
     let mut one = replica(2);
     know_log(&mut one, 3);
     make_durable(&mut one, 2);
@@ -395,7 +395,7 @@ fn h07_a_backup_begins_a_view_with_what_is_committed_of_its_log_and_acknowledges
 }
 
 #[test]
-fn h24_where_an_uncertain_log_ends_only_the_answer_of_its_primary_says() {
+fn h24_only_an_answer_from_the_primary_resolves_an_uncertain_head() {
     let mut one = replica(1);
     doubt_head(&mut one);
     let told = |one: &mut One, from: usize, nonce| {

@@ -155,7 +155,7 @@ impl<M: Machine> Replica<M> {
 
     fn reason_to_abdicate(&mut self) -> Option<Abdication> {
         let needed = usize::from(self.members.quorums().replication) - 1;
-        let patience = self.peer_patience();
+        let patience = self.peer_timeout();
         if self.voters_heard(patience) < needed {
             return Some(Abdication::HearsNobody);
         }
@@ -165,11 +165,11 @@ impl<M: Machine> Replica<M> {
         if self.is_stuck() {
             return Some(Abdication::NoProgress);
         }
-        self.reason_of_its_own()
+        self.local_abdication_reason()
     }
 
     /// A slow disk or bad clock, which matter only if the other replicas are better.
-    fn reason_of_its_own(&mut self) -> Option<Abdication> {
+    fn local_abdication_reason(&mut self) -> Option<Abdication> {
         let (now, borne) = (self.now.mono, self.timeouts.unfit);
         let slow = self.has_slow_disk();
         self.fitness.slow_since = slow.then(|| self.fitness.slow_since.unwrap_or(now));
@@ -196,23 +196,25 @@ impl<M: Machine> Replica<M> {
             return true;
         }
         if uncommitted && now.since(self.progress.advanced_at()) > borne {
-            return !stalled && now.since(self.progress.advanced_at()) > borne * 4 && self.others_have_room();
+            return !stalled
+                && now.since(self.progress.advanced_at()) > borne * 4
+                && self.others_have_disk_space();
         }
         // If log writes stall too, either our disk is slow (a separate reason) or all disks have stalled.
-        if !stalled && self.stands_before_wall() && now.since(self.progress.advanced_at()) > borne {
+        if !stalled && self.is_alone_at_op_limit() && now.since(self.progress.advanced_at()) > borne {
             return true;
         }
         // Peers may have adopted a membership that we cannot make durable, which blocks all later entries.
         let is_wanted = self.pipeline.has_queued() || self.reads.waiting() > 0;
-        let between = is_wanted && self.is_between_members();
+        let between = is_wanted && self.is_membership_unsettled();
         (unexecuted || between)
             && now.since(self.fitness.executed.max(self.progress.advanced_at())) > borne * 4
     }
 
     /// Whether `has` holds for enough other voters to form a quorum, or for all of them if there are fewer.
-    pub(in crate::vsr) fn others_do(&self, has: impl Fn(&Acked) -> bool) -> bool {
+    pub(in crate::vsr) fn holds_for_peer_quorum(&self, has: impl Fn(&Acked) -> bool) -> bool {
         let peers = self.members.voters().filter(|id| *id != self.me);
-        peers.filter(|id| self.progress.of(*id).is_some_and(&has)).count() >= self.without_us()
+        peers.filter(|id| self.progress.of(*id).is_some_and(&has)).count() >= self.peer_quorum()
     }
 
     /// Whether our disk is many times slower than those of a quorum of peers (or all peers) that make
@@ -224,12 +226,12 @@ impl<M: Machine> Replica<M> {
         // The current write: the peers already have this entry.
         let waits = next <= self.journal.head
             && self.detector.sent_at(next).is_none_or(|sent| now.since(sent) > bound)
-            && self.others_do(|acked| acked.op >= next);
+            && self.holds_for_peer_quorum(|acked| acked.op >= next);
         // Recent writes.
         let ours = self.detector.ack_mean(self.me);
         let lags = theirs.is_some()
             && ours.is_some_and(|ours| ours > bound)
-            && self.others_do(|acked| acked.op > 0 && now.since(acked.at) < self.timeouts.unfit);
+            && self.holds_for_peer_quorum(|acked| acked.op > 0 && now.since(acked.at) < self.timeouts.unfit);
         waits || lags
     }
 }

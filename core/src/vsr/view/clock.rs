@@ -179,7 +179,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// A replication quorum can commit, so it must not have to wait for more clocks than its own.
-    fn few_clocks(&self) -> usize {
+    fn clocks_needed(&self) -> usize {
         usize::from(self.members.quorums().replication).min(self.clock_quorum())
     }
 
@@ -194,7 +194,7 @@ impl<M: Machine> Replica<M> {
     /// entries.
     pub(in crate::vsr) fn time_is_known(&self) -> bool {
         let dated = self.journal.header(self.journal.head).is_some_and(|head| head.timestamp.get() > 0);
-        dated || self.clock.earliest(self.now, self.few_clocks()).is_some()
+        dated || self.clock.earliest(self.now, self.clocks_needed()).is_some()
     }
 
     /// The timestamp of the next entry, at least `earliest`.
@@ -205,7 +205,7 @@ impl<M: Machine> Replica<M> {
         } else {
             let (last, at) = *self.clock.last.get_or_insert((earliest, now.mono));
             let elapsed = u64::try_from(now.mono.since(at).as_nanos()).unwrap_or(u64::MAX);
-            let others = self.clock.earliest(now, self.few_clocks()).unwrap_or(0);
+            let others = self.clock.earliest(now, self.clocks_needed()).unwrap_or(0);
             last.saturating_add(elapsed).max(others)
         };
         let time = time.max(earliest);
@@ -220,14 +220,14 @@ impl<M: Machine> Replica<M> {
     }
 
     /// The nonce of a ping that asks for the time. It encodes the send time and our incarnation.
-    pub(in crate::vsr) fn time_question(&self) -> u128 {
+    pub(in crate::vsr) fn time_probe_nonce(&self) -> u128 {
         let mono = self.now.mono.0 & ((1 << MONO_BITS) - 1);
         u128::from(self.incarnation() << MONO_BITS | mono)
     }
 
     /// The nonce of a pong: the ping's nonce, with our wall clock in the upper half if the ping asked for
     /// it.
-    pub(in crate::vsr) fn time_answer(&self, question: u128) -> u128 {
+    pub(in crate::vsr) fn time_reply_nonce(&self, question: u128) -> u128 {
         if question & OTHER != 0 || question >> 64 != 0 || question == 0 {
             return question;
         }
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_any_more_agrees_with_nobody() {
+    fn expired_clock_samples_do_not_count() {
         let (clock, now) = heard(&[(1, 0), (2, 0)]);
         let later = Now {
             mono: now.mono.after(Duration::from_secs(11)),

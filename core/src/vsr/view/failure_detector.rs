@@ -32,7 +32,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// The primary timeout, before jitter.
-    pub(in crate::vsr) fn silence_borne(&self) -> Duration {
+    pub(in crate::vsr) fn primary_timeout(&self) -> Duration {
         self.timeouts.primary_silent.hold(self.detector.heartbeat_bound().map(|bound| bound * 3))
     }
 
@@ -47,14 +47,14 @@ impl<M: Machine> Replica<M> {
     }
 
     /// How long a view change may take: several round trips, and the flushes between them.
-    pub(in crate::vsr) fn view_change_patience(&self) -> Duration {
+    pub(in crate::vsr) fn view_change_timeout(&self) -> Duration {
         let trips = self.voting_peers().map(|id| self.detector.trip_bound(id));
         let measured = nth(trips, self.others_needed()).map(|trip| trip * 8);
         self.timeouts.view_change.hold(measured)
     }
 
     /// How long a peer may be silent before the primary considers it unreachable.
-    pub(in crate::vsr) fn peer_patience(&self) -> Duration {
+    pub(in crate::vsr) fn peer_timeout(&self) -> Duration {
         let trips = self.voting_peers().map(|id| self.detector.trip_bound(id));
         let trip = nth(trips, self.others_needed()).unwrap_or_default();
         (self.timeouts.ping * 3 + trip).min(self.timeouts.primary_silent.most * 2)
@@ -69,11 +69,11 @@ impl<M: Machine> Replica<M> {
 
     /// The time that a quorum of peers (or all peers) needs to make an entry durable.
     pub(in crate::vsr) fn peers_flush(&self) -> Option<Duration> {
-        nth(self.voting_peers().map(|id| self.detector.ack_mean(id)), self.without_us())
+        nth(self.voting_peers().map(|id| self.detector.ack_mean(id)), self.peer_quorum())
     }
 
     /// Number of peers that form a quorum without us, capped at the number of other voters.
-    pub(in crate::vsr) fn without_us(&self) -> usize {
+    pub(in crate::vsr) fn peer_quorum(&self) -> usize {
         let quorums = self.members.quorums();
         usize::from(quorums.replication.min(quorums.replicas - 1))
     }

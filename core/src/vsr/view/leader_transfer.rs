@@ -73,7 +73,7 @@ impl<M: Machine> Replica<M> {
         }
         let leads = |view: &u64| self.primary_of(*view) == target;
         let view = (self.view + 1..).find(leads).expect("every voter leads some view");
-        let until = self.in_a(self.protocol_timeouts.leader_transfer);
+        let until = self.deadline_in(self.protocol_timeouts.leader_transfer);
         self.leader_transfer.start(Transfer { target, view, until });
         self.timers.set(Timer::HandOver, until);
         self.hand_over_turn(effects);
@@ -111,7 +111,7 @@ impl<M: Machine> Replica<M> {
             frame.header.set_transfer_head(self.journal.head);
             frame.header.set_head_digest(self.applied.digest().half());
             self.send(hand_over.target, frame, effects);
-            self.timers.set(Timer::HandOver, self.in_a(self.resend_after()).min(hand_over.until));
+            self.timers.set(Timer::HandOver, self.deadline_in(self.resend_after()).min(hand_over.until));
             self.leader_transfer.sent();
         }
     }

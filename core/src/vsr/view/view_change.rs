@@ -158,8 +158,8 @@ impl<M: Machine> Replica<M> {
             self.detector.note_heartbeat(gap.min(self.timeouts.primary_silent.most));
         }
         self.view_change.withdraw();
-        let silence = self.detector.with_jitter(self.silence_borne());
-        self.timers.set(Timer::PrimarySilent, self.in_a(silence));
+        let silence = self.detector.with_jitter(self.primary_timeout());
+        self.timers.set(Timer::PrimarySilent, self.deadline_in(silence));
     }
 
     pub(in crate::vsr) fn on_primary_silent(&mut self, effects: &mut Effects) {
@@ -174,7 +174,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn watch_as_voter(&mut self) {
         match self.status {
             Status::Normal if !self.timers.is_set(Timer::PrimarySilent) => {
-                self.timers.set(Timer::PrimarySilent, self.in_a(self.silence_borne()));
+                self.timers.set(Timer::PrimarySilent, self.deadline_in(self.primary_timeout()));
             }
             Status::ViewChange if !self.timers.is_set(Timer::ViewChange) => self.set_view_change_timer(),
             _ => {}
@@ -191,7 +191,7 @@ impl<M: Machine> Replica<M> {
         }
         self.mark(Mark::AskPrimaryReset);
         let soon = self.timeouts.primary_reset;
-        let soon = self.in_a(soon);
+        let soon = self.deadline_in(soon);
         match self.status {
             Status::Normal => self.timers.hasten(Timer::PrimarySilent, soon),
             Status::ViewChange => self.timers.hasten(Timer::ViewChange, soon),
@@ -225,7 +225,7 @@ impl<M: Machine> Replica<M> {
         frame.header.flags = if planned { PLANNED } else { 0 }.into();
         self.broadcast(&frame, effects);
         let again = self.jittered(self.resend_after());
-        self.timers.set(Timer::ViewChange, self.in_a(again));
+        self.timers.set(Timer::ViewChange, self.deadline_in(again));
     }
 
     pub(in crate::vsr) fn on_start_view_change(
@@ -333,11 +333,11 @@ impl<M: Machine> Replica<M> {
             self.mark(Mark::TriedInVain);
         }
         let futile = self.view_change.rounds.saturating_sub(1);
-        let patience = self.view_change_patience();
+        let patience = self.view_change_timeout();
         let longer = (patience * (1 << futile.min(4)))
             .min(patience.max(self.protocol_timeouts.view_change_backoff_max));
         let patience = self.jittered(longer);
-        self.timers.set(Timer::ViewChange, self.in_a(patience));
+        self.timers.set(Timer::ViewChange, self.deadline_in(patience));
     }
 
     pub(in crate::vsr) fn on_view_change_timer(&mut self, effects: &mut Effects) {
@@ -541,7 +541,7 @@ impl<M: Machine> Replica<M> {
         marks[1] = longer.then_some(Mark::ChoseHigherLogView);
         // A commit number beyond the log means that a disk lost entries. An absent replica may still have
         // them.
-        if self.lacks_what_was_had(best, &dvcs) || head < commit {
+        if self.may_lack_committed_ops(best, &dvcs) || head < commit {
             return self.mark(Mark::ChoiceWaits);
         }
         // Iterate over headers, not ops: the op numbers come from a peer and may be arbitrary.
@@ -564,7 +564,7 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::Unlinked);
         }
         if !self.can_run(&suffix[0]) {
-            return self.end_for(&suffix[0]);
+            return self.require_release_of(&suffix[0]);
         }
         if self.state_lost || self.sync.is_some() || head > self.journal.base + self.journal.slots() {
             self.mark(Mark::CantLead);
@@ -648,8 +648,8 @@ impl<M: Machine> Replica<M> {
         self.fitness.begin_view(now);
         self.restart_leases();
         self.advance_durable(effects);
-        self.timers.set(Timer::Heartbeat, self.in_a(self.timeouts.heartbeat));
-        self.timers.set(Timer::Resend, self.in_a(self.resend_after()));
+        self.timers.set(Timer::Heartbeat, self.deadline_in(self.timeouts.heartbeat));
+        self.timers.set(Timer::Resend, self.deadline_in(self.resend_after()));
     }
 
     pub(in crate::vsr) fn become_backup(&mut self) {
@@ -714,7 +714,7 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::Mismatch);
         }
         if !self.can_run(&headers[0]) {
-            return self.end_for(&headers[0]);
+            return self.require_release_of(&headers[0]);
         }
         if self.status != Status::RecoveringHead && view > self.view {
             self.mark(Mark::EnterByStart);
@@ -747,7 +747,7 @@ impl<M: Machine> Replica<M> {
         if self.view_change.asked_for_view_at.is_some_and(|again| self.now.mono < again) {
             return;
         }
-        self.view_change.asked_for_view_at = Some(self.in_a(Duration::from_millis(10)));
+        self.view_change.asked_for_view_at = Some(self.deadline_in(Duration::from_millis(10)));
         if self.view_change.nonce == 0 {
             self.view_change.nonce = u128::from(self.random.next_u64()) + 1;
         }
@@ -770,7 +770,7 @@ impl<M: Machine> Replica<M> {
         self.heard_of_view(self.view, effects);
         if self.status == Status::RecoveringHead {
             let again = self.jittered(self.resend_after());
-            self.timers.set(Timer::ViewChange, self.in_a(again));
+            self.timers.set(Timer::ViewChange, self.deadline_in(again));
         }
     }
 
