@@ -51,7 +51,10 @@ pub(crate) fn check(name: &str, text: &str) -> Vec<String> {
         let line = ident.span().start().line;
         (!is_allowed).then(|| format!("{name}:{line}: {own} must not use {used}; see xtask/src/layers.rs"))
     };
-    uses.found.iter().filter_map(violation).collect()
+    let mut violations: Vec<String> = uses.found.iter().filter_map(violation).collect();
+    // A grouped import names the same module once for each of its items.
+    violations.dedup();
+    violations
 }
 
 fn row_of(module: &str) -> Option<usize> {
