@@ -1,8 +1,8 @@
 //! One-line descriptions of observations.
 
 use io_sim::observe::history::{Observation, SeenMessage, What};
+use tigerchat_core::metrics::Load;
 use tigerchat_core::types::{Address, ReplicaId};
-use tigerchat_core::vsr::diagnostics::load::Load;
 
 /// Describes an observation, prefixed with its virtual time.
 #[must_use]

@@ -55,7 +55,7 @@ pub struct ShardConfig {
     pub cluster: ClusterId,
     pub shard: ShardId,
     pub replica: ReplicaId,
-    /// Maximum number of uncommitted entries in flight; at most [`crate::vsr::PIPELINE_MAX`].
+    /// Maximum number of uncommitted entries in flight; at most [`crate::shard::PIPELINE_MAX`].
     pub pipeline: u8,
     /// Maximum number of sessions, one per edge.
     pub sessions: u16,

@@ -21,8 +21,8 @@ use std::mem::discriminant;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use tigerchat_core::shard::release::Releases;
 use tigerchat_core::types::Instant;
-use tigerchat_core::vsr::lifecycle::upgrade::Releases;
 use tigerchat_core::wire::frame::Command;
 
 use crate::faults::{ClockSteps, Crashes};

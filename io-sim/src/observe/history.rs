@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::metrics::Load;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, Instant, ReplicaId};
-use tigerchat_core::vsr::diagnostics::load::Load;
 use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tigerchat_core::chat::Chat;
 use tigerchat_core::io::Effects;
+use tigerchat_core::shard::release::Releases;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::superblock::OpenError;
 use tigerchat_core::types::{FIRST_RELEASE, Now};
-use tigerchat_core::vsr::lifecycle::upgrade::Releases;
 use tigerchat_core::vsr::replica::{Replica, StartOptions, Timeouts};
 
 use crate::faults::Shape;

@@ -13,9 +13,9 @@ use tigerchat_core::io::{
 };
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::pool::{Pool, SharedBuffer};
+use tigerchat_core::shard::release::Releases;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::types::{Address, ConnectionId, Instant, Now, ReplicaId};
-use tigerchat_core::vsr::lifecycle::upgrade::Releases;
 use tigerchat_core::wire::frame::{Command, FRAME_HEADER, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 

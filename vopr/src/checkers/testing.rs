@@ -9,9 +9,9 @@ use io_sim::observe::history::{
     What,
 };
 use io_sim::world::clock::BEGINNING;
+use tigerchat_core::metrics::Load;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, Instant, ReplicaId, ShardId, TenantId};
-use tigerchat_core::vsr::diagnostics::load::Load;
 use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;

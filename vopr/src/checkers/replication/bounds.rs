@@ -1,7 +1,7 @@
 //! The `bounds` checker (I21). Every queue and table of a replica or edge stays within its limit.
 
 use io_sim::observe::history::{Final, Observation, Violation, What};
-use tigerchat_core::vsr::diagnostics::load::Load;
+use tigerchat_core::metrics::Load;
 
 use crate::checkers::{Checker, violated};
 use crate::tell::name_of;
