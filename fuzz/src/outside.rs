@@ -75,7 +75,7 @@ pub fn operator_text(bytes: &[u8]) {
 pub fn backup_about(bytes: &[u8]) {
     let Ok(about) = About::parse(bytes) else { return };
     let again = serde_json::to_vec(&about).expect("it has nothing that JSON can't say");
-    assert_eq!(About::parse(&again), Ok(about));
+    assert_eq!(About::parse(&again).ok(), Some(about));
 }
 
 /// The file of a master key or of a signing key: never of both.

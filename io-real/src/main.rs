@@ -1,4 +1,4 @@
-//! The `tigerchat` binary: real sockets, real disks, and nothing that decides.
+//! The `tigerchat` binary: real sockets and disks around the logic in `tigerchat_core`.
 //!
 //! `cli` parses arguments, `commands` carries them out, and `server` runs the event loop over `disk`, `net` (peers) and
 //! `gateway` (clients).
@@ -13,6 +13,7 @@ mod config;
 mod corpus;
 mod crypto;
 mod disk;
+mod error;
 mod gateway;
 mod net;
 mod server;
@@ -53,7 +54,7 @@ fn main() -> ExitCode {
 
 fn start_logging(command: &Command) {
     let log = match command {
-        // Its configuration decides.
+        // `serve` takes its log settings from its configuration.
         Command::Serve(_) => return,
         Command::Dev(args) => args.log,
         Command::Start(args) => args.log,

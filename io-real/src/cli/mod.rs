@@ -1,7 +1,9 @@
-//! The command line: `--help` teaches, errors say what was expected, what was found and what to do.
+//! The command line. Its doc comments are the `--help` text and the source of `docs/reference/cli.md`.
 
 mod node;
 pub mod parse;
+#[cfg(test)]
+mod reference;
 #[macro_use]
 pub mod stdout;
 pub mod text;
@@ -20,7 +22,7 @@ use crate::commands::admin::retention::{Age, Count};
 use crate::crypto::signing::PublicKey;
 use crate::disk::Mode;
 use crate::net::endpoint::Endpoint;
-use crate::server::launch::{Size, UNITS_KIB};
+use crate::server::data_file::{Size, UNITS_KIB};
 
 /// A distributed, fault-tolerant chat backend. Every room is one ordered, replicated, hash-chained log.
 ///
@@ -42,68 +44,67 @@ pub enum Command {
     Serve(Serve),
     /// Checks a configuration and the files that it names. Changes nothing.
     CheckConfig(Serve),
-    /// Makes a replica's data file. Never overwrites.
+    /// Creates a replica's data file. Never overwrites.
     Format(Format),
     /// Runs a replica on its data file.
     Start(Start),
     /// Runs an edge: WebSocket and HTTP, and the line protocol.
     Edge(Edge),
-    /// Shows the members of a running shard: their roles, and how far each has the log.
+    /// Shows the members of a running shard, with their roles and their progress in the log.
     Members(Members),
-    /// Adds a new replica to a running shard, that receives the log and counts for nothing.
+    /// Adds a standby to a running shard: a replica that receives the log but counts toward no quorum.
     Standby(Join),
-    /// Makes a standby that has caught up a voter.
+    /// Promotes a standby that has caught up to a voter.
     Promote(One),
-    /// Removes a replica for good.
+    /// Removes a replica permanently.
     Remove(One),
-    /// Puts a new replica in the place of one whose disk is lost.
+    /// Replaces a replica whose disk is lost with a new one.
     ReplaceReplica(Replace),
-    /// Gives the lead of a running shard to another replica, and waits until it leads.
+    /// Transfers leadership of a running shard to another replica, and waits until that replica leads.
     ///
-    /// Nothing fails meanwhile: what is in flight is finished first, what comes then waits some milliseconds and goes to
-    /// the new primary. Use it before work on the primary's machine; a replica that is told to stop (SIGTERM) does it by
-    /// itself. The lead stays where it is when the other one is down, lags behind, or has a bad clock.
+    /// No request fails: requests in flight finish first, and new ones wait a few milliseconds for the new primary. Use
+    /// it before maintenance on the primary's machine. A primary that receives SIGTERM does this by itself. The primary
+    /// stays the same if the target is down, lags behind or has a bad clock.
     TransferLeader(TransferLeader),
-    /// Takes the content of a message away, whoever wrote it: nobody is served it from then on.
+    /// Erases the content of a message, regardless of its author, so that it is no longer served.
     ///
-    /// The message keeps its place, author, time and chain value, and the room says who erased it. With `--now` every
-    /// replica overwrites at once what its disk still holds of it, and the command ends when all have said so.
+    /// The message keeps its sequence number, author, time and chain value, and the room records who erased it. With
+    /// --now, every replica overwrites its copies on disk at once, and the command waits until all have confirmed.
     Erase(Erase),
-    /// How long messages are kept: shows it, or changes it while the shard runs.
+    /// Shows or changes how long a running shard keeps messages.
     Retention(Retention),
-    /// Shows what a stopped replica's data file holds. Changes nothing.
+    /// Shows the content of a stopped replica's data file. Changes nothing.
     Inspect(Inspect),
-    /// Makes master keys, and changes the keys of a data file.
+    /// Creates master keys and signing keys, and rotates the keys of a data file.
     Key(Key),
-    /// Tells a data file that it was moved to another disk or machine.
+    /// Confirms that a data file was moved to another disk or machine.
     ///
-    /// A replica is refused on a copy of its data file (17012): if that is older than what the replica said last, messages
-    /// that were acknowledged would be lost. To move a replica, stop it, copy its file, say `moved` of the copy, start that,
-    /// and remove the old one. Renaming a file, or moving it within a file system, needs none of this.
+    /// A replica refuses to start on a copy of its data file (error 17012), because an outdated copy could lose
+    /// acknowledged messages. To move a replica: stop it, copy its file, run `moved` on the copy, start the replica on
+    /// the copy, and remove the old file. Renaming a file, or moving it within one file system, needs none of this.
     Moved(Moved),
-    /// Writes a room of a data file as a text that people read and that verifies itself.
+    /// Exports one room of a data file as readable, self-verifying text.
     ///
-    /// The text is JSON lines: what room this is, a line for each message with all that its chain value is made of, and a
-    /// last line with the chain value at the head and a digest of all before it. `tigerchat verify` needs nothing else.
+    /// The export is JSON lines: a header that identifies the room, one line per message with every input of its chain
+    /// value, and a trailer with the last chain value and a digest of the export. `tigerchat verify` needs nothing else.
     Export(Export),
-    /// Signs an exported room, if the data file of another replica proves the same: adds a line to the file beside it that ends
-    /// with `.sig`.
+    /// Signs an export if another replica's data file confirms it. Appends the signature to `EXPORT.sig`.
     Sign(Sign),
-    /// Checks an exported room, or the data file of a stopped replica: every link, every digest.
+    /// Verifies every chain value and digest of an export, or of a stopped replica's data file.
     ///
-    /// Ends with 0 when all is whole, with 1 when something is not, with 2 when it is nothing that can be checked.
+    /// Exits with 0 if everything is intact, 1 if something is not, and 2 if the file cannot be checked.
     Verify(Verify),
-    /// Copies a shard from a replica's data file, also while the replica serves from it. Changes nothing.
+    /// Backs up a shard from one replica's data file, even while the replica runs. Does not change the file.
     ///
-    /// The backup is one moment of that replica: its newest checkpoint and the log behind it, up to what it had when the
-    /// copying began. It is a folder with a digest for each file, and holds what the data file holds: guard it as well.
+    /// The backup is a consistent snapshot: the replica's newest checkpoint, and its log as of the start of the copy. It
+    /// is a folder with a checksum for each file. It holds the same messages as the data file, so protect it equally.
     Backup(Backup),
-    /// Makes a data file of a new cluster out of a backup.
+    /// Creates a data file of a new cluster from a backup.
     ///
-    /// Run it once for each replica of the shard, from one and the same backup and with one and the same cluster. Rooms,
-    /// sequences and chains go on as they were. Clients and edges of the old cluster do not reach the new one by mistake.
+    /// Run it once for each replica of the shard, with the same backup and the same cluster id. Rooms, sequence numbers
+    /// and hash chains continue. The new id keeps clients and edges of the old cluster from connecting by mistake.
     Restore(Restore),
-    /// Makes a token for a user, and the line for the edge's tokens file.
+    /// Creates a token for a user, and the matching line for the edge's tokens file.
     Token(Token),
     /// Measures acknowledged messages per second and their latencies.
     Bench(Bench),
@@ -113,19 +114,19 @@ pub enum Command {
 
 #[derive(Debug, Args)]
 pub struct Dev {
-    /// Where the data files lie; made if need be. Started again, it finds its rooms again.
+    /// The folder for the data files, created if needed. Rooms survive a restart.
     #[arg(long, default_value = "tigerchat-data")]
     pub dir: PathBuf,
-    /// Forget everything at the end: data in a temporary folder.
+    /// Use a temporary folder, and delete it on exit.
     #[arg(long, conflicts_with = "dir")]
     pub ephemeral: bool,
-    /// Port for browsers, WebSocket and HTTP; 0 takes any free one.
+    /// The port for browsers, WebSocket and HTTP; 0 picks a free one.
     #[arg(long, default_value_t = 7878)]
     pub port: u16,
-    /// Port for the line protocol; 0 takes any free one.
+    /// The port for the line protocol; 0 picks a free one.
     #[arg(long, default_value_t = 7879)]
     pub line_port: u16,
-    /// How data files are written.
+    /// The IO mode of the data files.
     #[arg(long, value_enum, default_value_t = Mode::Auto)]
     pub io: Mode,
     #[command(flatten)]
@@ -134,13 +135,13 @@ pub struct Dev {
 
 #[derive(Debug, Args)]
 pub struct Format {
-    /// The data file to make.
+    /// The data file to create.
     pub file: PathBuf,
-    /// The cluster, 32 hexadecimal digits: the same for all its replicas. `new` draws one and prints it.
+    /// The cluster id: 32 hexadecimal digits, the same for all replicas. `new` generates one and prints it.
     #[arg(long)]
     pub cluster: String,
-    /// Take all sizes, limits and quorums from this data file, or from the `superblock` of a backup: of any replica of the
-    /// shard. For one that was formatted by an older release, or with options that nobody remembers.
+    /// Copy all sizes, limits and quorums from the data file of any replica of the shard, or from the `superblock` of a
+    /// backup. Use it if the shard was formatted by an older release, or with unknown options.
     #[arg(
         long,
         value_name = "FILE",
@@ -150,88 +151,85 @@ pub struct Format {
         ]
     )]
     pub like: Option<PathBuf>,
-    /// Which replica this is, from 0.
+    /// The id of this replica, counted from 0.
     #[arg(long)]
     pub replica: u16,
-    /// The file is for a replica that joins a running shard, with an id above all that it ever had.
+    /// Format a replica that will join a running shard. Its id must be higher than any that the shard has used.
     #[arg(long, conflicts_with_all = ["replicas", "replication_quorum"])]
     pub standby: bool,
-    /// How many replicas the shard has: 1 to 7. One less than half of them may fail, so 3 or 5 are usual.
+    /// The number of replicas, 1 to 7. Fewer than half of them may fail, so 3 or 5 are usual.
     #[arg(long, default_value_t = 3)]
     pub replicas: u8,
-    /// Replicas that must have a message on their disks before it is acknowledged: a majority unless given. Fewer make
-    /// an acknowledgement quicker, and ask for more votes to elect: 3 of 6 replicas means 4 votes.
+    /// How many replicas must store a message before it is acknowledged [default: a majority]. A smaller quorum
+    /// acknowledges sooner, but a view change needs more votes: 4 with a quorum of 3 of 6 replicas.
     #[arg(long)]
     pub replication_quorum: Option<u8>,
-    /// Seal the file: encrypt all messages in it with a key of its own, wrapped by the master key in this file. Who
-    /// loses that loses the data file. `tigerchat key make` makes one; keep it on another disk. Without this the key is
-    /// looked for in TIGERCHAT_MASTER_KEY_FILE (a file) and TIGERCHAT_MASTER_KEY (the key itself).
+    /// Encrypt the data file with its own file key, wrapped by the master key in this file (see `tigerchat key make`).
+    /// Keep the master key on another disk; without it the data is lost. By default it comes from
+    /// TIGERCHAT_MASTER_KEY_FILE (a path) or TIGERCHAT_MASTER_KEY (the key itself).
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// Leave the file as anybody can read it who has the disk. Files of `--size dev` need not say so.
+    /// Do not encrypt the data file. Implied by `--size dev` if there is no key.
     #[arg(long, conflicts_with = "key")]
     pub unsealed: bool,
-    /// Sizes: they can't be changed later. A file has a fixed part, made at once, and grows by steps as history grows.
+    /// The size preset, which cannot be changed later. A fixed part is allocated at once; the rest grows with history.
     #[arg(long, value_enum, default_value_t = Size::Standard)]
     pub size: Size,
-    #[command(flatten)]
-    pub limits: FormatLimits,
-    /// JSON for scripts: one object.
+    /// Print one JSON object.
     #[arg(long)]
     pub json: bool,
+    #[command(flatten)]
+    pub limits: FormatLimits,
 }
 
-/// What of the shard's limits is chosen by hand: the same for all its replicas, as the size is.
+/// Overrides of the size preset.
 #[derive(Debug, Args)]
+#[command(next_help_heading = "Limits (the same for all replicas of the shard)")]
 pub struct FormatLimits {
-    /// How many messages of each room are kept, unless `tigerchat retention set` says otherwise: a number, or `forever`.
-    /// The oldest go first. The same for all replicas of the shard.
+    /// How many of the newest messages each room keeps: a number, or `forever`. `tigerchat retention set` overrides it.
     #[arg(long, value_name = "NUMBER", default_value = "forever")]
     pub retain_messages: Count,
-    /// How old messages may become, unless `tigerchat retention set` says otherwise: 30s, 15m, 12h, 90d, 8w, or
-    /// `forever`. The same for all replicas of the shard.
+    /// The maximum age of messages: 30s, 15m, 12h, 90d, 8w, or `forever`. `tigerchat retention set` overrides it.
     #[arg(long, value_name = "AGE", default_value = "forever")]
     pub retain_age: Age,
-    /// Threads that the shard has room for at a time, of those that have replies; 0: none. The same for all replicas of
-    /// the shard. Without it, as many as fit the size.
+    /// Maximum number of threads with replies; 0 disables threads [default: depends on --size].
     #[arg(long, value_name = "NUMBER")]
     pub threads: Option<u32>,
-    /// Rooms that the shard has room for: up to 1 KiB of memory each. The same for all replicas of the shard. Without it
-    /// 100000, of `--size dev` 4096.
+    /// Maximum number of rooms, at up to 1 KiB of memory each [default: 100000; 4096 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub rooms: Option<u32>,
-    /// How many of the newest messages are remembered by their keys, so that a retry is recognised; for a day at most: up to
-    /// 0.75 KiB of memory each. The same for all replicas of the shard. Without it 262144, of `--size dev` 32768.
+    /// How many of the newest idempotency keys are kept to recognize retries, for at most a day, at up to 0.75 KiB of
+    /// memory each [default: 262144; 32768 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub keys: Option<u32>,
-    /// How many users may be present at a time, each counted once for each room and edge: up to 0.33 KiB of memory each. The
-    /// same for all replicas of the shard. Without it 65536, of `--size dev` 8192.
+    /// Maximum number of presence entries (one per user, room and edge), at up to 0.33 KiB of memory each
+    /// [default: 65536; 8192 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub present: Option<u32>,
-    /// Entries that the log has room for, an even number: half as many at most are executed again after a start. Each takes
-    /// its place on the disk at once: --entry-size. The same for all replicas of the shard. Without it 8192, of
-    /// `--size dev` 256.
+    /// The capacity of the log in entries, an even number. At most half are replayed after a restart. Each takes
+    /// --entry-size of disk space at once [default: 8192; 256 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub log_entries: Option<u32>,
-    /// How far history and tables may grow: what is new is refused then, until retention or erasure has made room. The same
-    /// for all replicas of the shard. Without it 1024, of `--size dev` 4.
+    /// Maximum size of history and tables. At the limit, new data is refused until retention or erasure frees space
+    /// [default: 1024; 4 with `--size dev`].
     #[arg(long, value_name = "GIB")]
     pub file_max: Option<u32>,
-    /// The largest entry of the log, which is one batch of requests: 64, 128, 256 or 512. The same for all replicas of the shard.
-    /// Without it 128, of `--size dev` 64.
+    /// Maximum size of a log entry (one batch of requests): 64, 128, 256 or 512 [default: 128; 64 with `--size dev`].
     #[arg(long, value_name = "KIB", value_parser = sectors_of_kib)]
     pub entry_size: Option<u32>,
-    /// A block of history or tables, which is read and repaired as a whole: 64, 128, 256 or 512, and no more than --entry-size.
-    /// Larger ones make indexes smaller, and a cold page read more; the cache and the steps by which the file grows become larger with
-    /// them. The same for all replicas of the shard. Without it 64.
+    /// The size of a block, the unit in which history and tables are read and repaired: 64, 128, 256 or 512, and at
+    /// most --entry-size. Larger blocks mean smaller indexes, but larger cold reads, cache and growth steps [default: 64].
     #[arg(long, value_name = "KIB", value_parser = sectors_of_kib)]
     pub block_size: Option<u32>,
 }
 
-fn sectors_of_kib(text: &str) -> Result<u32, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("expected one of {UNITS_KIB:?}, found {0}")]
+struct InvalidKib(String);
+
+fn sectors_of_kib(text: &str) -> Result<u32, InvalidKib> {
     let kib = text.parse().ok().filter(|kib| UNITS_KIB.contains(kib));
-    kib.map(|kib| (kib * 1024 / SECTOR) as u32)
-        .ok_or_else(|| format!("expected one of {UNITS_KIB:?}, found {text}"))
+    kib.map(|kib| (kib * 1024 / SECTOR) as u32).ok_or_else(|| InvalidKib(text.into()))
 }
 
 impl FormatLimits {
@@ -256,27 +254,27 @@ impl FormatLimits {
 pub struct Start {
     /// The replica's data file.
     pub file: PathBuf,
-    /// Addresses of all replicas in order, this one's among them: 127.0.0.1:7001,127.0.0.1:7002,... or
-    /// 0=127.0.0.1:7001,3=127.0.0.1:7004,... Those that came later are known from the members.
+    /// The loopback addresses of all initial replicas, including this one: in order (127.0.0.1:7001,127.0.0.1:7002,...)
+    /// or with ids (0=127.0.0.1:7001,3=127.0.0.1:7004,...). Replicas that joined later are discovered.
     #[arg(long, value_delimiter = ',')]
     pub peers: Vec<At>,
-    /// Where this replica listens, if that is not among --peers.
+    /// The address to listen on, if --peers does not give it.
     #[arg(long)]
     pub listen: Option<Endpoint>,
-    /// How the data file is written.
+    /// The IO mode of the data file.
     #[arg(long, value_enum, default_value_t = Mode::Auto)]
     pub io: Mode,
-    /// The file with the master key, if the data file is sealed and the environment does not have it.
+    /// The master key's file, if the data file is encrypted and the key is not in the environment.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// Keep the shard in the release that it is in, also when all its replicas have a newer binary.
+    /// Keep the shard at its current release, even when all replicas run a newer binary.
     #[arg(long)]
     pub hold_release: bool,
-    /// Everything in the data file is read again within this time, so that what rots is found while other replicas still
-    /// have it, and repaired: 30s, 15m, 12h, 90d, 8w. At most 1,000 blocks are read in a second, and a small file is read more often.
+    /// Scrub the entire data file within this time, to find and repair corruption while peers still have good copies:
+    /// 30s, 15m, 12h, 90d, 8w. The scrubber reads at most 1,000 blocks a second, and covers a small file more often.
     #[arg(long, value_name = "TIME", default_value = "1d")]
     pub scrub_cycle: Period,
-    /// For measurements: while a checkpoint is being made the first byte of this file is 1, else 0.
+    /// For benchmarks: set the first byte of this file to 1 during a checkpoint, and to 0 otherwise.
     #[arg(long, value_name = "FILE", hide_short_help = true)]
     pub tell_checkpoints: Option<PathBuf>,
     #[command(flatten)]
@@ -285,22 +283,22 @@ pub struct Start {
 
 #[derive(Debug, Args)]
 pub struct Edge {
-    /// The cluster, 32 hexadecimal digits, as `format` printed it.
+    /// The cluster id, as `format` printed it.
     #[arg(long)]
     pub cluster: String,
-    /// Addresses of replicas, in order, or with their ids: 0=127.0.0.1:7001,3=127.0.0.1:7004. The others are learnt.
+    /// Loopback addresses of replicas, in order or with ids: 0=127.0.0.1:7001,3=127.0.0.1:7004. Others are discovered.
     #[arg(long, value_delimiter = ',', required = true)]
     pub replicas: Vec<At>,
-    /// Where WebSocket and HTTP clients come.
+    /// The address for WebSocket and HTTP clients.
     #[arg(long, default_value = "127.0.0.1:7878")]
     pub listen: Endpoint,
-    /// Where line clients come; none if absent.
+    /// The address for line protocol clients [default: disabled].
     #[arg(long)]
     pub line: Option<Endpoint>,
     /// A file of lines `USER SHA256`, as `tigerchat token` prints them.
     #[arg(long)]
     pub tokens: PathBuf,
-    /// The --size that the replicas were formatted with: requests are no larger than its entries.
+    /// The --size that the replicas were formatted with. It limits the size of requests.
     #[arg(long, value_enum, default_value_t = Size::Standard)]
     pub size: Size,
     #[command(flatten)]
@@ -313,10 +311,10 @@ pub struct Shard {
     /// The operator's configuration, as `init` wrote it. Replaces --cluster and --replicas.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["cluster", "replicas"])]
     pub config: Option<PathBuf>,
-    /// The cluster, 32 hexadecimal digits, as `format` printed it.
+    /// The cluster id, as `format` printed it.
     #[arg(long, required_unless_present = "config")]
     pub cluster: Option<String>,
-    /// Loopback addresses of replicas, in order, or with their ids: 0=127.0.0.1:7001,3=127.0.0.1:7004. The others are learnt.
+    /// Loopback addresses of replicas, in order or with ids: 0=127.0.0.1:7001,3=127.0.0.1:7004. Others are discovered.
     #[arg(long, value_delimiter = ',', required_unless_present = "config")]
     pub replicas: Vec<At>,
 }
@@ -325,7 +323,7 @@ pub struct Shard {
 pub struct Members {
     #[command(flatten)]
     pub shard: Shard,
-    /// JSON for scripts: one object.
+    /// Print one JSON object.
     #[arg(long)]
     pub json: bool,
 }
@@ -337,7 +335,7 @@ pub struct Join {
     /// The id of the new replica, as its file was formatted.
     #[arg(long)]
     pub replica: u16,
-    /// Where it listens [default with --config: its address under `nodes`].
+    /// The new replica's address [default with --config: its address under `nodes`].
     #[arg(long, required_unless_present = "config")]
     pub address: Option<Endpoint>,
 }
@@ -346,14 +344,14 @@ pub struct Join {
 pub struct One {
     #[command(flatten)]
     pub shard: Shard,
-    /// The replica.
+    /// The replica's id.
     #[arg(long)]
     pub replica: u16,
 }
 
 #[derive(Debug, Args)]
 pub struct Replace {
-    /// The replica whose disk is lost.
+    /// The id of the replica whose disk is lost.
     #[arg(long)]
     pub lost: u16,
     #[command(flatten)]
@@ -364,10 +362,10 @@ pub struct Replace {
 pub struct TransferLeader {
     #[command(flatten)]
     pub shard: Shard,
-    /// The replica that is to lead, a voter. Without it: of those that follow, the one that has most of the log.
+    /// The voter that should lead [default: the backup with the most of the log].
     #[arg(long, value_name = "REPLICA")]
     pub to: Option<u16>,
-    /// JSON for scripts: one object.
+    /// Print one JSON object.
     #[arg(long)]
     pub json: bool,
 }
@@ -379,19 +377,19 @@ pub struct Erase {
     /// The room's name.
     #[arg(long)]
     pub room: String,
-    /// Whose room.
+    /// The room's tenant.
     #[arg(long, default_value_t = 1)]
     pub tenant: u32,
-    /// The message's sequence.
+    /// The message's sequence number.
     #[arg(long, required_unless_present = "from", conflicts_with = "from")]
     pub seq: Option<u64>,
-    /// Instead: all messages from this sequence
+    /// The first sequence number of a range to erase.
     #[arg(long, requires = "to")]
     pub from: Option<u64>,
-    /// ... to this one, 256 at most; what retention removed and what is no message is passed over.
+    /// The last sequence number of the range, which holds at most 256. Erasure records are skipped.
     #[arg(long, requires = "from")]
     pub to: Option<u64>,
-    /// Rid the disks of all replicas of it now, and wait for that.
+    /// Overwrite the message on every replica's disk and wait for confirmation.
     #[arg(long)]
     pub now: bool,
 }
@@ -404,18 +402,17 @@ pub struct Retention {
 
 #[derive(Debug, Subcommand)]
 pub enum RetentionCommand {
-    /// Sets how long messages of a room are kept, or, without --room, of all rooms of a tenant that have no rules of
-    /// their own. What was not named stays as it is.
+    /// Sets the retention of a room or, without --room, a tenant's default. An omitted rule stays unchanged.
     ///
-    /// From then on nobody is served what is gone by this; the disks are rid of it as their runs are merged
-    /// (docs/storage.md, "Retention"). It does not come back, also when more is kept again later. A room's rules go
-    /// before its tenant's, and these before what `format` said; each for itself.
+    /// Expired messages are no longer served, and compaction removes them from disk (docs/operating/retention.md). They
+    /// do not come back if the rule is relaxed later. For each rule separately, the room overrides the tenant, and the
+    /// tenant overrides the value given to `format`.
     Set(RetentionSet),
-    /// Shows the rules of a room, of its tenant and of `format`, which of them are in force, and where history begins.
+    /// Shows the rules of a room, its tenant and `format`, the rules in force, and where history begins.
     Show(RetentionOf),
 }
 
-/// Whose rules.
+/// The room or tenant that rules apply to.
 #[derive(Debug, Args)]
 pub struct RetentionOf {
     #[command(flatten)]
@@ -423,10 +420,10 @@ pub struct RetentionOf {
     /// The room's name. Without it, the tenant's default.
     #[arg(long)]
     pub room: Option<String>,
-    /// Whose room.
+    /// The tenant.
     #[arg(long, default_value_t = 1)]
     pub tenant: u32,
-    /// JSON for scripts: one object.
+    /// Print one JSON object.
     #[arg(long)]
     pub json: bool,
 }
@@ -435,10 +432,10 @@ pub struct RetentionOf {
 pub struct RetentionSet {
     #[command(flatten)]
     pub of: RetentionOf,
-    /// How many of the newest messages are kept: a number, `forever`, or `default`: as whoever is above says.
+    /// How many of the newest messages to keep: a number, `forever`, or `default` to inherit the rule.
     #[arg(long, value_name = "NUMBER")]
     pub messages: Option<Count>,
-    /// How old messages may become: 30s, 15m, 12h, 90d, 8w, `forever`, or `default`: as whoever is above says.
+    /// The maximum age of messages: 30s, 15m, 12h, 90d, 8w, `forever`, or `default` to inherit the rule.
     #[arg(long, value_name = "AGE")]
     pub age: Option<Age>,
 }
@@ -447,17 +444,16 @@ pub struct RetentionSet {
 pub struct Inspect {
     /// The data file of a stopped replica.
     pub file: PathBuf,
-    /// Print every message of every room, as history and the log have them.
+    /// Print every message of every room, from history and the log.
     #[arg(long)]
     pub log: bool,
-    /// Read every block of the checkpoint and every copy of the superblock, and say which are damaged; and follow the chain of
-    /// every room.
+    /// Check every block of the checkpoint, every copy of the superblock and every room's hash chain.
     #[arg(long)]
     pub verify: bool,
-    /// The file with the master key, if the data file is sealed and the environment does not have it.
+    /// The master key's file, if the data file is encrypted and the key is not in the environment.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     pub json: bool,
 }
@@ -470,29 +466,33 @@ pub struct Key {
 
 #[derive(Debug, Subcommand)]
 pub enum KeyCommand {
-    /// Makes a file with a new master key. Never overwrites; only its owner may read it.
+    /// Creates a file with a new master key, readable only by its owner. Never overwrites.
     Make {
-        /// The file to make.
+        /// The file to create.
         file: PathBuf,
     },
-    /// Prints the id of a master key: of that in a file, or of that in the environment.
-    Id { file: Option<PathBuf> },
-    /// Makes a file with a new signing key (Ed25519), for a node or for backups and exports, and prints its public key. Never overwrites.
+    /// Prints the id of a master key.
+    Id {
+        /// The key's file [default: the key in the environment].
+        file: Option<PathBuf>,
+    },
+    /// Creates a file with a new Ed25519 key, for a node or for signing backups and exports, and prints its public
+    /// key. Never overwrites.
     MakeSigning {
-        /// The file to make.
+        /// The file to create.
         file: PathBuf,
     },
-    /// Prints the public key of a signing key: what `restore --signed-by` and `verify --signed-by` ask for. It is no secret.
+    /// Prints the public key of a signing key, for `restore --signed-by` and `verify --signed-by`. It is not secret.
     Public {
-        /// The file that `key make-signing` made.
+        /// The file that `key make-signing` created.
         file: PathBuf,
     },
-    /// Changes a key of the data file of a stopped replica; the other replicas go on.
+    /// Rotates a key of a stopped replica's data file. The other replicas can keep running.
     ///
-    /// Without --to, the file's own key: all that is in the file is sealed anew, which takes as long as reading and writing
-    /// it, and may be interrupted: the file opens all the while, and the same command goes on. With --begin that is left to
-    /// the replica, which does it while it runs: done at once, and to be started again. With --to, the master key: done at
-    /// once, and nothing else is written.
+    /// By default it replaces the file key and re-encrypts the file, which takes as long as reading and writing all of
+    /// it. It is safe to interrupt: the file stays usable, and the same command resumes. With --begin it returns at
+    /// once, and the replica re-encrypts the file after you start it. With --to it changes only the master key, which
+    /// is instant and re-encrypts nothing.
     Rotate(Rotate),
 }
 
@@ -500,23 +500,22 @@ pub enum KeyCommand {
 pub struct Rotate {
     /// The data file of a stopped replica.
     pub file: PathBuf,
-    /// The file with the master key that the data file is sealed with, unless the environment has it.
+    /// The current master key's file, unless the key is in the environment.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// The file with the master key that it is to be sealed with from now on.
+    /// The new master key's file.
     #[arg(long, value_name = "KEY FILE")]
     pub to: Option<PathBuf>,
-    /// Only begin: the replica seals its file anew while it runs, within twice its `start --scrub-cycle`, and says when it is
-    /// done.
+    /// Only start the rotation. The running replica finishes it within twice its `start --scrub-cycle`, and logs that.
     #[arg(long, conflicts_with = "to")]
     pub begin: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct Moved {
-    /// The copy that is to be the replica's data file from now on.
+    /// The copy that becomes the replica's data file.
     pub file: PathBuf,
-    /// The replica had stopped for the last time before this copy was made, and will never run on another one.
+    /// Confirm that the replica had stopped before this copy was made, and will never run on another copy.
     #[arg(long)]
     pub stopped_before_copying: bool,
 }
@@ -526,117 +525,117 @@ pub struct Export {
     /// The data file of a stopped replica, or a copy of one.
     #[arg(long)]
     pub file: PathBuf,
-    /// The room's name; `tigerchat inspect FILE` lists those that there are.
+    /// The room's name; `tigerchat inspect FILE` lists the rooms.
     #[arg(long)]
     pub room: String,
-    /// Whose room.
+    /// The room's tenant.
     #[arg(long, default_value_t = 1)]
     pub tenant: u32,
-    /// Where the text goes; never overwritten. Without it, to standard output.
+    /// The file to create; never overwritten [default: standard output].
     #[arg(long)]
     pub out: Option<PathBuf>,
-    /// The file with the master key, if the data file is sealed. The export is not.
+    /// The master key's file, if the data file is encrypted. The export is never encrypted.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// Sign the text with the key in this file, into a file beside it that is called like it and ends with `.sig`. Messages of
-    /// which the data file alone does not prove that they were committed are left out. `tigerchat key make-signing` makes a key.
+    /// Sign the export with the key in this file (see `tigerchat key make-signing`), and write the signature to
+    /// `OUT.sig`. Messages that this data file alone does not prove committed are left out.
     #[arg(long, value_name = "KEY FILE", requires = "out")]
     pub sign_key: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub struct Sign {
-    /// What `tigerchat export` wrote.
+    /// A file that `tigerchat export` wrote.
     pub export: PathBuf,
-    /// The data file that must have the same, of a replica that runs or is stopped.
+    /// The data file that must confirm the export, of a running or stopped replica.
     #[arg(long)]
     pub file: PathBuf,
-    /// The file with the master key, if the data file is sealed.
+    /// The master key's file, if the data file is encrypted.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// The file with the signing key. `tigerchat key make-signing` makes one.
+    /// The signing key's file (see `tigerchat key make-signing`).
     #[arg(long, value_name = "KEY FILE")]
     pub sign_key: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub struct Verify {
-    /// What `tigerchat export` wrote, or a replica's data file (as `inspect --verify` reads it).
+    /// An export (`-` for standard input), or a data file, which is checked as by `inspect --verify`.
     pub file: PathBuf,
-    /// The chain value that the head must have, 64 hexadecimal digits: as a client, an edge or `inspect` showed it.
+    /// The expected last chain value: 64 hexadecimal digits, as a client, an edge or `inspect` showed it.
     #[arg(long)]
     pub chain: Option<Chain>,
-    /// Who must have signed the text: public keys, as `tigerchat key public` prints them. Signatures lie beside an export, in
-    /// the file that is called like it and ends with `.sig`, a line for each.
+    /// The public keys that must have signed the export, as `tigerchat key public` prints them. Signatures are read from
+    /// `FILE.sig`, one per line.
     #[arg(long, value_name = "PUBLIC KEY", value_delimiter = ',')]
     pub signed_by: Vec<PublicKey>,
-    /// The file with the master key, if it is a data file that is sealed.
+    /// The master key's file, for an encrypted data file.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// JSON for scripts: one object for an export.
+    /// Print JSON: one object for an export.
     #[arg(long)]
     pub json: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct Backup {
-    /// The data file, of a replica that runs or is stopped.
+    /// The data file of a running or stopped replica.
     #[arg(long)]
     pub file: PathBuf,
-    /// The folder to make; never overwritten.
+    /// The folder to create; never overwritten.
     #[arg(long)]
     pub out: PathBuf,
-    /// The file with the master key, if the data file is sealed: the backup is sealed with it too.
+    /// The master key's file, if the data file is encrypted. The backup is encrypted with it too.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// Sign the backup with the key in this file, so that `restore` can tell who made it and that nobody has changed it
-    /// since. `tigerchat key make-signing` makes one. Without this it is looked for in TIGERCHAT_SIGNING_KEY_FILE.
+    /// Sign the backup with the key in this file (see `tigerchat key make-signing`), so that `restore` can check its
+    /// origin and integrity [default: the file that TIGERCHAT_SIGNING_KEY_FILE names].
     #[arg(long, value_name = "KEY FILE")]
     pub sign_key: Option<PathBuf>,
-    /// Make a backup that nobody has signed. Of files of the size `dev` it need not be said.
+    /// Do not sign the backup. Implied for files of size `dev` if there is no signing key.
     #[arg(long, conflicts_with = "sign_key")]
     pub unsigned: bool,
-    /// Take what is whole, though entries of the log are damaged: everything up to the first of them. For a shard that has no
-    /// other replica; where there is one, take its file.
+    /// If log entries are damaged, back up everything before the first of them. Use it only if no other replica has an
+    /// intact file.
     #[arg(long)]
     pub without_damaged: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct Restore {
-    /// The folder that `tigerchat backup` made.
+    /// The folder that `tigerchat backup` created.
     #[arg(long)]
     pub from: PathBuf,
-    /// The new cluster, 32 hexadecimal digits: the same for all its replicas. `new` draws one and prints it.
+    /// The new cluster id: 32 hexadecimal digits, the same for all replicas. `new` generates one and prints it.
     #[arg(long)]
     pub cluster: String,
-    /// Which replica this is: one of the members that the shard had.
+    /// The id of this replica, which must have been a member of the shard.
     #[arg(long)]
     pub replica: u16,
-    /// The data file to make; never overwritten.
+    /// The data file to create; never overwritten.
     #[arg(long)]
     pub out: PathBuf,
-    /// The file with the master key that the data file is to be sealed with, unless the environment has it; and that the
-    /// backup is sealed with, unless --backup-key names that.
+    /// The file of the master key that encrypts the new data file, unless the key is in the environment. It also decrypts
+    /// the backup, unless --backup-key is given.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// The file with the master key that the backup is sealed with.
+    /// The file of the master key that the backup is encrypted with.
     #[arg(long, value_name = "KEY FILE")]
     pub backup_key: Option<PathBuf>,
-    /// Leave the data file as anybody can read it who has the disk. Files of the size `dev` need not say so.
+    /// Do not encrypt the data file. Implied for files of size `dev` if there is no key.
     #[arg(long)]
     pub unsealed: bool,
-    /// Whose signature the backup must have: a public key, as `tigerchat key public` prints it.
+    /// The public key that must have signed the backup, as `tigerchat key public` prints it.
     #[arg(long, value_name = "PUBLIC KEY")]
     pub signed_by: Option<PublicKey>,
-    /// Restore from a backup whoever made it.
+    /// Accept a backup that is unsigned, or signed by any key.
     #[arg(long, conflicts_with = "signed_by")]
     pub unverified: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct Token {
-    /// The user whose token it is to be.
+    /// The user that the token authenticates.
     pub user: String,
     /// Append the line to these existing tokens files. If one of them is invalid, none is changed.
     #[arg(long, value_name = "FILE", num_args = 1..)]
@@ -645,7 +644,7 @@ pub struct Token {
 
 #[derive(Debug, Args)]
 pub struct Bench {
-    /// Start a cluster of our own in a temporary folder and measure that.
+    /// Start a development cluster in a temporary folder, and measure that.
     #[arg(long)]
     pub dev: bool,
     /// Address of a running edge.
@@ -654,37 +653,34 @@ pub struct Bench {
     /// A file with the token to use (not needed with --dev).
     #[arg(long)]
     pub token_file: Option<PathBuf>,
-    /// Messages in flight, one run for each.
+    /// The numbers of messages in flight to measure.
     #[arg(long, value_delimiter = ',', default_value = "1,64,1024", value_parser = clap::value_parser!(u32).range(1..))]
     pub windows: Vec<u32>,
-    /// Instead: so many messages a second, each sent when it is due, whether or not others were answered. Latency counts
-    /// from then.
+    /// Send this many messages per second without waiting for replies (open loop). Latency counts from the due time.
     #[arg(long, conflicts_with = "windows", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub rate: Option<u32>,
-    /// Seconds for each run.
+    /// The duration of each run, in seconds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     pub seconds: u64,
-    /// Runs for each window: the median is shown.
+    /// Runs per window; the median is shown.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     pub runs: u32,
-    /// Bytes of a message's body.
+    /// The size of a message's body, in bytes.
     #[arg(long, default_value_t = 100)]
     pub size: usize,
-    /// Rooms to publish in, bench-0 and so on, evenly; with 1 each run has a room of its own.
+    /// Spread messages evenly over this many rooms, named bench-0 and so on. With 1, each run uses a new room.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub rooms: u32,
-    /// A run ends after so many messages, not by time.
+    /// End each run after this many messages instead of after --seconds.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub messages: Option<u64>,
-    /// Instead of publishing: so many pages of 50 messages, one after the other, each at a random place of one of the
-    /// rooms.
+    /// Instead of publishing, read this many pages of 50 messages, one at a time, at random positions of the rooms.
     #[arg(long, default_value_t = 0, requires = "edge")]
     pub pages: u32,
-    /// Files into which replicas tell when they make checkpoints (`start --tell-checkpoints`): latencies are told apart
-    /// by it.
+    /// The replicas' `start --tell-checkpoints` files, to report latencies during and between checkpoints separately.
     #[arg(long, value_delimiter = ',', requires = "edge")]
     pub checkpoints: Vec<PathBuf>,
-    /// JSON for scripts.
+    /// Print JSON.
     #[arg(long)]
     pub json: bool,
 }

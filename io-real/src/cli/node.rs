@@ -11,7 +11,7 @@ use crate::config::nodes::is_reachable;
 use crate::config::settings::{Kind, is_node_name};
 use crate::config::{ADMIN_PORT, PEERS_PORT};
 use crate::net::endpoint::Endpoint;
-use crate::server::launch::Size;
+use crate::server::data_file::Size;
 use crate::server::logging::{Format, Level};
 
 #[derive(Debug, Args)]

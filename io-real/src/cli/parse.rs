@@ -1,15 +1,34 @@
-//! What an operator writes by hand: addresses, clusters, keys.
+//! Parsers for what an operator types: addresses, cluster ids, durations and keys.
 //!
-//! The one law: **a text is refused or means one thing**; errors say what was expected.
+//! The fuzz targets compile this file too, so it imports nothing from this crate.
 
 use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use tigerchat_core::types::ClusterId;
 use tigerchat_core::wire::entry::Digest;
 
-/// A replica's address, with its id unless that is its place in the list.
+/// A malformed argument. Each variant holds the text that was found.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ParseError {
+    #[error(
+        "expected ADDRESS:PORT or ID=ADDRESS:PORT, with a loopback address or localhost, found {0:?}: other hosts \
+         need `tigerchat init` and --config"
+    )]
+    Address(String),
+    #[error(
+        "expected a cluster id of 32 hexadecimal digits, as `format --cluster new` prints it, found {0:?}"
+    )]
+    Cluster(String),
+    #[error("expected a duration with a unit (30s, 15m, 12h, 90d, 8w), found {0:?}")]
+    Period(String),
+    #[error("expected a chain value of 64 hexadecimal digits, found {0:?}")]
+    Chain(String),
+}
+
+/// A replica's address. Without an explicit id, its position in the list is the id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct At {
     pub id: Option<u16>,
@@ -17,14 +36,10 @@ pub struct At {
 }
 
 impl FromStr for At {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || {
-            format!(
-                "expected ADDRESS:PORT or ID=ADDRESS:PORT, with a loopback address or localhost, found {text:?}: other hosts need `tigerchat init` and --config"
-            )
-        };
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        let expected = || ParseError::Address(text.into());
         let (id, socket) = text.split_once('=').map_or((None, text), |(id, socket)| (Some(id), socket));
         let id = id.map(str::parse).transpose().map_err(|_| expected())?;
         let port = socket.strip_prefix("localhost:");
@@ -33,59 +48,50 @@ impl FromStr for At {
     }
 }
 
-/// The same, all with their ids.
+/// Fills in the ids that are implied by position.
 pub fn numbered(replicas: &[At]) -> Vec<At> {
     (0..).zip(replicas).map(|(place, at)| At { id: at.id.or(Some(place)), socket: at.socket }).collect()
 }
 
-pub fn parse_cluster(text: &str) -> Result<ClusterId, String> {
-    // A number may have a sign; digits have none.
-    let digits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let parsed = u128::from_str_radix(text, 16).ok().filter(|_| digits);
-    parsed.map(ClusterId).ok_or_else(|| {
-        format!(
-            "expected a cluster of 32 hexadecimal digits, as `format --cluster new` prints it, found {text:?}"
-        )
-    })
+pub fn parse_cluster(text: &str) -> Result<ClusterId, ParseError> {
+    let bytes = parse_hex(text).ok_or_else(|| ParseError::Cluster(text.into()))?;
+    Ok(ClusterId(u128::from_be_bytes(bytes)))
 }
 
-/// Units of time, in seconds.
+/// The units of time that flags accept, with their lengths in seconds. `m` is minutes.
 pub const UNITS: [(char, u32); 5] = [('w', 604_800), ('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
 
-/// A number and its unit.
+/// Parses an integer followed by one of [`UNITS`].
 pub fn parse_seconds(text: &str) -> Option<u32> {
-    let of_unit = |(unit, seconds): (char, u32)| {
-        let count = text.strip_suffix(unit)?;
-        let count: u32 = count.bytes().all(|byte| byte.is_ascii_digit()).then(|| count.parse().ok())??;
-        count.checked_mul(seconds)
-    };
-    UNITS.into_iter().find_map(of_unit)
+    // humantime alone would also accept fractions of a second, and `M` for months.
+    let count = text.strip_suffix(UNITS.map(|(unit, _)| unit))?;
+    let is_integer = count.bytes().all(|byte| byte.is_ascii_digit());
+    humantime::parse_duration(text).ok().filter(|_| is_integer)?.as_secs().try_into().ok()
 }
 
-/// How long something takes: `30s`, `12h`, `1d`.
+/// A positive duration: `30s`, `12h`, `1d`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period(pub Duration);
 
 impl FromStr for Period {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ParseError> {
         let seconds = parse_seconds(text).filter(|seconds| *seconds > 0);
-        let expected = || format!("expected a time with its unit (30s, 15m, 12h, 90d, 8w), found {text:?}");
+        let expected = || ParseError::Period(text.into());
         seconds.map(|seconds| Self(Duration::from_secs(seconds.into()))).ok_or_else(expected)
     }
 }
 
-/// A chain value that somebody wrote down.
+/// A room's chain value, in hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chain(pub Digest);
 
 impl FromStr for Chain {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let expected = || format!("expected a chain value of 64 hexadecimal digits, found {text:?}");
-        parse_hex(text).map(|bytes| Self(Digest(bytes))).ok_or_else(expected)
+    fn from_str(text: &str) -> Result<Self, ParseError> {
+        parse_hex(text).map(|bytes| Self(Digest(bytes))).ok_or_else(|| ParseError::Chain(text.into()))
     }
 }
 
@@ -97,23 +103,19 @@ pub fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(trimmed).filter(|(_, line)| !line.is_empty())
 }
 
+/// Decodes exactly `N` bytes, in either case. It decodes in place, so that no copy of a key stays on the heap.
 pub fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let mut bytes = [0; N];
-    if text.len() != 2 * N || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
-    }
-    Some(bytes)
+    (text.len() == 2 * N && HEXLOWER_PERMISSIVE.decode_mut(text.as_bytes(), &mut bytes).is_ok())
+        .then_some(bytes)
 }
 
-/// How the line of a key file begins: a master key is not taken for a signing key, nor the other way round.
+/// The prefix of a key file's line. It keeps a master key from being used as a signing key, and vice versa.
 pub const MASTER_KEY_WORD: &str = "";
 pub const SIGNING_KEY_WORD: &str = "ed25519-secret ";
 
-/// The key in the text of a key file: one line, the word for its kind and 64 hexadecimal digits. Blank lines and blank
-/// space around the words are ignored.
+/// The key in the text of a key file: one line with the prefix `word` and 64 hexadecimal digits. Blank lines and
+/// whitespace around the words are ignored.
 pub fn parse_secret(text: &str, word: &str) -> Option<[u8; 32]> {
     let mut lines = lines(text);
     let (Some((_, line)), None) = (lines.next(), lines.next()) else { return None };
@@ -126,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digit_is_a_digit_and_a_sign_is_none() {
+    fn hexadecimal_numbers_have_no_sign() {
         let digits = "0123456789abcdef".repeat(2);
         assert_eq!(parse_cluster(&digits), Ok(ClusterId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef)));
         assert!(parse_cluster(&format!("+{}", &digits[1..])).is_err());
@@ -134,10 +136,10 @@ mod tests {
     }
 
     #[test]
-    fn a_time_has_a_unit_and_some_length() {
+    fn a_period_has_a_unit_and_is_positive() {
         assert_eq!("90m".parse(), Ok(Period(Duration::from_secs(5_400))));
         for wrong in ["", "d", "0s", "+5s", "7", "1.5h", "9999999w", "forever"] {
-            let what = wrong.parse::<Period>().unwrap_err();
+            let what = wrong.parse::<Period>().unwrap_err().to_string();
             assert!(what.contains(&format!("found {wrong:?}")), "{what}");
         }
     }

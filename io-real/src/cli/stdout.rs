@@ -1,13 +1,13 @@
-//! What commands answer goes to standard output.
+//! Standard output of commands.
 //!
-//! The one law: **who stops reading ends the command, and is no fault of it** (`tigerchat inspect FILE | head`). The
-//! standard `println!` panics there; this module's takes its place in the whole crate.
+//! Invariant: a closed pipe ends the command silently (`tigerchat inspect FILE | head`). The standard `println!`
+//! would panic there, so this module's macro replaces it in the whole crate.
 
 use std::fmt::Arguments;
 use std::io::{ErrorKind, Write as _};
 
-/// As a shell shows a command that a closed pipe has ended: 128 and the number of `SIGPIPE`.
-const NOBODY_READS: i32 = 141;
+/// The exit code that a shell reports for a process killed by `SIGPIPE`: 128 + 13.
+const EXIT_BROKEN_PIPE: i32 = 141;
 
 macro_rules! println {
     () => {
@@ -21,9 +21,9 @@ macro_rules! println {
 pub fn line(words: Arguments<'_>) {
     match writeln!(std::io::stdout(), "{words}") {
         Ok(()) => {}
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(NOBODY_READS),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => std::process::exit(EXIT_BROKEN_PIPE),
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "tigerchat: the answer can't be written: {error}");
+            let _ = writeln!(std::io::stderr(), "tigerchat: cannot write to standard output: {error}");
             std::process::exit(1);
         }
     }

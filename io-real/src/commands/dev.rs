@@ -1,5 +1,5 @@
-//! A whole cluster in one process, on loopback: three replicas and an edge, each on a loop of its own, talking over
-//! real sockets, so that what it shows is honest.
+//! `tigerchat dev`: a cluster in one process. Three replicas and an edge each run their own event loop, and talk
+//! over real loopback sockets.
 
 use std::fs::Permissions;
 use std::io::Write as _;
@@ -22,15 +22,18 @@ use tigerchat_core::vsr::replica::{ProtocolTimeouts, Stages, Timeouts};
 
 use super::Failure;
 use crate::cli;
+use crate::crypto::entropy;
 use crate::disk::Mode;
+use crate::error::{InFile, InFileExt as _, cannot};
 use crate::gateway::Site;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
 use crate::net::peers::PeerOptions;
 use crate::net::sockets;
 use crate::server::admin::SharedReport;
-use crate::server::launch::{self, Size, replica_address};
+use crate::server::data_file::{self, DataFileError, Size};
 use crate::server::reactor::{Handle, Reactor};
+use crate::server::replica_address;
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan, ReplicaPlan};
 
@@ -40,6 +43,18 @@ const READY: Duration = Duration::from_secs(10);
 
 /// The demo page.
 const PAGE: &str = include_str!("../../page/index.html");
+
+#[derive(Debug, thiserror::Error)]
+pub enum DevError {
+    #[error("cannot create a temporary folder: {0}")]
+    TemporaryFolder(std::io::Error),
+    #[error("the cluster did not become ready within {} s: see the log above", READY.as_secs())]
+    NotReady,
+    #[error(
+        "{0}. The folder holds an incomplete development cluster: remove it, or choose another one with --dir"
+    )]
+    Incomplete(InFile<DataFileError>),
+}
 
 pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let signals = Signals::without_reload()?;
@@ -52,7 +67,7 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let (ws, line) = (dev.ws, dev.line);
     let replicas: String = dev.lines.iter().map(|line| format!("  {line}\n")).collect();
     let ready = started.elapsed().as_millis();
-    // Whoever reads this may be gone (`dev | head`): that is no reason to stop.
+    // A closed pipe (`dev | head`) is no reason to stop.
     let _ = write!(
         std::io::stdout(),
         "{replicas}\nTigerChat is ready after {ready} ms. Ctrl-C stops it.\n\n  open   http://{ws}/\n  curl   curl -H \
@@ -68,10 +83,10 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
 }
 
 /// A folder that only its owner may enter, removed when it is dropped.
-pub fn temporary_folder() -> Result<TempDir, String> {
+pub fn temporary_folder() -> Result<TempDir, DevError> {
     let folder =
         tempfile::Builder::new().prefix("tigerchat-").permissions(Permissions::from_mode(0o700)).tempdir();
-    folder.map_err(|error| format!("cannot create a temporary folder: {error}"))
+    folder.map_err(DevError::TemporaryFolder)
 }
 
 /// A running development cluster.
@@ -80,7 +95,7 @@ pub struct Dev {
     pub ws: SocketAddr,
     pub line: SocketAddr,
     pub lines: Vec<String>,
-    /// Where the time of each replica's entries went, while it led.
+    /// The time that each replica spent in each commit stage while it was primary.
     stages: Arc<Mutex<[Stages; REPLICAS as usize]>>,
     handles: Vec<Handle>,
     threads: Vec<JoinHandle<()>>,
@@ -112,8 +127,7 @@ impl Dev {
             )?;
         }
         let is_ready = dev.start_edge(cluster, targets, ws_listener, line_listener)?;
-        let late = |_| format!("the cluster did not become ready within {} s: see above", READY.as_secs());
-        is_ready.recv_timeout(READY).map_err(late)?;
+        is_ready.recv_timeout(READY).map_err(|_| DevError::NotReady)?;
         Ok(dev)
     }
 
@@ -155,7 +169,7 @@ impl Dev {
         ws: TcpListener,
         line: TcpListener,
     ) -> Result<mpsc::Receiver<()>, Failure> {
-        let shard = launch::shard_config(cluster, ReplicaId(0), Size::Dev);
+        let shard = data_file::shard_config(cluster, ReplicaId(0), Size::Dev);
         let mut limits = EdgeLimits::for_shard(shard.layout.entry_max(), shard.window);
         limits.connections = limits.connections.min(sockets::client_capacity(sockets::RESERVED_FOR_EDGE)?);
         let plan = EdgePlan {
@@ -208,9 +222,9 @@ impl Dev {
         }
     }
 
-    /// Stops everything: clients hear of it, disks finish.
+    /// Stops all loops, after notifying clients and finishing disk writes.
     pub fn stop(self) {
-        // The edge first, so that its clients hear of it while the shard still answers.
+        // The edge first, so that it can notify its clients while the shard still answers.
         self.handles.iter().rev().for_each(Handle::stop);
         self.join();
     }
@@ -220,28 +234,23 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
     std::thread::Builder::new().name(name.into()).spawn(run).expect("a thread can be started")
 }
 
-/// The cluster whose files lie in a folder; new ones when there are none.
-fn find_or_format(folder: &Path) -> Result<ClusterId, String> {
-    crate::disk::create_private_folder(folder)
-        .map_err(|error| format!("{}: can't be made: {error}", folder.display()))?;
+/// The id of the cluster whose data files are in `folder`. Formats new files if there are none.
+fn find_or_format(folder: &Path) -> Result<ClusterId, Failure> {
+    crate::disk::create_private_folder(folder).map_err(cannot("create", folder))?;
     let path = |replica: u16| folder.join(format!("replica-{replica}.tigerchat"));
     if (0..REPLICAS).all(|replica| !path(replica).exists()) {
-        let cluster = ClusterId(u128::from_le_bytes(launch::entropy()));
+        let cluster = ClusterId(u128::from_le_bytes(entropy()));
         for replica in 0..REPLICAS {
-            let config = launch::shard_config(cluster, ReplicaId(replica), Size::Dev);
-            launch::format(&path(replica), &config, Members::first(3, 2).expect("a majority"), None)?;
+            let config = data_file::shard_config(cluster, ReplicaId(replica), Size::Dev);
+            data_file::format(&path(replica), &config, Members::first(3, 2).expect("a majority"), None)?;
         }
         return Ok(cluster);
     }
+    Ok(cluster_of(&path(0)).in_file(&path(0)).map_err(DevError::Incomplete)?)
+}
+
+fn cluster_of(path: &Path) -> Result<ClusterId, DataFileError> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
-    let first = path(0);
-    let fail = |error: &dyn std::fmt::Display| {
-        format!(
-            "{}: {error}. The folder holds part of a development cluster: remove it, or name another one with --dir",
-            first.display()
-        )
-    };
-    let file = std::fs::File::open(&first).map_err(|error| fail(&error))?;
-    std::os::unix::fs::FileExt::read_exact_at(&file, &mut zone, 0).map_err(|error| fail(&error))?;
-    Ok(Superblock::open(&zone).map_err(|error| fail(&error))?.config.cluster)
+    std::os::unix::fs::FileExt::read_exact_at(&std::fs::File::open(path)?, &mut zone, 0)?;
+    Ok(Superblock::open(&zone)?.config.cluster)
 }

@@ -1,11 +1,11 @@
-//! What a stopped replica's data file holds. Works on damaged, empty, foreign and truncated files: it says what it
-//! found, and never panics. The file is opened for reading only.
+//! `tigerchat inspect`: shows the content of a stopped replica's data file, which it opens read-only. Damaged, empty,
+//! foreign and truncated files are reported, and never cause a panic.
 //!
-//! The one law: **what is not whole is said to be so, and ends the command with a failure**; what is whole is shown
-//! all the same.
+//! Invariant: any damage that is found makes the command fail. What is intact is still shown.
 
 use std::os::unix::fs::FileExt;
 
+use data_encoding::HEXLOWER;
 use serde_json::json;
 use tigerchat_core::chat::Limits;
 use tigerchat_core::machine::{Machine as _, Unanswered};
@@ -17,33 +17,91 @@ use tigerchat_core::store::sector::{self, Found, Zone};
 use tigerchat_core::store::superblock::{Birth, ShardConfig, Superblock};
 use tigerchat_core::wire::chat::MessageEvent;
 
+use super::Failure;
 use crate::cli::Inspect;
-use crate::commands::export::follow_rooms;
-use crate::commands::misplaced;
-use crate::crypto::keys::{self, MasterKey};
+use crate::commands::export::{RoomError, verify_rooms};
+use crate::commands::misplaced::{self, Misplaced};
+use crate::crypto::keys::{self, KeyError, MasterKey};
 use crate::disk;
+use crate::error::{InFileExt as _, joined};
 use crate::server::capacity;
-use crate::server::launch;
+use crate::server::data_file::{self, DataFileError};
 
-pub fn run(args: &Inspect) -> Result<(), String> {
-    let name = args.file.display();
-    let file = disk::open_read_only(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
-    let len = file.metadata().map_err(|error| format!("{name}: {error}"))?.len();
+/// Why `inspect` failed. The caller adds the path.
+#[derive(Debug, thiserror::Error)]
+pub enum InspectError {
+    #[error("cannot read: {0}")]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    DataFile(#[from] DataFileError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("{}", joined(.0, "; "))]
+    Damaged(Vec<Damage>),
+}
+
+/// One finding. Inspection continues after it.
+#[derive(Debug, thiserror::Error)]
+pub enum Damage {
+    #[error("a state transfer was in progress: the state can be shown when it has finished")]
+    Transferring,
+    #[error(
+        "the checkpoint that the superblock names is damaged: the replica will fetch one from its peers (--verify shows details)"
+    )]
+    Checkpoint,
+    #[error("the checkpoint cannot be opened")]
+    Incomplete,
+    #[error("{0}: this replica must be repaired from its peers")]
+    State(ReadError),
+    #[error("damaged copies of the superblock: {0:?}")]
+    Superblocks(Vec<usize>),
+    #[error("damaged entries of the log: op {}", ranges(.0))]
+    Entries(Vec<u64>),
+    #[error("damaged blocks of the checkpoint: {0:?}")]
+    Blocks(Vec<u64>),
+    #[error("room {room}: {}", unreadable(cause))]
+    History { room: String, cause: Unanswered },
+    #[error(transparent)]
+    Chain(RoomError),
+    #[error(transparent)]
+    Misplaced(Misplaced),
+}
+
+fn unreadable(cause: &Unanswered) -> String {
+    match cause {
+        Unanswered::Needs(reference) => format!("block {} is damaged", reference.address),
+        Unanswered::Malformed => "a block is not what the index says".into(),
+    }
+}
+
+pub fn run(args: &Inspect) -> Result<(), Failure> {
+    Ok(inspect(args).in_file(&args.file)?)
+}
+
+pub fn inspect(args: &Inspect) -> Result<(), InspectError> {
+    let file = disk::open_read_only(&args.file)?;
+    let len = file.metadata()?.len();
     let mut zone = vec![0; SUPERBLOCK_ZONE.min(usize::try_from(len).unwrap_or(usize::MAX))];
-    file.read_exact_at(&mut zone, 0).map_err(|error| format!("{name}: can't be read: {error}"))?;
+    file.read_exact_at(&mut zone, 0)?;
     show_copies(&zone, args.json);
-    let superblock = launch::superblock_in(&zone).map_err(|error| format!("{name}: {error}"))?;
+    let superblock = data_file::superblock_in(&zone)?;
     show_file(&superblock, len, args.json);
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
     let key = MasterKey::find(args.key.as_deref())?;
-    let sealing = keys::sealer(&superblock, key.as_ref()).map_err(|why| format!("{name}: {why}"))?;
+    let sealing = keys::sealer(&superblock, key.as_ref())?;
     let mut damage = Vec::new();
     match Stopped::read_sealed(sealing.clone(), &mut read) {
         Ok(stopped) => {
             let missing = stopped.missing(sealing.as_deref(), &mut read);
             show(&stopped, &missing, args.json, &mut damage);
             if stopped.is_state_lost() {
-                damage.push(lost(&stopped).into());
+                damage.push(if stopped.superblock.transferring {
+                    Damage::Transferring
+                } else {
+                    Damage::Checkpoint
+                });
             }
             if args.log {
                 show_log(&stopped, sealing.as_deref(), &mut read, args.json, &mut damage);
@@ -53,28 +111,28 @@ pub fn run(args: &Inspect) -> Result<(), String> {
                 show_chains(&stopped, &mut blocks, args.json, &mut damage);
             }
         }
-        Err(error @ ReadError::Open(_)) => return Err(format!("{name}: {error}")),
-        Err(error) => damage.push(format!("{error}: this replica must be repaired from its peers")),
+        Err(error @ ReadError::Open(_)) => return Err(error.into()),
+        Err(error) => damage.push(Damage::State(error)),
     }
     if args.verify {
         let rotten = superblock.rotten_copies(&zone);
         if !rotten.is_empty() {
-            damage.push(format!("damaged copies of the superblock: {rotten:?}"));
+            damage.push(Damage::Superblocks(rotten));
         }
         if let Some(before) = sealing.as_deref().and_then(Sealing::before) {
-            show_left(&superblock.config, before, len, &mut read, args.json);
+            show_rotation(&superblock.config, before, len, &mut read, args.json);
         }
         show_verified(sealing.as_deref(), &mut read, args.json, &mut damage)?;
-        misplaced::look(&superblock.config, sealing.as_deref(), len, &mut read, args.json, &mut damage);
+        let misplaced = misplaced::find(&superblock.config, sealing.as_deref(), len, &mut read, args.json);
+        damage.extend(misplaced.map(Damage::Misplaced));
     }
-    // What else is damaged follows from that, and no replica repairs it: `start` refuses such a file.
-    launch::must_be_as_long(superblock.config.layout.hot_size(), len)
-        .map_err(|why| format!("{name}: {why}"))?;
-    if damage.is_empty() { Ok(()) } else { Err(format!("{name}: {}", damage.join("; "))) }
+    // Truncation explains any other damage, and peers cannot repair it: `start` refuses such a file.
+    data_file::check_length(superblock.config.layout.hot_size(), len)?;
+    if damage.is_empty() { Ok(()) } else { Err(InspectError::Damaged(damage)) }
 }
 
-/// How far a change of the file's own key is: what is left under the one before.
-fn show_left(config: &ShardConfig, before: &dyn Sealing, len: u64, read: &mut ReadAt<'_>, json: bool) {
+/// The progress of a key rotation: how many sectors still use the previous file key.
+fn show_rotation(config: &ShardConfig, before: &dyn Sealing, len: u64, read: &mut ReadAt<'_>, json: bool) {
     let (mut sector, mut payload) = (vec![0; SECTOR], Vec::new());
     let offsets = (SUPERBLOCK_ZONE as u64..len / SECTOR as u64 * SECTOR as u64).step_by(SECTOR);
     let is_left = |offset: &u64| {
@@ -88,20 +146,11 @@ fn show_left(config: &ShardConfig, before: &dyn Sealing, len: u64, read: &mut Re
     if json {
         println!("{}", json!({"under_old_key": left}));
     } else {
-        println!("file: {left} sectors are left under its old key");
+        println!("file: {left} sectors still use the old key");
     }
 }
 
-/// Why there is no state to show.
-fn lost(stopped: &Stopped) -> &'static str {
-    if stopped.superblock.transferring {
-        "a checkpoint of a peer was being taken over: what it holds is shown once that is done"
-    } else {
-        "the checkpoint that the superblock names is damaged: the replica takes one from its peers (--verify says more)"
-    }
-}
-
-/// A row for each copy of the superblock, with what agrees.
+/// Prints each copy of the superblock, and whether it matches the newest one.
 fn show_copies(zone: &[u8], json: bool) {
     let copies = Superblock::read_copies(zone);
     let newest = Superblock::open(zone).ok();
@@ -134,7 +183,7 @@ fn show_copies(zone: &[u8], json: bool) {
     }
 }
 
-/// Of a file that was made to join: which disk it is, and whether the vote of its replica is this disk's (H23).
+/// For a file formatted with `--standby`: its disk id, and whether the replica's vote belongs to that disk (H23).
 fn show_disk(superblock: &Superblock, json: bool) {
     let shown = |disk| format!("{disk:016x}");
     let Some(own) = superblock.disk.map(shown) else { return };
@@ -144,14 +193,14 @@ fn show_disk(superblock: &Superblock, json: bool) {
         return println!("{}", json!({"disk": own, "promoted_disk": promoted}));
     }
     let vote = match &promoted {
-        None => "no promotion names it".to_owned(),
+        None => "it has not been promoted".to_owned(),
         Some(disk) if *disk == own => "it was promoted".to_owned(),
         Some(other) => format!("disk {other} was promoted in its place: this one may not vote"),
     };
-    println!("file: made to join, disk {own}; {vote}");
+    println!("file: formatted as a standby, disk {own}; {vote}");
 }
 
-/// How large the shard may become, as `format` was asked.
+/// The limits that the shard was formatted with.
 fn show_limits(config: &ShardConfig, json: bool) {
     let Limits { rooms, keys, present, threads, body_max, room_messages, room_age_s, .. } = config.limits;
     if json {
@@ -163,17 +212,15 @@ fn show_limits(config: &ShardConfig, json: bool) {
         );
     } else {
         println!(
-            "limits: {rooms} rooms, {keys} keys, {present} present, {threads} threads, bodies of {body_max} bytes: a \
-             replica takes up to {} of memory",
+            "limits: {rooms} rooms, {keys} keys, {present} present, {threads} threads, bodies of {body_max} bytes; a \
+             replica needs up to {} of memory",
             capacity::memory_shown(config)
         );
-        println!(
-            "limits: {room_messages} messages of each room are kept, for {room_age_s} s (0: all, for ever)"
-        );
+        println!("limits: {room_messages} messages of each room are kept, for {room_age_s} s (0: no limit)");
     }
 }
 
-/// How the file is laid out, how large it is, and what its newest superblock says of the checkpoint.
+/// The file's layout and size, and the checkpoint that its newest superblock names.
 fn show_file(superblock: &Superblock, len: u64, json: bool) {
     let layout = &superblock.config.layout;
     show_limits(&superblock.config, json);
@@ -213,19 +260,19 @@ fn show_file(superblock: &Superblock, len: u64, json: bool) {
         grid.block_bytes()
     );
     if let Some(master) = master {
-        println!("file: sealed with master key {master}");
+        println!("file: encrypted with master key {master}");
         if is_rotating {
             println!(
-                "file: its own key is being changed: its replica goes on as it runs, or `tigerchat key rotate`"
+                "file: key rotation in progress: start the replica, or run `tigerchat key rotate`, to finish it"
             );
         }
     }
-    println!("file: {len} bytes, {fixed} of them fixed, at most {most}; it has room for {here} blocks");
+    println!("file: {len} bytes, of which {fixed} are fixed; at most {most}; space for {here} blocks");
     if is_short {
-        println!("file: it was cut short");
+        println!("file: truncated");
     }
     if superblock.birth != Birth::Born {
-        println!("file: new, and never in service: its shard begins when all replicas run");
+        println!("file: new and never in service: the shard bootstraps when all replicas run");
     }
     match checkpoint.number {
         0 => println!("checkpoint: none yet"),
@@ -239,20 +286,20 @@ fn show_file(superblock: &Superblock, len: u64, json: bool) {
         }
     }
     if transferring {
-        println!("checkpoint: one of a peer was being taken over, into the blocks of this one");
+        println!("checkpoint: a state transfer was overwriting its blocks");
     }
 }
 
-fn show(stopped: &Stopped, missing: &[Missing], json: bool, damage: &mut Vec<String>) {
+fn show(stopped: &Stopped, missing: &[Missing], json: bool, damage: &mut Vec<Damage>) {
     let view = stopped.view();
     let (config, members) = (&stopped.superblock.config, &stopped.superblock.members);
-    let (damaged, lacking): (Vec<&Missing>, Vec<&Missing>) = missing.iter().partition(|one| one.is_damaged);
+    let ops = |is_damaged| missing.iter().filter(move |one| one.is_damaged == is_damaged).map(|one| one.op);
+    let (damaged, lacking): (Vec<u64>, Vec<u64>) = (ops(true).collect(), ops(false).collect());
     if !damaged.is_empty() {
-        damage.push(format!("damaged entries of the log: op {}", ranges(&damaged)));
+        damage.push(Damage::Entries(damaged.clone()));
     }
     if json {
         let all: Vec<u64> = missing.iter().map(|one| one.op).collect();
-        let damaged: Vec<u64> = damaged.iter().map(|one| one.op).collect();
         println!(
             "{}",
             json!({"cluster": config.cluster.to_string(), "shard": config.shard.0, "replica": config.replica.0,
@@ -287,12 +334,12 @@ fn show(stopped: &Stopped, missing: &[Missing], json: bool, damage: &mut Vec<Str
             );
         }
         if stopped.head_uncertain {
-            println!("log: what is damaged there may have been the newest entry, so the head is uncertain");
+            println!("log: a damaged entry may have been the newest one, so the head is uncertain");
         }
         if !lacking.is_empty() {
             println!(
-                "log: no damage, but to be had from other replicas too: op {}: not written to the end when this one stopped, \
-                 or only known by a damaged one above",
+                "log: missing but not damaged, to be fetched from other replicas: op {}: incompletely written when \
+                 the replica stopped, or known only from a damaged later entry",
                 ranges(&lacking)
             );
         }
@@ -306,12 +353,12 @@ fn show(stopped: &Stopped, missing: &[Missing], json: bool, damage: &mut Vec<Str
     show_state(stopped, json);
 }
 
-/// Ops, ascending, as people read them: `3, 7..=9`.
-fn ranges(some: &[&Missing]) -> String {
-    let runs = some.chunk_by(|one, next| one.op + 1 == next.op);
-    let run = |run: &[&Missing]| match run {
-        [first, .., last] => format!("{}..={}", first.op, last.op),
-        _ => run[0].op.to_string(),
+/// Formats ascending ops as `3, 7..=9`.
+fn ranges(ops: &[u64]) -> String {
+    let runs = ops.chunk_by(|one, next| one + 1 == *next);
+    let run = |run: &[u64]| match run {
+        [first, .., last] => format!("{first}..={last}"),
+        _ => run[0].to_string(),
     };
     runs.map(run).collect::<Vec<_>>().join(", ")
 }
@@ -334,7 +381,7 @@ fn show_state(stopped: &Stopped, json: bool) {
             free.highest()
         );
         println!(
-            "history: {records} messages in {runs} runs, of which retention removed {} that are still to be swept",
+            "history: {records} messages in {runs} runs, of which {} were removed by retention and await compaction",
             tree.dead
         );
     }
@@ -356,45 +403,45 @@ fn show_log<'a>(
     sealing: Option<&'a dyn Sealing>,
     read: &'a mut ReadAt<'a>,
     json: bool,
-    damage: &mut Vec<String>,
+    damage: &mut Vec<Damage>,
 ) {
     let mut blocks = FileBlocks::new(&stopped.superblock.config, read).under(sealing);
     for room in stopped.chat().rooms() {
         let mut show = |message: MessageEvent<'_>| show_message(&message, json);
-        let why = match stopped.chat().messages(room.tenant, room.name, &mut blocks, &mut show) {
-            Ok(()) => continue,
-            Err(Unanswered::Needs(reference)) => format!("block {} is damaged", reference.address),
-            Err(Unanswered::Malformed) => "a block is not what the index says".into(),
+        let Err(cause) = stopped.chat().messages(room.tenant, room.name, &mut blocks, &mut show) else {
+            continue;
         };
+        let why = unreadable(&cause);
         if json {
             println!("{}", json!({"room": room.name, "tenant": room.tenant.0, "error": why}));
         } else {
-            println!("room {}: no more of it can be read here: {why}", room.name);
+            println!("room {}: the rest cannot be read from this file: {why}", room.name);
         }
-        damage.push(format!("room {}: {why}", room.name));
+        damage.push(Damage::History { room: room.name.into(), cause });
     }
 }
 
-/// Whether the messages of each room belong together: blocks that are whole may have been written wrongly.
-fn show_chains(stopped: &Stopped, blocks: &mut dyn Blocks, json: bool, damage: &mut Vec<String>) {
-    let (whole, broken) = follow_rooms(stopped, blocks);
+/// Verifies each room's hash chain: a block with a valid digest may still have been written with wrong content.
+fn show_chains(stopped: &Stopped, blocks: &mut dyn Blocks, json: bool, damage: &mut Vec<Damage>) {
+    let (whole, broken) = verify_rooms(stopped, blocks);
     if json {
+        let broken: Vec<String> = broken.iter().map(RoomError::to_string).collect();
         println!("{}", json!({"chains": whole, "broken": broken}));
     } else {
         let others = if broken.is_empty() { "" } else { ", those of others are not" };
-        println!("verified: the chains of {whole} rooms are whole{others}");
+        println!("verified: the chains of {whole} rooms are intact{others}");
     }
-    damage.extend(broken);
+    damage.extend(broken.into_iter().map(Damage::Chain));
 }
 
-/// What became of each block of the checkpoint.
+/// Reads and checks every block of the checkpoint.
 fn show_verified(
     sealing: Option<&dyn Sealing>,
     read: &mut ReadAt<'_>,
     json: bool,
-    damage: &mut Vec<String>,
-) -> Result<(), String> {
-    let verified = verify_sealed(sealing, read).map_err(|error| error.to_string())?;
+    damage: &mut Vec<Damage>,
+) -> Result<(), ReadError> {
+    let verified = verify_sealed(sealing, read)?;
     let addresses: Vec<u64> = verified.damaged.iter().map(|reference| reference.address).collect();
     if json {
         println!(
@@ -402,13 +449,13 @@ fn show_verified(
             json!({"verified": verified.whole, "damaged": addresses, "complete": verified.is_complete})
         );
     } else {
-        let known = if verified.is_complete { "" } else { "; what these would name is not known" };
-        println!("verified: {} blocks are whole, damaged are {addresses:?}{known}", verified.whole);
+        let known = if verified.is_complete { "" } else { "; blocks that these reference were not checked" };
+        println!("verified: {} blocks are intact, damaged: {addresses:?}{known}", verified.whole);
     }
     if !addresses.is_empty() {
-        damage.push(format!("damaged blocks of the checkpoint: {addresses:?}"));
+        damage.push(Damage::Blocks(addresses));
     } else if !verified.is_complete {
-        damage.push("the checkpoint can't be opened".into());
+        damage.push(Damage::Incomplete);
     }
     Ok(())
 }
@@ -416,18 +463,18 @@ fn show_verified(
 fn show_message(message: &MessageEvent<'_>, json: bool) {
     let body = String::from_utf8_lossy(message.body);
     if json {
-        let key: String = message.key.0.iter().map(|byte| format!("{byte:02x}")).collect();
+        let key = HEXLOWER.encode(&message.key.0);
         println!(
             "{}",
             json!({"room": message.room, "seq": message.seq, "op": message.op, "author": message.author,
             "key": key, "chain": message.chain.to_string(), "body": body})
         );
     } else {
-        println!("{}", harmless(&format!("[{} #{}] {}: {body}", message.room, message.seq, message.author)));
+        println!("{}", printable(&format!("[{} #{}] {}: {body}", message.room, message.seq, message.author)));
     }
 }
 
-/// What users wrote says nothing to a terminal.
-fn harmless(text: &str) -> String {
+/// Replaces control characters, so that user content cannot control the terminal.
+fn printable(text: &str) -> String {
     text.chars().map(|char| if char.is_control() { char::REPLACEMENT_CHARACTER } else { char }).collect()
 }

@@ -1,6 +1,6 @@
-//! Says of a data file which of its sectors lie where others belong: swapped, or written to the wrong place.
+//! Finds the sectors of a data file that were swapped, or written to the wrong offset.
 //!
-//! The one law: **every sector of log and grid is looked at**, also those that no checkpoint names.
+//! Invariant: every sector of the log and the grid is checked, including those that no checkpoint references.
 
 use serde_json::json;
 use tigerchat_core::errors::ErrorCode;
@@ -10,21 +10,25 @@ use tigerchat_core::store::misplaced::home;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::superblock::ShardConfig;
 
-use crate::crypto::keys::numbered;
+use crate::error::numbered;
 
 /// Sectors that are read together.
 const CHUNK: usize = 64;
-/// Sectors that are named.
+/// The most sectors that the error lists.
 const NAMED: usize = 8;
 
-pub fn look(
+/// The sectors that were found: the offset of each, and the offset where it belongs.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", numbered(ErrorCode::SectorsMoved, describe(.0)))]
+pub struct Misplaced(Vec<(u64, u64)>);
+
+pub fn find(
     config: &ShardConfig,
     sealing: Option<&dyn Sealing>,
     len: u64,
     read: &mut ReadAt<'_>,
     json: bool,
-    damage: &mut Vec<String>,
-) {
+) -> Option<Misplaced> {
     let (mut found, mut scratch, mut image) = (Vec::new(), Vec::new(), vec![0; CHUNK * SECTOR]);
     let mut at = SUPERBLOCK_ZONE as u64;
     while at + SECTOR as u64 <= len {
@@ -40,14 +44,13 @@ pub fn look(
     if json {
         println!("{}", json!({"misplaced": found}));
     }
-    if found.is_empty() {
-        return;
-    }
-    let named = found.iter().take(NAMED).map(|(offset, home)| format!("at {offset} lies that of {home}"));
+    (!found.is_empty()).then_some(Misplaced(found))
+}
+
+fn describe(found: &[(u64, u64)]) -> String {
+    let named =
+        found.iter().take(NAMED).map(|(offset, home)| format!("the sector at {offset} belongs at {home}"));
     let named = named.collect::<Vec<_>>().join(", ");
     let more = if found.len() > NAMED { ", ..." } else { "" };
-    damage.push(numbered(
-        ErrorCode::SectorsMoved,
-        format!("{} sectors lie where others belong: {named}{more}", found.len()),
-    ));
+    format!("{} sectors are misplaced: {named}{more}", found.len())
 }

@@ -1,72 +1,96 @@
-//! Signs an exported room that a data file has too: so one text gets the signatures of several replicas.
+//! `tigerchat sign`: signs an export that a data file confirms, so that it can carry several replicas' signatures.
 //!
-//! The one law: **nobody signs what they do not have**: the text is whole, and the file proves that its room had the same chain
-//! value in the same place, and nothing behind it, as of the same op.
+//! Invariant: an export is signed only if it is intact, and the file proves that as of the same op the room ended at
+//! the same sequence number with the same chain value.
 
 use std::os::unix::fs::FileExt;
 
 use tigerchat_core::chat::export::{Head, Verified};
 use tigerchat_core::offline::{FileBlocks, Stopped};
 use tigerchat_core::store::history::reader::Blocks;
+use tigerchat_core::types::ClusterId;
 use tigerchat_core::wire::chat::MessageEvent;
+use tigerchat_core::wire::entry::Digest;
 
+use super::Failure;
 use crate::cli::Sign;
-use crate::commands::export::why;
+use crate::commands::export::HistoryError;
 use crate::commands::verify;
 use crate::crypto::keys;
 use crate::crypto::signing::{Signer, add};
 use crate::disk;
+use crate::error::{InFileExt as _, cannot};
 
-pub fn run(args: &Sign) -> Result<(), String> {
+/// Why the data file does not confirm the export.
+#[derive(Debug, thiserror::Error)]
+enum Unconfirmed {
+    #[error(
+        "expected an export of committed messages only, found {0} that may not be: `tigerchat export --sign-key` leaves them out"
+    )]
+    Unproven(u64),
+    #[error("expected a file of cluster {expected}, found one of cluster {found}")]
+    Cluster { expected: ClusterId, found: ClusterId },
+    #[error(
+        "expected a file that proves commits up to op {expected}, found one that proves them up to op {found}: export \
+         from the replica that is furthest behind, and sign with the others"
+    )]
+    Behind { expected: u64, found: u64 },
+    #[error("expected room {room} of epoch {epoch}, found none")]
+    NoRoom { room: String, epoch: u64 },
+    #[error("expected message {seq} of room {room}, found messages {first}..={last}")]
+    NoMessage { room: String, seq: u64, first: u64, last: u64 },
+    #[error("expected chain value {expected} at message {seq} of room {room}, found {found}")]
+    Chain { room: String, seq: u64, expected: Digest, found: Digest },
+    #[error("expected message {seq} to be the newest of room {room} as of op {op}, found {found}")]
+    NotNewest { room: String, seq: u64, op: u64, found: u64 },
+    #[error(transparent)]
+    History(#[from] HistoryError),
+}
+
+pub fn run(args: &Sign) -> Result<(), Failure> {
     let signer = Signer::read(&args.sign_key)?;
-    let verified =
-        verify::exported(&args.export).map_err(|why| format!("{}: {why}", args.export.display()))?;
-    let name = args.file.display();
-    let fail = |why: String| format!("{name}: {why}");
-    let file = disk::open_read_only(&args.file).map_err(|error| format!("{name}: can't be read: {error}"))?;
+    let verified = verify::exported(&args.export).in_file(&args.export)?;
+    let path = &args.file;
+    let file = disk::open_read_only(path).map_err(cannot("read", path))?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
-    let sealing = keys::of_file(&file, args.key.as_deref()).map_err(fail)?;
-    let whole = Stopped::read_sealed(sealing.clone(), &mut read);
-    let proven = whole.and_then(|whole| whole.until_proven(sealing.clone(), &mut read));
-    let stopped = proven.map_err(|error| fail(error.to_string()))?;
+    let sealing = keys::of_file(&file, args.key.as_deref()).in_file(path)?;
+    let latest = Stopped::read_sealed(sealing.clone(), &mut read).in_file(path)?;
+    let stopped = latest.until_proven(sealing.clone(), &mut read).in_file(path)?;
     let mut blocks = FileBlocks::new(&stopped.superblock.config, &mut read).under(sealing.as_deref());
-    must_have(&stopped, &verified, &mut blocks).map_err(fail)?;
+    confirm(&stopped, &verified, &mut blocks).in_file(path)?;
     add(&args.export, &signer, &verified)?;
     println!("{}: signed by {}", args.export.display(), signer.public());
     Ok(())
 }
 
-fn must_have(stopped: &Stopped, verified: &Verified, blocks: &mut dyn Blocks) -> Result<(), String> {
+fn confirm(stopped: &Stopped, verified: &Verified, blocks: &mut dyn Blocks) -> Result<(), Unconfirmed> {
     let Verified {
         head: Head { cluster, shard, tenant, room, epoch, head, op, .. }, chain, unproven, ..
     } = verified;
     if *unproven > 0 {
-        return Err(format!(
-            "expected a text of committed messages alone, found {unproven} that may not be: `tigerchat export --sign-key` leaves \
-             them out"
-        ));
+        return Err(Unconfirmed::Unproven(*unproven));
     }
     let config = &stopped.superblock.config;
     if (*cluster, *shard) != (config.cluster, config.shard) {
-        return Err(format!("expected a file of cluster {cluster}, found one of {}", config.cluster));
+        return Err(Unconfirmed::Cluster { expected: *cluster, found: config.cluster });
     }
     if stopped.executed() < *op {
-        return Err(format!(
-            "expected a file that proves what is committed up to op {op}, found one that does up to op {}: let the one export that \
-             is behind, and the others sign",
-            stopped.executed()
-        ));
+        return Err(Unconfirmed::Behind { expected: *op, found: stopped.executed() });
     }
     let chat = stopped.chat();
     let here = chat.room(*tenant, room).filter(|here| here.epoch == *epoch);
-    let here = here.ok_or_else(|| format!("expected room {room} of epoch {epoch}, found none"))?;
+    let here = here.ok_or_else(|| Unconfirmed::NoRoom { room: room.clone(), epoch: *epoch })?;
     if !(here.first..=here.head + 1).contains(&(head + 1)) {
-        let (first, last) = (here.first, here.head);
-        return Err(format!("expected message {head} of room {room}, found messages {first}..={last}"));
+        return Err(Unconfirmed::NoMessage {
+            room: room.clone(),
+            seq: *head,
+            first: here.first,
+            last: here.head,
+        });
     }
-    // Retention may have left no more of it than this.
-    let (mut found, mut newest) = (chat.anchor(*tenant, room, blocks).map_err(why)?, *head);
-    let mut look = |message: MessageEvent<'_>, _| {
+    // If retention removed the head message, the anchor is its chain value.
+    let (mut found, mut newest) = (chat.anchor(*tenant, room, blocks).map_err(HistoryError::from)?, *head);
+    let mut visit = |message: MessageEvent<'_>, _| {
         if message.seq == *head {
             found = message.chain;
         }
@@ -74,14 +98,12 @@ fn must_have(stopped: &Stopped, verified: &Verified, blocks: &mut dyn Blocks) ->
             newest = newest.max(message.seq);
         }
     };
-    chat.linked_messages(*tenant, room, blocks, &mut look).map_err(why)?;
+    chat.linked_messages(*tenant, room, blocks, &mut visit).map_err(HistoryError::from)?;
     if found != *chain {
-        return Err(format!("expected chain value {chain} at message {head} of room {room}, found {found}"));
+        return Err(Unconfirmed::Chain { room: room.clone(), seq: *head, expected: *chain, found });
     }
     if newest != *head {
-        return Err(format!(
-            "expected message {head} to be the newest of room {room} as of op {op}, found {newest}"
-        ));
+        return Err(Unconfirmed::NotNewest { room: room.clone(), seq: *head, op: *op, found: newest });
     }
     Ok(())
 }

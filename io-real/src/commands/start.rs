@@ -10,32 +10,40 @@ use super::Failure;
 use super::token::read_tokens;
 use crate::cli::{self, parse};
 use crate::crypto::keys::MasterKey;
+use crate::error::InFileExt as _;
 use crate::gateway::Site;
 use crate::net::peers::PeerOptions;
 use crate::net::sockets;
 use crate::server::admin::SharedReport;
-use crate::server::reactor::{Reactor, Reload};
+use crate::server::reactor::{LoopError, Reactor, Reload};
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
 use crate::server::status_log::StatusLog;
-use crate::server::{checkpoint_flag, launch};
+use crate::server::{checkpoint_flag, data_file};
+
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    #[error("this is replica {0}, but neither --listen nor --peers gives its address")]
+    NoAddress(u16),
+    #[error("expected the addresses of all {expected} replicas of this shard, in order, found {found}")]
+    Peers { expected: usize, found: usize },
+    #[error("the replica stopped: {0}")]
+    Replica(LoopError),
+    #[error("the edge stopped: {0}")]
+    Edge(LoopError),
+}
 
 pub fn replica(args: &cli::Start) -> Result<(), Failure> {
-    let (file, peers) = (args.file.display(), startup::plain_targets(&args.peers)?);
+    let (file, peers) = (&args.file, startup::plain_targets(&args.peers)?);
     args.listen.iter().try_for_each(startup::require_loopback)?;
-    let superblock = launch::superblock_of(&args.file)?;
+    let superblock = data_file::superblock_of(&args.file)?;
     let (me, members) = (superblock.config.replica, &superblock.members);
     let among_peers = peers.iter().find(|(id, _)| *id == me).map(|(_, target)| &target.endpoint);
-    let listen = args.listen.as_ref().or(among_peers).ok_or_else(|| {
-        format!("{file}: this is replica {}, but neither --listen nor --peers gives its address", me.0)
-    })?;
+    let listen = args.listen.as_ref().or(among_peers).ok_or(RunError::NoAddress(me.0)).in_file(file)?;
     // Replicas that joined later have their addresses in the members.
     if members.number == 0 && !members.is_unknown() && peers.len() != members.list().len() {
-        let (all, found) = (members.list().len(), peers.len());
-        return Err(format!(
-            "{file}: expected the addresses of all {all} replicas of this shard, in order, found {found}"
-        )
-        .into());
+        let (expected, found) = (members.list().len(), peers.len());
+        return Ok(Err(RunError::Peers { expected, found }).in_file(file)?);
     }
     let (listener, socket) = startup::bind(listen, "peers")?;
     let targets = peers.into_iter().filter(|(id, _)| *id != me).map(|(_, target)| target).collect();
@@ -44,7 +52,7 @@ pub fn replica(args: &cli::Start) -> Result<(), Failure> {
     let mut reactor = Reactor::new(options, SharedReport::default()).map_err(StartError::from)?;
 
     let key = MasterKey::find(args.key.as_deref())?;
-    let mut flag = checkpoint_flag::Teller::new(args.tell_checkpoints.as_deref())?;
+    let mut flag = checkpoint_flag::FlagWriter::new(args.tell_checkpoints.as_deref())?;
     let timeouts = Timeouts { scrub_cycle: args.scrub_cycle.0, ..Timeouts::default() };
     let mut status = StatusLog::new(timeouts.ping);
     let protocol = ProtocolTimeouts::default();
@@ -55,15 +63,15 @@ pub fn replica(args: &cli::Start) -> Result<(), Failure> {
     let _ = writeln!(std::io::stdout(), "{about}, listening on {socket}");
     let ended = reactor.run(|node| {
         status.check(node);
-        flag.look(node);
+        flag.update(node);
     });
-    Ok(ended.map_err(|error| format!("{file}: the replica stopped: {error}"))?)
+    Ok(ended.map_err(RunError::Replica).in_file(file)?)
 }
 
 pub fn edge(args: cli::Edge) -> Result<(), Failure> {
     let (replicas, targets) = startup::plain_targets(&args.replicas)?.into_iter().unzip();
     let cluster = parse::parse_cluster(&args.cluster)?;
-    let shard = launch::shard_config(cluster, ReplicaId(0), args.size);
+    let shard = data_file::shard_config(cluster, ReplicaId(0), args.size);
     let mut limits = EdgeLimits::for_shard(shard.layout.entry_max(), shard.window);
     limits.connections = limits.connections.min(sockets::client_capacity(sockets::RESERVED_FOR_EDGE)?);
     let (ws, socket) = startup::bind_clients(&args.listen, "clients")?;
@@ -91,5 +99,5 @@ pub fn edge(args: cli::Edge) -> Result<(), Failure> {
     Signals::with_reload()?.handle(vec![reactor.handle()], Some(Box::new(reload)));
     let _ = writeln!(std::io::stdout(), "edge of cluster {cluster}, clients at {socket}");
     let mut status = StatusLog::default();
-    Ok(reactor.run(|node| status.check(node)).map_err(|error| format!("the edge stopped: {error}"))?)
+    Ok(reactor.run(|node| status.check(node)).map_err(RunError::Edge)?)
 }

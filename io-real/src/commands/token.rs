@@ -12,8 +12,9 @@ use tigerchat_core::wire::entry::Digest;
 
 use crate::cli::text::{self, TextError};
 use crate::cli::tokens_file::{Invalid, check_user, parse_tokens};
-use crate::crypto::keys::numbered;
-use crate::server::launch;
+use crate::commands::Failure;
+use crate::crypto::entropy;
+use crate::error::numbered;
 
 /// Why a tokens file cannot be used. The message never quotes the file's content.
 #[derive(Debug, thiserror::Error)]
@@ -41,10 +42,11 @@ impl Cause {
     }
 }
 
-impl From<TokensError> for String {
-    fn from(error: TokensError) -> Self {
-        error.to_string()
-    }
+#[derive(Debug, thiserror::Error)]
+#[error("{}", numbered(ErrorCode::TokensInvalid, format_args!("{cause}, found {user:?}")))]
+struct InvalidUser {
+    user: String,
+    cause: Invalid,
 }
 
 pub fn read_tokens(path: &Path) -> Result<Vec<TokenEntry>, TokensError> {
@@ -57,11 +59,10 @@ fn entries(bytes: &[u8]) -> Result<Vec<TokenEntry>, Cause> {
     parse_tokens(&text).map_err(|(line, why)| Cause::Line(line, why))
 }
 
-pub fn run(args: &crate::cli::Token) -> Result<(), String> {
+pub fn run(args: &crate::cli::Token) -> Result<(), Failure> {
     let user = &args.user;
-    check_user(user)
-        .map_err(|why| numbered(ErrorCode::TokensInvalid, format_args!("{why}, found {user:?}")))?;
-    let token = HEXLOWER.encode(&launch::entropy::<24>());
+    check_user(user).map_err(|cause| InvalidUser { user: user.clone(), cause })?;
+    let token = HEXLOWER.encode(&entropy::<24>());
     let line = format!("{user} {}", Digest::of(token.as_bytes()));
     append(&args.append_to, &line)?;
     println!("token  {token}");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::errors::ErrorCode;
 
-use crate::crypto::keys::numbered;
+use crate::error::numbered;
 
 /// Where a setting was given.
 #[derive(Clone, Debug, PartialEq, Eq)]

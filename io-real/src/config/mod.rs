@@ -34,7 +34,7 @@ use crate::cli::FormatLimits;
 use crate::cli::parse::parse_cluster;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
-use crate::server::launch;
+use crate::server::data_file;
 
 /// The name of the configuration file in a folder that `init` writes.
 pub const FILE_NAME: &str = "tigerchat.toml";
@@ -115,7 +115,7 @@ impl Config {
     /// The members that the shard began with.
     pub fn founders(&self) -> Result<Members, ConfigError> {
         let (replicas, key) = (self.values.parsed("shard.replicas"), "shard.replication_quorum");
-        launch::founders(replicas, self.values.optional(key)).map_err(|error| {
+        data_file::founders(replicas, self.values.optional(key)).map_err(|error| {
             self.values.conflict(&[key], format!("{key} is unsafe with shard.replicas = {replicas}: {error}"))
         })
     }
@@ -136,7 +136,7 @@ impl Config {
             entry_size: sectors("shard.entry_kib"),
             block_size: sectors("shard.block_kib"),
         };
-        let mut config = launch::shard_config(self.cluster, replica, values.choice("shard.size"));
+        let mut config = data_file::shard_config(self.cluster, replica, values.choice("shard.size"));
         limits.apply(&mut config);
         config
     }
@@ -182,7 +182,7 @@ impl Config {
                 format!("edge.max_frame_bytes must exceed edge.max_body_bytes ({body}), found {frame}");
             return Err(self.values.conflict(&["edge.max_frame_bytes"], cause));
         }
-        launch::check_sizes(&self.shard(ReplicaId(0))).map_err(|error| {
+        data_file::check_sizes(&self.shard(ReplicaId(0))).map_err(|error| {
             let sizes = ["log_entries", "block_kib", "entry_kib", "rooms", "threads", "file_max_gib"];
             let keys = sizes.map(|name| format!("shard.{name}"));
             self.values.conflict(&keys.each_ref().map(String::as_str), format!("[shard]: {error}"))

@@ -7,15 +7,14 @@ use tigerchat_core::errors::ErrorCode;
 use super::nodes::Node;
 use super::values::NODE_KEY;
 use super::{Config, ConfigError, Origin, Overrides};
-use crate::crypto::keys::MasterKey;
+use crate::crypto::keys::{KeyError, MasterKey};
 use crate::crypto::signing::Signer;
 use crate::net::tls::Credentials;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    /// A key file's own numbered error.
-    #[error("{0}")]
-    KeyFile(String),
+    #[error(transparent)]
+    KeyFile(KeyError),
     #[error(transparent)]
     Config(#[from] ConfigError),
 }

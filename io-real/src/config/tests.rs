@@ -59,7 +59,7 @@ fn assert_refused(text: &str, code: ErrorCode, line: Option<usize>, cause: &str)
 #[test]
 fn the_defaults_are_those_of_core_and_the_standard_ports_of_the_nodes_host() {
     let config = load(base()).unwrap();
-    let shard = launch::shard_config(ClusterId(7), ReplicaId(0), launch::Size::Standard);
+    let shard = data_file::shard_config(ClusterId(7), ReplicaId(0), data_file::Size::Standard);
     assert_eq!(config.shard(ReplicaId(0)), shard);
     assert_eq!(config.edge_limits(), EdgeLimits::for_shard(shard.layout.entry_max(), shard.window));
     assert_eq!(config.timeouts, AllTimeouts::default());

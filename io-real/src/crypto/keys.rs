@@ -1,14 +1,15 @@
-//! Keys of sealed data files: master keys in files or the environment, node keys in superblocks, and the ciphers.
+//! Keys and ciphers of encrypted data files: master keys in files or the environment, and file keys in superblocks.
 //!
-//! The one law: **no byte of a key is ever printed**: not by an error, not by `Debug`. What people see is a key's id.
-//! What is derived from what: `docs/formats.md`, "Sector" and "Envelope".
+//! Invariant: no byte of a key is ever printed, by an error or by `Debug`. Output shows only a key's id.
+//! `docs/reference/data-file.md` describes the key derivation.
 
 use std::fmt;
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, Tag, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, KeyType, Prk, Salt};
 use tigerchat_core::errors::ErrorCode;
@@ -16,41 +17,150 @@ use tigerchat_core::store::layout::{PAYLOAD, SUPERBLOCK_ZONE};
 use tigerchat_core::store::sealing::{
     BOUND, Envelope, KeyId, NodeKeyBefore, SALT, Sealer, Sealing, SectorKey, TAG, WRAPPED, WrongKey,
 };
-use tigerchat_core::store::superblock::{ShardConfig, Superblock};
+use tigerchat_core::store::superblock::{OpenError, ShardConfig, Superblock};
+use tigerchat_core::types::ClusterId;
 use zeroize::Zeroizing;
 
 use crate::cli::parse::{MASTER_KEY_WORD, parse_secret};
-use crate::cli::text::{self, Encoding};
+use crate::cli::text::{self, Encoding, TextError};
+use crate::crypto::entropy;
 use crate::disk;
-use crate::server::launch::entropy;
+use crate::error::{FileError, cannot, numbered};
 
-/// Bytes of a master key and of a node key.
+/// The length of a master key and of a file key, in bytes.
 const KEY: usize = 32;
-/// Bytes of a key file at most. A data file that is named by mistake is not read to its end.
+/// The largest key file, in bytes. A data file that is named by mistake is not read to its end.
 const KEY_FILE_MAX: u64 = 64 << 10;
 
-/// Names the file that the master key is in, where `--key` does not.
+/// The variable that names the master key's file when `--key` is absent.
 pub const KEY_FILE: &str = "TIGERCHAT_MASTER_KEY_FILE";
-/// Holds the master key itself, 64 hexadecimal digits.
+/// The variable that holds the master key itself, as 64 hexadecimal digits.
 pub const KEY_ITSELF: &str = "TIGERCHAT_MASTER_KEY";
 
-/// What a wrapped key is for: each use has wrapping keys of its own.
-const FOR_NODE: &[u8] = b"tigerchat.v1.wrap";
+/// Labels that give each use of a master key its own wrapping keys.
+const FOR_FILE: &[u8] = b"tigerchat.v1.wrap";
 const FOR_BACKUP: &[u8] = b"tigerchat.v1.wrap-backup";
 
-/// Unwraps the node keys of data files, and the keys of backups.
+/// Why a key is not available. No variant holds key material.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyError {
+    #[error("{}", unreadable(format_args!("expected one of {KEY_FILE} and {KEY_ITSELF}, found both")))]
+    BothVariables,
+    #[error("{}", unreadable(format_args!("expected 64 hexadecimal digits in {KEY_ITSELF}, found {}", found_in_variable(*.0))))]
+    Variable(Encoding),
+    #[error("{}", unreadable(format_args!("{}: {cause}", path.display())))]
+    File { path: PathBuf, cause: BadKeyFile },
+    #[error("{}", unreadable(format_args!("{}:{}: {source}", path.display(), source.line)))]
+    Text { path: PathBuf, source: TextError },
+    #[error("{}", numbered(ErrorCode::KeyFileExposed, format_args!(
+        "{}: expected a key file that only its owner can read, found mode {mode:o}: chmod 600 it (440 if its group \
+         must read it), and consider whether the key has leaked", path.display())))]
+    Exposed { path: PathBuf, mode: u32 },
+    #[error("{}", numbered(ErrorCode::WrongKey, format_args!(
+        "{subject} is encrypted with master key {}, found master key {} in {origin}", KeyId(expected), KeyId(found))))]
+    WrongKey { subject: Subject, expected: [u8; 8], found: [u8; 8], origin: String },
+    #[error("{}", numbered(ErrorCode::ForeignKey, format_args!(
+        "the wrapped key was not created for {}: it was altered, or copied from another file or backup", .0)))]
+    Foreign(Subject),
+    #[error("{}", numbered(ErrorCode::KeyUnneeded, format_args!("{}: leave --key out", WrongKey::NotSealed)))]
+    Unneeded,
+    #[error("{}", missing("expected a master key, found none"))]
+    Missing,
+    #[error("{}", missing(WrongKey::Missing { master: *.0 }))]
+    MissingForFile([u8; 8]),
+    #[error("{}; or use --backup-key", missing(format_args!(
+        "the backup is encrypted: expected master key {}, found none", KeyId(.0))))]
+    MissingForBackup([u8; 8]),
+    #[error(
+        "{}",
+        missing(
+            "expected a master key to encrypt the file with, found none (`tigerchat key make FILE` creates one; \
+         --unsealed turns encryption off)"
+        )
+    )]
+    MissingForNewFile,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum BadKeyFile {
+    #[error("expected a key file: {source}: `tigerchat {maker} FILE` creates one")]
+    Unreadable { maker: &'static str, source: io::Error },
+    #[error("expected a key file, found more than {KEY_FILE_MAX} bytes")]
+    TooLarge,
+    #[error("expected a key file, found an empty file")]
+    Empty,
+    #[error("expected one line of 64 hexadecimal digits, found something else")]
+    NotMasterKey,
+    #[error(
+        "expected one line with `ed25519-secret` and 64 hexadecimal digits, found something else: `tigerchat key \
+         make-signing FILE` creates one"
+    )]
+    NotSigningKey,
+}
+
+impl BadKeyFile {
+    pub fn at(self, path: &Path) -> KeyError {
+        KeyError::File { path: path.into(), cause: self }
+    }
+}
+
+fn unreadable(what: impl fmt::Display) -> String {
+    numbered(ErrorCode::KeyUnreadable, what)
+}
+
+fn missing(what: impl fmt::Display) -> String {
+    let how = format!("name the key's file with --key or {KEY_FILE}, or put the key in {KEY_ITSELF}");
+    numbered(ErrorCode::KeyMissing, format!("{what}: {how}"))
+}
+
+/// A variable cannot hold zero bytes, so UTF-16 arrives mangled and can only be named.
+fn found_in_variable(encoding: Encoding) -> String {
+    match encoding {
+        Encoding::Utf8 | Encoding::Utf8WithMark => "something else".to_owned(),
+        other => format!("text encoded as {other}"),
+    }
+}
+
+/// The data file or backup that a wrapped key belongs to.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject {
+    kind: &'static str,
+    cluster: ClusterId,
+    shard: u32,
+    replica: u16,
+}
+
+impl Subject {
+    fn new(kind: &'static str, config: &ShardConfig) -> Self {
+        Self { kind, cluster: config.cluster, shard: config.shard.0, replica: config.replica.0 }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, cluster, shard, replica } = self;
+        write!(f, "the {kind} of replica {replica} of shard {shard} in cluster {cluster}")
+    }
+}
+
+/// Why [`of_file`] failed. The caller adds the data file's path.
+#[derive(Debug, thiserror::Error)]
+pub enum UnlockError {
+    #[error("cannot read the superblock: {0}")]
+    Read(#[from] io::Error),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+}
+
+/// Wraps and unwraps the keys of data files and backups.
 pub struct MasterKey {
     prk: Prk,
     /// Where it came from, for errors.
     name: String,
-    /// It was asked for by `--key`, and is not just there.
-    is_asked_for: bool,
-}
-
-/// An error with its number.
-pub fn numbered(code: ErrorCode, what: impl fmt::Display) -> String {
-    let entry = code.entry();
-    format!("{} {}: {what}", entry.code, entry.name)
+    /// Whether `--key` named it, as opposed to the environment.
+    is_explicit: bool,
 }
 
 impl fmt::Debug for MasterKey {
@@ -61,53 +171,38 @@ impl fmt::Debug for MasterKey {
 
 impl MasterKey {
     /// The key of `--key`, else that of the environment, if there is one.
-    pub fn find(flag: Option<&Path>) -> Result<Option<Self>, String> {
+    pub fn find(flag: Option<&Path>) -> Result<Option<Self>, KeyError> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         match (flag, variable(KEY_FILE), variable(KEY_ITSELF)) {
-            (Some(path), _, _) => Ok(Some(Self { is_asked_for: true, ..Self::read(path)? })),
-            (None, Some(_), Some(_)) => {
-                let what = format!("expected one of {KEY_FILE} and {KEY_ITSELF}, found both");
-                Err(numbered(ErrorCode::KeyUnreadable, what))
-            }
+            (Some(path), _, _) => Ok(Some(Self { is_explicit: true, ..Self::read(path)? })),
+            (None, Some(_), Some(_)) => Err(KeyError::BothVariables),
             (None, Some(path), None) => Self::read(Path::new(&path)).map(Some),
             (None, None, Some(value)) => Self::from_variable(value.as_encoded_bytes()).map(Some),
             (None, None, None) => Ok(None),
         }
     }
 
-    fn from_variable(value: &[u8]) -> Result<Self, String> {
+    fn from_variable(value: &[u8]) -> Result<Self, KeyError> {
         let key = str::from_utf8(value)
             .ok()
             .and_then(|text| parse_secret(text, MASTER_KEY_WORD))
-            .ok_or_else(|| {
-                // A variable cannot hold zero bytes, so UTF-16 arrives mangled and can only be named.
-                let found = match Encoding::detect(value).0 {
-                    Encoding::Utf8 | Encoding::Utf8WithMark => "something else".to_owned(),
-                    other => format!("text encoded as {other}"),
-                };
-                let what = format!("expected {} hexadecimal digits in {KEY_ITSELF}, found {found}", 2 * KEY);
-                numbered(ErrorCode::KeyUnreadable, what)
-            })?;
+            .ok_or_else(|| KeyError::Variable(Encoding::detect(value).0))?;
         Ok(Self::new(&key, format!("the environment ({KEY_ITSELF})")))
     }
 
-    /// Reads a key file. Errors say nothing of what is in it.
-    pub fn read(path: &Path) -> Result<Self, String> {
+    /// Reads a key file. Errors never quote its content.
+    pub fn read(path: &Path) -> Result<Self, KeyError> {
         let name = path.display().to_string();
         let text = Zeroizing::new(read_secret(path, "key make")?);
-        let key = parse_secret(&text, MASTER_KEY_WORD).ok_or_else(|| {
-            let what =
-                format!("{name}: expected one line of {} hexadecimal digits, found something else", 2 * KEY);
-            numbered(ErrorCode::KeyUnreadable, what)
-        })?;
+        let key = parse_secret(&text, MASTER_KEY_WORD).ok_or_else(|| BadKeyFile::NotMasterKey.at(path))?;
         Ok(Self::new(&key, name))
     }
 
     fn new(key: &[u8; KEY], name: String) -> Self {
-        Self { prk: Salt::new(HKDF_SHA256, b"tigerchat.v1.master").extract(key), name, is_asked_for: false }
+        Self { prk: Salt::new(HKDF_SHA256, b"tigerchat.v1.master").extract(key), name, is_explicit: false }
     }
 
-    /// By which people tell it from others.
+    /// A public identifier, derived from the key.
     pub fn id(&self) -> [u8; 8] {
         short(&self.prk, b"tigerchat.v1.id")
     }
@@ -125,7 +220,7 @@ impl MasterKey {
         wrapped
     }
 
-    /// None when it is not this master key that wrapped it, or not for this.
+    /// `None` if another master key wrapped it, or wrapped it for another `label` or `bound`.
     fn unwrap(&self, label: &[u8], bound: &[u8], wrapped: &[u8; WRAPPED]) -> Option<[u8; KEY]> {
         let (salt, rest) = wrapped.split_first_chunk::<SALT>()?;
         let (key, tag) = rest.split_first_chunk::<KEY>()?;
@@ -136,98 +231,78 @@ impl MasterKey {
         Some(key)
     }
 
-    /// A new node key for a new data file.
+    /// Generates and wraps the file key of a new data file.
     pub fn envelope(&self, config: &ShardConfig) -> Envelope {
         let key = entropy::<KEY>();
-        let wrapped = self.wrap(FOR_NODE, &identity(config), &key);
-        Envelope { master: self.id(), check: NodeKey::new(&key).check(), wrapped, before: None }
+        let wrapped = self.wrap(FOR_FILE, &identity(config), &key);
+        Envelope { master: self.id(), check: FileKey::new(&key).check(), wrapped, before: None }
     }
 
-    /// A new node key for a data file that has one, which stays until nothing is left under it.
+    /// Starts a key rotation: adds a new file key, and keeps the old one until no sector uses it.
     pub fn another(&self, config: &ShardConfig, old: &Envelope) -> Envelope {
         let before = Some(NodeKeyBefore { check: old.check, wrapped: old.wrapped });
         Envelope { before, ..self.envelope(config) }
     }
 
-    /// The same node keys under another master key.
-    pub fn rewrap(&self, to: &Self, config: &ShardConfig, envelope: &Envelope) -> Result<Envelope, String> {
-        self.must_be(&envelope.master, &format_args!("the file of {}", of(config)))?;
+    /// Wraps the same file keys with another master key.
+    pub fn rewrap(&self, to: &Self, config: &ShardConfig, envelope: &Envelope) -> Result<Envelope, KeyError> {
+        self.check_id(envelope.master, Subject::new("file", config))?;
         let bound = identity(config);
         let again = |check: &[u8; 8], wrapped: &[u8; WRAPPED]| {
-            let key = self.node_key(config, check, wrapped)?;
-            Ok::<_, String>(to.wrap(FOR_NODE, &bound, &key))
+            let key = self.file_key(config, check, wrapped)?;
+            Ok::<_, KeyError>(to.wrap(FOR_FILE, &bound, &key))
         };
         let wrapped = again(&envelope.check, &envelope.wrapped)?;
         let before = envelope
             .before
             .map(|before| {
-                Ok::<_, String>(NodeKeyBefore { wrapped: again(&before.check, &before.wrapped)?, ..before })
+                Ok::<_, KeyError>(NodeKeyBefore { wrapped: again(&before.check, &before.wrapped)?, ..before })
             })
             .transpose()?;
         Ok(Envelope { master: to.id(), check: envelope.check, wrapped, before })
     }
 
-    fn must_be(&self, master: &[u8; 8], what: &dyn fmt::Display) -> Result<(), String> {
-        if *master == self.id() {
+    fn check_id(&self, expected: [u8; 8], subject: Subject) -> Result<(), KeyError> {
+        if expected == self.id() {
             return Ok(());
         }
-        Err(numbered(
-            ErrorCode::WrongKey,
-            format!(
-                "{what} is sealed with master key {}, found master key {} in {}",
-                KeyId(master),
-                KeyId(&self.id()),
-                self.name
-            ),
-        ))
+        Err(KeyError::WrongKey { subject, expected, found: self.id(), origin: self.name.clone() })
     }
 
-    fn node_key(
+    fn file_key(
         &self,
         config: &ShardConfig,
         check: &[u8; 8],
         wrapped: &[u8; WRAPPED],
-    ) -> Result<[u8; KEY], String> {
-        let key = self.unwrap(FOR_NODE, &identity(config), wrapped);
-        key.filter(|key| NodeKey::new(key).check() == *check).ok_or_else(|| {
-            numbered(
-                ErrorCode::ForeignKey,
-                format!(
-                    "the key in its superblock was not made for {}: the superblock is that of another data file, or \
-                     was altered",
-                    of(config)
-                ),
-            )
-        })
+    ) -> Result<[u8; KEY], KeyError> {
+        let key = self.unwrap(FOR_FILE, &identity(config), wrapped);
+        key.filter(|key| FileKey::new(key).check() == *check)
+            .ok_or_else(|| KeyError::Foreign(Subject::new("file", config)))
     }
 
-    fn open(&self, envelope: &Envelope, config: &ShardConfig) -> Result<NodeKey, String> {
-        self.must_be(&envelope.master, &format_args!("the file of {}", of(config)))?;
-        let key = NodeKey::new(&self.node_key(config, &envelope.check, &envelope.wrapped)?);
+    fn open(&self, envelope: &Envelope, config: &ShardConfig) -> Result<FileKey, KeyError> {
+        self.check_id(envelope.master, Subject::new("file", config))?;
+        let key = FileKey::new(&self.file_key(config, &envelope.check, &envelope.wrapped)?);
         let before = envelope
             .before
-            .map(|before| self.node_key(config, &before.check, &before.wrapped))
+            .map(|before| self.file_key(config, &before.check, &before.wrapped))
             .transpose()?;
-        Ok(NodeKey { before: before.map(|before| Box::new(NodeKey::new(&before))), ..key })
+        Ok(FileKey { before: before.map(|before| Box::new(FileKey::new(&before))), ..key })
     }
 
-    /// A new key for a backup of this shard, and what is kept of it beside the backup.
+    /// Generates the key of a backup. Also returns its wrapped form, which is stored in the backup.
     pub fn for_backup(&self, config: &ShardConfig) -> (Prk, Wrapped) {
         let key = entropy::<KEY>();
         let wrapped = Wrapped { master: self.id(), wrapped: self.wrap(FOR_BACKUP, &identity(config), &key) };
         (backup_prk(&key), wrapped)
     }
 
-    /// The key of a backup.
-    pub fn of_backup(&self, config: &ShardConfig, wrapped: &Wrapped) -> Result<Prk, String> {
-        self.must_be(&wrapped.master, &"the backup")?;
-        let key = self.unwrap(FOR_BACKUP, &identity(config), &wrapped.wrapped).ok_or_else(|| {
-            let what = format!(
-                "the key in it was not made for a backup of {}: its parts are of two, or were altered",
-                of(config)
-            );
-            numbered(ErrorCode::ForeignKey, what)
-        })?;
+    /// Unwraps the key of a backup.
+    pub fn of_backup(&self, config: &ShardConfig, wrapped: &Wrapped) -> Result<Prk, KeyError> {
+        let subject = Subject::new("backup", config);
+        self.check_id(wrapped.master, subject)?;
+        let key =
+            self.unwrap(FOR_BACKUP, &identity(config), &wrapped.wrapped).ok_or(KeyError::Foreign(subject))?;
         Ok(backup_prk(&key))
     }
 }
@@ -236,35 +311,29 @@ fn backup_prk(key: &[u8; KEY]) -> Prk {
     Salt::new(HKDF_SHA256, b"tigerchat.v1.backup").extract(key)
 }
 
-/// The key of a backup under a master key.
+/// The key of a backup, wrapped by the master key with the id `master`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wrapped {
     pub master: [u8; 8],
     pub wrapped: [u8; WRAPPED],
 }
 
-/// The key of one part of a backup, by the salt that the part begins with.
+/// Derives the key of one file of a backup from the salt at the file's start.
 pub fn part_key(backup: &Prk, name: &str, salt: &[u8; SALT]) -> LessSafeKey {
     write_key(backup, &[b"tigerchat.v1.part.", name.as_bytes()].concat(), salt)
 }
 
-/// Whose file it is, for people.
-fn of(config: &ShardConfig) -> String {
-    let ShardConfig { cluster, shard, replica, .. } = config;
-    format!("replica {} of shard {} in cluster {cluster}", replica.0, shard.0)
-}
-
-/// Makes a key file. Never overwrites.
-pub fn make_file(path: &Path) -> Result<MasterKey, String> {
+/// Creates a file with a new master key. Never overwrites.
+pub fn make_file(path: &Path) -> Result<MasterKey, FileError> {
     let key = entropy::<KEY>();
-    let digits: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
-    write_secret(path, &format!("{digits}\n"))?;
+    write_secret(path, &format!("{}\n", HEXLOWER.encode(&key)))?;
     Ok(MasterKey::new(&key, path.display().to_string()))
 }
 
-/// Makes a file that only its owner may read. Never overwrites. It is durable before anything is sealed with it.
-pub fn write_secret(path: &Path, line: &str) -> Result<(), String> {
-    let fail = |error: std::io::Error| format!("{}: can't be made: {error}", path.display());
+/// Creates a file that only its owner can read, and never overwrites. The file is durable on return, before
+/// anything is encrypted with it.
+pub fn write_secret(path: &Path, line: &str) -> Result<(), FileError> {
+    let fail = cannot("create", path);
     path.parent().map_or(Ok(()), disk::create_private_folder).map_err(fail)?;
     let new = disk::NewFile::create(path).map_err(fail)?;
     new.file().write_all(line.as_bytes()).map_err(fail)?;
@@ -272,69 +341,49 @@ pub fn write_secret(path: &Path, line: &str) -> Result<(), String> {
 }
 
 /// Reads the text of a key file, which the command `maker` creates. Refuses a file that other users can access.
-pub fn read_secret(path: &Path, maker: &str) -> Result<String, String> {
-    let name = path.display();
-    let unreadable = |what: String| numbered(ErrorCode::KeyUnreadable, format!("{name}: {what}"));
-    let no_key_file = |error: std::io::Error| {
-        unreadable(format!("expected a key file: {error}: `tigerchat {maker} FILE` makes one"))
-    };
+pub fn read_secret(path: &Path, maker: &'static str) -> Result<String, KeyError> {
+    let no_key_file = |source| BadKeyFile::Unreadable { maker, source }.at(path);
     let file = std::fs::File::open(path).map_err(no_key_file)?;
     let mut bytes = Zeroizing::new(Vec::with_capacity(1024));
     if (&file).take(KEY_FILE_MAX + 1).read_to_end(&mut bytes).map_err(no_key_file)? as u64 > KEY_FILE_MAX {
-        return Err(unreadable(format!("expected a key file, found more than {KEY_FILE_MAX} bytes")));
+        return Err(BadKeyFile::TooLarge.at(path));
     }
     if bytes.is_empty() {
-        return Err(unreadable("expected a key file, found an empty file".into()));
+        return Err(BadKeyFile::Empty.at(path));
     }
     let mode = file.metadata().map_err(no_key_file)?.permissions().mode() & 0o777;
     // Mounted secrets are often read-only, and belong to root and the service's group.
     if mode & 0o077 != 0 && mode != 0o440 {
-        let what = format!(
-            "{name}: expected a key file that only its owner may read, found mode {mode:o}: chmod 600 it (440 if its group \
-             must read it), and ask who has read it"
-        );
-        return Err(numbered(ErrorCode::KeyFileExposed, what));
+        return Err(KeyError::Exposed { path: path.into(), mode });
     }
-    text::decode(&bytes)
-        .map_err(|error| numbered(ErrorCode::KeyUnreadable, format!("{name}:{}: {error}", error.line)))
+    text::decode(&bytes).map_err(|source| KeyError::Text { path: path.into(), source })
 }
 
-/// The node key of a data file, if it is sealed; or what is wrong. A key that is just there, in the environment, may be for
-/// other files.
-pub fn sealer(superblock: &Superblock, key: Option<&MasterKey>) -> Result<Sealer, String> {
+/// The cipher of a data file, or `None` if it is not encrypted. A needless key from the environment is ignored,
+/// because it may be meant for other files.
+pub fn sealer(superblock: &Superblock, key: Option<&MasterKey>) -> Result<Sealer, KeyError> {
     match (&superblock.envelope, key) {
-        (None, Some(key)) if key.is_asked_for => {
-            Err(numbered(ErrorCode::KeyUnneeded, format!("{}: leave --key out", WrongKey::NotSealed)))
-        }
+        (None, Some(key)) if key.is_explicit => Err(KeyError::Unneeded),
         (None, _) => Ok(None),
-        (Some(envelope), None) => {
-            Err(missing(&format_args!("{}", WrongKey::Missing { master: envelope.master })))
-        }
+        (Some(envelope), None) => Err(KeyError::MissingForFile(envelope.master)),
         (Some(envelope), Some(key)) => Ok(Some(Arc::new(key.open(envelope, &superblock.config)?))),
     }
 }
 
-/// A key for a new data file, and what its superblock says of it.
-pub fn new_sealer(key: &MasterKey, config: &ShardConfig) -> Result<(Envelope, Arc<dyn Sealing>), String> {
+/// Generates the cipher of a new data file, and the envelope for its superblock.
+pub fn new_sealer(key: &MasterKey, config: &ShardConfig) -> Result<(Envelope, Arc<dyn Sealing>), KeyError> {
     let envelope = key.envelope(config);
     Ok((envelope, Arc::new(key.open(&envelope, config)?)))
 }
 
-/// What is said when a key is needed and there is none.
-pub fn missing(what: &dyn fmt::Display) -> String {
-    let how = format!("name its file with --key or {KEY_FILE}, or put it into {KEY_ITSELF}");
-    numbered(ErrorCode::KeyMissing, format!("{what}: {how}"))
-}
-
-/// The same of a file that was opened, with the file that the key is in.
-pub fn of_file(file: &std::fs::File, key: Option<&Path>) -> Result<Sealer, String> {
+/// [`sealer`] for an open data file. `key` is the value of `--key`.
+pub fn of_file(file: &std::fs::File, key: Option<&Path>) -> Result<Sealer, UnlockError> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
-    file.read_exact_at(&mut zone, 0).map_err(|error| format!("its superblock can't be read: {error}"))?;
-    let superblock = Superblock::open(&zone).map_err(|error| error.to_string())?;
-    sealer(&superblock, MasterKey::find(key)?.as_ref())
+    file.read_exact_at(&mut zone, 0)?;
+    Ok(sealer(&Superblock::open(&zone)?, MasterKey::find(key)?.as_ref())?)
 }
 
-/// What a wrapped key binds.
+/// The associated data that binds a wrapped key to one replica.
 fn identity(config: &ShardConfig) -> [u8; 22] {
     let mut bound = [0; 22];
     bound[..16].copy_from_slice(&config.cluster.0.to_le_bytes());
@@ -343,25 +392,25 @@ fn identity(config: &ShardConfig) -> [u8; 22] {
     bound
 }
 
-/// Seals the sectors of one data file.
-struct NodeKey {
+/// Encrypts the sectors of one data file. `before` is the previous key during a rotation.
+struct FileKey {
     prk: Prk,
     before: Option<Box<Self>>,
 }
 
-impl fmt::Debug for NodeKey {
+impl fmt::Debug for FileKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeKey")
+        f.write_str("FileKey")
     }
 }
 
-impl NodeKey {
+impl FileKey {
     fn new(key: &[u8; KEY]) -> Self {
         Self { prk: Salt::new(HKDF_SHA256, b"tigerchat.v1.node").extract(key), before: None }
     }
 }
 
-impl Sealing for NodeKey {
+impl Sealing for FileKey {
     fn draw_salt(&self) -> [u8; SALT] {
         entropy()
     }
@@ -399,7 +448,7 @@ impl SectorKey for WriteKey {
     }
 }
 
-/// The AES key that follows from a salt.
+/// Derives an AES key from a salt.
 fn write_key(prk: &Prk, label: &[u8], salt: &[u8; SALT]) -> LessSafeKey {
     let info = [label, salt];
     let okm = prk.expand(&info, &AES_256_GCM).expect("32 bytes are not too many");
@@ -414,7 +463,7 @@ impl KeyType for Short {
     }
 }
 
-/// Eight bytes that follow from a key and tell nothing of it.
+/// Derives eight bytes that reveal nothing about the key.
 fn short(prk: &Prk, label: &[u8]) -> [u8; 8] {
     let mut bytes = [0; 8];
     let info = [label];
@@ -429,14 +478,14 @@ mod tests {
     use tigerchat_core::shard::membership::Members;
     use tigerchat_core::store::layout::SECTOR;
     use tigerchat_core::store::sector::{Found, Stamp, Zone, open, seal};
-    use tigerchat_core::types::{ClusterId, ReplicaId};
+    use tigerchat_core::types::ReplicaId;
 
-    use crate::server::launch::{Size, shard_config};
+    use crate::server::data_file::{Size, shard_config};
 
     const STAMP: Stamp = Stamp { op: 5, view: 3, witness: 4, index: 0 };
 
     fn master(byte: u8) -> MasterKey {
-        MasterKey { is_asked_for: true, ..MasterKey::new(&[byte; KEY], "a file".into()) }
+        MasterKey { is_explicit: true, ..MasterKey::new(&[byte; KEY], "a file".into()) }
     }
 
     fn config(replica: u16) -> ShardConfig {
@@ -450,8 +499,8 @@ mod tests {
     }
 
     #[test]
-    fn h42_what_was_sealed_opens_under_its_own_key_where_it_lay_and_nowhere_else() {
-        let (one, other) = (NodeKey::new(&[1; KEY]), NodeKey::new(&[2; KEY]));
+    fn h42_a_sector_decrypts_only_with_its_own_key_at_its_own_offset() {
+        let (one, other) = (FileKey::new(&[1; KEY]), FileKey::new(&[2; KEY]));
         let plain = config(0).place(Zone::Wal);
         let place = plain.under(Some(&one));
         let payload = [9; 2 * PAYLOAD];
@@ -480,45 +529,52 @@ mod tests {
     }
 
     #[test]
-    fn a_node_key_is_unwrapped_by_its_master_key_for_its_own_file_alone() {
+    fn a_file_key_unwraps_only_with_its_master_key_for_its_own_file() {
         let superblock = superblock(&master(1), 1);
         let sealing = sealer(&superblock, Some(&master(1))).unwrap().expect("it is sealed");
         assert_eq!(Some(sealing.check()), superblock.envelope.map(|envelope| envelope.check));
         assert!(format!("{sealing:?} {:?}", master(1)).len() < 64, "no key in it");
 
-        let wrong = sealer(&superblock, Some(&master(2))).unwrap_err();
+        let wrong = sealer(&superblock, Some(&master(2))).unwrap_err().to_string();
         assert!(
             wrong.contains("17002 wrong_key: the file of replica 1") && wrong.contains("in a file"),
             "{wrong}"
         );
-        let missing = sealer(&superblock, None).unwrap_err();
+        let missing = sealer(&superblock, None).unwrap_err().to_string();
         assert!(
             missing.contains("17001") && missing.contains("found none") && missing.contains("--key"),
             "{missing}"
         );
         // The envelope of another replica's file, under the same master key.
         let swapped = Superblock { config: config(2), ..superblock.clone() };
-        let wrong = sealer(&swapped, Some(&master(1))).unwrap_err();
-        assert!(wrong.contains("17003") && wrong.contains("not made for replica 2"), "{wrong}");
+        let wrong = sealer(&swapped, Some(&master(1))).unwrap_err().to_string();
+        assert!(
+            wrong.contains("17003") && wrong.contains("not created for the file of replica 2"),
+            "{wrong}"
+        );
         let plain = Superblock { envelope: None, ..superblock };
         assert!(sealer(&plain, None).unwrap().is_none());
-        let unneeded = sealer(&plain, Some(&master(1))).unwrap_err();
-        assert!(unneeded.contains("17006") && unneeded.contains("not sealed: leave --key out"), "{unneeded}");
-        let just_there = MasterKey { is_asked_for: false, ..master(1) };
-        assert!(sealer(&plain, Some(&just_there)).unwrap().is_none());
+        let unneeded = sealer(&plain, Some(&master(1))).unwrap_err().to_string();
+        assert!(
+            unneeded.contains("17006")
+                && unneeded.ends_with(&format!("{}: leave --key out", WrongKey::NotSealed)),
+            "{unneeded}"
+        );
+        let from_environment = MasterKey { is_explicit: false, ..master(1) };
+        assert!(sealer(&plain, Some(&from_environment)).unwrap().is_none());
     }
 
     #[test]
     fn a_key_file_is_made_for_its_owner_alone_and_one_that_others_may_read_is_refused() {
-        let path = std::env::temp_dir().join(format!("tigerchat-test-key-{}", std::process::id()));
-        let _ = std::fs::remove_file(&path);
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("key");
         let made = make_file(&path).unwrap();
         assert_eq!(MasterKey::read(&path).unwrap().id(), made.id());
-        assert!(make_file(&path).unwrap_err().contains("can't be made"), "never overwritten");
+        assert!(make_file(&path).unwrap_err().to_string().contains("cannot create"), "never overwritten");
         let line = std::fs::read_to_string(&path).unwrap();
 
         std::fs::write(&path, &line[2..]).unwrap();
-        let short = MasterKey::read(&path).unwrap_err();
+        let short = MasterKey::read(&path).unwrap_err().to_string();
         assert!(
             short.contains("17005")
                 && short.contains("64 hexadecimal digits")
@@ -527,12 +583,11 @@ mod tests {
         );
         std::fs::write(&path, &line).unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
-        let exposed = MasterKey::read(&path).unwrap_err();
+        let exposed = MasterKey::read(&path).unwrap_err().to_string();
         assert!(
             exposed.contains("17004 key_file_exposed") && exposed.contains("found mode 640"),
             "{exposed}"
         );
-        std::fs::remove_file(&path).unwrap();
     }
 
     #[test]
@@ -548,7 +603,7 @@ mod tests {
             assert!(read(mode).is_ok(), "{mode:o}");
         }
         for mode in [0o640, 0o460, 0o444, 0o404, 0o602, 0o644] {
-            assert!(read(mode).unwrap_err().starts_with("17004"), "{mode:o}");
+            assert!(read(mode).unwrap_err().to_string().starts_with("17004"), "{mode:o}");
         }
     }
 
@@ -563,19 +618,24 @@ mod tests {
         };
         let text = format!("\u{feff} {}\r\n", "01".repeat(KEY));
         let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(read(text.as_bytes()), Ok(master(1).id()));
-        assert_eq!(read(&utf16), Ok(master(1).id()));
-        assert!(read(&utf16[2..]).unwrap_err().contains("UTF-16 without a byte order mark"));
-        assert!(read(b"").unwrap_err().contains("found an empty file"));
-        assert!(read(&vec![b' '; 70_000]).unwrap_err().contains("more than 65536 bytes"));
+        assert_eq!(read(text.as_bytes()).unwrap(), master(1).id());
+        assert_eq!(read(&utf16).unwrap(), master(1).id());
+        assert!(read(&utf16[2..]).unwrap_err().to_string().contains("UTF-16 without a byte order mark"));
+        assert!(read(b"").unwrap_err().to_string().contains("found an empty file"));
+        assert!(read(&vec![b' '; 70_000]).unwrap_err().to_string().contains("more than 65536 bytes"));
 
         assert_eq!(MasterKey::from_variable(text.as_bytes()).unwrap().id(), master(1).id());
         let through_a_shell: Vec<u8> = utf16.into_iter().filter(|byte| *byte != 0).collect();
-        assert!(MasterKey::from_variable(&through_a_shell).unwrap_err().ends_with("encoded as UTF-16"));
+        assert!(
+            MasterKey::from_variable(&through_a_shell)
+                .unwrap_err()
+                .to_string()
+                .ends_with("encoded as UTF-16")
+        );
     }
 
     #[test]
-    fn a_node_key_is_wrapped_anew_and_another_one_comes_beside_it() {
+    fn file_keys_can_be_rotated_and_rewrapped() {
         let first = superblock(&master(1), 1);
         let envelope = first.envelope.unwrap();
         let both = master(1).another(&first.config, &envelope);
@@ -583,7 +643,7 @@ mod tests {
         let sealing = sealer(&rotating, Some(&master(1))).unwrap().unwrap();
         assert_eq!(sealing.before().map(Sealing::check), Some(envelope.check));
         assert_ne!(sealing.check(), envelope.check);
-        // What the old one sealed is read, and what is sealed now is not for the old one.
+        // Sectors under the old key stay readable, and the old key cannot read new ones.
         let old = sealer(&first, Some(&master(1))).unwrap().unwrap();
         let plain = first.config.place(Zone::Grid);
         let (mut image, mut out) = (vec![0; SECTOR], Vec::new());
@@ -599,17 +659,19 @@ mod tests {
             (same.check(), same.before().map(Sealing::check)),
             (sealing.check(), Some(envelope.check))
         );
-        assert!(sealer(&moved, Some(&master(1))).unwrap_err().contains("17002"));
-        assert!(master(3).rewrap(&master(2), &first.config, &both).unwrap_err().contains("17002"));
+        assert!(sealer(&moved, Some(&master(1))).unwrap_err().to_string().contains("17002"));
+        assert!(
+            master(3).rewrap(&master(2), &first.config, &both).unwrap_err().to_string().contains("17002")
+        );
     }
 
     #[test]
-    fn a_key_for_a_backup_is_none_for_a_file_and_belongs_to_one_shard() {
+    fn a_backup_key_is_not_a_file_key_and_belongs_to_one_replica() {
         let (_, wrapped) = master(1).for_backup(&config(0));
         assert!(master(1).of_backup(&config(0), &wrapped).is_ok());
-        assert!(master(1).of_backup(&config(1), &wrapped).unwrap_err().contains("17003"));
-        assert!(master(2).of_backup(&config(0), &wrapped).unwrap_err().contains("17002"));
-        let as_node = Envelope { wrapped: wrapped.wrapped, ..master(1).envelope(&config(0)) };
-        assert!(master(1).open(&as_node, &config(0)).unwrap_err().contains("17003"));
+        assert!(master(1).of_backup(&config(1), &wrapped).unwrap_err().to_string().contains("17003"));
+        assert!(master(2).of_backup(&config(0), &wrapped).unwrap_err().to_string().contains("17002"));
+        let as_file = Envelope { wrapped: wrapped.wrapped, ..master(1).envelope(&config(0)) };
+        assert!(master(1).open(&as_file, &config(0)).unwrap_err().to_string().contains("17003"));
     }
 }

@@ -1,4 +1,11 @@
-//! Encryption keys and signing keys.
+//! Encryption keys, signing keys and randomness.
 
 pub mod keys;
 pub mod signing;
+
+/// Random bytes from the operating system.
+pub fn entropy<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).expect("the operating system has randomness");
+    bytes
+}

@@ -1,14 +1,15 @@
-//! Who made a backup, or an export: Ed25519 signatures over the sums of the one, and the head and the digest of the other, and
-//! the keys for them.
+//! Ed25519 keys, and signatures over backups and exports.
 //!
-//! The one law: **a signature counts for the key that the operator named, and for no other**: what lies beside a backup says
-//! nothing of who made it. No byte of a signing key is ever printed. Formats: `docs/formats.md`, "Backup" and "Export".
+//! Invariant: a signature counts only for a public key that the operator names; the key stored next to a backup
+//! proves nothing. No byte of a private key is ever printed. Formats: `docs/reference/backup-format.md` and
+//! `docs/reference/export-format.md`.
 
 use std::fmt;
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER;
 use ed25519_dalek::{Signature, Signer as _, SigningKey, VerifyingKey};
 use tigerchat_core::chat::export::{Head, Verified};
 use tigerchat_core::errors::ErrorCode;
@@ -16,27 +17,69 @@ use tigerchat_core::link;
 use zeroize::Zeroizing;
 
 use crate::cli::parse::{SIGNING_KEY_WORD, lines, parse_hex, parse_secret};
-use crate::cli::text;
-use crate::crypto::keys::{self, numbered};
+use crate::cli::text::{self, TextError};
+use crate::crypto::entropy;
+use crate::crypto::keys::{self, BadKeyFile, KeyError};
 use crate::disk;
-use crate::server::launch::entropy;
+use crate::error::{FileError, cannot, numbered};
 
-/// Names the file that the signing key is in, where `--sign-key` does not.
+/// The variable that names the signing key's file when `--sign-key` is absent.
 pub const SIGNING_KEY_FILE: &str = "TIGERCHAT_SIGNING_KEY_FILE";
-/// How the line of a signature begins.
+/// The first word of a signature line.
 const SIGNATURE_WORD: &str = "ed25519";
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected a public key of 64 hexadecimal digits, as `tigerchat key public FILE` prints it, found {0:?}"
+)]
+pub struct InvalidPublicKey(String);
+
+/// Why a signature line is rejected.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SignatureError {
+    #[error("{}", wrong("expected one line, `ed25519 PUBLIC-KEY SIGNATURE`, found something else"))]
+    Line,
+    #[error("{}", wrong(.0))]
+    Key(#[from] InvalidPublicKey),
+    #[error("{}", wrong("expected a signature of 128 hexadecimal digits, found something else"))]
+    Digits,
+    #[error("{}", wrong("the signature does not match the checksums: they were changed after signing"))]
+    OtherSums,
+    #[error(
+        "{}",
+        wrong(
+            "the signature does not match the export: it belongs to another one, or this one was changed after signing"
+        )
+    )]
+    OtherExport,
+}
+
+/// Why a file of signatures cannot be read or extended.
+#[derive(Debug, thiserror::Error)]
+pub enum SignatureFileError {
+    #[error(transparent)]
+    Io(#[from] FileError),
+    #[error("{path}:{}: {}", source.line, wrong(source))]
+    Text { path: PathBuf, source: TextError },
+    #[error("{path}:{line}: {source}")]
+    Line { path: PathBuf, line: usize, source: SignatureError },
+}
+
+fn wrong(what: impl fmt::Display) -> String {
+    numbered(ErrorCode::SignatureWrong, what)
+}
 
 /// What can be signed.
 #[derive(Clone, Copy, Debug)]
 pub enum Signed<'a> {
-    /// The sums of a backup.
+    /// The checksum file of a backup.
     Sums(&'a str),
-    /// An exported room: where it ends, and all of its text. Who may not keep the text any more can still show its head.
+    /// An export's head and digest. The signature can still vouch for the head after the export was deleted.
     Room(&'a Verified),
 }
 
 impl Signed<'_> {
-    /// The bytes that are signed. They begin with what they are, so that a signature is of nothing else.
+    /// The signed bytes. A prefix separates the two kinds, so that neither signature is valid for the other.
     fn bytes(self) -> Vec<u8> {
         match self {
             Self::Sums(sums) => format!("tigerchat.v1.backup-sums\0{sums}").into_bytes(),
@@ -50,13 +93,13 @@ impl Signed<'_> {
     }
 }
 
-/// The public key of somebody who signs: 64 hexadecimal digits.
+/// An Ed25519 public key, written as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey(VerifyingKey);
 
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.to_bytes().iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(self.0.as_bytes(), f)
     }
 }
 
@@ -67,15 +110,12 @@ impl fmt::Debug for PublicKey {
 }
 
 impl FromStr for PublicKey {
-    type Err = String;
+    type Err = InvalidPublicKey;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        parse_hex(text).and_then(|bytes| Self::from_bytes(&bytes)).ok_or_else(|| {
-            format!(
-                "expected the public key of a signing key, 64 hexadecimal digits, as `tigerchat key public FILE` prints it, \
-                 found {text:?}"
-            )
-        })
+    fn from_str(text: &str) -> Result<Self, InvalidPublicKey> {
+        parse_hex(text)
+            .and_then(|bytes| Self::from_bytes(&bytes))
+            .ok_or_else(|| InvalidPublicKey(text.into()))
     }
 }
 
@@ -102,17 +142,17 @@ impl link::Signer for Signer {
     }
 }
 
-/// Where the signatures of an exported room are: beside it.
-pub fn beside(export: &Path) -> PathBuf {
+/// The signature file of an export: its path with `.sig` appended.
+pub fn signature_path(export: &Path) -> PathBuf {
     let mut name = export.as_os_str().to_owned();
     name.push(".sig");
     name.into()
 }
 
-/// Adds a signature to those that an exported room has. The same one is there once.
-pub fn add(export: &Path, signer: &Signer, verified: &Verified) -> Result<(), String> {
-    let path = beside(export);
-    let fail = |error: std::io::Error| format!("{}: {error}", path.display());
+/// Appends a signature to an export's signature file, unless it is there already.
+pub fn add(export: &Path, signer: &Signer, verified: &Verified) -> Result<(), SignatureFileError> {
+    let path = signature_path(export);
+    let fail = cannot("append a signature", &path);
     let mut file = disk::private_file().append(true).create(true).open(&path).map_err(fail)?;
     let (mut content, line) = (Vec::new(), signer.sign(Signed::Room(verified)));
     file.read_to_end(&mut content).map_err(fail)?;
@@ -121,17 +161,15 @@ pub fn add(export: &Path, signer: &Signer, verified: &Verified) -> Result<(), St
     }
     let written =
         file.write_all(&text::line_to_append(&content, line.trim_end())).and_then(|()| file.sync_all());
-    written.and_then(|()| disk::flush_folder_of(&path)).map_err(fail)
+    Ok(written.and_then(|()| disk::flush_folder_of(&path)).map_err(fail)?)
 }
 
 /// The text of the signature file at `path`.
-pub fn decode(path: &Path, content: &[u8]) -> Result<String, String> {
-    text::decode(content).map_err(|error| {
-        format!("{}:{}: {}", path.display(), error.line, numbered(ErrorCode::SignatureWrong, error))
-    })
+pub fn decode(path: &Path, content: &[u8]) -> Result<String, SignatureFileError> {
+    text::decode(content).map_err(|source| SignatureFileError::Text { path: path.into(), source })
 }
 
-/// Who signs.
+/// An Ed25519 private key.
 pub struct Signer(SigningKey);
 
 impl fmt::Debug for Signer {
@@ -142,29 +180,21 @@ impl fmt::Debug for Signer {
 
 impl Signer {
     /// The key of `--sign-key`, else that of the environment, if there is one.
-    pub fn find(flag: Option<&Path>) -> Result<Option<Self>, String> {
+    pub fn find(flag: Option<&Path>) -> Result<Option<Self>, KeyError> {
         let named = std::env::var_os(SIGNING_KEY_FILE).filter(|value| !value.is_empty());
         flag.or(named.as_deref().map(Path::new)).map(Self::read).transpose()
     }
 
-    /// Reads the file of a key. Errors say nothing of what is in it.
-    pub fn read(path: &Path) -> Result<Self, String> {
+    /// Reads a key file. Errors never quote its content.
+    pub fn read(path: &Path) -> Result<Self, KeyError> {
         let line = keys::read_secret(path, "key make-signing")?;
-        let seed = parse_secret(&line, SIGNING_KEY_WORD).ok_or_else(|| {
-            let what = format!(
-                "{}: expected one line, {SIGNING_KEY_WORD:?} and 64 hexadecimal digits, found something else: `tigerchat key \
-                 make-signing FILE` makes one",
-                path.display()
-            );
-            numbered(ErrorCode::KeyUnreadable, what)
-        })?;
-        Ok(Self(SigningKey::from_bytes(&seed)))
+        Self::parse(&line).ok_or_else(|| BadKeyFile::NotSigningKey.at(path))
     }
 
-    /// Makes the file of a new key. Never overwrites.
-    pub fn make_file(path: &Path) -> Result<Self, String> {
+    /// Creates a file with a new key. Never overwrites.
+    pub fn make_file(path: &Path) -> Result<Self, FileError> {
         let seed = entropy::<32>();
-        let digits: String = seed.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = HEXLOWER.encode(&seed);
         keys::write_secret(path, &format!("{SIGNING_KEY_WORD}{digits}\n"))?;
         Ok(Self(SigningKey::from_bytes(&seed)))
     }
@@ -184,32 +214,27 @@ impl Signer {
         PublicKey(self.0.verifying_key())
     }
 
-    /// The line that is kept beside what is signed.
+    /// The line for a signature file.
     pub fn sign(&self, what: Signed<'_>) -> String {
         let signature = self.0.sign(&what.bytes());
-        let digits: String = signature.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
+        let digits = HEXLOWER.encode(&signature.to_bytes());
         format!("{SIGNATURE_WORD} {} {digits}\n", self.public())
     }
 }
 
-/// Whose signature a line is.
-pub fn signer_of(line: &str, what: Signed<'_>) -> Result<PublicKey, String> {
-    let wrong = |what: &str| numbered(ErrorCode::SignatureWrong, what);
+/// Verifies a signature line, and returns its public key.
+pub fn signer_of(line: &str, what: Signed<'_>) -> Result<PublicKey, SignatureError> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [SIGNATURE_WORD, key, signature] = words[..] else {
-        return Err(wrong("expected one line, `ed25519 PUBLIC-KEY SIGNATURE`, found something else"));
+        return Err(SignatureError::Line);
     };
-    let key: PublicKey = key.parse().map_err(|what: String| wrong(&what))?;
-    let signature = parse_hex(signature)
-        .map(|bytes| Signature::from_bytes(&bytes))
-        .ok_or_else(|| wrong("expected a signature of 128 hexadecimal digits, found something else"))?;
-    let otherwise = match what {
-        Signed::Sums(_) => "the signature is not of these sums: they were changed after they were signed",
-        Signed::Room(_) => {
-            "the signature is not of this text: it is of another one, or this was changed after it was signed"
-        }
-    };
-    key.0.verify_strict(&what.bytes(), &signature).map_err(|_| wrong(otherwise))?;
+    let key: PublicKey = key.parse()?;
+    let signature =
+        parse_hex(signature).map(|bytes| Signature::from_bytes(&bytes)).ok_or(SignatureError::Digits)?;
+    key.0.verify_strict(&what.bytes(), &signature).map_err(|_| match what {
+        Signed::Sums(_) => SignatureError::OtherSums,
+        Signed::Room(_) => SignatureError::OtherExport,
+    })?;
     Ok(key)
 }
 
@@ -223,7 +248,7 @@ mod tests {
 
     /// The key pair of the first test vector of RFC 8032, section 7.1.
     #[test]
-    fn keys_are_those_of_the_standard() {
+    fn keys_match_rfc_8032() {
         let seed = parse_hex("9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60").unwrap();
         let public = "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a";
         assert_eq!(Signer(SigningKey::from_bytes(&seed)).public().to_string(), public);
@@ -236,9 +261,9 @@ mod tests {
         let sums = Signed::Sums("sums");
         let line = mine.sign(sums);
         assert_eq!(signer_of(&line, sums), Ok(mine.public()));
-        assert!(signer_of(&line, Signed::Sums("sum")).unwrap_err().contains("17010"));
+        assert!(signer_of(&line, Signed::Sums("sum")).unwrap_err().to_string().contains("17010"));
         let forged = line.replace(&mine.public().to_string(), &yours.public().to_string());
-        assert!(signer_of(&forged, sums).unwrap_err().contains("17010"));
+        assert!(signer_of(&forged, sums).unwrap_err().to_string().contains("17010"));
         // Every digit counts.
         for (at, digit) in line.char_indices().filter(|(_, digit)| digit.is_ascii_hexdigit()) {
             if at < SIGNATURE_WORD.len() {
@@ -246,22 +271,22 @@ mod tests {
             }
             let mut other = line.clone();
             other.replace_range(at..=at, if digit == '0' { "1" } else { "0" });
-            assert!(signer_of(&other, sums).unwrap_err().contains("17010"), "{other}");
+            assert!(signer_of(&other, sums).unwrap_err().to_string().contains("17010"), "{other}");
         }
         for wrong in ["", "ed25519", "rsa 1 2", &line[..line.len() - 3]] {
-            assert!(signer_of(wrong, sums).unwrap_err().contains("17010"), "{wrong:?}");
+            assert!(signer_of(wrong, sums).unwrap_err().to_string().contains("17010"), "{wrong:?}");
         }
     }
 
     #[test]
-    fn a_key_that_signs_anything_is_none() {
+    fn weak_public_keys_are_refused() {
         for weak in ["00".repeat(32), format!("01{}", "00".repeat(31))] {
             assert!(weak.parse::<PublicKey>().is_err(), "{weak}");
         }
     }
 
     #[test]
-    fn nobody_sees_a_key() {
+    fn debug_shows_only_the_public_key() {
         assert_eq!(format!("{:?}", signer(1)), format!("Signer({})", signer(1).public()));
     }
 }

@@ -11,15 +11,44 @@ use tigerchat_core::io::DiskError;
 
 use super::files::NewFile;
 use super::{platform, refusal};
+use crate::error::{InFile, InFileExt as _};
+
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("expected a data file, found none that can be opened ({0}): create one with `tigerchat format`")]
+    NotFound(io::Error),
+    #[error("the data file cannot be opened for reading and writing: {0}")]
+    Open(io::Error),
+    #[error("the file system does not allow direct IO: use --io buffered or --io auto")]
+    NoDirectIo,
+    #[error("another process has this data file open: stop it first")]
+    InUse,
+    #[error("cannot lock: {0}")]
+    Lock(io::Error),
+    #[error("cannot drop the file's cached pages: {0}")]
+    DropCache(io::Error),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum CreateError {
+    #[error("exists already, and a data file is never overwritten: choose another name, or remove the file")]
+    Exists,
+    #[error("cannot create: {0}")]
+    Create(io::Error),
+    #[error("not enough disk space for {bytes} bytes: {source}")]
+    NoSpace { bytes: u64, source: io::Error },
+    #[error("cannot write the first {bytes} bytes: {source}")]
+    Write { bytes: u64, source: io::Error },
+}
 
 /// How a file is written and read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Mode {
-    /// Direct where the file system allows it, else buffered.
+    /// Direct IO if the file system allows it, otherwise buffered.
     Auto,
-    /// Past the page cache; refused where the file system does not allow it.
+    /// Bypass the page cache; fail if the file system does not allow it.
     Direct,
-    /// Through the page cache.
+    /// Use the page cache.
     Buffered,
 }
 
@@ -29,13 +58,15 @@ pub fn ignore_file_size_signal() {
 }
 
 /// Opens a data file and takes its lock. Also returns whether it uses direct IO.
-pub fn open(path: &Path, mode: Mode) -> Result<(File, bool), String> {
+pub fn open(path: &Path, mode: Mode) -> Result<(File, bool), InFile<OpenError>> {
+    open_locked(path, mode).in_file(path)
+}
+
+fn open_locked(path: &Path, mode: Mode) -> Result<(File, bool), OpenError> {
     let name = path.display();
     let cannot_open = |error: io::Error| match error.kind() {
-        ErrorKind::NotFound => format!(
-            "{name}: expected a data file, found none that can be opened ({error}): make one with `tigerchat format`"
-        ),
-        _ => format!("{name}: the data file cannot be opened for reading and writing: {error}"),
+        ErrorKind::NotFound => OpenError::NotFound(error),
+        _ => OpenError::Open(error),
     };
     let mut options = File::options();
     options.read(true).write(true);
@@ -43,19 +74,16 @@ pub fn open(path: &Path, mode: Mode) -> Result<(File, bool), String> {
         Mode::Buffered => None,
         Mode::Auto => platform::open_direct(&options, path).unwrap_or(None),
         Mode::Direct => {
-            Some(platform::open_direct(&options, path).map_err(cannot_open)?.ok_or_else(|| {
-                format!("{name}: its file system does not allow direct IO: use --io buffered or --io auto")
-            })?)
+            Some(platform::open_direct(&options, path).map_err(cannot_open)?.ok_or(OpenError::NoDirectIo)?)
         }
     };
     let is_direct = direct.is_some();
     let file = direct.map_or_else(|| options.open(path), Ok).map_err(cannot_open)?;
     file.try_lock().map_err(|error| match error {
-        TryLockError::WouldBlock => format!("{name}: another process has this data file open: stop it first"),
-        TryLockError::Error(error) => format!("{name}: can't be locked: {error}"),
+        TryLockError::WouldBlock => OpenError::InUse,
+        TryLockError::Error(error) => OpenError::Lock(error),
     })?;
-    platform::drop_cached_pages(&file)
-        .map_err(|error| format!("{name}: its cached pages cannot be dropped: {error}"))?;
+    platform::drop_cached_pages(&file).map_err(OpenError::DropCache)?;
     let permissions = file.metadata().map_err(cannot_open)?.permissions().mode() & 0o777;
     if permissions & 0o004 != 0 {
         let mode = format_args!("{permissions:03o}");
@@ -66,38 +94,36 @@ pub fn open(path: &Path, mode: Mode) -> Result<(File, bool), String> {
 
 /// Creates a data file: the superblock zone, and zeros in the part that is overwritten all the time. The grid grows later.
 /// The file appears complete or not at all, and never replaces another.
-pub fn format(path: &Path, superblock_zone: &[u8], hot_size: u64) -> Result<(), String> {
+pub fn format(path: &Path, superblock_zone: &[u8], hot_size: u64) -> Result<(), InFile<CreateError>> {
     let new = begin_format(path, hot_size)?;
     let written = new.file().write_all_at(superblock_zone, 0);
-    written.map_err(|error| format!("{}: can't be written: {error}", path.display()))?;
+    written
+        .map_err(|source| CreateError::Write { bytes: superblock_zone.len() as u64, source })
+        .in_file(path)?;
     finish_format(new, path)
 }
 
 /// A data file of zeros that does not have its name yet.
-pub fn begin_format(path: &Path, hot_size: u64) -> Result<NewFile, String> {
-    let new = NewFile::create(path).map_err(|error| cannot_create(path, &error))?;
+pub fn begin_format(path: &Path, hot_size: u64) -> Result<NewFile, InFile<CreateError>> {
+    let new = NewFile::create(path).map_err(cannot_create).in_file(path)?;
     let filled = platform::allocate(new.file(), 0, hot_size).and_then(|()| write_zeros(new.file(), hot_size));
-    filled.map_err(|error| match refusal(&error) {
-        DiskError::Full => format!("{}: no room for its {hot_size} bytes: {error}", path.display()),
-        _ => format!("{}: its {hot_size} bytes can't be filled: {error}", path.display()),
-    })?;
+    let filled = filled.map_err(|source| match refusal(&source) {
+        DiskError::Full => CreateError::NoSpace { bytes: hot_size, source },
+        _ => CreateError::Write { bytes: hot_size, source },
+    });
+    filled.in_file(path)?;
     Ok(new)
 }
 
 /// Flushes the file of [`begin_format`] and gives it its name.
-pub fn finish_format(new: NewFile, path: &Path) -> Result<(), String> {
-    new.finish().map_err(|error| cannot_create(path, &error))
+pub fn finish_format(new: NewFile, path: &Path) -> Result<(), InFile<CreateError>> {
+    new.finish().map_err(cannot_create).in_file(path)
 }
 
-fn cannot_create(path: &Path, error: &io::Error) -> String {
-    let name = path.display();
+fn cannot_create(error: io::Error) -> CreateError {
     match error.kind() {
-        ErrorKind::AlreadyExists => {
-            format!(
-                "{name}: exists already; format never overwrites: choose another name or remove it yourself"
-            )
-        }
-        _ => format!("{name}: can't be made: {error}"),
+        ErrorKind::AlreadyExists => CreateError::Exists,
+        _ => CreateError::Create(error),
     }
 }
 

@@ -34,7 +34,9 @@ use tigerchat_core::store::grid::GridShape;
 
 pub use self::completions::Completion;
 use self::completions::Completions;
-pub use self::data_file::{Mode, begin_format, finish_format, format, ignore_file_size_signal, open};
+pub use self::data_file::{
+    CreateError, Mode, OpenError, begin_format, finish_format, format, ignore_file_size_signal, open,
+};
 use self::fault_log::FaultLog;
 pub use self::files::{NewFile, create_private_folder, flush_folder_of, private_file, private_folder};
 pub use self::reader::{DirectReader, open_read_only};
@@ -242,10 +244,10 @@ fn carry_out(
         }
         // The file grows in order of arrival; a full disk refuses the write that needs the space.
         DiskOp::Write { token, offset, ref data, .. } => match file.grow_for(offset, data.len()) {
-            Ok(()) => workers.hand_over(op)?,
+            Ok(()) => workers.submit(op)?,
             Err(why) => completions.push((token, Err(why))),
         },
-        DiskOp::Read { .. } | DiskOp::Discard { .. } => workers.hand_over(op)?,
+        DiskOp::Read { .. } | DiskOp::Discard { .. } => workers.submit(op)?,
         // A `Sync` also makes durable what was read. That needs no waiting: a read returns bytes of an earlier write, or bytes
         // that were in the file already, and the flush covers both.
         DiskOp::Sync { token } => {

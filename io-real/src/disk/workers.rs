@@ -1,9 +1,9 @@
-//! Threads that read and write one file side by side: whatever is read, and writes that need not be durable by themselves.
+//! Threads that do a file's reads and its non-durable writes concurrently.
 //!
 //! Invariant: operations on the same bytes are carried out in order of submission, unless both only read.
 //!
-//! What waits and lies side by side in the file is one *row*: one system call, one request to the disk, one wake-up of the
-//! loop. These cost more than the bytes of a block do (`docs/performance.md`, "Cheaper checkpoints").
+//! Queued operations on adjacent bytes form one *row*: one system call, one disk request and one wake-up of the event
+//! loop. Those fixed costs exceed the cost of transferring a block.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -20,9 +20,9 @@ use super::completions::{Completion, Completions};
 use super::fault_log::FaultLog;
 use super::{Failed, platform, spawn, write};
 
-/// Enough that a page's blocks come together, and that what a disk does at a time is not all in one thread's hands.
+/// Enough to fetch a page's blocks in parallel, and to keep one thread from holding all of the disk's requests.
 pub(super) const THREADS: usize = 3;
-/// Operations in a row at most: a commit that comes to the disk behind it waits for all of it.
+/// The most operations in a row. A commit that reaches the disk after a row waits for all of it.
 const ROW_MAX: usize = 8;
 
 /// Bytes of the file that an operation touches.
@@ -57,16 +57,16 @@ struct Shared {
     done: Completions,
     log: Arc<FaultLog>,
     state: Mutex<State>,
-    /// There is something to do, or all is over.
+    /// Signals new work or shutdown.
     todo: Condvar,
-    /// Something ended.
+    /// Signals a completed operation.
     ended: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
     queue: VecDeque<DiskOp>,
-    /// Of all that is queued or being carried out.
+    /// The spans of all queued and running operations.
     busy: Vec<Span>,
     stopping: bool,
     /// A worker panicked, so the spans in `busy` may never become free.
@@ -89,7 +89,7 @@ impl State {
     }
 }
 
-/// See the module. One thread hands operations over.
+/// The worker pool. Only one thread submits operations.
 #[derive(Debug)]
 pub(super) struct Workers {
     shared: Arc<Shared>,
@@ -109,7 +109,7 @@ impl Workers {
     }
 
     /// Queues an operation behind all that conflict with it. It may not start before [`Self::wake`].
-    pub(super) fn hand_over(&self, op: DiskOp) -> Result<(), Failed> {
+    pub(super) fn submit(&self, op: DiskOp) -> Result<(), Failed> {
         let span = Span::of(&op);
         let mut state = self.shared.wait_while_any(|busy| busy.conflicts(&span))?;
         state.busy.push(span);
@@ -119,7 +119,7 @@ impl Workers {
 
     /// Starts the queued operations.
     pub(super) fn wake(&self) {
-        self.shared.call_one(self.shared.lock());
+        self.shared.wake_one(self.shared.lock());
     }
 
     /// Returns once no operation that conflicts with `span` is in flight.
@@ -133,7 +133,7 @@ impl Workers {
         loop {
             let mut state = self.shared.lock();
             let row = state.take_row(|op| Span::of(op).writes);
-            self.shared.call_one(state);
+            self.shared.wake_one(state);
             if row.is_empty() {
                 return self.shared.wait_while_any(|busy| busy.writes).map(drop);
             }
@@ -143,7 +143,7 @@ impl Workers {
 }
 
 impl Drop for Workers {
-    /// Everything that was handed over is done before.
+    /// Waits for all submitted operations.
     fn drop(&mut self) {
         self.shared.lock().stopping = true;
         self.shared.todo.notify_all();
@@ -158,8 +158,8 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes a thread if something waits for one. That one calls the next.
-    fn call_one(&self, state: MutexGuard<'_, State>) {
+    /// Wakes one worker if work is queued. That worker wakes the next.
+    fn wake_one(&self, state: MutexGuard<'_, State>) {
         let waits = !state.queue.is_empty();
         drop(state);
         if waits {
@@ -185,7 +185,7 @@ impl Shared {
             if row.is_empty() {
                 return Ok(());
             }
-            self.call_one(state);
+            self.wake_one(state);
             self.complete(row);
         }
     }
@@ -210,7 +210,7 @@ impl Shared {
     }
 }
 
-/// What one call for the whole row leaves undone is done singly, so each operation fails only for its own bytes.
+/// Whatever one call for the row leaves undone is retried singly, so each operation fails only for its own bytes.
 fn carry_out(file: &File, mut row: Vec<DiskOp>, log: &FaultLog) -> Vec<Completion> {
     let from = Span::of(&row[0]).from;
     let done_until = from + at_once(file, from, &mut row).unwrap_or(0) as u64;
@@ -239,7 +239,7 @@ fn carry_out(file: &File, mut row: Vec<DiskOp>, log: &FaultLog) -> Vec<Completio
     row.into_iter().filter_map(complete).collect()
 }
 
-/// Reads or writes a row of several with one call; says how many bytes that was.
+/// Reads or writes a row of several operations with one call. Returns the number of bytes transferred.
 fn at_once(file: &File, from: u64, row: &mut [DiskOp]) -> Option<usize> {
     let (mut reads, mut writes) = (Vec::new(), Vec::new());
     for op in row {
@@ -338,7 +338,7 @@ mod tests {
         let workers = Workers::start(file_of(6), done.clone(), Arc::default(), 0);
         let batch = [ops.read(0), ops.write(1), ops.read(3), ops.write(2), ops.write(5)];
         done.register(&batch);
-        batch.into_iter().try_for_each(|op| workers.hand_over(op)).unwrap();
+        batch.into_iter().try_for_each(|op| workers.submit(op)).unwrap();
         assert_eq!(workers.finish_writes(), Ok(()));
         let completed: Vec<_> = done.take().iter().map(|(token, result)| (token.0, result.is_ok())).collect();
         assert_eq!(completed, [(1, true), (2, true), (5, true)]);

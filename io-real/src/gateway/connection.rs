@@ -1,4 +1,4 @@
-//! One client's socket: from bytes to frames, and out again.
+//! One client connection: decodes its bytes into frames, and queues its output.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -13,23 +13,23 @@ use tigerchat_core::types::ConnectionId;
 use tungstenite::protocol::{Role, WebSocket, WebSocketConfig};
 
 use super::http::{self, Head, Parsed};
-use super::{Said, Site, Turn};
+use super::{ClientEvent, Site, Turn};
 
 const READ: usize = 64 * 1024;
-/// Reads of one client in one turn: nobody floods the loop.
+/// Reads per client and turn, so that no client can monopolize the loop.
 const READS: usize = 4;
 const SLICES: usize = 64;
-/// A WebSocket frame is read up to so many times the announced limit, so that the edge can say which command it refuses.
+/// Frames of up to this multiple of the announced limit are read, so that the edge can name the command it refuses.
 const FRAMES_READ: usize = 2;
-/// Who has said their last is answered for so long: that is how `nc -N` asks.
-const ANSWERED: Duration = Duration::from_secs(1);
+/// How long a client that has half-closed its connection, as `nc -N` does, still receives replies.
+const HALF_CLOSED_GRACE: Duration = Duration::from_secs(1);
 const HISTORY_EXPECTED: &[u8] =
     b"expected /v1/rooms/ROOM/history?NAME=NUMBER&..., with thread, from, before, around, since_time, until_time, limit \
       or consistency=local|linearizable\n";
 
-/// What reading a client's socket came to.
+/// The result of reading a client's socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum ReadStatus {
     All,
     /// Its share of the turn is used up; the rest waits in the socket.
     More,
@@ -40,37 +40,37 @@ pub(super) enum Heard {
 pub(super) struct Client {
     stream: TcpStream,
     stage: Stage,
-    /// What was read and not understood yet.
+    /// Bytes that were read but not parsed yet.
     input: Vec<u8>,
     output: VecDeque<Output>,
-    /// Bytes of the first output that went out.
+    /// How many bytes of the first output were written.
     sent: usize,
-    /// The newest control frame, while the one before it still waits: of those that follow each other the last is enough.
+    /// The newest control frame, while an earlier one is still queued. Only the last of a series must be sent.
     control: Vec<u8>,
     since: Instant,
     /// When the end of its stream was read.
-    said_all: Option<Instant>,
+    half_closed_at: Option<Instant>,
     writes: bool,
     pub(super) touched: bool,
-    /// It has more to say than its share of this turn.
-    pub(super) waits_to_be_heard: bool,
+    /// Its socket held more input than its share of the turn.
+    pub(super) has_unread_input: bool,
     closing: bool,
     /// The edge knows of this connection.
     known: bool,
-    /// More is on its way than we will ever look at: it is dropped until the other side ends.
+    /// It sent more than will be parsed. Input is discarded until it closes the connection.
     overrun: bool,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// Before a whole HTTP head.
+    /// Waiting for a complete HTTP head.
     Head,
-    /// A command's body is to come.
+    /// Waiting for a command's body.
     Body(Head),
-    /// The edge answers; what it says is the body of the answer.
+    /// Collecting the edge's output as the body of the response.
     Answering(Vec<u8>),
     WebSocket(Box<WebSocket<Pipe>>),
-    /// `skipping`: a line was too long, its end is to come.
+    /// `skipping`: a line was too long, and input is discarded up to its end.
     Line {
         skipping: bool,
     },
@@ -80,15 +80,15 @@ enum Stage {
 
 #[derive(Debug)]
 enum Output {
-    /// Of the edge, counted by it.
+    /// Output of the edge, which counts toward its limit for this client.
     Shared(SharedBuffer),
-    /// Of our own: handshakes, answers, close frames.
+    /// Output of the gateway: handshakes, HTTP responses, close frames.
     Own(Vec<u8>),
-    /// A pong, or the answer to a close frame. One at a time, however many are asked for: the edge does not count them.
+    /// A pong, or the reply to a close frame. At most one is queued, because the edge's limit does not count them.
     Control(Vec<u8>),
 }
 
-/// What tungstenite reads from and writes to: memory. It resumes wherever the bytes end.
+/// The in-memory stream that tungstenite reads and writes. Parsing resumes wherever the bytes ended.
 #[derive(Debug, Default)]
 pub(super) struct Pipe {
     input: Vec<u8>,
@@ -114,7 +114,7 @@ impl Read for Pipe {
 }
 
 impl Write for Pipe {
-    /// One control frame; it takes the place of the one before.
+    /// Takes one control frame, which replaces the previous one.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.output.clear();
         self.output.extend_from_slice(bytes);
@@ -145,17 +145,17 @@ impl Client {
             sent: 0,
             control: Vec::new(),
             since: Instant::now(),
-            said_all: None,
+            half_closed_at: None,
             writes: false,
             touched: false,
-            waits_to_be_heard: false,
+            has_unread_input: false,
             closing: false,
             known: line,
             overrun: false,
         }
     }
 
-    /// Reads what there is, up to a share of the turn; says whether there may be more, or that it is over.
+    /// Reads the available input, up to the client's share of the turn.
     pub(super) fn read(
         &mut self,
         me: ConnectionId,
@@ -163,33 +163,33 @@ impl Client {
         site: &Site,
         probes: (bool, &str),
         turn: &mut Turn,
-    ) -> Heard {
+    ) -> ReadStatus {
         let mut buffer = [0; READ];
         for _ in 0..READS {
             match self.stream.read(&mut buffer) {
-                Ok(0) => return self.hear_end(),
+                Ok(0) => return self.on_end_of_stream(),
                 Ok(len) => {
                     if !self.take(&buffer[..len], me, frame_max, site, probes, turn) {
-                        return Heard::End;
+                        return ReadStatus::End;
                     }
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Heard::All,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return ReadStatus::All,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return Heard::End,
+                Err(_) => return ReadStatus::End,
             }
         }
-        Heard::More
+        ReadStatus::More
     }
 
-    fn hear_end(&mut self) -> Heard {
+    fn on_end_of_stream(&mut self) -> ReadStatus {
         match self.stage {
             Stage::Line { .. } | Stage::Answering(_) => {}
-            // It waits for the rest of what is said to it.
-            Stage::Ending if self.has_output() => return Heard::All,
-            _ => return Heard::End,
+            // The client still waits for the rest of its output.
+            Stage::Ending if self.has_output() => return ReadStatus::All,
+            _ => return ReadStatus::End,
         }
-        self.said_all.get_or_insert_with(Instant::now);
-        Heard::All
+        self.half_closed_at.get_or_insert_with(Instant::now);
+        ReadStatus::All
     }
 
     fn take(
@@ -309,14 +309,14 @@ impl Client {
         turn: &mut Turn,
     ) {
         self.known = true;
-        turn.said.push(Said::Opened { connection, transport, token });
+        turn.events.push(ClientEvent::Opened { connection, transport, token });
     }
 
     /// One command over HTTP.
     fn command(&mut self, connection: ConnectionId, token: Option<String>, body: &[u8], turn: &mut Turn) {
         self.stage = Stage::Answering(Vec::new());
         self.open(connection, Transport::Http, token, turn);
-        say(connection, body, turn);
+        push_frame(connection, body, turn);
     }
 
     fn answer(&mut self, status: &str, content_type: &str, body: &[u8]) {
@@ -334,16 +334,16 @@ impl Client {
                 continue;
             }
             if len > frame_max {
-                turn.said.push(Said::TooLarge { connection: me });
+                turn.events.push(ClientEvent::TooLarge { connection: me });
             } else {
-                say(me, line, turn);
+                push_frame(me, line, turn);
             }
         }
         self.input.drain(..start);
         if self.input.len() > frame_max {
-            // Its end may never come: what there is of it is dropped now.
+            // The line may never end, so discard what has arrived.
             if !std::mem::replace(skipping, true) {
-                turn.said.push(Said::TooLarge { connection: me });
+                turn.events.push(ClientEvent::TooLarge { connection: me });
             }
             self.input.clear();
         }
@@ -355,15 +355,15 @@ impl Client {
         let mut beats = false;
         let alive = loop {
             match socket.read() {
-                Ok(tungstenite::Message::Text(text)) => say(me, text.as_bytes(), turn),
-                // A frame that is no text is no command: the edge answers so.
-                Ok(tungstenite::Message::Binary(_)) => say(me, b"\xFF", turn),
+                Ok(tungstenite::Message::Text(text)) => push_frame(me, text.as_bytes(), turn),
+                // A binary frame is not a command. Invalid UTF-8 makes the edge report that.
+                Ok(tungstenite::Message::Binary(_)) => push_frame(me, b"\xFF", turn),
                 Ok(tungstenite::Message::Ping(_) | tungstenite::Message::Pong(_)) => beats = true,
                 Ok(_) => {}
                 Err(tungstenite::Error::Io(error)) if error.kind() == ErrorKind::WouldBlock => break true,
                 Err(tungstenite::Error::Capacity(_)) => {
-                    // The rest of such a frame can't be stepped over. The edge says so, and lets go.
-                    turn.said.push(Said::TooLarge { connection: me });
+                    // The rest of the frame cannot be skipped. The edge reports the error and disconnects.
+                    turn.events.push(ClientEvent::TooLarge { connection: me });
                     (self.overrun, self.since) = (true, Instant::now());
                     break true;
                 }
@@ -371,8 +371,8 @@ impl Client {
             }
         };
         if beats {
-            // Any frame is a sign of life, and some clients know no other.
-            say(me, b"{}", turn);
+            // Any frame counts as activity, and some clients send only pings.
+            push_frame(me, b"{}", turn);
         }
         let control = std::mem::take(&mut socket.get_mut().output);
         if !control.is_empty() {
@@ -382,7 +382,7 @@ impl Client {
         alive
     }
 
-    /// Between two turns, and so between two frames of the edge.
+    /// Queues the pending control frame. Called between turns, so it never splits a frame of the edge.
     fn place_control(&mut self) {
         let waits = self.output.iter().any(|output| matches!(output, Output::Control(_)));
         if !waits && !self.control.is_empty() {
@@ -398,14 +398,14 @@ impl Client {
         }
     }
 
-    /// The edge lets go: what was said goes out first.
+    /// Closes the connection for the edge, after its pending output.
     pub(super) fn close(&mut self, why: CloseCode) {
         match std::mem::replace(&mut self.stage, Stage::Ending) {
             Stage::Answering(body) => {
                 let status = match why {
                     CloseCode::DONE if !body.is_empty() => "200 OK",
                     CloseCode::UNAUTHENTICATED => "401 Unauthorized",
-                    // What became of the command nobody knows: it is asked again, with the same key.
+                    // The command's outcome is unknown, so the client must retry with the same idempotency key.
                     _ => "503 Service Unavailable",
                 };
                 self.output.push_back(Output::Own(http::answer(status, "application/json", &body)));
@@ -417,10 +417,10 @@ impl Client {
             _ => {}
         }
         (self.closing, self.known) = (true, false);
-        (self.since, self.said_all) = (Instant::now(), None);
+        (self.since, self.half_closed_at) = (Instant::now(), None);
     }
 
-    /// Writes what waits; says how many bytes of the edge went out.
+    /// Writes pending output. Returns how many of the edge's bytes were written.
     pub(super) fn write(&mut self) -> io::Result<usize> {
         let mut shared = 0;
         while !self.output.is_empty() {
@@ -444,7 +444,7 @@ impl Client {
 
     fn wrote(&mut self, mut len: usize) -> usize {
         if matches!(self.stage, Stage::Ending) && !self.overrun {
-            // Who takes its answer slowly takes it.
+            // A slow reader that makes progress does not time out.
             self.since = Instant::now();
         }
         let mut shared = 0;
@@ -471,22 +471,23 @@ impl Client {
         !self.output.is_empty()
     }
 
-    /// Whether the socket may go. Where bytes lie in it that nobody reads, the system would reset the connection, and our
-    /// last words might be lost: there only our half ends, and theirs has until it is late.
+    /// Whether the socket can be closed. Closing with unread input would reset the connection and could lose our last
+    /// output, so in that case only the write half is shut down, and the client has until its timeout.
     pub(super) fn is_done(&self) -> bool {
-        let said_all = self.closing && self.output.is_empty();
-        if said_all && self.overrun {
+        let is_flushed = self.closing && self.output.is_empty();
+        if is_flushed && self.overrun {
             let _ = self.stream.shutdown(Shutdown::Write);
         }
-        said_all && !self.overrun
+        is_flushed && !self.overrun
     }
 
-    pub(super) fn is_late(&self, patience: Duration) -> bool {
+    pub(super) fn is_late(&self, timeout: Duration) -> bool {
         let waits = matches!(self.stage, Stage::Head | Stage::Body(_) | Stage::Ending);
-        waits && self.since.elapsed() >= patience || self.said_all.is_some_and(|at| at.elapsed() >= ANSWERED)
+        waits && self.since.elapsed() >= timeout
+            || self.half_closed_at.is_some_and(|at| at.elapsed() >= HALF_CLOSED_GRACE)
     }
 
-    /// Asks to be told when there is room, only while something waits.
+    /// Polls for writability only while output is pending.
     pub(super) fn reregister(&mut self, token: Token, registry: &Registry) {
         let writes = self.has_output();
         if writes != self.writes {
@@ -496,7 +497,7 @@ impl Client {
         }
     }
 
-    /// Ends the socket; says whether the edge must hear of it.
+    /// Closes the socket. Returns whether the edge must be notified.
     pub(super) fn drop_socket(mut self, registry: &Registry) -> bool {
         let _ = self.write();
         let _ = registry.deregister(&mut self.stream);
@@ -505,13 +506,13 @@ impl Client {
     }
 }
 
-fn say(connection: ConnectionId, bytes: &[u8], turn: &mut Turn) {
+fn push_frame(connection: ConnectionId, bytes: &[u8], turn: &mut Turn) {
     let start = turn.arena.len();
     turn.arena.extend_from_slice(bytes);
-    turn.said.push(Said::Frame { connection, start, end: turn.arena.len() });
+    turn.events.push(ClientEvent::Frame { connection, start, end: turn.arena.len() });
 }
 
-/// Whether a request names this machine's own listener: a page of another site must not speak to a demo.
+/// Whether a request names the local listener. Pages of other sites must not reach a demo edge.
 fn is_here(head: &Head, port: u16) -> bool {
     let hosts = ["127.0.0.1", "localhost", "[::1]"];
     let host =

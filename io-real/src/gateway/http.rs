@@ -1,6 +1,6 @@
-//! The little HTTP that an edge speaks: one request per connection, a WebSocket upgrade, a page, probes.
+//! The HTTP subset of an edge: one request per connection, for a WebSocket upgrade, a command, a page or a probe.
 //!
-//! The one law: **limits come before parsing**: the head has at most 8 KiB, the body at most one client frame.
+//! Invariant: limits apply before parsing. The head has at most 8 KiB, and the body at most one client frame.
 
 use std::fmt::Write as _;
 
@@ -24,17 +24,17 @@ pub struct Head {
     pub upgrade: Option<String>,
     pub subprotocol: bool,
     pub content_length: usize,
-    /// Bytes of the head itself.
+    /// The length of the head, in bytes.
     pub len: usize,
 }
 
-/// What the bytes so far are.
+/// The result of parsing the bytes received so far.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// More is to come.
+    /// More bytes are needed.
     Partial,
     Head(Head),
-    /// The body comes in chunks: how long it is shows only at its end.
+    /// A chunked body, whose length is not known in advance.
     NoLength,
     Bad,
 }
@@ -69,7 +69,7 @@ pub fn parse(bytes: &[u8]) -> Parsed {
             "sec-websocket-protocol" => {
                 head.subprotocol = value.split(',').any(|one| one.trim() == SUBPROTOCOL);
             }
-            // Digits alone, once: whoever stands between could read a sign or a second length otherwise.
+            // Only digits, and only once: a proxy could interpret a sign or a second length differently.
             "content-length" if length.is_none() && value.bytes().all(|byte| byte.is_ascii_digit()) => {
                 let Ok(len) = value.parse() else { return Parsed::Bad };
                 length = Some(len);
@@ -80,7 +80,7 @@ pub fn parse(bytes: &[u8]) -> Parsed {
         }
     }
     if chunked {
-        // With a length too, whoever stands between could see another end of it.
+        // With both a length and chunks, a proxy could disagree about where the body ends.
         return if length.is_none() { Parsed::NoLength } else { Parsed::Bad };
     }
     head.content_length = length.unwrap_or(0);
@@ -90,7 +90,7 @@ pub fn parse(bytes: &[u8]) -> Parsed {
     Parsed::Head(head)
 }
 
-/// The answer that turns the connection into a WebSocket.
+/// The response that upgrades the connection to a WebSocket.
 pub fn switching(head: &Head) -> String {
     let key = head.upgrade.as_deref().unwrap_or("");
     let mut answer =
@@ -102,7 +102,7 @@ pub fn switching(head: &Head) -> String {
     answer + "\r\n"
 }
 
-/// A whole answer; the connection closes after it.
+/// A complete response. The connection closes after it.
 pub fn answer(status: &str, content_type: &str, body: &[u8]) -> Vec<u8> {
     let mut answer = format!(
         "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n\
@@ -114,13 +114,13 @@ pub fn answer(status: &str, content_type: &str, body: &[u8]) -> Vec<u8> {
     answer
 }
 
-/// What of a page may be asked for by a path, as the `history` command has it: numbers that are strings there.
+/// The query parameters whose numbers are JSON strings in the `history` command.
 const NUMBERS: [&str; 7] = ["thread", "from", "before", "around", "since_time", "until_time", "floor"];
 
-/// The history command that `GET /v1/rooms/{room}/history?from=..&limit=..` stands for. What is wrong in it (two
-/// positions, the same one twice) the edge says, as it says it of the command.
+/// The history command for `GET /v1/rooms/{room}/history?from=..&limit=..`. Conflicting or repeated positions are
+/// left for the edge to reject, as in any other command.
 pub fn history_command(head: &Head) -> Option<String> {
-    // Of what a room's name may have, `:` alone is written otherwise by some.
+    // `:` is the only character of a room name that clients percent-encode.
     let room = head.path.strip_prefix("/v1/rooms/")?.strip_suffix("/history")?.replace("%3A", ":");
     let room = room.replace("%3a", ":");
     if !tigerchat_core::chat::is_room_name(&room) {
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_head_is_whole_partial_or_bad() {
+    fn a_head_is_complete_partial_or_bad() {
         let Parsed::Head(head) = parse(
             b"POST /v1/rpc HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer t\r\nContent-Length: 2\r\n\r\n{}",
         ) else {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_in_chunks_is_told_from_what_is_no_request() {
+    fn a_chunked_body_is_distinguished_from_a_malformed_request() {
         let chunked = "POST /v1/rpc HTTP/1.1\r\nTransfer-Encoding: chunked\r\n";
         assert_eq!(parse(format!("{chunked}\r\n").as_bytes()), Parsed::NoLength);
         assert_eq!(parse(format!("{chunked}Content-Length: 2\r\n\r\n").as_bytes()), Parsed::Bad);

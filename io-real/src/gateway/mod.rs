@@ -1,7 +1,7 @@
-//! Clients' sockets: WebSocket and HTTP on one listener, the line protocol on another.
+//! The sockets of clients: WebSocket and HTTP on one listener, the line protocol on another.
 //!
-//! The one law: **the edge gets whole frames and lines, never longer than twice the announced limit**; what is longer is
-//! dropped unread and reported. What the edge says is written as it is: WebSocket frames come from core encoded.
+//! Invariant: the edge receives only complete frames and lines, of at most twice the announced limit. Longer ones are
+//! dropped unread and reported. The edge's output is written unchanged, because core encodes the WebSocket frames.
 
 mod connection;
 pub mod http;
@@ -16,19 +16,19 @@ use tigerchat_core::io::{CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
 
-use self::connection::{Client, Heard};
+use self::connection::{Client, ReadStatus};
 use crate::net::sockets::{self, Listener, Readiness};
 
-/// Tokens of clients begin here.
+/// The first poll token that clients use.
 pub const FIRST_TOKEN: usize = 1 << 20;
-/// So many beyond the edge's own limit are let in, to be told that there are too many.
+/// Connections accepted beyond the edge's limit, so that the edge can tell them that it is full.
 pub const REFUSED: usize = 8;
-/// A request must be there as a whole within this, and its answer be taken without a longer break.
+/// The time allowed for a complete HTTP request, and for any pause in reading the response.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// What clients did. Frames lie in a buffer of the turn, so that nothing is allocated for each.
+/// An event of a client connection. Frames are ranges of [`Turn::arena`], so they need no allocation.
 #[derive(Debug)]
-pub enum Said {
+pub enum ClientEvent {
     Opened { connection: ConnectionId, transport: Transport, token: Option<String> },
     Frame { connection: ConnectionId, start: usize, end: usize },
     TooLarge { connection: ConnectionId },
@@ -36,14 +36,14 @@ pub enum Said {
     Closed { connection: ConnectionId },
 }
 
-/// What clients did in this turn.
+/// The client events of one turn of the event loop.
 #[derive(Debug, Default)]
 pub struct Turn {
-    pub said: Vec<Said>,
+    pub events: Vec<ClientEvent>,
     pub arena: Vec<u8>,
 }
 
-/// What a listener serves besides the envelope.
+/// What a listener serves besides the client protocol.
 #[derive(Clone, Debug, Default)]
 pub struct Site {
     /// The page at `/`, if there is one.
@@ -63,13 +63,13 @@ pub struct Clients {
     frame_max: usize,
     connections_max: usize,
     site: Site,
-    /// What probes and `/metrics` answer; written by the loop now and then.
+    /// What the probes and `/metrics` report. The event loop updates it periodically.
     pub ready: bool,
     pub metrics: String,
     touched: Vec<usize>,
-    /// Clients whose sockets still hold something that will not be announced again.
-    unheard: Vec<usize>,
-    looked: Instant,
+    /// Clients with unread input, for which edge-triggered polling will not report readiness again.
+    unread: Vec<usize>,
+    checked_at: Instant,
 }
 
 impl Clients {
@@ -85,8 +85,8 @@ impl Clients {
             door.map(|(listener, token)| Listener::new(listener, token, registry)).transpose()
         };
         let (ws, line) = (listen(ws)?, listen(line)?);
-        let (list, touched, unheard) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let (next, ready, metrics, looked) = (FIRST_TOKEN, false, String::new(), Instant::now());
+        let (list, touched, unread) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let (next, ready, metrics, checked_at) = (FIRST_TOKEN, false, String::new(), Instant::now());
         Ok(Self {
             ws,
             line,
@@ -98,8 +98,8 @@ impl Clients {
             ready,
             metrics,
             touched,
-            unheard,
-            looked,
+            unread,
+            checked_at,
         })
     }
 
@@ -121,20 +121,20 @@ impl Clients {
             if registry.register(&mut stream, Token(token), Interest::READABLE).is_err() {
                 continue;
             }
-            // The edge asks WebSockets for signs of life; who speaks in lines may say nothing for days.
+            // The edge pings WebSockets, but a line client may be silent for days.
             if line && sockets::keep_alive(&stream).is_err() {
                 continue;
             }
             let client = Client::new(stream, line);
             if line {
                 let connection = ConnectionId(token as u64);
-                turn.said.push(Said::Opened { connection, transport: Transport::Line, token: None });
+                turn.events.push(ClientEvent::Opened { connection, transport: Transport::Line, token: None });
             }
             self.list.insert(token, client);
         }
     }
 
-    /// Lets in those who came when the system had no socket for them.
+    /// Accepts the connections that had to wait because no file descriptor was free.
     pub fn accept_late(&mut self, registry: &Registry, turn: &mut Turn) {
         for line in [false, true] {
             let listener = if line { &self.line } else { &self.ws };
@@ -152,13 +152,13 @@ impl Clients {
     pub fn ready(&mut self, token: usize, readiness: Readiness, registry: &Registry, turn: &mut Turn) {
         let Some(client) = self.list.get_mut(&token) else { return };
         let mut alive = true;
-        if readiness.readable && !client.waits_to_be_heard {
+        if readiness.readable && !client.has_unread_input {
             let probes = (self.ready, self.metrics.as_str());
-            let heard = client.read(ConnectionId(token as u64), self.frame_max, &self.site, probes, turn);
-            alive = heard != Heard::End;
-            if heard == Heard::More {
-                client.waits_to_be_heard = true;
-                self.unheard.push(token);
+            let status = client.read(ConnectionId(token as u64), self.frame_max, &self.site, probes, turn);
+            alive = status != ReadStatus::End;
+            if status == ReadStatus::More {
+                client.has_unread_input = true;
+                self.unread.push(token);
             }
         }
         if readiness.writable || !alive || client.has_output() {
@@ -169,18 +169,18 @@ impl Clients {
         }
     }
 
-    /// Goes on with clients that had more to say than their share of the last turn.
-    pub fn hear_on(&mut self, registry: &Registry, turn: &mut Turn) {
-        for token in std::mem::take(&mut self.unheard) {
+    /// Continues reading from the clients that used up their share of the last turn.
+    pub fn resume_reads(&mut self, registry: &Registry, turn: &mut Turn) {
+        for token in std::mem::take(&mut self.unread) {
             if let Some(client) = self.list.get_mut(&token) {
-                client.waits_to_be_heard = false;
+                client.has_unread_input = false;
             }
             self.ready(token, Readiness { readable: true, ..Readiness::default() }, registry, turn);
         }
     }
 
     pub fn has_unheard(&self) -> bool {
-        !self.unheard.is_empty()
+        !self.unread.is_empty()
     }
 
     fn touch(&mut self, token: usize) {
@@ -208,7 +208,7 @@ impl Clients {
         }
     }
 
-    /// Writes what waits, one system call for each client with news. What went out is told to the edge next turn.
+    /// Writes pending output, with one system call per client. The edge learns the byte counts in the next turn.
     pub fn flush(&mut self, registry: &Registry, turn: &mut Turn) {
         let mut touched = std::mem::take(&mut self.touched);
         for token in touched.drain(..) {
@@ -217,7 +217,7 @@ impl Clients {
             let connection = ConnectionId(token as u64);
             match client.write() {
                 Ok(0) => {}
-                Ok(bytes) => turn.said.push(Said::Drained { connection, bytes }),
+                Ok(bytes) => turn.events.push(ClientEvent::Drained { connection, bytes }),
                 Err(_) => {
                     self.close_socket(token, registry, turn);
                     continue;
@@ -236,23 +236,23 @@ impl Clients {
         if let Some(client) = self.list.remove(&token)
             && client.drop_socket(registry)
         {
-            turn.said.push(Said::Closed { connection: ConnectionId(token as u64) });
+            turn.events.push(ClientEvent::Closed { connection: ConnectionId(token as u64) });
         }
     }
 
-    /// Lets go those whose request never comes, or whose answer is not taken, and those who have said all and were answered.
-    pub fn look_after(&mut self, registry: &Registry, turn: &mut Turn) {
-        if self.looked.elapsed() < Duration::from_secs(1) {
+    /// Closes connections whose request or response has stalled, and half-closed ones whose time for replies is over.
+    pub fn close_expired(&mut self, registry: &Registry, turn: &mut Turn) {
+        if self.checked_at.elapsed() < Duration::from_secs(1) {
             return;
         }
-        self.looked = Instant::now();
+        self.checked_at = Instant::now();
         let late = self.list.iter().filter(|(_, client)| client.is_late(HANDSHAKE)).map(|(token, _)| *token);
         let late: Vec<usize> = late.collect();
         late.into_iter().for_each(|token| self.close_socket(token, registry, turn));
     }
 
-    /// Whether anything still waits to go out. The next [`Self::flush`] writes it, though no socket says that it has room.
-    pub fn has_last_words(&mut self) -> bool {
+    /// Whether any output is pending. The next [`Self::flush`] tries to write it, even without a readiness event.
+    pub fn has_pending_output(&mut self) -> bool {
         let waiting = self.list.iter().filter(|(_, client)| client.has_output());
         let waiting: Vec<usize> = waiting.map(|(token, _)| *token).collect();
         waiting.iter().for_each(|token| self.touch(*token));

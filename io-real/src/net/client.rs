@@ -17,7 +17,8 @@ use super::error::LinkError;
 use super::frame_decoder::Receiver;
 use super::link::{self, Arrived, Identity, Link};
 use super::tls::Credentials;
-use crate::server::launch::{PAYLOAD_MAX, entropy};
+use crate::crypto::entropy;
+use crate::server::PAYLOAD_MAX;
 
 /// Buffers for frames that were received and not yet taken, and for those that the caller holds.
 const BUFFERS: usize = 16;

@@ -19,7 +19,7 @@ use tigerchat_core::types::{Address, ReplicaId, ShardId};
 use super::endpoint::{Endpoint, is_loopback};
 use super::error::LinkError;
 use super::link::{Arrived, Expected};
-use crate::crypto::keys::numbered;
+use crate::error::numbered;
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(2);
 const BACKOFF_MAX: Duration = Duration::from_millis(100);

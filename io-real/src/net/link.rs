@@ -16,8 +16,8 @@ use super::frame_decoder::{self, Guard, Next, Receiver};
 use super::output::Output;
 use super::tls::Credentials;
 use super::transport::Transport;
+use crate::crypto::entropy;
 use crate::crypto::signing::PublicKey;
-use crate::server::launch::entropy;
 
 /// An authenticated link that has sent nothing for this long sends a heartbeat.
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(250);

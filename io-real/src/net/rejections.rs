@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tigerchat_core::errors::{ErrorCode, REGISTRY};
 
 use super::error::LinkError;
-use crate::crypto::keys::numbered;
+use crate::error::numbered;
 
 /// One address is logged for one reason at most this often, however fast it retries.
 const LOG_EVERY: Duration = Duration::from_secs(30);

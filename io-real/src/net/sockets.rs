@@ -20,7 +20,7 @@ pub const RESERVED_FOR_EDGE: u64 = 48 + REFUSED as u64;
 /// The same for a node, which also accepts links from edges, handshakes and admin requests.
 pub const RESERVED_FOR_NODE: u64 = RESERVED_FOR_EDGE + 200;
 const SILENCE: Duration = Duration::from_secs(60);
-/// How long those who came wait where the system had no socket for them.
+/// The delay before accepting again after file descriptors ran out.
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// What a socket is ready for.
@@ -56,8 +56,7 @@ pub fn client_capacity(reserved: u64) -> Result<u32, TooFewFiles> {
     }
 }
 
-/// Asks the system to look whether the other side is still there, after a minute in which nothing came, and to end the
-/// connection if three questions find no answer.
+/// Enables TCP keepalive: probes start after a minute of silence, and three unanswered ones close the connection.
 pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, SILENCE)?;
     sockopt::set_tcp_keepintvl(stream, SILENCE / 6)?;
@@ -65,11 +64,11 @@ pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     Ok(sockopt::set_socket_keepalive(stream, true)?)
 }
 
-/// A listener that forgets nobody who came.
+/// A listener that retries failed accepts, because edge-triggered polling does not report them again.
 #[derive(Debug)]
 pub struct Listener {
     listener: TcpListener,
-    /// When to look again for those whom the system could not give a socket.
+    /// When to retry after a failed accept.
     again: Option<Instant>,
 }
 
@@ -81,7 +80,7 @@ impl Listener {
         Ok(Self { listener, again: None })
     }
 
-    /// The next one who came. To be called until there is none.
+    /// The next pending connection. Call it until it returns `None`.
     pub fn accept(&mut self) -> Option<(TcpStream, SocketAddr)> {
         self.again = None;
         loop {
@@ -100,7 +99,7 @@ impl Listener {
         }
     }
 
-    /// When to call [`Self::accept`] without being told that somebody came.
+    /// When to call [`Self::accept`] without a readiness event.
     pub fn deadline(&self) -> Option<Instant> {
         self.again
     }

@@ -1,7 +1,7 @@
-//! Whether replicas work at a checkpoint just now, told from process to process: a byte in a file of each, for
-//! measurements of what that work costs those who wait for acknowledgements.
+//! A one-byte file per replica that shows whether it is writing a checkpoint. Benchmarks read it to measure what
+//! checkpoints add to commit latency.
 //!
-//! The one law: **the byte is written when it changes and at no other time**, so that telling costs nothing.
+//! Invariant: the byte is written only when it changes, so the flag does not disturb the measurement.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,42 +9,44 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::node::Node;
 
-/// A replica's side.
+use crate::error::{FileError, cannot};
+
+/// The replica's side.
 #[derive(Debug)]
-pub struct Teller {
+pub struct FlagWriter {
     file: Option<File>,
-    told: Option<bool>,
+    written: Option<bool>,
 }
 
-impl Teller {
-    pub fn new(path: Option<&Path>) -> Result<Self, String> {
-        let make = |path: &Path| File::create(path).map_err(|error| format!("{}: {error}", path.display()));
-        Ok(Self { file: path.map(make).transpose()?, told: None })
+impl FlagWriter {
+    pub fn new(path: Option<&Path>) -> Result<Self, FileError> {
+        let make = |path: &Path| File::create(path).map_err(cannot("create", path));
+        Ok(Self { file: path.map(make).transpose()?, written: None })
     }
 
-    pub fn look(&mut self, node: &Node) {
+    pub fn update(&mut self, node: &Node) {
         let Some(file) = &self.file else { return };
-        let works = node.replicas().any(|(_, replica)| replica.is_checkpointing());
-        if self.told != Some(works) {
-            self.told = Some(works);
-            // Who measures finds out: the byte stays what it was.
-            let _ = file.write_all_at(&[u8::from(works)], 0);
+        let is_checkpointing = node.replicas().any(|(_, replica)| replica.is_checkpointing());
+        if self.written != Some(is_checkpointing) {
+            self.written = Some(is_checkpointing);
+            // A failed write affects only the measurement.
+            let _ = file.write_all_at(&[u8::from(is_checkpointing)], 0);
         }
     }
 }
 
-/// The side of who measures.
+/// The benchmark's side.
 #[derive(Debug)]
-pub struct Listener(Vec<File>);
+pub struct FlagReader(Vec<File>);
 
-impl Listener {
-    pub fn new(paths: &[PathBuf]) -> Result<Self, String> {
-        let open = |path: &PathBuf| File::open(path).map_err(|error| format!("{}: {error}", path.display()));
+impl FlagReader {
+    pub fn new(paths: &[PathBuf]) -> Result<Self, FileError> {
+        let open = |path: &PathBuf| File::open(path).map_err(cannot("read", path));
         Ok(Self(paths.iter().map(open).collect::<Result<_, _>>()?))
     }
 
-    /// Whether any of the replicas works at one now.
-    pub fn is_any_working(&self) -> bool {
+    /// Whether any replica is writing a checkpoint now.
+    pub fn is_any_set(&self) -> bool {
         self.0.iter().any(|file| {
             let mut byte = [0];
             file.read_exact_at(&mut byte, 0).is_ok() && byte[0] == 1
@@ -57,18 +59,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_of_several_counts_and_what_cannot_be_read_does_not() {
-        let folder = std::env::temp_dir().join(format!("tigerchat-test-working-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+    fn one_set_flag_is_enough_and_an_empty_file_counts_as_unset() {
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
         let paths: Vec<PathBuf> = (0..3).map(|at| folder.join(at.to_string())).collect();
-        let tellers: Vec<Teller> = paths.iter().map(|path| Teller::new(Some(path)).unwrap()).collect();
-        let listener = Listener::new(&paths).unwrap();
-        assert!(!listener.is_any_working(), "nobody said anything");
-        tellers[1].file.as_ref().unwrap().write_all_at(&[0], 0).unwrap();
-        assert!(!listener.is_any_working());
-        tellers[2].file.as_ref().unwrap().write_all_at(&[1], 0).unwrap();
-        assert!(listener.is_any_working());
-        assert!(Listener::new(&[folder.join("none")]).is_err());
-        std::fs::remove_dir_all(&folder).unwrap();
+        let writers: Vec<FlagWriter> =
+            paths.iter().map(|path| FlagWriter::new(Some(path)).unwrap()).collect();
+        let reader = FlagReader::new(&paths).unwrap();
+        assert!(!reader.is_any_set(), "the files are empty");
+        writers[1].file.as_ref().unwrap().write_all_at(&[0], 0).unwrap();
+        assert!(!reader.is_any_set());
+        writers[2].file.as_ref().unwrap().write_all_at(&[1], 0).unwrap();
+        assert!(reader.is_any_set());
+        assert!(FlagReader::new(&[folder.join("none")]).is_err());
     }
 }

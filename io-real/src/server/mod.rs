@@ -3,10 +3,23 @@
 pub mod admin;
 pub mod capacity;
 pub mod checkpoint_flag;
-pub mod launch;
+pub mod data_file;
 pub mod logging;
 mod metrics;
 pub mod reactor;
 pub mod signals;
 pub mod startup;
 pub mod status_log;
+
+use tigerchat_core::types::{Address, ReplicaId, ShardId};
+
+use self::data_file::UNITS_KIB;
+
+/// The id of the only shard.
+pub const SHARD: ShardId = ShardId(1);
+/// The largest payload that any shard sends, in bytes.
+pub const PAYLOAD_MAX: usize = UNITS_KIB[UNITS_KIB.len() - 1] * 1024;
+
+pub fn replica_address(replica: u16) -> Address {
+    Address::Replica { shard: SHARD, replica: ReplicaId(replica) }
+}

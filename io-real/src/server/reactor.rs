@@ -27,7 +27,7 @@ use tigerchat_core::wire::frame::Frame;
 use super::admin::SharedReport;
 use super::metrics;
 use crate::disk::{Completion, Disk};
-use crate::gateway::{self, Clients, Said, Site, Turn};
+use crate::gateway::{self, ClientEvent, Clients, Site, Turn};
 use crate::net::dialer::Target;
 use crate::net::frame_decoder::Receiver;
 use crate::net::peers::{self, Arrived, PeerOptions, Peers};
@@ -277,7 +277,7 @@ impl Reactor {
         let sockets = self.outside.peers.deadline().into_iter().chain(self.outside.clients.deadline()).min();
         let sockets = sockets.map(|at| at.saturating_duration_since(StdInstant::now()));
         // The edge learns soon what its sockets took, together with whatever else arrives.
-        let drained = (!self.turn.said.is_empty()).then_some(Duration::from_millis(1));
+        let drained = (!self.turn.events.is_empty()).then_some(Duration::from_millis(1));
         node.into_iter().chain(sockets).chain(drained).fold(REPORT_EVERY, Duration::min)
     }
 
@@ -301,7 +301,7 @@ impl Reactor {
     fn gather(&mut self, events: &Events) {
         let registry = self.poll.registry();
         let Outside { peers, clients, .. } = &mut self.outside;
-        clients.hear_on(registry, &mut self.turn);
+        clients.resume_reads(registry, &mut self.turn);
         for event in events {
             match event.token() {
                 PEERS => peers.incoming(),
@@ -317,7 +317,7 @@ impl Reactor {
         peers.tick(registry);
         peers.take_arrived(&mut self.arrived);
         clients.accept_late(registry, &mut self.turn);
-        clients.look_after(registry, &mut self.turn);
+        clients.close_expired(registry, &mut self.turn);
     }
 
     /// Hands everything that arrived to the node, and carries out its effects.
@@ -331,10 +331,10 @@ impl Reactor {
             .into_iter()
             .map(|(file, (token, result))| NodeEvent::Replica(file, Event::Stored { token, result }));
         let arrived = self.arrived.drain(..).flat_map(|arrived| peer_events(&self.files, arrived)).flatten();
-        let Turn { said, arena } = &mut self.turn;
-        let said = said.iter().map(|said| client_event(said, arena));
-        self.node.turn(&mut self.outside, stored.chain(arrived).chain(said));
-        self.turn.said.clear();
+        let Turn { events, arena } = &mut self.turn;
+        let from_clients = events.iter().map(|event| client_event(event, arena));
+        self.node.turn(&mut self.outside, stored.chain(arrived).chain(from_clients));
+        self.turn.events.clear();
         self.turn.arena.clear();
         self.outside.clients.flush(self.poll.registry(), &mut self.turn);
     }
@@ -362,7 +362,7 @@ impl Reactor {
         self.update_report(true);
         self.node.shutdown(&mut self.outside);
         let end = StdInstant::now() + GOODBYE;
-        while StdInstant::now() < end && self.outside.clients.has_last_words() {
+        while StdInstant::now() < end && self.outside.clients.has_pending_output() {
             self.outside.clients.flush(self.poll.registry(), &mut self.turn);
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -388,19 +388,21 @@ fn peer_events<'a>(files: &BTreeMap<Address, FileId>, arrived: Arrived) -> [Opti
     }
 }
 
-fn client_event<'a>(said: &'a Said, arena: &'a [u8]) -> NodeEvent<'a> {
-    NodeEvent::Edge(match said {
-        Said::Opened { connection, transport, token } => EdgeEvent::Opened {
+fn client_event<'a>(event: &'a ClientEvent, arena: &'a [u8]) -> NodeEvent<'a> {
+    NodeEvent::Edge(match event {
+        ClientEvent::Opened { connection, transport, token } => EdgeEvent::Opened {
             connection: *connection,
             transport: *transport,
             token: token.as_deref().map(str::as_bytes),
         },
-        Said::Frame { connection, start, end } => {
+        ClientEvent::Frame { connection, start, end } => {
             EdgeEvent::Frame { connection: *connection, bytes: &arena[*start..*end] }
         }
-        Said::TooLarge { connection } => EdgeEvent::TooLarge { connection: *connection },
-        Said::Drained { connection, bytes } => EdgeEvent::Drained { connection: *connection, bytes: *bytes },
-        Said::Closed { connection } => EdgeEvent::Closed { connection: *connection },
+        ClientEvent::TooLarge { connection } => EdgeEvent::TooLarge { connection: *connection },
+        ClientEvent::Drained { connection, bytes } => {
+            EdgeEvent::Drained { connection: *connection, bytes: *bytes }
+        }
+        ClientEvent::Closed { connection } => EdgeEvent::Closed { connection: *connection },
     })
 }
 

@@ -1,5 +1,6 @@
 //! Assembles an event loop: binds its sockets, and adds a replica, an edge or both.
 
+use std::fs::File;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::FileExt as _;
@@ -16,18 +17,20 @@ use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId};
 use tigerchat_core::vsr::lifecycle::upgrade::Releases;
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Timeouts, pool_classes};
 
-use super::launch::{PAYLOAD_MAX, SHARD, entropy, must_be_as_long, must_fit};
+use super::data_file::{DataFileError, check_length, check_sizes};
 use super::reactor::Reactor;
+use super::{PAYLOAD_MAX, SHARD, replica_address};
 use crate::cli::parse::{At, numbered as with_ids};
 use crate::commands::moved;
-use crate::crypto::keys::{self, MasterKey, numbered};
+use crate::crypto::entropy;
+use crate::crypto::keys::{self, MasterKey};
 use crate::disk::{self, Disk, Mode};
+use crate::error::{InFile, InFileExt as _, numbered};
 use crate::gateway::Site;
 use crate::net::dialer::Target;
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::frame_decoder::Receiver;
 use crate::net::peers::WAITING_MAX;
-use crate::server::launch::replica_address;
 
 /// Buffers of each size for frames on their way in and out.
 const FRAMES: usize = 64 + WAITING_MAX;
@@ -40,9 +43,10 @@ pub enum StartError {
     NotLoopback(Endpoint),
     #[error("cannot start the event loop: {0}")]
     EventLoop(#[from] io::Error),
-    /// The data file's own error, which names the file.
-    #[error("{0}")]
-    DataFile(String),
+    #[error(transparent)]
+    Open(#[from] InFile<disk::OpenError>),
+    #[error(transparent)]
+    DataFile(#[from] InFile<DataFileError>),
 }
 
 fn listen_hint(error: &io::Error) -> &'static str {
@@ -96,31 +100,37 @@ pub struct ReplicaPlan<'a> {
 
 /// Opens a data file and adds its replica. Returns a line that describes it.
 pub fn add_replica(reactor: &mut Reactor, path: &Path, plan: &ReplicaPlan<'_>) -> Result<String, StartError> {
-    let fail = |error: &dyn std::fmt::Display| StartError::DataFile(format!("{}: {error}", path.display()));
-    let (file, is_direct) = disk::open(path, plan.mode).map_err(StartError::DataFile)?;
+    let (file, is_direct) = disk::open(path, plan.mode)?;
+    Ok(start_replica(reactor, (file, is_direct), path, plan).in_file(path)?)
+}
+
+fn start_replica(
+    reactor: &mut Reactor,
+    (file, is_direct): (File, bool),
+    path: &Path,
+    plan: &ReplicaPlan<'_>,
+) -> Result<String, DataFileError> {
     // Through a second handle, because direct IO would need an aligned buffer.
     let mut zone = vec![0; SUPERBLOCK_ZONE];
-    let read = std::fs::File::open(path).and_then(|file| file.read_exact_at(&mut zone, 0));
-    read.map_err(|error| fail(&format_args!("cannot read its superblock: {error}")))?;
-    let superblock = Superblock::open(&zone).map_err(|error| fail(&error))?;
-    let sealing = keys::sealer(&superblock, plan.key).map_err(|error| fail(&error))?;
+    File::open(path)?.read_exact_at(&mut zone, 0)?;
+    let superblock = Superblock::open(&zone)?;
+    let sealing = keys::sealer(&superblock, plan.key)?;
     let config = &superblock.config;
-    must_fit(path, config).map_err(StartError::DataFile)?;
-    let file_size = file.metadata().map_err(|error| fail(&error))?.len();
-    must_be_as_long(config.layout.hot_size(), file_size).map_err(|error| fail(&error))?;
+    check_sizes(config)?;
+    let file_size = file.metadata()?.len();
+    check_length(config.layout.hot_size(), file_size)?;
     let line = describe(&superblock, &sealing, is_direct, path);
 
     // Allocating all buffers now would take longer than reading all tables, and few are ever in use together.
     let pool = Pool::lazy(&pool_classes(config, FRAMES));
     let machine = Chat::with_seed(config.limits, &config.layout, u64::from_le_bytes(entropy()));
-    let home = Some(moved::home(&file).map_err(|error| fail(&error))?);
+    let home = Some(moved::home(&file)?);
     let (timeouts, binary) = (plan.timeouts.clone(), Releases { hold: plan.hold_release, ..Releases::OURS });
     let start =
         StartOptions { timeouts, binary, sealing, home, file_size, ..StartOptions::with_seed(entropy()) };
     let mut effects = Vec::new();
     let replica =
-        Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, reactor.now(), &mut effects);
-    let replica = replica.map_err(|error| fail(&error))?;
+        Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, reactor.now(), &mut effects)?;
     let receiver = Receiver { address: replica.address(), pool, payload_max: config.layout.entry_max() };
     let disk = Disk::start(file, config.layout.grid(), reactor.waker());
     reactor.add_replica(receiver, disk, replica, effects, plan.timeouts.ping);
@@ -129,9 +139,9 @@ pub fn add_replica(reactor: &mut Reactor, path: &Path, plan: &ReplicaPlan<'_>) -
 
 fn describe(superblock: &Superblock, sealing: &Sealer, is_direct: bool, path: &Path) -> String {
     let sealed = match sealing {
-        None => "not sealed",
-        Some(sealing) if sealing.before().is_none() => "sealed",
-        Some(_) => "sealed, with two keys (it goes over to the newer one as it runs)",
+        None => "not encrypted",
+        Some(sealing) if sealing.before().is_none() => "encrypted",
+        Some(_) => "encrypted, with two keys (key rotation in progress)",
     };
     let io = if is_direct { "direct IO" } else { "buffered IO" };
     let of = match superblock.members.list().len() {

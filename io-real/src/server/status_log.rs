@@ -103,7 +103,7 @@ impl StatusLog {
             info!(
                 ?replicas,
                 "the data file is new: bootstrap waits until all first replicas run. If the shard has served before, this disk was \
-                 lost and its replica must be replaced (docs/operations.md)"
+                 lost and its replica must be replaced (docs/operating/membership.md)"
             );
         }
     }

@@ -18,8 +18,8 @@ use crate::net::client::Client;
 use crate::net::dialer::Target;
 use crate::net::error::LinkError;
 use crate::net::tls::Credentials;
-use crate::server::launch::{SHARD, replica_address};
 use crate::server::startup;
+use crate::server::{SHARD, replica_address};
 
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {

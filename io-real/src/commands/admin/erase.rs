@@ -1,8 +1,7 @@
-//! The operator erases a message, and sees to it that it is gone from every disk.
+//! `tigerchat erase`: erases messages, and with `--now` waits until they are gone from every disk.
 //!
-//! The one law: **done is what every replica says of its own disk.** The erasure itself is a command like any other, with
-//! one key however often it is sent. That the bytes are gone each replica knows by itself
-//! (`Replica::cleared`); what is not heard is not claimed.
+//! Invariant: a disk is reported clean only when its own replica confirms it (`Replica::cleared`). The erasure itself
+//! is an ordinary command, which keeps its idempotency key across retries.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -19,28 +18,31 @@ use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use tigerchat_core::wire::frame::{Command, Frame};
 use zerocopy::IntoBytes;
 
-use super::{IO, Operator, PATIENCE, PAUSE, ask, obstacle, refusal};
+use super::{AdminError, IO, Operator, PAUSE, TIMEOUT, ask};
 use crate::cli;
-use crate::crypto::keys::numbered;
+use crate::commands::Failure;
+use crate::crypto::entropy;
+use crate::error::numbered;
 use crate::net::client::Client;
-use crate::server::launch::{entropy, replica_address};
+use crate::server::replica_address;
 
-/// Ops between two looks at how far the replicas are.
+/// Empty ops between two polls of the replicas.
 const OPS: u32 = 64;
-/// How long the log may stand still meanwhile, and a replica be silent.
-const STANDSTILL: Duration = Duration::from_secs(60);
-/// Empty ops after which every disk is clean that is going to be: those of 19 intervals at most (`docs/storage.md`,
-/// "Erasure"), and of 16 more for the longest range.
+/// How long the log may stall, or the remaining replicas stay silent, before `--now` gives up.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// Empty ops after which every working disk is clean: at most 19 checkpoint intervals
+/// (`docs/internals/storage/erasure.md`), and 16 more for the longest range.
 const OPS_MAX: u32 = 40 * 4096;
-/// Between two words of how it gets on.
-const TOLD_EVERY: Duration = Duration::from_secs(5);
-/// Messages of one command: as many as may be pending.
+/// The time between two progress lines.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+/// The most messages per command, which is the limit on pending erasures.
 const RANGE_MAX: u64 = 256;
-/// By whom the entry of the erasure is.
+/// The author of the erasure record.
 const OPERATOR: &str = "operator";
 
-/// A session with the shard, as an edge has one. Its id is its own: a replica answers an edge where it last heard of it, and
-/// the operator's questions go over other connections; and who registers again under one id is given the session before.
+/// A session with the shard, like an edge's. It has its own client id for two reasons: a replica replies on the
+/// connection where it last saw an id, and the operator's other requests use other connections; and registering
+/// again under one id returns the previous session.
 #[derive(Debug)]
 pub(super) struct Session {
     client: Client,
@@ -51,86 +53,97 @@ pub(super) struct Session {
     queries: u128,
 }
 
-/// Why a message is not erased.
+#[derive(Debug, thiserror::Error)]
+enum EraseError {
+    #[error("expected 1 to {RANGE_MAX} messages, starting at sequence 1 or later, found {first} to {last}")]
+    Range { first: u64, last: u64 },
+    #[error("{}", numbered(ErrorCode::PositionAhead, format_args!(
+        "expected a sequence number of room {room}, whose last one is {head}, found {seq}: check the number that \
+         clients show for the message")))]
+    Ahead { room: String, head: u64, seq: u64 },
+    #[error("{}", numbered(ErrorCode::NotErasable, format_args!(
+        "expected a message at {seq} of room {room}, found the record of an erasure, which cannot be erased")))]
+    NotErasable { room: String, seq: u64 },
+    #[error("{source}; the messages before {seq} are erased")]
+    Partial { seq: u64, source: Box<Self> },
+    #[error(
+        "replicas {replicas:?} did not confirm the erasure within {seconds} s and {ops} ops: bring them back and run \
+         the same command again"
+    )]
+    Unconfirmed { replicas: Vec<u16>, seconds: u64, ops: u32 },
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+}
+
+/// The shard's refusal to erase a message.
 #[derive(Debug)]
 struct Refused {
     error: ErrorCode,
-    /// The room's last sequence.
+    /// The room's last sequence number.
     head: u64,
 }
 
 impl Refused {
-    fn told(&self, args: &cli::Erase, seq: u64) -> String {
-        let (error, room) = (self.error, &args.room);
-        match error {
-            ErrorCode::PositionAhead => numbered(
-                error,
-                format!(
-                    "expected the sequence of a message of room {room}, whose last one is {}, found {seq}: look at the number \
-                     that clients show for the message",
-                    self.head
-                ),
-            ),
-            ErrorCode::NotErasable => numbered(
-                error,
-                format!(
-                    "expected a message, found at {seq} of room {room} the entry of an erasure, which stays"
-                ),
-            ),
-            _ => refusal(error, args.tenant, room),
+    fn explain(&self, args: &cli::Erase, seq: u64) -> EraseError {
+        let room = args.room.clone();
+        match self.error {
+            ErrorCode::PositionAhead => EraseError::Ahead { room, head: self.head, seq },
+            ErrorCode::NotErasable => EraseError::NotErasable { room, seq },
+            error => AdminError::in_room(error, args.tenant, &room).into(),
         }
     }
 }
 
-pub fn run(args: &cli::Erase) -> Result<(), String> {
+pub fn run(args: &cli::Erase) -> Result<(), Failure> {
     let (first, last) = range(args)?;
     let mut operator = Operator::new(&args.shard)?;
     let (mut session, mut op, mut count) = (None, 0, 0);
     let mut failed = None;
     for seq in first..=last {
-        match operator.erase(args, seq, &mut session) {
-            Ok(Ok(outcome)) => (op, count) = (outcome.op, count + 1),
-            // Of a range they are the entries that say what was erased.
-            Ok(Err(Refused { error: ErrorCode::NotErasable, .. })) if args.from.is_some() => {}
-            Ok(Err(refused)) if count == 0 => return Err(refused.told(args, seq)),
-            Err(why) if count == 0 => return Err(why),
-            Ok(Err(refused)) => {
-                failed = Some(format!("{}; those before {seq} are erased", refused.told(args, seq)));
+        let error = match operator.erase(args, seq, &mut session) {
+            Ok(Ok(outcome)) => {
+                (op, count) = (outcome.op, count + 1);
+                continue;
             }
-            Err(why) => failed = Some(format!("{why}; those before {seq} are erased")),
+            // A range skips the records of earlier erasures.
+            Ok(Err(Refused { error: ErrorCode::NotErasable, .. })) if args.from.is_some() => continue,
+            Ok(Err(refused)) => refused.explain(args, seq),
+            Err(error) => error.into(),
+        };
+        if count == 0 {
+            return Err(error.into());
         }
-        if failed.is_some() {
-            break;
-        }
+        failed = Some(EraseError::Partial { seq, source: Box::new(error) });
+        break;
     }
     let room = &args.room;
     if args.from.is_none() {
-        println!("message {first} of room {room} is erased as of op {op}: nobody is served it");
+        println!("message {first} of room {room} is erased as of op {op}, and is no longer served");
     } else if count == 0 {
-        println!("none of messages {first} to {last} of room {room} is there to be erased");
+        println!("room {room} has no message to erase from {first} to {last}");
         return Ok(());
     } else {
         println!(
-            "of messages {first} to {last} of room {room} {count} are erased as of op {op}: nobody is served them"
+            "{count} of messages {first} to {last} of room {room} are erased as of op {op}, and are no longer served"
         );
     }
-    // Also if the rest of a range could not be erased: what was, was to be gone.
+    // Even if the rest of a range failed, the erased part must leave the disks.
     if args.now {
         operator.clear(op, session)?;
     } else {
         println!(
-            "its bytes are overwritten by what the shard does next (docs/storage.md, \"Erasure\"); `--now` does it now"
+            "the bytes on disk are overwritten as the shard continues (docs/operating/erasure.md); --now does it at once"
         );
     }
-    failed.map_or(Ok(()), Err)
+    Ok(failed.map_or(Ok(()), Err)?)
 }
 
-/// The first and the last sequence that are to be erased.
-fn range(args: &cli::Erase) -> Result<(u64, u64), String> {
+/// The first and last sequence numbers to erase.
+fn range(args: &cli::Erase) -> Result<(u64, u64), EraseError> {
     let ends = args.from.zip(args.to).or(args.seq.zip(args.seq));
-    let (first, last) = ends.ok_or("expected --seq, or --from and --to")?;
+    let (first, last) = ends.expect("clap requires --seq, or --from and --to");
     if first == 0 || last < first || last - first >= RANGE_MAX {
-        return Err(format!("expected 1 to {RANGE_MAX} messages, from sequence 1 on: not {first} to {last}"));
+        return Err(EraseError::Range { first, last });
     }
     Ok((first, last))
 }
@@ -141,17 +154,17 @@ impl Operator {
         args: &cli::Erase,
         seq: u64,
         session: &mut Option<Session>,
-    ) -> Result<Result<Outcome, Refused>, String> {
+    ) -> Result<Result<Outcome, Refused>, AdminError> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
         let key = Key::new(u64::try_from(now).unwrap_or(u64::MAX), entropy());
         let salt = entropy();
-        let (end, mut last) = (Instant::now() + PATIENCE, String::from("no primary answers"));
+        let (end, mut last) = (Instant::now() + TIMEOUT, AdminError::NoPrimary);
         while Instant::now() < end {
             match self.try_erase(args, seq, (key, salt), session) {
                 Ok(Err(Refused { error, .. })) if error.entry().temporary => {
-                    last = obstacle(error);
+                    last = AdminError::Busy(error);
                     if error == ErrorCode::TooManyErasures {
-                        // A checkpoint does away with some of them, and there is none where nothing is said.
+                        // A checkpoint retires pending erasures, but an idle shard makes none.
                         self.drive(session);
                         continue;
                     }
@@ -161,21 +174,18 @@ impl Operator {
             }
             sleep(PAUSE);
         }
-        Err(format!(
-            "not done after {} s: {last} (is a quorum there? `tigerchat members` shows who is)",
-            PATIENCE.as_secs()
-        ))
+        Err(last.timed_out())
     }
 
-    /// Looks the message up and erases it; an error text: no answer, and the same may be asked again.
+    /// Looks up the message and erases it. The outer error means that there was no answer, and a retry is safe.
     fn try_erase(
         &mut self,
         args: &cli::Erase,
         seq: u64,
         (key, salt): (Key, [u8; 16]),
         kept: &mut Option<Session>,
-    ) -> Result<Result<Outcome, Refused>, String> {
-        // One that does not answer is not kept.
+    ) -> Result<Result<Outcome, Refused>, AdminError> {
+        // The session is put back only if it answers.
         let mut session = kept.take().map_or_else(|| self.open(), Ok)?;
         let (tenant, room) = (TenantId(args.tenant), args.room.as_str());
         let mut query = Vec::new();
@@ -183,10 +193,10 @@ impl Operator {
         Query::History { tenant, room, from: seq, limit }.encode(&mut query).expect("a Vec is never full");
         let answer = self.exchange(&mut session, Command::Query, &query, Command::Answer)?;
         let mut reader = Reader::new(answer.body());
-        let head = AnswerHead::decode(&mut reader).map_err(|_| "an answer that nobody understands")?;
+        let head = AnswerHead::decode(&mut reader).map_err(|_| AdminError::Malformed)?;
         let refused = |error| Refused { error, head: head.head };
         let (author, of) = match (head.error, RoomEvent::decode(&mut reader)) {
-            // Retention removed it, and its bytes may lie on disks for long.
+            // Retention removed it, but its bytes may stay on disk for a long time.
             (Some(ErrorCode::PositionGone), _) => ("", Key([0; 16])),
             (Some(error), _) => {
                 *kept = Some(session);
@@ -206,25 +216,25 @@ impl Operator {
         let mut commands = Vec::new();
         ChatCommand::Erase(erase).encode(&mut commands).expect("a Vec is never full");
         let reply = self.request(&mut session, RequestKind::Commands, &commands)?;
-        let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| "an empty reply")?;
+        let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
         *kept = Some(session);
         Ok(outcome.error.map_or(Ok(outcome), |error| Err(refused(error))))
     }
 
-    /// Drives the log on until every member says that its disk holds nothing of what was erased up to `op`.
-    fn clear(&mut self, op: u64, mut session: Option<Session>) -> Result<(), String> {
+    /// Advances the log until every member confirms that its disk holds nothing that was erased up to `op`.
+    fn clear(&mut self, op: u64, mut session: Option<Session>) -> Result<(), EraseError> {
         let began = Instant::now();
         let (mut clean, mut ops) = (Vec::<u16>::new(), 0);
-        let (mut moved, mut told) = (began, began);
+        let (mut progressed, mut printed) = (began, began);
         loop {
-            let members = self.look()?.members;
-            // Who is away need not be waited for as long as the others take.
-            let mut heard = false;
+            let members = self.current()?.members;
+            // If only unreachable replicas remain, the stall timeout ends the wait early.
+            let mut any_answered = false;
             let waiting: Vec<u16> =
                 members.list().iter().map(|member| member.id.0).filter(|id| !clean.contains(id)).collect();
             for &id in &waiting {
                 let Ok(answer) = ask(&self.cluster, ReplicaId(id), None) else { continue };
-                heard = true;
+                any_answered = true;
                 if answer.cleared >= op {
                     println!("replica {id}: gone from its disk after {} ms", began.elapsed().as_millis());
                     clean.push(id);
@@ -234,26 +244,26 @@ impl Operator {
             if waiting.is_empty() {
                 return Ok(());
             }
-            if moved.elapsed() > STANDSTILL || ops > OPS_MAX {
-                return Err(format!(
-                    "replicas {waiting:?} did not say within {} s, in which the log went on by {ops} ops, that it is gone \
-                     from their disks: bring them back and run the same command again",
-                    began.elapsed().as_secs()
-                ));
+            if progressed.elapsed() > STALL_MAX || ops > OPS_MAX {
+                return Err(EraseError::Unconfirmed {
+                    replicas: waiting,
+                    seconds: began.elapsed().as_secs(),
+                    ops,
+                });
             }
-            if told.elapsed() > TOLD_EVERY {
+            if printed.elapsed() > PROGRESS_EVERY {
                 eprintln!("waiting for replicas {waiting:?}, {ops} ops so far");
-                told = Instant::now();
+                printed = Instant::now();
             }
             let driven = self.drive(&mut session);
             ops += driven;
-            if driven > 0 && heard {
-                moved = Instant::now();
+            if driven > 0 && any_answered {
+                progressed = Instant::now();
             }
         }
     }
 
-    /// Empty ops: checkpoints are made and slots of the log written over because the log goes on. Says how many were answered.
+    /// Commits empty ops, which cause checkpoints and overwrite log slots. Returns how many were acknowledged.
     fn drive(&mut self, session: &mut Option<Session>) -> u32 {
         let mut answered = 0;
         for _ in 0..OPS {
@@ -261,7 +271,7 @@ impl Operator {
                 sleep(PAUSE);
                 return answered;
             };
-            // Whoever does not answer is looked for anew.
+            // After a failure, the next round finds the primary again.
             if self.request(&mut open, RequestKind::Commands, &[]).is_ok() {
                 (*session, answered) = (Some(open), answered + 1);
             }
@@ -269,10 +279,10 @@ impl Operator {
         answered
     }
 
-    /// A session with the primary.
-    pub(super) fn open(&mut self) -> Result<Session, String> {
-        let primary = self.look()?.primary;
-        let client = self.cluster.connect(primary).map_err(|error| error.to_string())?;
+    /// Registers a session with the primary.
+    pub(super) fn open(&mut self) -> Result<Session, AdminError> {
+        let primary = self.current()?.primary;
+        let client = self.cluster.connect(primary)?;
         let mut session = Session { client, primary, session: 0, next: 0, queries: 0 };
         let reply = self.request(&mut session, RequestKind::Register, &[])?;
         (session.session, session.next) = (reply.header.session(), reply.header.request_number() + 1);
@@ -284,7 +294,7 @@ impl Operator {
         session: &mut Session,
         kind: RequestKind,
         commands: &[u8],
-    ) -> Result<Frame, String> {
+    ) -> Result<Frame, AdminError> {
         let header = RequestHeader {
             client: session.client.id.0.into(),
             session: session.session.into(),
@@ -307,20 +317,17 @@ impl Operator {
         command: Command,
         payload: &[u8],
         answer: Command,
-    ) -> Result<Frame, String> {
+    ) -> Result<Frame, AdminError> {
         let mut header = self.cluster.header(command);
         if command == Command::Query {
             session.queries += 1;
             header.set_question_id(session.queries);
             header.flags = LINEARIZABLE.into();
         }
-        session
-            .client
-            .send(replica_address(session.primary.0), header, payload)
-            .map_err(|error| error.to_string())?;
+        session.client.send(replica_address(session.primary.0), header, payload)?;
         let deadline = Instant::now() + IO;
         loop {
-            let frame = session.client.receive(deadline).map_err(|error| error.to_string())?;
+            let frame = session.client.receive(deadline)?;
             let header = frame.header;
             let fits = || match answer {
                 Command::Reply => {
@@ -333,9 +340,9 @@ impl Operator {
             match header.command() {
                 command if command == answer && fits() => return Ok(frame),
                 Command::Eviction if frame.header.flags.get() == NO_ROOM => {
-                    return Err(ErrorCode::TooManyEdges.to_string());
+                    return Err(AdminError::Refused(ErrorCode::TooManyEdges));
                 }
-                Command::PongClient | Command::Eviction => return Err("the primary leads no more".into()),
+                Command::PongClient | Command::Eviction => return Err(AdminError::PrimaryChanged),
                 _ => {}
             }
         }

@@ -1,7 +1,7 @@
-//! What an operator is shown of the members: a line for each, or one JSON object.
+//! The output of `tigerchat members`: one line per member, or one JSON object.
 //!
-//! The one law: **nobody is said to lead who can't**: who answers knows whom its view names, and that one may have given up
-//! the lead, or be about to hear that it leads.
+//! Invariant: a replica is shown as primary only if it can lead. The primary of the answering replica's view may
+//! have abdicated, or may not know yet that it leads.
 
 use serde_json::{Value, json};
 use tigerchat_core::shard::membership::{Member, Role};
@@ -10,29 +10,29 @@ use tigerchat_core::types::ReplicaId;
 use super::{Answer, Known, Operator, SILENT};
 
 impl Known {
-    fn is_heard(&self) -> bool {
+    fn is_reachable(&self) -> bool {
         self.silent.is_some_and(|silent| silent < SILENT)
     }
 }
 
 impl Answer {
-    /// How many voters are heard.
-    fn heard(&self) -> usize {
+    /// The number of voters that are reachable.
+    fn reachable(&self) -> usize {
         let members = self.members.list().iter().zip(&self.known);
-        members.filter(|(member, known)| member.role == Role::Voter && known.is_heard()).count()
+        members.filter(|(member, known)| member.role == Role::Voter && known.is_reachable()).count()
     }
 
     fn has_quorum(&self) -> bool {
-        self.heard() >= usize::from(self.members.quorums().replication)
+        self.reachable() >= usize::from(self.members.quorums().replication)
     }
 
-    /// Who leads: whoever says so, or whom the one that answers follows.
+    /// The answering replica if it claims to lead, otherwise the primary that it follows.
     fn leader(&self) -> Option<ReplicaId> {
-        let can_lead = self.unborn.is_none() && self.has_quorum();
+        let can_lead = self.bootstrapping.is_none() && self.has_quorum();
         let mut members = self.members.ids().zip(&self.known);
-        let is_heard = members.any(|(id, known)| id == self.primary && known.is_heard());
-        let is_said = self.is_primary || self.primary != self.by;
-        (can_lead && is_heard && is_said).then_some(self.primary)
+        let is_reachable = members.any(|(id, known)| id == self.primary && known.is_reachable());
+        let is_claimed = self.is_primary || self.primary != self.by;
+        (can_lead && is_reachable && is_claimed).then_some(self.primary)
     }
 
     fn role(&self, member: &Member) -> &'static str {
@@ -44,14 +44,14 @@ impl Answer {
         }
     }
 
-    /// How far a member has the log; only a primary knows that of others.
+    /// The op that a member acknowledged. Only the primary knows that of other replicas.
     fn acknowledged(&self, member: &Member, known: &Known) -> Option<u64> {
         (self.is_primary || member.id == self.by).then_some(known.acknowledged)
     }
 
     fn state(&self, member: &Member, known: &Known) -> String {
         let Some(silent) = known.silent else { return "not heard".into() };
-        if !known.is_heard() {
+        if !known.is_reachable() {
             return format!("silent for {} s", silent.as_secs());
         }
         let acknowledged = match self.acknowledged(member, known) {
@@ -62,25 +62,25 @@ impl Answer {
         format!("{acknowledged}  heard {} ms ago  runs release {}", silent.as_millis(), known.runs)
     }
 
-    /// What else there is to say: why nothing is written, or why little is known.
+    /// Explains why the shard accepts no writes, or why the report is incomplete.
     fn remark(&self) -> Option<String> {
         let quorums = self.members.quorums();
-        if let Some(missing) = &self.unborn {
+        if let Some(missing) = &self.bootstrapping {
             let waits = waits_for(missing);
             return Some(format!(
-                "no primary yet: a new shard begins when all its replicas run, and {waits}"
+                "no primary yet: a new shard bootstraps when all its replicas run, and {waits}"
             ));
         }
         if !self.has_quorum() {
             return Some(format!(
-                "no quorum: {} of {} voters are heard, and {} are needed: nothing is written until others are back",
-                self.heard(),
+                "no quorum: {} of {} voters are reachable, and {} are needed: writes wait until more are back",
+                self.reachable(),
                 quorums.replicas,
                 quorums.replication
             ));
         }
         (!self.is_primary).then(|| {
-            format!("no primary answered: this is what replica {} knows, which does not lead", self.by.0)
+            format!("no primary answered: this is what replica {} knows, and it does not lead", self.by.0)
         })
     }
 }
@@ -91,8 +91,8 @@ fn waits_for(missing: &[ReplicaId]) -> String {
 }
 
 impl Operator {
-    /// Where a member is reached. The shard itself knows that only of those that joined it later.
-    fn place(&self, member: &Member) -> Option<String> {
+    /// A member's address. The shard itself stores addresses only for replicas that joined later.
+    fn address(&self, member: &Member) -> Option<String> {
         self.cluster.replicas.get(&member.id).map(|target| target.endpoint.to_string())
     }
 
@@ -110,8 +110,8 @@ impl Operator {
         );
         for (member, known) in answer.members.list().iter().zip(&answer.known) {
             let (role, state) = (answer.role(member), answer.state(member, known));
-            let place = self.place(member).unwrap_or_else(|| "address not among --replicas".into());
-            println!("replica {}  {role:<9}  {state}  {place}", member.id.0);
+            let address = self.address(member).unwrap_or_else(|| "address not among --replicas".into());
+            println!("replica {}  {role:<9}  {state}  {address}", member.id.0);
         }
         if let Some(remark) = answer.remark() {
             println!("{remark}");
@@ -126,7 +126,7 @@ impl Operator {
                 "acknowledged": answer.acknowledged(member, known),
                 "silent_ms": known.silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
                 "runs_release": known.runs,
-                "address": self.place(member),
+                "address": self.address(member),
             })
         });
         let quorums = answer.members.quorums();
@@ -141,7 +141,7 @@ impl Operator {
             "votes": quorums.view_change,
             "primary": answer.leader().map(|id| id.0),
             "quorum": answer.has_quorum(),
-            "waits_for": answer.unborn.as_ref().map(|missing| missing.iter().map(|id| id.0).collect::<Vec<_>>()),
+            "waits_for": answer.bootstrapping.as_ref().map(|missing| missing.iter().map(|id| id.0).collect::<Vec<_>>()),
             "replicas": members.collect::<Vec<_>>(),
         })
     }
@@ -155,19 +155,19 @@ mod tests {
 
     use super::*;
 
-    /// What one of three says in a view that names `primary`.
-    fn said(by: u16, primary: u16, is_primary: bool) -> Answer {
-        let heard = Known { acknowledged: 0, runs: 1, silent: Some(Duration::ZERO) };
+    /// The report of replica `by` of three, in a view whose primary is `primary`.
+    fn report(by: u16, primary: u16, is_primary: bool) -> Answer {
+        let reachable = Known { acknowledged: 0, runs: 1, silent: Some(Duration::ZERO) };
         let members = Members::first(3, 2).expect("a majority");
         Answer {
             members,
-            known: vec![heard; 3],
+            known: vec![reachable; 3],
             release: 1,
             cleared: 0,
             by: ReplicaId(by),
             primary: ReplicaId(primary),
             is_primary,
-            unborn: None,
+            bootstrapping: None,
             view: u64::from(primary),
             commit: 7,
             error: None,
@@ -175,15 +175,15 @@ mod tests {
     }
 
     #[test]
-    fn who_only_follows_is_not_believed_to_know_what_others_have() {
-        let (of_primary, of_backup) = (said(0, 0, true), said(1, 0, false));
+    fn only_the_primary_reports_the_progress_of_others() {
+        let (of_primary, of_backup) = (report(0, 0, true), report(1, 0, false));
         assert_eq!((of_primary.leader(), of_backup.leader()), (Some(ReplicaId(0)), Some(ReplicaId(0))));
         let other = &of_primary.members.list()[2];
         assert!(of_primary.state(other, &of_primary.known[2]).starts_with("acknowledged nothing yet"));
         assert!(of_backup.state(other, &of_backup.known[2]).starts_with("acknowledged: not known"));
         assert_eq!(of_primary.remark(), None);
         assert!(of_backup.remark().expect("a remark").contains("what replica 1 knows"));
-        // Its view names it, and it does not say that it leads.
-        assert_eq!(said(1, 1, false).leader(), None);
+        // It is the primary of its view, but does not claim to lead.
+        assert_eq!(report(1, 1, false).leader(), None);
     }
 }

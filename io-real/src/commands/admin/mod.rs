@@ -1,11 +1,12 @@
-//! The operator's side of membership: asks the replicas who they are, and the primary for a change. What else an
-//! operator asks of a running shard is in the rooms below: `lead`, `erase`, `retention`; `shown` is what they read of the members.
+//! Operator commands for a running shard. This file lists and changes the members, and finds the primary for the
+//! submodules.
 //!
-//! The one law: **a change is for the members that were seen** (their number goes with it), so that asking again after
-//! a lost answer can't do it twice.
+//! Invariant: a membership change names the config number that it is based on, so a retry after a lost reply cannot
+//! apply it twice.
 
 mod cluster;
 pub mod erase;
+mod error;
 mod members_output;
 pub mod retention;
 pub mod transfer_leader;
@@ -22,21 +23,22 @@ use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::frame::{Command, Frame};
 
 use self::cluster::Cluster;
+use self::error::AdminError;
 use super::Failure;
 use crate::cli;
-use crate::crypto::keys::numbered;
 use crate::net::error::LinkError;
 use crate::server::startup;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a command keeps retrying.
+const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 const IO: Duration = Duration::from_secs(1);
-/// Replicas say something ten times a second.
+/// A replica counts as down after this much silence. Replicas ping ten times a second by default.
 const SILENT: Duration = Duration::from_secs(1);
-/// How long others are waited for when the primary has answered: one that leads no more may not know it yet.
+/// How long to wait for other replies after a primary has answered, because a deposed primary may not know it yet.
 const OTHERS: Duration = Duration::from_millis(50);
 
-/// What a replica says of the members.
+/// One replica's report on the members.
 #[derive(Debug)]
 struct Answer {
     members: Members,
@@ -44,28 +46,28 @@ struct Answer {
     known: Vec<Known>,
     /// The release in force.
     release: u32,
-    /// Erasures up to this op are gone from the disk of who answers.
+    /// Erasures up to this op are gone from this replica's disk.
     cleared: u64,
-    /// Who answers.
+    /// The replica that answered.
     by: ReplicaId,
-    /// Whom its view names.
+    /// The primary of its view.
     primary: ReplicaId,
     is_primary: bool,
-    /// Whom it waits for, if it is one of a new shard that has not begun.
-    unborn: Option<Vec<ReplicaId>>,
+    /// During bootstrap, the replicas that it waits for.
+    bootstrapping: Option<Vec<ReplicaId>>,
     view: u64,
     commit: u64,
     error: Option<ErrorCode>,
 }
 
-/// What the replica that answers knows of a member.
+/// What the answering replica knows about one member.
 #[derive(Clone, Copy, Debug)]
 struct Known {
-    /// What its process that runs now acknowledged; zero if that is not known.
+    /// The op that its current incarnation acknowledged, or zero if unknown.
     acknowledged: u64,
-    /// The newest release that it said it runs.
+    /// The newest release that it reported.
     runs: u32,
-    /// How long ago it was heard; none if it never was.
+    /// The time since its last frame, or `None` if there was none.
     silent: Option<Duration>,
 }
 
@@ -76,9 +78,9 @@ struct Operator {
     failures: BTreeMap<ReplicaId, LinkError>,
 }
 
-pub fn members(args: &cli::Members) -> Result<(), String> {
+pub fn members(args: &cli::Members) -> Result<(), Failure> {
     let mut operator = Operator::new(&args.shard)?;
-    let answer = operator.look()?;
+    let answer = operator.current()?;
     if args.json {
         println!("{}", operator.as_json(&answer));
     } else {
@@ -87,7 +89,7 @@ pub fn members(args: &cli::Members) -> Result<(), String> {
     Ok(())
 }
 
-pub fn change(args: &cli::Shard, change: &Change) -> Result<(), String> {
+pub fn change(args: &cli::Shard, change: &Change) -> Result<(), Failure> {
     apply(Operator::new(args)?, change)
 }
 
@@ -100,24 +102,17 @@ pub fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> 
             configured
         }
         (None, Some(given), _) => startup::require_loopback(given).map(|()| given)?,
-        _ => {
-            let at = args.address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
-            let cause = format!(
-                "expected a node with `replica = {}`{at} under [nodes]: `tigerchat init --add` creates one",
-                id.0
-            );
-            return Err(numbered(ErrorCode::ConfigConflict, cause).into());
-        }
+        _ => return Err(AdminError::NotConfigured { replica: id.0, address: args.address.clone() }.into()),
     };
     // Configured nodes take addresses from their configuration, so a name that is too long for the log can be left out.
     let address = address.socket().map_or_else(|| address.to_string(), |socket| socket.to_string());
     let address =
         Some(address.into_bytes()).filter(|address| address.len() <= ADDRESS_MAX).unwrap_or_default();
-    Ok(apply(operator, &change(id, address))?)
+    apply(operator, &change(id, address))
 }
 
-fn apply(mut operator: Operator, change: &Change) -> Result<(), String> {
-    let answer = operator.carry_through(change)?;
+fn apply(mut operator: Operator, change: &Change) -> Result<(), Failure> {
+    let answer = operator.reconfigure(change)?;
     operator.show(&answer);
     if let Change::Replace { id, .. } = change {
         println!(
@@ -129,48 +124,45 @@ fn apply(mut operator: Operator, change: &Change) -> Result<(), String> {
 }
 
 impl Operator {
-    fn new(args: &cli::Shard) -> Result<Self, String> {
-        Ok(Self {
-            cluster: Cluster::new(args).map_err(|error| error.to_string())?,
-            failures: BTreeMap::new(),
-        })
+    fn new(args: &cli::Shard) -> Result<Self, Failure> {
+        Ok(Self { cluster: Cluster::new(args)?, failures: BTreeMap::new() })
     }
 
-    /// Asks until some change is done or refused for good.
-    fn carry_through(&mut self, change: &Change) -> Result<Answer, String> {
-        let now = self.look()?;
-        // Said again after an answer that was lost. Whoever is gone may never have been: that is worth an error.
+    /// Retries until the members have changed, the change is refused permanently, or time runs out.
+    fn reconfigure(&mut self, change: &Change) -> Result<Answer, AdminError> {
+        let now = self.current()?;
+        // A repeated command succeeds, except for a removal: an absent id may be a typo, which deserves an error.
         if !matches!(change, Change::Remove { .. }) && is_done(change, &now.members) {
             return Ok(now);
         }
         let base = now.members.number;
-        let end = Instant::now() + PATIENCE;
-        let mut last = String::from("no primary was found");
+        let end = Instant::now() + TIMEOUT;
+        let mut last = AdminError::NoPrimary;
         while Instant::now() < end {
             let Some(answer) = self.ask_all(Some((base, change))) else {
                 sleep(PAUSE);
                 continue;
             };
             if answer.members.number > base {
-                // Accepted by us or by a primary whose answer was lost; or somebody else was quicker.
+                // Either our change was accepted, perhaps with a lost reply, or another change came first.
                 return if is_done(change, &answer.members) {
                     Ok(answer)
                 } else {
-                    Err(ErrorCode::ConfigChanged.to_string())
+                    Err(AdminError::Refused(ErrorCode::ConfigChanged))
                 };
             }
             match answer.error {
-                Some(error) if !error.entry().temporary => return Err(error.to_string()),
-                Some(error) => last = error.to_string(),
+                Some(error) if !error.entry().temporary => return Err(AdminError::Refused(error)),
+                Some(error) => last = AdminError::Refused(error),
                 None => {}
             }
             sleep(PAUSE);
         }
-        Err(format!("not done after {} s: {last}", PATIENCE.as_secs()))
+        Err(last.timed_out())
     }
 
-    /// Who the members are, as the primary says; or, if there is none, whoever knows the newest ones.
-    fn look(&mut self) -> Result<Answer, String> {
+    /// The primary's report or, if no primary answers, the report with the newest members.
+    fn current(&mut self) -> Result<Answer, AdminError> {
         let end = Instant::now() + IO;
         loop {
             match self.ask_all(None) {
@@ -182,18 +174,10 @@ impl Operator {
     }
 
     /// The error when no replica answers, with the cause for each.
-    fn unreachable(&self) -> String {
-        let causes = self.failures.iter().map(|(id, error)| {
-            let cause = numbered(error.rejection().unwrap_or(ErrorCode::PeerUnreachable), error);
-            format!("\n  replica {} at {}: {cause}", id.0, self.cluster.replicas[id].endpoint)
-        });
-        let hint = match self.cluster.credentials {
-            Some(_) => "are they running?",
-            None => {
-                "are they running, and are --cluster and --replicas theirs? Nodes that run `serve` need --config"
-            }
-        };
-        format!("no replica answers: {hint}{}", causes.collect::<String>())
+    fn unreachable(&mut self) -> AdminError {
+        let failures = std::mem::take(&mut self.failures).into_iter();
+        let causes = failures.map(|(id, error)| (id, self.cluster.replicas[&id].endpoint.clone(), error));
+        AdminError::Unreachable { is_plain: self.cluster.credentials.is_none(), causes: causes.collect() }
     }
 
     /// Asks all replicas at once, so that one that is down does not delay the primary's answer. Learns their addresses too.
@@ -218,7 +202,7 @@ impl Operator {
                 end = end.min(Instant::now() + OTHERS);
             }
             let rank = |answer: &Answer| {
-                (answer.is_primary, answer.unborn.is_none(), answer.members.number, answer.view)
+                (answer.is_primary, answer.bootstrapping.is_none(), answer.members.number, answer.view)
             };
             if best.as_ref().is_none_or(|best| rank(best) < rank(&answer)) {
                 best = Some(answer);
@@ -253,7 +237,7 @@ impl Answer {
         let Some(Address::Replica { replica: by, .. }) = header.from() else { return None };
         Some(Self {
             by,
-            unborn: (header.flags.get() & 2 == 2).then(|| missing.collect()),
+            bootstrapping: (header.flags.get() & 2 == 2).then(|| missing.collect()),
             members,
             known,
             release,
@@ -267,26 +251,7 @@ impl Answer {
     }
 }
 
-/// Why the shard refuses what is to be done in a room. The registry's advice is for chat clients where they meet the error too.
-fn refusal(error: ErrorCode, tenant: u32, room: &str) -> String {
-    match error {
-        ErrorCode::RoomUnknown => numbered(
-            error,
-            format!(
-                "expected a room of tenant {tenant}, found none that is called {room:?}: look at --room and --tenant \
-                 (`tigerchat inspect FILE` lists the rooms that a stopped replica has)"
-            ),
-        ),
-        _ => error.to_string(),
-    }
-}
-
-/// What a command waits for that asks again by itself.
-fn obstacle(error: ErrorCode) -> String {
-    numbered(error, error.entry().message)
-}
-
-/// Whether the members are as the change wants them.
+/// Whether the members already reflect the change.
 fn is_done(change: &Change, members: &Members) -> bool {
     let is_at = |id, address: &[u8]| members.get(id).is_some_and(|member: &Member| member.address == address);
     match change {

@@ -1,7 +1,7 @@
-//! The operator says how long messages are kept, of a room or of a tenant's rooms, and looks at what was said.
+//! `tigerchat retention`: shows and sets the retention rules of a room or a tenant.
 //!
-//! The one law: **what is shown is what the shard acts by**: it is read from the primary, after the change if one was
-//! made. A change says what a rule is to be, not what it is to be changed by: it may be sent again.
+//! Invariant: the output is read from the primary, after any change, so it shows the rules in force. A change sets
+//! absolute values, so it is safe to retry.
 
 use std::str::FromStr;
 use std::thread::sleep;
@@ -17,23 +17,34 @@ use tigerchat_core::wire::frame::Command;
 use tigerchat_core::wire::retention::{FOREVER, INHERITED, Policy, Retain, Retained};
 
 use super::erase::Session;
-use super::{Operator, PATIENCE, PAUSE, obstacle, refusal};
+use super::{AdminError, Operator, PAUSE, TIMEOUT};
 use crate::cli;
 use crate::cli::parse::{UNITS, parse_seconds};
+use crate::commands::Failure;
 
-/// By whom the change is.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidRule {
+    #[error("expected a number of messages from 1 to {}, `forever` or `default`, found {:?}", FOREVER - 1, .0)]
+    Count(String),
+    #[error("expected an age with a unit (30s, 15m, 12h, 90d, 8w), `forever` or `default`, found {0:?}")]
+    Age(String),
+    #[error("expected --messages or --age, or both, found neither")]
+    Neither,
+}
+
+/// The author of the change.
 const OPERATOR: &str = "operator";
 
 /// How many messages are kept: `5000`, `forever`, or `default`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Count(pub u32);
 
-/// How old they may become: `90d`, `12h`, `forever`, or `default`.
+/// The maximum age of messages, in seconds: `90d`, `12h`, `forever`, or `default`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Age(pub u32);
 
-/// Words that are no number.
-fn word(text: &str) -> Option<u32> {
+/// The values `forever` and `default`.
+fn keyword(text: &str) -> Option<u32> {
     match text {
         "forever" => Some(FOREVER),
         "default" => Some(INHERITED),
@@ -46,39 +57,36 @@ fn is_limit(number: &u32) -> bool {
 }
 
 impl FromStr for Count {
-    type Err = String;
+    type Err = InvalidRule;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        word(text).or_else(|| text.parse().ok().filter(is_limit)).map(Self).ok_or_else(|| {
-            format!(
-                "expected a number of messages from 1 to {}, `forever` or `default`, found {text:?}",
-                FOREVER - 1
-            )
-        })
+    fn from_str(text: &str) -> Result<Self, InvalidRule> {
+        keyword(text)
+            .or_else(|| text.parse().ok().filter(is_limit))
+            .map(Self)
+            .ok_or_else(|| InvalidRule::Count(text.into()))
     }
 }
 
 impl FromStr for Age {
-    type Err = String;
+    type Err = InvalidRule;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        word(text).or_else(|| parse_seconds(text).filter(is_limit)).map(Self).ok_or_else(|| {
-            format!(
-                "expected an age with its unit (30s, 15m, 12h, 90d, 8w), `forever` or `default`, found {text:?}"
-            )
-        })
+    fn from_str(text: &str) -> Result<Self, InvalidRule> {
+        keyword(text)
+            .or_else(|| parse_seconds(text).filter(is_limit))
+            .map(Self)
+            .ok_or_else(|| InvalidRule::Age(text.into()))
     }
 }
 
-/// An age as a person would write it.
+/// Formats an age in the largest unit that divides it, so that `--age` accepts the result.
 fn age_text(seconds: u32) -> String {
     let whole = UNITS.into_iter().find(|(_, unit)| seconds > 0 && seconds.is_multiple_of(*unit));
     whole.map_or_else(|| format!("{seconds}s"), |(name, unit)| format!("{}{name}", seconds / unit))
 }
 
-pub fn set(args: &cli::RetentionSet) -> Result<(), String> {
+pub fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
     if args.messages.is_none() && args.age.is_none() {
-        return Err("expected --messages or --age, or both, found neither".into());
+        return Err(InvalidRule::Neither.into());
     }
     let mut operator = Operator::new(&args.of.shard)?;
     let retain = Retain {
@@ -90,31 +98,31 @@ pub fn set(args: &cli::RetentionSet) -> Result<(), String> {
     };
     let mut commands = Vec::new();
     ChatCommand::Retain(retain).encode(&mut commands).expect("a Vec is never full");
-    operator.patiently(&args.of, |operator, session| {
+    operator.with_retries(&args.of, |operator, session| {
         let reply = operator.request(session, RequestKind::Commands, &commands)?;
-        let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| "an empty reply")?;
+        let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
         Ok(outcome.error.map_or(Ok(()), Err))
     })?;
     show_with(&mut operator, &args.of)
 }
 
-pub fn show(args: &cli::RetentionOf) -> Result<(), String> {
+pub fn show(args: &cli::RetentionOf) -> Result<(), Failure> {
     show_with(&mut Operator::new(&args.shard)?, args)
 }
 
-fn show_with(operator: &mut Operator, args: &cli::RetentionOf) -> Result<(), String> {
+fn show_with(operator: &mut Operator, args: &cli::RetentionOf) -> Result<(), Failure> {
     let (tenant, room) = (TenantId(args.tenant), args.room.as_deref().unwrap_or(""));
     let mut query = Vec::new();
     Query::Retention { tenant, room }.encode(&mut query).expect("a Vec is never full");
-    let (head, retained) = operator.patiently(args, |operator, session| {
+    let (head, retained) = operator.with_retries(args, |operator, session| {
         let answer = operator.exchange(session, Command::Query, &query, Command::Answer)?;
         let mut reader = Reader::new(answer.body());
-        let unclear = |_| "an answer that nobody understands".to_owned();
-        let head = AnswerHead::decode(&mut reader).map_err(unclear)?;
+        let malformed = |_| AdminError::Malformed;
+        let head = AnswerHead::decode(&mut reader).map_err(malformed)?;
         if let Some(error) = head.error {
             return Ok(Err(error));
         }
-        Ok(Ok((head, Retained::decode(&mut reader).map_err(unclear)?)))
+        Ok(Ok((head, Retained::decode(&mut reader).map_err(malformed)?)))
     })?;
     if args.json {
         println!("{}", as_json(args, &head, &retained));
@@ -168,8 +176,7 @@ fn as_text(args: &cli::RetentionOf, head: &AnswerHead, retained: &Retained) -> S
     let or_forever = |rule| if rule == INHERITED { FOREVER } else { rule };
     text += &line("in force", Policy { messages: or_forever(messages), age_s: or_forever(age_s) });
     if retained.late_s > 0 {
-        text +=
-            &format!("a message that is too old is served for up to {} more\n", age_text(retained.late_s));
+        text += &format!("an expired message may be served for up to {} longer\n", age_text(retained.late_s));
     }
     if args.room.is_some() {
         let AnswerHead { first, head, .. } = head;
@@ -182,28 +189,25 @@ fn as_text(args: &cli::RetentionOf, head: &AnswerHead, retained: &Retained) -> S
 }
 
 impl Operator {
-    /// Does something in a session with the primary, again until it is done or refused for good.
-    fn patiently<T>(
+    /// Runs `once` in a session with the primary, until it succeeds, is refused permanently, or time runs out.
+    fn with_retries<T>(
         &mut self,
         of: &cli::RetentionOf,
-        mut once: impl FnMut(&mut Self, &mut Session) -> Result<Result<T, ErrorCode>, String>,
-    ) -> Result<T, String> {
-        let (end, mut last) = (Instant::now() + PATIENCE, String::from("no primary answers"));
+        mut once: impl FnMut(&mut Self, &mut Session) -> Result<Result<T, ErrorCode>, AdminError>,
+    ) -> Result<T, AdminError> {
+        let (end, mut last) = (Instant::now() + TIMEOUT, AdminError::NoPrimary);
         while Instant::now() < end {
             match self.open().and_then(|mut session| once(self, &mut session)) {
                 Ok(Ok(done)) => return Ok(done),
                 Ok(Err(error)) if !error.entry().temporary => {
-                    return Err(refusal(error, of.tenant, of.room.as_deref().unwrap_or("")));
+                    return Err(AdminError::in_room(error, of.tenant, of.room.as_deref().unwrap_or("")));
                 }
-                Ok(Err(error)) => last = obstacle(error),
+                Ok(Err(error)) => last = AdminError::Busy(error),
                 Err(why) => last = why,
             }
             sleep(PAUSE);
         }
-        Err(format!(
-            "not done after {} s: {last} (is a quorum there? `tigerchat members` shows who is)",
-            PATIENCE.as_secs()
-        ))
+        Err(last.timed_out())
     }
 }
 

@@ -1,8 +1,8 @@
-//! The operator gives the lead of a shard to a replica of their choice, and waits until it leads.
+//! `tigerchat transfer-leader`: moves leadership to another replica, and waits until that replica leads.
 //!
-//! The one law: **done is what the new primary says of itself.** The old one only promises to try: the replica that is
-//! meant may decline, and then all is as it was, and is asked for again until it is done or there is no more time. Whoever
-//! leads instead of the first primary is not asked to give the lead away again, unless somebody else was named.
+//! Invariant: the transfer is done only when the new primary itself reports that it leads. The old primary only agrees
+//! to try; if the target declines, nothing changes and the command retries until its timeout. Without `--to`, a replica
+//! that took over from the first primary is never asked to transfer again (H58).
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -14,15 +14,39 @@ use tigerchat_core::wire::frame::Command;
 
 use super::{Answer, Operator, PAUSE, ask};
 use crate::cli;
+use crate::commands::Failure;
 
-/// It takes milliseconds; what may come first is a view change, a change of members or a replica that catches up.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// What the primary has begun ends within so long: it gives up after 100 ms, and a view change may follow that.
+/// A transfer takes milliseconds, but may have to wait for a view change, a reconfiguration or a lagging replica.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest that one attempt takes: the primary gives up after 100 ms, and a view change may follow.
 const ATTEMPT: Duration = Duration::from_millis(500);
-/// Between two looks at who leads: the time that is told is right to that.
-const LOOK: Duration = Duration::from_millis(1);
+/// The time between two polls, and so the precision of the reported duration.
+const POLL: Duration = Duration::from_millis(1);
 
-/// Who led, who leads, since which view, and how long that took.
+#[derive(Debug, thiserror::Error)]
+enum TransferError {
+    #[error("{0}")]
+    Refused(ErrorCode),
+    #[error("not done after {} s{}: {last}", after.as_secs(), describe_leader(*first, *now))]
+    TimedOut { after: Duration, first: Option<ReplicaId>, now: Option<ReplicaId>, last: Obstacle },
+}
+
+/// Why the last attempt failed.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("no primary was found")]
+    NoPrimary,
+    #[error("replica {0} leads, but there was no time left to ask it")]
+    NotAsked(u16),
+    #[error("replica {0} began the transfer, but the target declined or did not take over in time")]
+    Declined(u16),
+    #[error("replica {0} leads, but does not answer")]
+    NoAnswer(u16),
+    #[error("{0}")]
+    Refused(ErrorCode),
+}
+
+/// A completed transfer.
 #[derive(Debug)]
 struct Transferred {
     from: ReplicaId,
@@ -31,8 +55,8 @@ struct Transferred {
     took: Duration,
 }
 
-pub fn run(args: &cli::TransferLeader) -> Result<(), String> {
-    let done = Operator::new(&args.shard)?.transfer(args.to.map(ReplicaId), PATIENCE)?;
+pub fn run(args: &cli::TransferLeader) -> Result<(), Failure> {
+    let done = Operator::new(&args.shard)?.transfer(args.to.map(ReplicaId), TIMEOUT)?;
     let (from, to, view) = (done.from.0, done.to.0, done.view);
     let ms = (done.took.as_secs_f64() * 10_000.0).round() / 10.0;
     if args.json {
@@ -40,34 +64,38 @@ pub fn run(args: &cli::TransferLeader) -> Result<(), String> {
     } else if from == to {
         println!("replica {to} leads already, in view {view}");
     } else {
-        println!("replica {to} leads, in view {view}: replica {from} gave it the lead within {ms} ms");
+        println!("replica {to} leads, in view {view}: replica {from} transferred leadership in {ms} ms");
     }
     Ok(())
 }
 
-/// For whoever waited in vain: who led at first, and who leads now, as far as anybody says so.
-fn where_the_lead_is(first: Option<ReplicaId>, now: Option<ReplicaId>) -> String {
+/// Compares the current primary, if one is known, with the first one.
+fn describe_leader(first: Option<ReplicaId>, now: Option<ReplicaId>) -> String {
     match now {
-        Some(now) if first == Some(now) => ", and the lead is where it was".into(),
+        Some(now) if first == Some(now) => ", and the primary is unchanged".into(),
         Some(now) => format!(", and replica {} leads", now.0),
-        None if first.is_some() => ", and nobody says that they lead now".into(),
+        None if first.is_some() => ", and no replica claims to lead now".into(),
         None => String::new(),
     }
 }
 
 impl Operator {
-    /// Done is when another replica leads than at first (the target, if there is one), however it came to that: an answer
-    /// may be lost, and a hand-over may take longer than we wait for it.
-    fn transfer(&mut self, target: Option<ReplicaId>, patience: Duration) -> Result<Transferred, String> {
-        let (end, mut last) = (Instant::now() + patience, String::from("no primary was found"));
-        // Who led when we first found a primary, and when that was.
+    /// Succeeds as soon as the target leads or, without a target, any replica but the first primary. The cause does not
+    /// matter: a reply may be lost, and an attempt may finish after we stopped waiting for it.
+    fn transfer(
+        &mut self,
+        target: Option<ReplicaId>,
+        timeout: Duration,
+    ) -> Result<Transferred, TransferError> {
+        let (end, mut last) = (Instant::now() + timeout, Obstacle::NoPrimary);
+        // The first primary that was found, and when.
         let mut first: Option<(ReplicaId, Instant)> = None;
         loop {
             let seen = self.ask_all(None).filter(|answer| answer.is_primary);
             let leads = seen.as_ref().map(|answer| answer.primary);
             if let Some(Answer { primary: to, view, .. }) = seen {
                 let (from, began) = *first.get_or_insert_with(|| {
-                    last = format!("replica {} leads, and there was no time to ask it", to.0);
+                    last = Obstacle::NotAsked(to.0);
                     (to, Instant::now())
                 });
                 if target.map_or(to != from, |target| to == target) {
@@ -76,32 +104,35 @@ impl Operator {
                 }
             }
             if Instant::now() >= end {
-                let stands = where_the_lead_is(first.map(|(from, _)| from), leads);
-                return Err(format!("not done after {} s{stands}: {last}", patience.as_secs()));
+                return Err(TransferError::TimedOut {
+                    after: timeout,
+                    first: first.map(|(from, _)| from),
+                    now: leads,
+                    last,
+                });
             }
             if let (Some(leads), Some((from, began))) = (leads, first) {
-                match self.ask_to_hand_over(leads, target) {
+                match self.ask_to_transfer(leads, target) {
                     Some(Ok(())) => {
                         let until = Instant::now() + ATTEMPT;
                         if let Some((to, view)) = self.await_successor(leads, target, until) {
                             return Ok(Transferred { from, to, view, took: began.elapsed() });
                         }
-                        last = format!(
-                            "replica {} began to hand over, but who was to lead declined, or did not take it in time",
-                            leads.0
-                        );
+                        last = Obstacle::Declined(leads.0);
                     }
-                    Some(Err(error)) if !error.entry().temporary => return Err(error.to_string()),
-                    Some(Err(error)) => last = error.to_string(),
-                    None => last = format!("replica {} leads, and does not answer", leads.0),
+                    Some(Err(error)) if !error.entry().temporary => {
+                        return Err(TransferError::Refused(error));
+                    }
+                    Some(Err(error)) => last = Obstacle::Refused(error),
+                    None => last = Obstacle::NoAnswer(leads.0),
                 }
             }
             sleep(PAUSE);
         }
     }
 
-    /// Whether the primary begins; nothing if it does not answer.
-    fn ask_to_hand_over(
+    /// Whether the primary starts a transfer, or `None` if it does not answer.
+    fn ask_to_transfer(
         &mut self,
         primary: ReplicaId,
         target: Option<ReplicaId>,
@@ -113,25 +144,25 @@ impl Operator {
         Some(error.map_or(Ok(()), Err))
     }
 
-    /// Who leads instead of `from`, and in which view, as soon as they say so themselves.
+    /// Polls until a replica other than `from` reports that it leads. Returns it and its view.
     fn await_successor(
         &mut self,
         from: ReplicaId,
         target: Option<ReplicaId>,
         until: Instant,
     ) -> Option<(ReplicaId, u64)> {
-        let mut whom = target.unwrap_or(from);
+        let mut polled = target.unwrap_or(from);
         while Instant::now() < until {
-            let answer = ask(&self.cluster, whom, None).ok();
+            let answer = ask(&self.cluster, polled, None).ok();
             if let Some(answer) = &answer
                 && answer.is_primary
                 && answer.primary != from
             {
                 return Some((answer.primary, answer.view));
             }
-            // Nobody was named: whoever leads now knows who leads next.
-            whom = target.unwrap_or_else(|| answer.map_or(from, |answer| answer.primary));
-            sleep(LOOK);
+            // Without a target, follow the primary that each answer names.
+            polled = target.unwrap_or_else(|| answer.map_or(from, |answer| answer.primary));
+            sleep(POLL);
         }
         None
     }
@@ -153,20 +184,20 @@ mod tests {
     use super::*;
     use crate::commands::admin::cluster::Cluster;
     use crate::net::dialer::Target;
-    use crate::server::launch::{SHARD, replica_address};
+    use crate::server::{SHARD, replica_address};
 
     const CLUSTER: ClusterId = ClusterId(7);
     const PAYLOAD_MAX: usize = 4096;
     const NOBODY: u16 = u16::MAX;
 
-    /// Three replicas of which one leads: its id, and how often it was given away.
+    /// The state of three mock replicas: the primary's id, and the number of transfers.
     #[derive(Default)]
     struct Lead {
         with: AtomicU16,
         given: AtomicU16,
     }
 
-    /// Answers who leads. Whoever does gives the lead to the next one when asked, and the answer to that is lost.
+    /// Reports the primary. Asked to transfer, the primary passes leadership to the next replica and drops the reply.
     fn answer(mut stream: TcpStream, me: u16, lead: &Lead) -> Option<()> {
         let mut header = [0; FRAME_HEADER];
         stream.read_exact(&mut header).ok()?;
@@ -178,13 +209,13 @@ mod tests {
             lead.with.store((me + 1) % 3, SeqCst);
             return None;
         }
-        let mut said = Vec::new();
+        let mut body = Vec::new();
         let members = Members::first(3, 2).expect("a majority");
-        members.encode(&mut said);
-        said.extend([0; 3 * 16 + 12]);
+        members.encode(&mut body);
+        body.extend([0; 3 * 16 + 12]);
         let pool = Pool::new(&[Class { size: PAYLOAD_MAX, count: 1 }]);
-        let mut draft = pool.draft(said.len())?;
-        draft.extend(&said).ok()?;
+        let mut draft = pool.draft(body.len())?;
+        draft.extend(&body).ok()?;
         let mut frame =
             Frame { header: FrameHeader::new(Command::Members, CLUSTER, SHARD), payload: Some(draft.seal()) };
         frame.header.nonce = asked.nonce;
@@ -214,35 +245,35 @@ mod tests {
     }
 
     #[test]
-    fn h58_a_lead_that_was_given_away_is_not_given_away_again_when_the_answer_is_lost() {
+    fn h58_a_transfer_is_not_repeated_when_its_reply_is_lost() {
         let lead = Arc::new(Lead::default());
-        let done = operator(&lead).transfer(None, PATIENCE).expect("another one leads");
+        let done = operator(&lead).transfer(None, TIMEOUT).expect("another one leads");
         assert_eq!((done.from, done.to, done.view), (ReplicaId(0), ReplicaId(1), 1));
         assert_eq!(lead.given.load(SeqCst), 1, "once");
-        // To somebody who is named it goes on until they lead.
-        let done = operator(&lead).transfer(Some(ReplicaId(0)), PATIENCE).expect("it comes to them");
+        // With a target, transfers continue until the target leads.
+        let done = operator(&lead).transfer(Some(ReplicaId(0)), TIMEOUT).expect("it comes to them");
         assert_eq!((done.from, done.to, done.view), (ReplicaId(1), ReplicaId(0), 3));
     }
 
     #[test]
-    fn who_does_not_answer_keeps_nobody_waiting_who_hears_the_primary() {
+    fn a_silent_replica_does_not_delay_the_answer_of_the_primary() {
         let mut operator = operator(&Arc::new(Lead::default()));
-        // It takes connections, and says nothing: so a replica looks that reads its disk.
+        // It accepts connections and never answers, like a replica that is still reading its disk.
         let mute = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let target = Target::unnamed(replica_address(3), mute.local_addr().expect("bound"));
         operator.cluster.replicas.insert(ReplicaId(3), target);
         let began = Instant::now();
-        assert!(operator.look().expect("an answer").is_primary);
+        assert!(operator.current().expect("an answer").is_primary);
         assert!(began.elapsed() < super::super::IO, "{:?}", began.elapsed());
     }
 
     #[test]
-    fn where_the_lead_is_is_said_only_if_it_is_known() {
+    fn a_timeout_names_the_primary_only_if_it_is_known() {
         let lead = Arc::new(Lead { with: NOBODY.into(), given: 0.into() });
         let why = operator(&lead).transfer(None, Duration::ZERO).expect_err("nobody leads");
-        assert_eq!(why, "not done after 0 s: no primary was found");
+        assert_eq!(why.to_string(), "not done after 0 s: no primary was found");
         lead.with.store(2, SeqCst);
         let why = operator(&lead).transfer(None, Duration::ZERO).expect_err("there was no time");
-        assert!(why.contains("the lead is where it was: replica 2 leads"), "{why}");
+        assert!(why.to_string().contains("the primary is unchanged: replica 2 leads"), "{why}");
     }
 }

@@ -1,6 +1,6 @@
-//! `backup.json`: what people want to know of a backup, and what `restore` compares with the rest.
+//! `backup.json`: a readable summary of a backup, which `restore` compares with the other files.
 //!
-//! The one law: **nothing is guessed**: a member that is missing or not known is an error.
+//! Invariant: a missing or unknown field is an error.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ pub struct About {
     pub tigerchat_backup: u32,
     pub cluster: String,
     pub shard: u32,
-    /// The replica whose file it is of.
+    /// The replica whose data file was copied.
     pub replica: u16,
     pub lineage: u32,
     pub checkpoint: u64,
@@ -22,12 +22,12 @@ pub struct About {
     pub entries: u64,
     /// Blocks of the checkpoint.
     pub blocks: u64,
-    /// Of a sealed one: by which key `blocks` and `log` are sealed.
+    /// If the backup is encrypted, the key of `blocks` and `log`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sealed: Option<SealedWith>,
 }
 
-/// The key of a backup, under a master key, in hexadecimal digits.
+/// The id of a master key and the backup key that it wraps, in hexadecimal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SealedWith {
@@ -36,7 +36,7 @@ pub struct SealedWith {
 }
 
 impl About {
-    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(bytes).map_err(|error| error.to_string())
+    pub fn parse(bytes: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(bytes)
     }
 }

@@ -1,9 +1,8 @@
-//! A backup of a replica's data file, of one that is stopped or that a replica is serving from.
+//! `tigerchat backup`: copies a data file, which it opens read-only, while its replica is running or stopped.
 //!
-//! The one law: **a backup is one moment of a replica, or there is none**: the checkpoint that the superblock names, every
-//! block of it checked by digest, and the entries of the log behind it; when the superblock speaks of another log or
-//! another checkpoint afterwards, what was copied is of two moments, and it begins again with what differs. The file is
-//! opened for reading only. Format: `docs/formats.md`, "Backup".
+//! Invariant: a backup is a consistent snapshot of one replica: the checkpoint that the superblock names, with every
+//! block verified by digest, and the log entries after it. If the superblock names another log or checkpoint once
+//! the copy is done, the command retries and copies what changed. Format: `docs/reference/backup-format.md`.
 
 pub mod manifest;
 pub mod record_file;
@@ -14,40 +13,43 @@ use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use ring::hkdf::Prk;
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::offline::{FileBlocks, ReadAt, Stopped};
+use tigerchat_core::offline::{FileBlocks, ReadAt, ReadError, Stopped};
 use tigerchat_core::sha256::Sha256;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sealing::Sealing;
-use tigerchat_core::store::superblock::Superblock;
+use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::wire::entry::Digest;
 
+use super::Failure;
 use crate::cli::Backup;
 use crate::cli::parse::parse_hex;
 use crate::commands::backup::manifest::{About, SealedWith};
-use crate::crypto::keys::{self, MasterKey, Wrapped};
+use crate::crypto::keys::{self, KeyError, MasterKey, Wrapped};
 use crate::crypto::signing::{SIGNING_KEY_FILE, Signed, Signer};
 use crate::disk;
-use crate::server::launch;
+use crate::error::{FileError, InFileExt as _, cannot, joined, numbered};
+use crate::server::data_file;
 
-/// How often it begins again.
+/// The most attempts at a consistent snapshot.
 const TRIES: u32 = 10;
 /// Version of the format.
 pub const VERSION: u32 = 1;
-/// The same of a backup that is sealed.
+/// The version of an encrypted backup.
 pub const SEALED_VERSION: u32 = 2;
 
-/// The parts, in the order in which the sums name them.
+/// The files of a backup, in the order of the checksum file.
 pub const PARTS: [&str; 4] = ["backup.json", "superblock", "blocks", "log"];
-/// Names the parts with their digests, as `sha256sum -c` reads it.
+/// The checksum file, in the format of `sha256sum -c`.
 pub const SUMS: &str = "SHA256SUMS";
-/// Who signed these.
+/// The signature over the checksum file.
 pub const SIGNATURE: &str = "SHA256SUMS.sig";
 
 impl SealedWith {
     fn new(key: &Wrapped) -> Self {
-        Self { master: hex(&key.master), wrapped: hex(&key.wrapped) }
+        Self { master: HEXLOWER.encode(&key.master), wrapped: HEXLOWER.encode(&key.wrapped) }
     }
 
     pub fn key(&self) -> Option<Wrapped> {
@@ -55,17 +57,13 @@ impl SealedWith {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// With what a backup is sealed: made once, however often it begins again.
+/// The key of an encrypted backup, generated once for all attempts.
 #[derive(Default)]
-struct Vault {
+struct BackupKey {
     key: Option<(Prk, Wrapped)>,
 }
 
-impl Vault {
+impl BackupKey {
     fn of(superblock: &Superblock, key: Option<&MasterKey>) -> Self {
         let key = key.filter(|_| superblock.envelope.is_some());
         Self { key: key.map(|key| key.for_backup(&superblock.config)) }
@@ -76,67 +74,99 @@ impl Vault {
     }
 }
 
-/// Why a try came to nothing.
-enum Failed {
-    /// The replica went on meanwhile.
-    Moved,
-    /// Entries of the log are damaged, unless they were being written.
-    Damaged(Vec<u64>),
-    For(String),
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error("{0}: exists already, and backup never overwrites: choose another name")]
+    Exists(PathBuf),
+    #[error("{0}: exists already: if an interrupted backup left it behind, remove it")]
+    DraftExists(PathBuf),
+    #[error("cannot read: {0}")]
+    Unreadable(std::io::Error),
+    #[error("expected a data file, found a shorter one")]
+    TooShort,
+    #[error("{}", numbered(ErrorCode::SignerUnnamed, format_args!(
+        "expected a key to sign the backup with, found none: name its file with --sign-key or {SIGNING_KEY_FILE} \
+         (`tigerchat key make-signing FILE` creates one), or pass --unsigned")))]
+    NoSigner,
+    #[error(
+        "the replica wrote a new checkpoint during each of {TRIES} attempts: try again when it is less busy"
+    )]
+    TooBusy,
+    #[error("the file was replaced by another one during the backup")]
+    Replaced,
+    #[error("the checkpoint is damaged, or a state transfer is in progress: use another replica's file")]
+    StateLost,
+    #[error("block {0} is damaged: use another replica's file")]
+    BlockDamaged(u64),
+    #[error(
+        "the log is damaged at op {}: use another replica's file; if none is left, --without-damaged backs up what \
+         comes before the damage", joined(.0, ", ")
+    )]
+    LogDamaged(Vec<u64>),
+    #[error("{}", numbered(ErrorCode::LogLost, format_args!(
+        "the log is damaged at op {}, and there is no other replica: --without-damaged backs up what comes before \
+         the damage", joined(.0, ", "))))]
+    LogLost(Vec<u64>),
+    #[error("the entry of op {0} could not be read a second time")]
+    EntryLost(u64),
+    #[error("cannot write the backup's blocks: {0}")]
+    WriteBlocks(std::io::Error),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
 }
 
-impl From<String> for Failed {
-    fn from(why: String) -> Self {
-        Self::For(why)
+/// Why one attempt failed.
+enum Failed {
+    /// The replica advanced during the attempt.
+    Advanced,
+    /// These log entries are damaged, unless they were being written.
+    Damaged(Vec<u64>),
+    Fatal(BackupError),
+}
+
+impl From<BackupError> for Failed {
+    fn from(error: BackupError) -> Self {
+        Self::Fatal(error)
     }
 }
 
-pub fn run(args: &Backup) -> Result<(), String> {
-    let name = args.file.display();
+pub fn run(args: &Backup) -> Result<(), Failure> {
     let out = &args.out;
     if out.exists() {
-        return Err(format!(
-            "{}: exists already; backup never overwrites: choose another name",
-            out.display()
-        ));
+        return Err(BackupError::Exists(out.clone()).into());
     }
     let mut part = out.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
-    let fail = |error: std::io::Error| format!("{}: {error}", part.display());
+    let fail = cannot("create", &part);
     disk::private_folder().create(&part).map_err(|error| match error.kind() {
-        ErrorKind::AlreadyExists => format!(
-            "{}: exists already: if it is left of a backup that was interrupted, remove it",
-            part.display()
-        ),
-        _ => fail(error),
+        ErrorKind::AlreadyExists => BackupError::DraftExists(part.clone()),
+        _ => fail(error).into(),
     })?;
     let mut signer = None;
-    let opened = disk::DirectReader::open(&args.file).map_err(|error| format!("can't be read: {error}"));
+    let opened = disk::DirectReader::open(&args.file).map_err(BackupError::Unreadable);
     let copied = opened.and_then(|mut file| {
         let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
         signer = signer_for(&superblock(&mut read)?, args)?;
         let key = MasterKey::find(args.key.as_deref())?;
         copy(&mut read, key.as_ref(), signer.as_ref(), args.without_damaged, &part)
     });
-    let done = copied.map_err(|error| format!("{name}: {error}")).and_then(|about| {
+    let done = copied.in_file(&args.file).map_err(Failure::from).and_then(|about| {
         File::open(&part).and_then(|folder| folder.sync_all()).map_err(fail)?;
         std::fs::rename(&part, out).map_err(fail)?;
-        // The name must survive too, before anybody counts on it.
-        disk::flush_folder_of(out).map_err(|error| {
-            format!("{}: is whole, but its folder can't be flushed: {error}", out.display())
-        })?;
+        // The name must be durable too before the command reports success.
+        disk::flush_folder_of(out).map_err(cannot("flush the folder that holds the finished backup", out))?;
         Ok(about)
     });
-    let about = match done {
-        Ok(about) => about,
-        Err(error) => {
-            let _ = std::fs::remove_dir_all(&part);
-            return Err(error);
-        }
-    };
+    let about = done.inspect_err(|_| drop(std::fs::remove_dir_all(&part)))?;
     println!(
-        "{}: cluster {}, shard {}, as of op {} (checkpoint {} of op {}, {} blocks, {} entries of the log)",
+        "{}: cluster {}, shard {}, as of op {} (checkpoint {} at op {}, {} blocks, {} log entries)",
         out.display(),
         about.cluster,
         about.shard,
@@ -149,99 +179,78 @@ pub fn run(args: &Backup) -> Result<(), String> {
     let signed = signer.map_or("not signed".to_owned(), |signer| format!("signed by {}", signer.public()));
     match &about.sealed {
         Some(with) => println!(
-            "{}: sealed with master key {}, {signed}: keep that key as long as the backup",
+            "{}: encrypted with master key {}, {signed}: keep that key as long as the backup",
             out.display(),
             with.master
         ),
-        None => println!("{}: not sealed, {signed}: keep it as safe as the data file", out.display()),
+        None => println!("{}: not encrypted, {signed}: protect it like the data file", out.display()),
     }
     Ok(())
 }
 
-/// Who signs a backup of this file.
-fn signer_for(superblock: &Superblock, args: &Backup) -> Result<Option<Signer>, String> {
+/// The signing key. Only a file of size `dev` may go without one and without `--unsigned`.
+fn signer_for(superblock: &Superblock, args: &Backup) -> Result<Option<Signer>, BackupError> {
     if args.unsigned {
         return Ok(None);
     }
     let signer = Signer::find(args.sign_key.as_deref())?;
-    if signer.is_none() && !launch::is_dev(&superblock.config) {
-        let what = format!(
-            "expected a key to sign the backup with, found none: name its file with --sign-key or {SIGNING_KEY_FILE} \
-             (`tigerchat key make-signing FILE` makes one); --unsigned makes a backup that nobody has signed"
-        );
-        return Err(keys::numbered(ErrorCode::SignerUnnamed, what));
+    if signer.is_none() && !data_file::is_dev(&superblock.config) {
+        return Err(BackupError::NoSigner);
     }
     Ok(signer)
 }
 
-/// Copies until one moment was copied.
+/// Retries until it has copied a consistent snapshot.
 fn copy(
     read: &mut ReadAt<'_>,
     key: Option<&MasterKey>,
     signer: Option<&Signer>,
     without_damaged: bool,
     part: &Path,
-) -> Result<About, String> {
+) -> Result<About, BackupError> {
     let path = part.join("blocks");
-    let vault = Vault::of(&superblock(read)?, key);
+    let backup_key = BackupKey::of(&superblock(read)?, key);
     let blocks = disk::private_file()
         .create_new(true)
         .open(&path)
-        .and_then(|file| record_file::Writer::begin(file, vault.key(), "blocks"));
-    let blocks = blocks.map_err(|error| format!("{}: {error}", path.display()))?;
+        .and_then(|file| record_file::Writer::begin(file, backup_key.key(), "blocks"));
+    let blocks = blocks.map_err(cannot("create", &path))?;
     let mut blocks = Blocks { to: blocks, have: BTreeSet::new() };
     let mut before = Vec::new();
     for _ in 0..TRIES {
-        match moment(read, key, &vault, &mut blocks, (without_damaged, part)) {
+        match attempt(read, key, &backup_key, &mut blocks, (without_damaged, part)) {
             Ok((about, superblock, log)) => {
                 finish(part, blocks, log, (&about, &superblock), signer)?;
                 return Ok(about);
             }
-            Err(Failed::Moved) => {}
+            Err(Failed::Advanced) => {}
             Err(Failed::Damaged(ops)) if ops != before => before = ops,
             Err(Failed::Damaged(ops)) => {
                 let is_alone = superblock(read)?.members.list().len() == 1;
-                return Err(damaged(&ops, is_alone));
+                return Err(if is_alone { BackupError::LogLost(ops) } else { BackupError::LogDamaged(ops) });
             }
-            Err(Failed::For(why)) => return Err(why),
+            Err(Failed::Fatal(error)) => return Err(error),
         }
     }
-    Err(format!(
-        "the replica made checkpoints faster than they can be copied, {TRIES} times: try again when it is less busy"
-    ))
+    Err(BackupError::TooBusy)
 }
 
-/// Why there is no backup of a log with damaged entries, and how there can be one.
-fn damaged(ops: &[u64], is_alone: bool) -> String {
-    let ops = ops.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
-    if is_alone {
-        let what = format!(
-            "the log is damaged at op {ops}, and there is no other replica: --without-damaged takes what is before it"
-        );
-        return keys::numbered(ErrorCode::LogLost, what);
-    }
-    format!(
-        "the log is damaged at op {ops}: take the file of another replica; if none is left, --without-damaged takes what is \
-         before it"
-    )
-}
-
-/// The blocks that were copied, of whichever moment.
+/// The blocks copied so far, in any attempt.
 struct Blocks {
     to: record_file::Writer,
     have: BTreeSet<(u64, Digest)>,
 }
 
-fn superblock(read: &mut ReadAt<'_>) -> Result<Superblock, String> {
+fn superblock(read: &mut ReadAt<'_>) -> Result<Superblock, BackupError> {
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     if !read(0, &mut zone) {
-        return Err("expected a data file, found a shorter one".into());
+        return Err(BackupError::TooShort);
     }
-    Superblock::open(&zone).map_err(|error| error.to_string())
+    Ok(Superblock::open(&zone)?)
 }
 
-/// Whether the log that one speaks of is the beginning of the other's, above the same checkpoint.
-fn is_same_moment(before: &Superblock, after: &Superblock) -> bool {
+/// Whether both superblocks have the same checkpoint, and the log of `before` is a prefix of the log of `after`.
+fn is_same_snapshot(before: &Superblock, after: &Superblock) -> bool {
     let is_same_log = (before.checkpoint, before.log_view, &before.suffix)
         == (after.checkpoint, after.log_view, &after.suffix);
     is_same_log
@@ -249,53 +258,51 @@ fn is_same_moment(before: &Superblock, after: &Superblock) -> bool {
             == (after.transferring, after.envelope, &after.members)
 }
 
-fn moment(
+fn attempt(
     read: &mut ReadAt<'_>,
     key: Option<&MasterKey>,
-    vault: &Vault,
+    backup_key: &BackupKey,
     blocks: &mut Blocks,
     (without_damaged, part): (bool, &Path),
 ) -> Result<(About, Superblock, Digest), Failed> {
     let before = superblock(read)?;
-    let sealing = keys::sealer(&before, key)?;
-    if sealing.is_some() != vault.key.is_some() {
-        return Err(Failed::For("it was replaced by another file meanwhile".into()));
+    let sealing = keys::sealer(&before, key).map_err(BackupError::from)?;
+    if sealing.is_some() != backup_key.key.is_some() {
+        return Err(BackupError::Replaced.into());
     }
     let opened = Stopped::read_sealed(sealing.clone(), read);
-    if !is_same_moment(&before, &superblock(read)?) {
-        return Err(Failed::Moved);
+    if !is_same_snapshot(&before, &superblock(read)?) {
+        return Err(Failed::Advanced);
     }
-    let stopped = opened.map_err(|error| error.to_string())?;
+    let stopped = opened.map_err(BackupError::from)?;
     if stopped.is_state_lost() {
-        return Err(Failed::For(
-            "its checkpoint is not whole or is being taken over from a peer: take the file of another replica".into(),
-        ));
+        return Err(BackupError::StateLost.into());
     }
     let missing = copy_blocks(&stopped, sealing.as_deref(), read, blocks)?;
-    let (head, entries, log) = copy_log(&stopped, sealing.as_deref(), vault, read, &part.join("log"))?;
+    let (head, entries, log) = copy_log(&stopped, sealing.as_deref(), backup_key, read, &part.join("log"))?;
     let now = superblock(read)?;
-    if !is_same_moment(&before, &now) || !is_same_moment(&stopped.superblock, &now) {
-        return Err(Failed::Moved);
+    if !is_same_snapshot(&before, &now) || !is_same_snapshot(&stopped.superblock, &now) {
+        return Err(Failed::Advanced);
     }
     if let Some(address) = missing {
-        return Err(Failed::For(format!("block {address} is damaged: take the file of another replica")));
+        return Err(BackupError::BlockDamaged(address).into());
     }
     let damaged = stopped.missing(sealing.as_deref(), read).into_iter().filter(|missing| missing.is_damaged);
     let damaged: Vec<u64> = damaged.map(|missing| missing.op).collect();
     match damaged.first() {
         Some(_) if !without_damaged => return Err(Failed::Damaged(damaged)),
         Some(op) => {
-            eprintln!("mind: the log is damaged at op {op}: what came after op {head} is not in the backup");
+            eprintln!("warning: the log is damaged at op {op}: nothing after op {head} is in the backup");
         }
         None => {}
     }
     if head < stopped.executed() {
-        return Err(Failed::For(format!("the entry of op {} can't be read again", head + 1)));
+        return Err(BackupError::EntryLost(head + 1).into());
     }
     let (superblock, config) = (stopped.superblock.clone(), &stopped.superblock.config);
     let checkpoint = superblock.checkpoint;
     let about = About {
-        tigerchat_backup: if vault.key.is_some() { SEALED_VERSION } else { VERSION },
+        tigerchat_backup: if backup_key.key.is_some() { SEALED_VERSION } else { VERSION },
         cluster: config.cluster.to_string(),
         shard: config.shard.0,
         replica: config.replica.0,
@@ -306,18 +313,18 @@ fn moment(
         head,
         entries,
         blocks: if checkpoint.number == 0 { 0 } else { stopped.references().count() as u64 },
-        sealed: vault.key.as_ref().map(|(_, key)| SealedWith::new(key)),
+        sealed: backup_key.key.as_ref().map(|(_, key)| SealedWith::new(key)),
     };
     Ok((about, superblock, log))
 }
 
-/// Copies the blocks that were not copied yet; says which one is not there.
+/// Copies the blocks that earlier attempts did not. Returns the address of the first unreadable one, if any.
 fn copy_blocks(
     stopped: &Stopped,
     sealing: Option<&dyn Sealing>,
     read: &mut ReadAt<'_>,
     blocks: &mut Blocks,
-) -> Result<Option<u64>, String> {
+) -> Result<Option<u64>, BackupError> {
     if stopped.superblock.checkpoint.number == 0 {
         return Ok(None);
     }
@@ -328,23 +335,23 @@ fn copy_blocks(
         }
         let Ok(payload) = from.read(reference) else { return Ok(Some(reference.address)) };
         let written = blocks.to.append(reference.address, payload, true);
-        written.map_err(|error| format!("blocks can't be written: {error}"))?;
+        written.map_err(BackupError::WriteBlocks)?;
         blocks.have.insert((reference.address, reference.digest));
     }
     Ok(None)
 }
 
-/// Copies the log as far as it was executed; says how far it got, and the digest of the copy.
+/// Copies the log as far as it was executed. Returns the last op, the number of entries and the copy's digest.
 fn copy_log(
     stopped: &Stopped,
     sealing: Option<&dyn Sealing>,
-    vault: &Vault,
+    backup_key: &BackupKey,
     read: &mut ReadAt<'_>,
     path: &Path,
-) -> Result<(u64, u64, Digest), String> {
-    let fail = |error: std::io::Error| format!("{}: {error}", path.display());
+) -> Result<(u64, u64, Digest), BackupError> {
+    let fail = cannot("write", path);
     let file = disk::private_file().create(true).truncate(true).open(path);
-    let to = file.and_then(|file| record_file::Writer::begin(file, vault.key(), "log"));
+    let to = file.and_then(|file| record_file::Writer::begin(file, backup_key.key(), "log"));
     let mut to = to.map_err(fail)?;
     let (mut head, mut entries) = (stopped.superblock.checkpoint.op(), 0);
     for (header, _, _) in stopped.log() {
@@ -359,15 +366,15 @@ fn copy_log(
     Ok((head, entries, to.end().map_err(fail)?))
 }
 
-/// The sums are of what was written, so that a folder which gives back something else is not signed.
+/// The checksums cover the bytes as written, not as read back, so storage that returns other bytes gets no signature.
 fn finish(
     part: &Path,
     blocks: Blocks,
     log: Digest,
     (about, superblock): (&About, &Superblock),
     signer: Option<&Signer>,
-) -> Result<(), String> {
-    let blocks = blocks.to.end().map_err(|error| format!("can't be written: {error}"))?;
+) -> Result<(), BackupError> {
+    let blocks = blocks.to.end().map_err(BackupError::WriteBlocks)?;
     let mut json = serde_json::to_string_pretty(about).expect("texts and numbers");
     json.push('\n');
     let zone = superblock.zone();
@@ -379,20 +386,20 @@ fn finish(
     signer.map_or(Ok(()), |signer| write(&part.join(SIGNATURE), signer.sign(Signed::Sums(&sums)).as_bytes()))
 }
 
-/// A line for each part.
+/// The content of the checksum file.
 pub fn sums_of(digests: &[Digest; PARTS.len()]) -> String {
     PARTS.iter().zip(digests).map(|(name, digest)| format!("{digest}  {name}\n")).collect()
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), String> {
+fn write(path: &Path, bytes: &[u8]) -> Result<(), BackupError> {
     let file = disk::private_file().create_new(true).open(path);
     let written = file.and_then(|mut file| file.write_all(bytes).and(file.sync_all()));
-    written.map_err(|error| format!("{}: {error}", path.display()))
+    Ok(written.map_err(cannot("write", path))?)
 }
 
 /// SHA-256 of a file.
-pub fn digest_of(path: &Path) -> Result<Digest, String> {
-    let fail = |error: std::io::Error| format!("{}: can't be read: {error}", path.display());
+pub fn digest_of(path: &Path) -> Result<Digest, FileError> {
+    let fail = cannot("read", path);
     let mut file = File::open(path).map_err(fail)?;
     let (mut hash, mut buffer) = (Sha256::new(), vec![0; 1 << 20]);
     loop {
@@ -415,38 +422,38 @@ mod tests {
     use crate::commands::dev::Dev;
     use crate::disk::Mode;
 
-    /// Says so many messages, each in an op of its own.
-    fn talk(folder: &Path, messages: u32) {
+    /// Publishes `messages` messages, each in its own op.
+    fn publish(folder: &Path, messages: u32) {
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let dev = Dev::start(folder, any, any, Mode::Buffered).expect("it starts");
         let mut client = BufReader::new(TcpStream::connect(dev.line).expect("it listens"));
-        let mut say = |line: &str, answer: &str| {
+        let mut send = |line: &str, answer: &str| {
             client.get_mut().write_all(line.as_bytes()).expect("it reads");
-            let mut heard = String::new();
-            while !heard.contains(answer) {
-                heard.clear();
-                assert!(client.read_line(&mut heard).expect("it answers") > 0, "before {answer:?}");
+            let mut received = String::new();
+            while !received.contains(answer) {
+                received.clear();
+                assert!(client.read_line(&mut received).expect("it answers") > 0, "before {answer:?}");
             }
         };
-        say("join general\n", "joined general");
-        (0..messages).for_each(|number| say(&format!("send {number} it is\n"), &format!("{number} it is")));
+        send("join general\n", "joined general");
+        (0..messages).for_each(|number| send(&format!("send {number} it is\n"), &format!("{number} it is")));
         dev.stop();
     }
 
-    /// A file that goes on to its next state at each of many moments: what is copied is the one state or the other.
+    /// The file switches to a later state after each of many read counts. The backup must be one state or the other.
     #[test]
-    fn whenever_the_replica_goes_on_a_backup_is_of_one_moment() {
-        let folder = std::env::temp_dir().join(format!("tigerchat-test-moment-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&folder);
-        talk(&folder, 150);
+    fn a_backup_is_consistent_whenever_the_replica_advances() {
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().to_owned();
+        publish(&folder, 150);
         let (early, late) = (folder.join("early"), folder.join("replica-0.tigerchat"));
-        std::fs::copy(&late, &early).expect("room");
-        // More than a log: every slot is another one, and blocks are used again.
-        talk(&folder, 600);
-        let (early, late) = (File::open(early).expect("ours"), File::open(late).expect("ours"));
+        std::fs::copy(&late, &early).unwrap();
+        // More ops than the log holds, so that every slot is overwritten and blocks are reused.
+        publish(&folder, 600);
+        let (early, late) = (File::open(early).unwrap(), File::open(late).unwrap());
         let count = |limit: u32, tag: &str| {
             let (part, out) = (folder.join(format!("part-{tag}")), folder.join(format!("out-{tag}")));
-            std::fs::create_dir_all(&part).expect("room");
+            std::fs::create_dir_all(&part).unwrap();
             let mut reads = 0;
             let mut read = |offset, into: &mut [u8]| {
                 reads += 1;
@@ -466,8 +473,8 @@ mod tests {
                 unverified: true,
             };
             restore::run(&args).expect("it is whole");
-            std::fs::remove_dir_all(part).expect("ours");
-            std::fs::remove_file(out).expect("ours");
+            std::fs::remove_dir_all(part).unwrap();
+            std::fs::remove_file(out).unwrap();
             (about.checkpoint, about.head, reads)
         };
         let of_late = count(0, "late");
@@ -481,6 +488,5 @@ mod tests {
             again += u32::from(found.2 > of_late.2 + 1);
         }
         assert!(again > 3, "it had to begin again");
-        std::fs::remove_dir_all(folder).expect("ours");
     }
 }

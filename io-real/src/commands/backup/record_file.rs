@@ -1,8 +1,8 @@
-//! The parts of a backup that hold what was said: records one after the other, sealed or as they are.
+//! The files of a backup that hold messages: a sequence of records, optionally encrypted.
 //!
-//! The one law: **a key belongs to one part of one writing**: it follows from the backup's key, the part's name and a salt
-//! that is drawn when the part is begun, and a record's number is its nonce; so a part that is begun again, because the
-//! replica went on meanwhile, has another key (H41). Format: `docs/formats.md`, "Backup".
+//! Invariant: each key encrypts one attempt at one file. It is derived from the backup's key, the file's name and a
+//! fresh salt, and a record's number is its nonce. A file that is rewritten because the replica advanced therefore
+//! never reuses a nonce (H41). Format: `docs/reference/backup-format.md`.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Error, ErrorKind, Read as _, Result, Write};
@@ -14,10 +14,22 @@ use tigerchat_core::sha256::Sha256;
 use tigerchat_core::store::sealing::{SALT, TAG};
 use tigerchat_core::wire::entry::Digest;
 
+use crate::crypto::entropy;
 use crate::crypto::keys::part_key;
-use crate::server::launch::entropy;
 
-/// Before each record: id u64 (a block's address, an entry's op), size u32, zero u32.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    #[error("cannot read: {0}")]
+    Io(#[from] Error),
+    #[error("expected a record of at most {size_max} bytes at offset {offset}")]
+    Malformed { offset: u64, size_max: usize },
+    #[error(
+        "the record at offset {offset} fails authentication: it was altered, or belongs to another backup"
+    )]
+    Altered { offset: u64 },
+}
+
+/// The length of a record's header: id u64 (a block's address or an entry's op), size u32, zero u32.
 pub const HEAD: usize = 16;
 
 fn head(id: u64, size: usize) -> [u8; HEAD] {
@@ -51,7 +63,7 @@ impl Write for Hashed {
     }
 }
 
-/// Writes a part.
+/// Writes a record file.
 pub struct Writer {
     to: BufWriter<Hashed>,
     key: Option<LessSafeKey>,
@@ -60,7 +72,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Begins a part, sealed if there is a key.
+    /// Starts a file, encrypted if there is a key.
     pub fn begin(to: File, backup: Option<&Prk>, name: &str) -> Result<Self> {
         let mut to = BufWriter::new(Hashed { file: to, hash: Sha256::new() });
         let key = match backup {
@@ -74,7 +86,7 @@ impl Writer {
         Ok(Self { to, key, records: 0, scratch: Vec::new() })
     }
 
-    /// Appends a record. `has_head`: it has one also where it is not sealed.
+    /// Appends a record. An encrypted record always has a header, a plain one only if `has_head` is set.
     pub fn append(&mut self, id: u64, record: &[u8], has_head: bool) -> Result<()> {
         let head = head(id, record.len());
         let Some(key) = &self.key else {
@@ -94,7 +106,7 @@ impl Writer {
         self.to.write_all(tag.as_ref())
     }
 
-    /// All of it is on the disk; its digest.
+    /// Flushes the file to disk, and returns its digest.
     pub fn end(self) -> Result<Digest> {
         let Hashed { file, hash } = self.to.into_inner().map_err(std::io::IntoInnerError::into_error)?;
         file.sync_all()?;
@@ -102,10 +114,7 @@ impl Writer {
     }
 }
 
-/// Is shown a record and where it lies; an error ends it.
-pub type See<'a> = dyn FnMut(At, &[u8]) -> std::result::Result<(), String> + 'a;
-
-/// Where a record lies.
+/// The location of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct At {
     offset: u64,
@@ -115,13 +124,13 @@ pub struct At {
 }
 
 impl At {
-    /// What the record's head says of it.
+    /// The id in the record's header.
     pub fn id(&self) -> u64 {
         self.id
     }
 }
 
-/// Reads a part whose records have heads.
+/// Reads a file whose records have headers.
 pub struct Reader {
     file: File,
     key: Option<LessSafeKey>,
@@ -136,16 +145,22 @@ impl Reader {
         Ok(Self { file, key: Some(part_key(backup, name, &salt)), begins: SALT as u64 })
     }
 
-    /// Shows all records in order, opened; they may have so many bytes.
-    pub fn each(&self, size_max: usize, see: &mut See<'_>) -> std::result::Result<(), String> {
-        let len = self.file.metadata().map_err(|error| error.to_string())?.len();
+    /// Calls `visit` with each decrypted record in order, and stops at its first error. Records may have up to
+    /// `size_max` bytes. `wrap` converts this file's own errors.
+    pub fn each<E>(
+        &self,
+        size_max: usize,
+        wrap: impl Fn(RecordError) -> E,
+        mut visit: impl FnMut(At, &[u8]) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let len = self.file.metadata().map_err(|error| wrap(error.into()))?.len();
         let (mut offset, mut number) = (self.begins, 0_u32);
         let after = if self.key.is_some() { TAG } else { 0 };
         let mut bytes = vec![0; size_max + TAG];
         let mut from = BufReader::with_capacity(1 << 16, Section { file: &self.file, at: offset });
         while offset < len {
             let begins = offset;
-            let expected = || format!("expected a record of at most {size_max} bytes at offset {begins}");
+            let expected = || wrap(RecordError::Malformed { offset: begins, size_max });
             let mut head = [0; HEAD];
             from.read_exact(&mut head).map_err(|_| expected())?;
             let id = u64::from_le_bytes(head[..8].try_into().expect("8 bytes"));
@@ -156,17 +171,15 @@ impl Reader {
             let bytes = &mut bytes[..size + after];
             from.read_exact(bytes).map_err(|_| expected())?;
             let at = At { offset: offset + HEAD as u64, id, size, number };
-            let opened = self.unseal(at, bytes).map_err(|_| {
-                format!("the record at offset {begins} is not what was sealed there: altered, or of another backup")
-            })?;
-            see(at, opened)?;
+            let opened = self.unseal(at, bytes).map_err(|_| wrap(RecordError::Altered { offset: begins }))?;
+            visit(at, opened)?;
             offset = at.offset + bytes.len() as u64;
             number = number.checked_add(1).ok_or_else(expected)?;
         }
         Ok(())
     }
 
-    /// A record that [`Self::each`] showed.
+    /// Reads a record that [`Self::each`] visited.
     pub fn read(&self, at: At) -> Option<Vec<u8>> {
         let after = if self.key.is_some() { TAG } else { 0 };
         let mut bytes = vec![0; at.size + after];
@@ -187,7 +200,7 @@ impl Reader {
     }
 }
 
-/// A file from an offset on, read without moving anybody else's place in it.
+/// Reads a file from an offset without moving its shared cursor.
 struct Section<'a> {
     file: &'a File,
     at: u64,

@@ -1,27 +1,26 @@
-//! A data file of a new cluster, made of a backup.
+//! `tigerchat restore`: creates a data file of a new cluster from a backup.
 //!
 //! Invariant: the file gets its name only after it was written, read back and found intact. A backup that differs from its
 //! sums in any byte is refused.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::fs::File;
-use std::io::{BufReader, Read as _};
+use std::io::{self, BufReader, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use ring::hkdf::Prk;
 use tigerchat_core::chat::forest_shape;
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::offline::{FileBlocks, Stopped, verify_sealed};
-use tigerchat_core::restore::Reborn;
+use tigerchat_core::offline::{FileBlocks, ReadError, Stopped, Verified, verify_sealed};
+use tigerchat_core::restore::{Reborn, Refused};
 use tigerchat_core::sha256::Sha256;
 use tigerchat_core::store::forest::Opening;
 use tigerchat_core::store::grid::block::{self, BlockRef};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::sector::Zone;
-use tigerchat_core::store::superblock::Superblock;
+use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::types::{ClusterId, ReplicaId};
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
 use zerocopy::FromBytes as _;
@@ -29,29 +28,110 @@ use zerocopy::FromBytes as _;
 use crate::cli::Restore;
 use crate::cli::parse;
 use crate::cli::text::Encoding;
+use crate::commands::Failure;
 use crate::commands::backup::manifest::{About, SealedWith};
-use crate::commands::backup::record_file;
+use crate::commands::backup::record_file::{self, RecordError};
 use crate::commands::backup::{PARTS, SEALED_VERSION, SIGNATURE, SUMS, VERSION, digest_of, sums_of};
-use crate::commands::export::follow_rooms;
-use crate::crypto::keys::{self, MasterKey};
-use crate::crypto::signing::{self, PublicKey, Signed, signer_of};
+use crate::commands::export::{RoomError, verify_rooms};
+use crate::crypto::entropy;
+use crate::crypto::keys::{self, KeyError, MasterKey};
+use crate::crypto::signing::{self, PublicKey, SignatureError, SignatureFileError, Signed, signer_of};
 use crate::disk;
-use crate::server::launch;
+use crate::error::{FileError, InFile, cannot, joined, numbered};
+use crate::server::data_file::{self, UnfitSizes};
 
-pub fn run(args: &Restore) -> Result<(), String> {
+#[derive(Debug, thiserror::Error)]
+enum RestoreError {
+    #[error(transparent)]
+    Invalid(InFile<Invalid>),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Signature(#[from] SignatureFileError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+}
+
+/// What is wrong with a file of the backup, or with the restored file.
+#[derive(Debug, thiserror::Error)]
+enum Invalid {
+    #[error("expected a backup: {0}")]
+    Unreadable(io::Error),
+    #[error("expected a backup file of at most {SUPERBLOCK_ZONE} bytes, found more")]
+    TooLarge,
+    #[error("expected the bytes that `backup` wrote, found {0}: copy the backup in binary mode")]
+    Converted(Encoding),
+    #[error("expected the bytes that `backup` wrote, found CRLF line ends: copy the backup in binary mode")]
+    Crlf,
+    #[error("damaged: line {line} of {SUMS} is {expected:?}, but the files give {found:?}")]
+    Checksum { line: usize, expected: String, found: String },
+    #[error("expected {} lines, one for each of {PARTS:?}", PARTS.len())]
+    ChecksumLines,
+    #[error("{}", numbered(ErrorCode::SignatureWrong, format_args!(
+        "expected a signature by {expected}, found {}",
+        found.as_ref().map_or("none".into(), |key| format!("one by {key}")))))]
+    OtherSigner { expected: Box<PublicKey>, found: Option<Box<PublicKey>> },
+    #[error("{}", numbered(ErrorCode::SignerUnnamed, format_args!(
+        "expected --signed-by with the key that must have signed the backup ({}); --unverified skips this check",
+        .0.as_ref().map_or("it is not signed".into(), |key| format!("it is signed by {key}")))))]
+    SignerUnnamed(Option<Box<PublicKey>>),
+    #[error("{}", numbered(ErrorCode::FormatUnfit, format_args!(
+        "expected backup version {VERSION}, or {SEALED_VERSION} if encrypted, found {}: use the release that created it", .0)))]
+    Version(u32),
+    #[error("expected the {field} in backup.json, {expected}, found {found}")]
+    OtherSuperblock { field: &'static str, expected: String, found: String },
+    #[error("expected the backup's key in hexadecimal digits, found something else")]
+    KeyDigits,
+    #[error("expected block {0} of the checkpoint in the backup, found none")]
+    BlockMissing(u64),
+    #[error("the backup's checkpoint cannot be read")]
+    Checkpoint,
+    #[error("expected an entry of {ENTRY_HEADER} to {entry_max} bytes")]
+    Entry { entry_max: usize },
+    #[error("expected a log up to op {expected}, found one up to op {found}")]
+    Head { expected: u64, found: u64 },
+    #[error("the file changed while it was being read")]
+    Changed,
+    #[error("the restored file does not read back correctly: check the disk (op {op}, {verified:?})")]
+    ReadBack { op: u64, verified: Verified },
+    #[error("{}", joined(.0, "; "))]
+    Chains(Vec<RoomError>),
+    #[error(transparent)]
+    Manifest(#[from] serde_json::Error),
+    #[error(transparent)]
+    Superblock(#[from] OpenError),
+    #[error(transparent)]
+    Sizes(#[from] UnfitSizes),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Signature(#[from] SignatureError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+fn invalid(path: &Path, source: impl Into<Invalid>) -> RestoreError {
+    RestoreError::Invalid(InFile { path: path.into(), source: Box::new(source.into()) })
+}
+
+pub fn run(args: &Restore) -> Result<(), Failure> {
     let cluster = match args.cluster.as_str() {
-        "new" => ClusterId(u128::from_le_bytes(launch::entropy())),
+        "new" => ClusterId(u128::from_le_bytes(entropy())),
         text => parse::parse_cluster(text)?,
     };
     let backup = Backup::open(&args.from, args)?;
     let out = &args.out;
-    let key = launch::key_for(&backup.superblock.config, args.key.as_deref(), args.unsealed)?;
+    let key = data_file::key_for(&backup.superblock.config, args.key.as_deref(), args.unsealed)?;
     let new = disk::begin_format(out, backup.superblock.config.layout.hot_size())?;
     let superblock = backup.restore(cluster, ReplicaId(args.replica), key.as_ref(), new.file(), out)?;
     let rooms = check(new.file(), out, &superblock, key.as_ref())?;
     disk::finish_format(new, out)?;
     let sealed =
-        key.map_or("not sealed".into(), |key| format!("sealed with master key {}", KeyId(&key.id())));
+        key.map_or("not encrypted".into(), |key| format!("encrypted with master key {}", KeyId(&key.id())));
     println!(
         "{}: replica {} of {} in cluster {cluster}, lineage {}, as of op {}, {rooms} rooms, {sealed}",
         out.display(),
@@ -63,77 +143,71 @@ pub fn run(args: &Restore) -> Result<(), String> {
     Ok(())
 }
 
-/// A backup whose sums are right.
+/// A backup whose checksums match.
 struct Backup {
     folder: PathBuf,
     about: About,
     superblock: Superblock,
     blocks: record_file::Reader,
-    /// Where each payload lies in `blocks`.
+    /// The location of each payload in `blocks`.
     index: BTreeMap<BlockRef, record_file::At>,
-    /// Of a sealed one.
+    /// Present if the backup is encrypted.
     key: Option<Prk>,
     /// Digest of its log.
     log: Digest,
 }
 
 impl Backup {
-    fn open(folder: &Path, args: &Restore) -> Result<Self, String> {
+    fn open(folder: &Path, args: &Restore) -> Result<Self, RestoreError> {
         let parts = Parts::read(folder)?;
         check_signature(folder, &parts.sums, args)?;
         parts.check(folder)?;
         let path = |name: &str| folder.join(name);
-        let fail = |name: &str, why: String| format!("{}: {why}", path(name).display());
-        let about = About::parse(&parts.about).map_err(|why| fail("backup.json", why))?;
+        let (manifest, zone, blocks_path) = (path("backup.json"), path("superblock"), path("blocks"));
+        let about = About::parse(&parts.about).map_err(|error| invalid(&manifest, error))?;
         let version = if about.sealed.is_some() { SEALED_VERSION } else { VERSION };
         if about.tigerchat_backup != version {
-            let what = format!(
-                "expected a backup of version {VERSION}, or of {SEALED_VERSION} if it is sealed, found {}: use the release \
-                 that made it",
-                about.tigerchat_backup
-            );
-            return Err(fail("backup.json", keys::numbered(ErrorCode::FormatUnfit, what)));
+            return Err(invalid(&manifest, Invalid::Version(about.tigerchat_backup)));
         }
-        let superblock =
-            Superblock::open(&parts.superblock).map_err(|error| fail("superblock", error.to_string()))?;
-        launch::must_fit(&path("superblock"), &superblock.config)?;
+        let superblock = Superblock::open(&parts.superblock).map_err(|error| invalid(&zone, error))?;
+        data_file::check_sizes(&superblock.config).map_err(|error| invalid(&zone, error))?;
         let checkpoint = &superblock.checkpoint;
-        let said = (about.cluster.as_str(), about.checkpoint, about.checkpoint_op, about.root.as_str());
-        let (cluster, root) = (superblock.config.cluster.to_string(), checkpoint.root.digest.to_string());
-        let found = (cluster.as_str(), checkpoint.number, checkpoint.op(), root.as_str());
-        if said != found {
-            return Err(fail("superblock", format!("expected that of {said:?}, found that of {found:?}")));
+        for (field, expected, found) in [
+            ("cluster", about.cluster.clone(), superblock.config.cluster.to_string()),
+            ("checkpoint", about.checkpoint.to_string(), checkpoint.number.to_string()),
+            ("checkpoint_op", about.checkpoint_op.to_string(), checkpoint.op().to_string()),
+            ("root", about.root.clone(), checkpoint.root.digest.to_string()),
+        ] {
+            if expected != found {
+                return Err(invalid(&zone, Invalid::OtherSuperblock { field, expected, found }));
+            }
         }
         let key = about.sealed.as_ref().map(|with| backup_key(with, &superblock, args)).transpose();
-        let key = key.map_err(|why| fail("backup.json", why))?;
-        let blocks = File::open(path("blocks"))
-            .and_then(|file| record_file::Reader::open(file, key.as_ref(), "blocks"));
-        let blocks = blocks.map_err(|error| fail("blocks", error.to_string()))?;
+        let key = key.map_err(|error| invalid(&manifest, error))?;
+        let blocks =
+            File::open(&blocks_path).and_then(|file| record_file::Reader::open(file, key.as_ref(), "blocks"));
+        let blocks = blocks.map_err(cannot("read", &blocks_path))?;
         let mut index = BTreeMap::new();
-        blocks
-            .each(superblock.config.layout.grid().payload_max(), &mut |at, payload| {
-                index.insert(BlockRef { address: at.id(), digest: Digest::of(payload) }, at);
-                Ok(())
-            })
-            .map_err(|why| fail("blocks", why))?;
+        let wrap = |error| invalid(&blocks_path, error);
+        blocks.each(superblock.config.layout.grid().payload_max(), wrap, |at, payload| {
+            index.insert(BlockRef { address: at.id(), digest: Digest::of(payload) }, at);
+            Ok(())
+        })?;
         Ok(Self { folder: folder.into(), about, superblock, blocks, index, key, log: parts.digests[3] })
     }
 
-    /// What is read is looked at: the folder may be another one by now.
+    /// Checks the digest again, because the file may have changed since it was indexed.
     fn block(&self, reference: &BlockRef) -> Option<Vec<u8>> {
         let payload = self.blocks.read(*self.index.get(reference)?)?;
         (Digest::of(&payload) == reference.digest).then_some(payload)
     }
 
-    fn payload(&self, reference: &BlockRef) -> Result<Vec<u8>, String> {
-        self.block(reference).ok_or_else(|| {
-            let from = self.folder.display();
-            format!("{from}: expected block {} of the checkpoint in it, found none", reference.address)
-        })
+    fn payload(&self, reference: &BlockRef) -> Result<Vec<u8>, RestoreError> {
+        self.block(reference).ok_or_else(|| invalid(&self.folder, Invalid::BlockMissing(reference.address)))
     }
 
-    /// All blocks of the checkpoint, as the checkpoint itself says.
-    fn referenced(&self) -> Result<Vec<BlockRef>, String> {
+    /// All blocks that the checkpoint references.
+    fn referenced(&self) -> Result<Vec<BlockRef>, RestoreError> {
         let Some(checkpoint) = self.superblock.checkpoint.checkpoint() else { return Ok(Vec::new()) };
         let config = &self.superblock.config;
         let mut opening = Opening::new(forest_shape(&config.limits, &config.layout), checkpoint);
@@ -144,28 +218,28 @@ impl Backup {
         Ok(forest.references().copied().collect())
     }
 
-    fn no_checkpoint(&self) -> String {
-        format!("{}: its checkpoint can't be read", self.folder.display())
+    fn no_checkpoint(&self) -> RestoreError {
+        invalid(&self.folder, Invalid::Checkpoint)
     }
 
-    /// Shows the entries of the log, in order. They are read from a copy that nobody else has, beside the file that is made.
+    /// Calls `each` with the log entries in order. They come from a private copy in the folder of `out`.
     fn entries(
         &self,
         entry_max: usize,
         out: &Path,
-        each: &mut dyn FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(), String> {
+        each: &mut dyn FnMut(&[u8]) -> Result<(), RestoreError>,
+    ) -> Result<(), RestoreError> {
         let path = self.folder.join("log");
-        let fail = |what: &dyn fmt::Display| format!("{}: {what}", path.display());
+        let fail = cannot("read", &path);
         let file = copy_of(&path, &self.log, out)?;
         if let Some(key) = &self.key {
-            let log = record_file::Reader::open(file, Some(key), "log").map_err(|error| fail(&error))?;
-            return log.each(entry_max, &mut |_, entry| each(entry)).map_err(|why| fail(&why));
+            let log = record_file::Reader::open(file, Some(key), "log").map_err(fail)?;
+            return log.each(entry_max, |error| invalid(&path, error), |_, entry| each(entry));
         }
-        let mut left = file.metadata().map_err(|error| fail(&error))?.len();
+        let mut left = file.metadata().map_err(fail)?.len();
         let (mut file, mut entry) = (BufReader::new(file), vec![0; entry_max]);
         while left > 0 {
-            let expected = || fail(&format_args!("expected an entry of {ENTRY_HEADER} to {entry_max} bytes"));
+            let expected = || invalid(&path, Invalid::Entry { entry_max });
             file.read_exact(&mut entry[..ENTRY_HEADER]).map_err(|_| expected())?;
             let (header, _) = EntryHeader::read_from_prefix(&entry).map_err(|_| expected())?;
             let size = header.size.get() as usize;
@@ -177,7 +251,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Writes the file; what it holds is not looked at again here.
+    /// Writes the data file. [`check`] reads it back.
     fn restore(
         &self,
         cluster: ClusterId,
@@ -185,10 +259,9 @@ impl Backup {
         key: Option<&MasterKey>,
         file: &File,
         out: &Path,
-    ) -> Result<Superblock, String> {
-        let from = self.folder.display();
-        let fail = |error: std::io::Error| format!("{}: can't be written: {error}", out.display());
-        let refused = |error| format!("{from}: {error}");
+    ) -> Result<Superblock, RestoreError> {
+        let fail = cannot("write", out);
+        let refused = |error: Refused| invalid(&self.folder, error);
         let (mut reborn, renamed) =
             Reborn::begin(&self.superblock, cluster, replica, &mut |reference| self.block(reference))
                 .map_err(refused)?;
@@ -217,52 +290,41 @@ impl Backup {
         }
         self.entries(config.layout.entry_max(), out, &mut |entry| {
             let (offset, image) = reborn.entry(entry).map_err(refused)?;
-            file.write_all_at(&image, offset).map_err(fail)
+            Ok(file.write_all_at(&image, offset).map_err(fail)?)
         })?;
         file.sync_all().map_err(fail)?;
         let superblock = reborn.finish();
         if superblock.commit != self.about.head {
             let (expected, found) = (self.about.head, superblock.commit);
-            return Err(format!("{from}: expected a log up to op {expected}, found one up to op {found}"));
+            return Err(invalid(&self.folder, Invalid::Head { expected, found }));
         }
         file.write_all_at(&superblock.zone(), 0).and_then(|()| file.sync_all()).map_err(fail)?;
         Ok(superblock)
     }
 }
 
-/// The sums must be signed by whoever was named.
-fn check_signature(folder: &Path, sums: &str, args: &Restore) -> Result<(), String> {
+/// Checks that the key of `--signed-by` signed the checksums.
+fn check_signature(folder: &Path, sums: &str, args: &Restore) -> Result<(), RestoreError> {
     let path = folder.join(SIGNATURE);
-    let fail = |what: &dyn fmt::Display| format!("{}: {what}", path.display());
     let signer = match path.try_exists() {
         Ok(true) => {
             let line = signing::decode(&path, &read_small(&path)?)?;
-            Some(signer_of(&line, Signed::Sums(sums)).map_err(|what| fail(&what))?)
+            Some(signer_of(&line, Signed::Sums(sums)).map_err(|error| invalid(&path, error))?)
         }
         Ok(false) => None,
-        Err(error) => return Err(fail(&error)),
+        Err(error) => return Err(cannot("read", &path)(error).into()),
     };
     match args.signed_by {
-        Some(expected) if signer != Some(expected) => {
-            let found = signer.map_or("none".into(), |key| format!("that of {key}"));
-            let what = format!("expected the signature of {expected}, found {found}");
-            Err(fail(&keys::numbered(ErrorCode::SignatureWrong, what)))
-        }
-        None if !args.unverified => Err(unnamed(folder, signer)),
+        Some(expected) if signer != Some(expected) => Err(invalid(
+            &path,
+            Invalid::OtherSigner { expected: expected.into(), found: signer.map(Box::new) },
+        )),
+        None if !args.unverified => Err(invalid(folder, Invalid::SignerUnnamed(signer.map(Box::new)))),
         _ => Ok(()),
     }
 }
 
-fn unnamed(folder: &Path, signer: Option<PublicKey>) -> String {
-    let found = signer.map_or("it is not signed".into(), |key| format!("it is signed by {key}"));
-    let what = format!(
-        "expected to be told with --signed-by who must have signed the backup ({found}); --unverified takes it whoever \
-         made it"
-    );
-    format!("{}: {}", folder.display(), keys::numbered(ErrorCode::SignerUnnamed, what))
-}
-
-/// What is small of a backup, with its digests and those of the rest. What was digested is what is parsed.
+/// The small files of a backup, and the digests of all files. The bytes that were hashed are the ones that are parsed.
 struct Parts {
     sums: String,
     about: Vec<u8>,
@@ -271,21 +333,15 @@ struct Parts {
 }
 
 impl Parts {
-    fn read(folder: &Path) -> Result<Self, String> {
+    fn read(folder: &Path) -> Result<Self, RestoreError> {
         let read = |name: &str| read_small(&folder.join(name));
         let sums = read(SUMS)?;
         let converted = match Encoding::detect(&sums).0 {
-            Encoding::Utf8 => {
-                sums.windows(2).any(|pair| pair == b"\r\n").then(|| "CRLF line ends".to_owned())
-            }
-            other => Some(other.to_string()),
+            Encoding::Utf8 => sums.windows(2).any(|pair| pair == b"\r\n").then_some(Invalid::Crlf),
+            other => Some(Invalid::Converted(other)),
         };
-        if let Some(found) = converted {
-            let path = folder.join(SUMS);
-            return Err(format!(
-                "{}: expected the bytes that `backup` wrote, found {found}: copy the backup in binary mode",
-                path.display()
-            ));
+        if let Some(error) = converted {
+            return Err(invalid(&folder.join(SUMS), error));
         }
         let sums = String::from_utf8_lossy(&sums).into_owned();
         let [about, superblock, blocks, log] = PARTS;
@@ -295,105 +351,91 @@ impl Parts {
         Ok(Self { sums, about, superblock, digests })
     }
 
-    /// Compares every part with the sums.
-    fn check(&self, folder: &Path) -> Result<(), String> {
+    /// Compares every file with its checksum.
+    fn check(&self, folder: &Path) -> Result<(), RestoreError> {
         let again = sums_of(&self.digests);
         for (number, (expected, found)) in (1..).zip(self.sums.lines().zip(again.lines())) {
             if expected != found {
-                return Err(format!(
-                    "{}: damaged: line {number} of {SUMS} is {expected:?}, its files say {found:?}",
-                    folder.display()
+                return Err(invalid(
+                    folder,
+                    Invalid::Checksum { line: number, expected: expected.into(), found: found.into() },
                 ));
             }
         }
         if self.sums != again {
-            let path = folder.join(SUMS);
-            return Err(format!(
-                "{}: expected {} lines, one for each of {PARTS:?}",
-                path.display(),
-                PARTS.len()
-            ));
+            return Err(invalid(&folder.join(SUMS), Invalid::ChecksumLines));
         }
         Ok(())
     }
 }
 
-/// Nothing of a backup that is read as a whole is larger than a superblock.
-fn read_small(path: &Path) -> Result<Vec<u8>, String> {
-    let fail = |what: &dyn fmt::Display| format!("{}: expected a backup: {what}", path.display());
+/// Reads a file into memory. No such file of a backup is larger than the superblock zone.
+fn read_small(path: &Path) -> Result<Vec<u8>, RestoreError> {
     let (mut bytes, limit) = (Vec::new(), SUPERBLOCK_ZONE as u64);
     let read = File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes));
     match read {
         Ok(read) if read as u64 <= limit => Ok(bytes),
-        Ok(_) => Err(fail(&format_args!("expected at most {limit} bytes, found more"))),
-        Err(error) => Err(fail(&error)),
+        Ok(_) => Err(invalid(path, Invalid::TooLarge)),
+        Err(error) => Err(invalid(path, Invalid::Unreadable(error))),
     }
 }
 
-/// A copy without a name, of what has this digest.
-fn copy_of(path: &Path, digest: &Digest, out: &Path) -> Result<File, String> {
-    let mut name = out.as_os_str().to_owned();
-    name.push(".log");
-    let fail = |path: &Path, error: std::io::Error| format!("{}: {error}", path.display());
-    let mut from = File::open(path).map_err(|error| fail(path, error))?;
-    let name = Path::new(&name);
-    let options = disk::private_file().create_new(true).open(name);
-    let copy = options.map_err(|error| fail(name, error))?;
-    std::fs::remove_file(name).map_err(|error| fail(name, error))?;
+/// Copies `path`, which must have this digest, to an anonymous file in the folder of `out`.
+fn copy_of(path: &Path, digest: &Digest, out: &Path) -> Result<File, RestoreError> {
+    let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let (cannot_read, cannot_write) = (cannot("read", path), cannot("write a temporary file", folder));
+    let mut from = File::open(path).map_err(cannot_read)?;
+    let copy = tempfile::tempfile_in(folder).map_err(cannot_write)?;
     let (mut hash, mut buffer, mut at) = (Sha256::new(), vec![0; 1 << 20], 0);
     loop {
-        let read = from.read(&mut buffer).map_err(|error| fail(path, error))?;
+        let read = from.read(&mut buffer).map_err(cannot_read)?;
         if read == 0 {
             break;
         }
         hash.update(&buffer[..read]);
-        copy.write_all_at(&buffer[..read], at).map_err(|error| fail(name, error))?;
+        copy.write_all_at(&buffer[..read], at).map_err(cannot_write)?;
         at += read as u64;
     }
     if Digest(hash.finalize()) != *digest {
-        return Err(format!("{}: it was changed while it was read", path.display()));
+        return Err(invalid(path, Invalid::Changed));
     }
     Ok(copy)
 }
 
-/// The key that a backup is sealed with.
-fn backup_key(with: &SealedWith, superblock: &Superblock, args: &Restore) -> Result<Prk, String> {
-    let wrapped =
-        with.key().ok_or("expected the key of a backup in hexadecimal digits, found something else")?;
-    let key = MasterKey::find(args.backup_key.as_deref().or(args.key.as_deref()))?.ok_or_else(|| {
-        let what = format!("the backup is sealed: expected master key {}, found none", with.master);
-        format!("{}; or with --backup-key", keys::missing(&what))
-    })?;
-    key.of_backup(&superblock.config, &wrapped)
+/// Unwraps the key of an encrypted backup.
+fn backup_key(with: &SealedWith, superblock: &Superblock, args: &Restore) -> Result<Prk, Invalid> {
+    let wrapped = with.key().ok_or(Invalid::KeyDigits)?;
+    let key = MasterKey::find(args.backup_key.as_deref().or(args.key.as_deref()))?;
+    Ok(key.ok_or(KeyError::MissingForBackup(wrapped.master))?.of_backup(&superblock.config, &wrapped)?)
 }
 
-/// Reads the file back as a replica would; says how many rooms it has.
-fn check(file: &File, out: &Path, superblock: &Superblock, key: Option<&MasterKey>) -> Result<usize, String> {
+/// Reads the file back as a replica would. Returns the number of rooms.
+fn check(
+    file: &File,
+    out: &Path,
+    superblock: &Superblock,
+    key: Option<&MasterKey>,
+) -> Result<usize, RestoreError> {
     let name = out.display();
-    // Not what the system still has of it in memory.
-    disk::platform::drop_cached_pages(file).map_err(|error| format!("{name}: can't be read: {error}"))?;
+    // Read from the disk, not from the page cache.
+    disk::platform::drop_cached_pages(file).map_err(cannot("read", out))?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
-    let sealing = keys::sealer(superblock, key).map_err(|why| format!("{name}: {why}"))?;
-    let verified =
-        verify_sealed(sealing.as_deref(), &mut read).map_err(|error| format!("{name}: {error}"))?;
-    let stopped =
-        Stopped::read_sealed(sealing.clone(), &mut read).map_err(|error| format!("{name}: {error}"))?;
-    let is_whole = verified.is_complete && verified.damaged.is_empty() && !stopped.is_state_lost();
-    if !is_whole || stopped.head_uncertain || stopped.executed() != superblock.commit {
-        return Err(format!(
-            "{name}: what was written can't be read back as a replica would: is the disk well? (op {}, {verified:?})",
-            stopped.executed()
-        ));
+    let sealing = keys::sealer(superblock, key).map_err(|error| invalid(out, error))?;
+    let verified = verify_sealed(sealing.as_deref(), &mut read).map_err(|error| invalid(out, error))?;
+    let stopped = Stopped::read_sealed(sealing.clone(), &mut read).map_err(|error| invalid(out, error))?;
+    let is_intact = verified.is_complete && verified.damaged.is_empty() && !stopped.is_state_lost();
+    if !is_intact || stopped.head_uncertain || stopped.executed() != superblock.commit {
+        return Err(invalid(out, Invalid::ReadBack { op: stopped.executed(), verified }));
     }
     let mut blocks = FileBlocks::new(&stopped.superblock.config, &mut read).under(sealing.as_deref());
-    let (rooms, broken) = follow_rooms(&stopped, &mut blocks);
+    let (rooms, broken) = verify_rooms(&stopped, &mut blocks);
     if !broken.is_empty() {
-        return Err(format!("{name}: {}", broken.join("; ")));
+        return Err(invalid(out, Invalid::Chains(broken)));
     }
     if stopped.chat().ages() {
         eprintln!(
-            "{name}: mind: there are rules of how old messages may become, and with the first command to the new cluster those go \
-             that have become too old since the backup was made (docs/operations.md, \"Backup and restore\")"
+            "{name}: warning: age-based retention is set, so the new cluster's first command removes the messages that \
+             have expired since the backup (docs/operating/backup.md)"
         );
     }
     Ok(rooms)

@@ -1,10 +1,26 @@
-//! The lean client: frames are written by hand, many in one system call, and answers are found by their first bytes.
+//! A minimal WebSocket client. It writes many frames per system call, and recognizes replies by their first bytes.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The lean client of one connection.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    #[error("{edge}: cannot connect to an edge: {source}")]
+    Connect { edge: SocketAddr, source: io::Error },
+    #[error("{0}: expected a WebSocket upgrade, found another response")]
+    NoUpgrade(SocketAddr),
+    #[error("the connection to the edge failed: {0}")]
+    Io(#[from] io::Error),
+    #[error("the edge closed the connection")]
+    Closed,
+    #[error("expected frames below 64 KiB, found a larger one")]
+    FrameTooLarge,
+    #[error("expected {expected}, found {reply}")]
+    Reply { expected: &'static str, reply: String },
+}
+
+/// One connection to an edge.
 pub struct Client {
     stream: TcpStream,
     input: Vec<u8>,
@@ -13,8 +29,8 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn connect(edge: SocketAddr, token: &str) -> Result<Self, String> {
-        let fail = |error: std::io::Error| format!("{edge}: expected an edge: {error}");
+    pub fn connect(edge: SocketAddr, token: &str) -> Result<Self, ClientError> {
+        let fail = |source| ClientError::Connect { edge, source };
         let mut stream = TcpStream::connect(edge).map_err(fail)?;
         stream.set_nodelay(true).map_err(fail)?;
         stream.set_read_timeout(Some(Duration::from_secs(20))).map_err(fail)?;
@@ -31,7 +47,7 @@ impl Client {
                 continue;
             };
             if !client.input.starts_with(b"HTTP/1.1 101") {
-                return Err(format!("{edge}: expected a WebSocket, found another answer"));
+                return Err(ClientError::NoUpgrade(edge));
             }
             client.input.copy_within(end + 4..client.filled, 0);
             client.filled -= end + 4;
@@ -41,14 +57,14 @@ impl Client {
         Ok(client)
     }
 
-    /// Another hand on the same connection, which only writes.
-    pub fn writer(&self) -> Result<Self, String> {
-        let stream = self.stream.try_clone().map_err(|error| format!("can't be held twice: {error}"))?;
+    /// A second handle on the same connection, for writing only.
+    pub fn writer(&self) -> Result<Self, ClientError> {
+        let stream = self.stream.try_clone()?;
         Ok(Self { stream, input: Vec::new(), filled: 0, output: Vec::new() })
     }
 
     /// Sends one command and waits for its reply.
-    pub fn ask(&mut self, command: &str, expected: &str) -> Result<(), String> {
+    pub fn ask(&mut self, command: &str, expected: &'static str) -> Result<(), ClientError> {
         self.frame(command.as_bytes());
         self.flush()?;
         loop {
@@ -58,14 +74,14 @@ impl Client {
             })?;
             match found {
                 Some(reply) if reply.starts_with(expected) => return Ok(()),
-                Some(reply) => return Err(format!("expected {expected}, found {reply}")),
+                Some(reply) => return Err(ClientError::Reply { expected, reply }),
                 None => {}
             }
         }
     }
 
-    /// Opens all of these, in flight together.
-    pub fn open(&mut self, rooms: &[String]) -> Result<(), String> {
+    /// Opens the rooms, with all requests in flight together.
+    pub fn open(&mut self, rooms: &[String]) -> Result<(), ClientError> {
         for (at, room) in rooms.iter().enumerate() {
             self.frame(format!(r#"{{"id":{},"room_open":{{"room":"{room}"}}}}"#, at + 10).as_bytes());
         }
@@ -81,7 +97,7 @@ impl Client {
                 }
             })?;
         }
-        wrong.map_or(Ok(()), |reply| Err(format!("expected rooms to open, found {reply}")))
+        wrong.map_or(Ok(()), |reply| Err(ClientError::Reply { expected: "rooms to open", reply }))
     }
 
     pub fn publish(&mut self, room: &str, slot: u32, number: u64, run: [u8; 4], body: &str) {
@@ -108,16 +124,15 @@ impl Client {
         self.output.extend_from_slice(payload);
     }
 
-    pub fn flush(&mut self) -> Result<(), String> {
-        self.stream.write_all(&self.output).map_err(|error| format!("the edge went away: {error}"))?;
+    pub fn flush(&mut self) -> Result<(), ClientError> {
+        self.stream.write_all(&self.output)?;
         self.output.clear();
         Ok(())
     }
 
-    fn read(&mut self) -> Result<(), String> {
-        let read = self.stream.read(&mut self.input[self.filled..]);
-        match read.map_err(|error| format!("the edge says nothing any more: {error}"))? {
-            0 => Err("the edge closed the connection".into()),
+    fn read(&mut self) -> Result<(), ClientError> {
+        match self.stream.read(&mut self.input[self.filled..])? {
+            0 => Err(ClientError::Closed),
             len => {
                 self.filled += len;
                 Ok(())
@@ -125,8 +140,8 @@ impl Client {
         }
     }
 
-    /// Asks for a page of a room; the reply as it came.
-    fn history(&mut self, room: &str, position: &str) -> Result<String, String> {
+    /// Requests a page of history, and returns the raw reply.
+    fn history(&mut self, room: &str, position: &str) -> Result<String, ClientError> {
         self.frame(format!(r#"{{"id":5,"history":{{"room":"{room}",{position}}}}}"#).as_bytes());
         self.flush()?;
         loop {
@@ -138,35 +153,35 @@ impl Client {
             })?;
             match found {
                 Some(reply) if reply.starts_with(r#"{"id":5,"history""#) => return Ok(reply),
-                Some(reply) => return Err(format!("expected a page of {room}, found {reply}")),
+                Some(reply) => return Err(ClientError::Reply { expected: "a page of history", reply }),
                 None => {}
             }
         }
     }
 
     /// How many messages a page of a room has.
-    pub fn page(&mut self, room: &str, from: u64, limit: u32) -> Result<usize, String> {
+    pub fn page(&mut self, room: &str, from: u64, limit: u32) -> Result<usize, ClientError> {
         let reply = self.history(room, &format!(r#""from":"{from}","limit":{limit}"#))?;
         Ok(reply.matches(r#""salt":"#).count())
     }
 
     /// The newest sequence of a room.
-    pub fn head(&mut self, room: &str) -> Result<u64, String> {
+    pub fn head(&mut self, room: &str) -> Result<u64, ClientError> {
         let reply = self.history(room, r#""limit":1"#)?;
         let after = reply.split_once(r#""head":""#).and_then(|(_, after)| after.split_once('"'));
         let head = after.and_then(|(head, _)| head.parse().ok());
-        head.ok_or_else(|| format!("expected the head of {room}, found {reply}"))
+        head.ok_or(ClientError::Reply { expected: "the room's head", reply })
     }
 
-    /// Reads once and takes whole frames.
-    pub fn frames(&mut self, mut take: impl FnMut(&[u8])) -> Result<(), String> {
+    /// Reads once, and passes each complete frame to `take`.
+    pub fn frames(&mut self, mut take: impl FnMut(&[u8])) -> Result<(), ClientError> {
         self.read()?;
         let mut start = 0;
         loop {
             let rest = &self.input[start..self.filled];
             let (len, header) = match rest {
                 [_, 126, high, low, ..] => (usize::from(u16::from_be_bytes([*high, *low])), 4),
-                [_, 127, ..] => return Err("expected short frames".into()),
+                [_, 127, ..] => return Err(ClientError::FrameTooLarge),
                 [_, len, ..] if *len < 126 => (usize::from(*len), 2),
                 _ => break,
             };
@@ -179,16 +194,16 @@ impl Client {
         Ok(())
     }
 
-    /// The slots of the publishes that were acknowledged since the last look.
-    pub fn acknowledgements(&mut self) -> Result<Vec<u32>, String> {
+    /// The slots of the publishes that were acknowledged since the last call.
+    pub fn acknowledgements(&mut self) -> Result<Vec<u32>, ClientError> {
         let (mut slots, mut wrong) = (Vec::new(), None);
         self.frames(|frame| match slot_of(frame) {
             Some(slot) => slots.push(slot),
-            // `{}` is the server's sign of life.
+            // `{}` is the server's ping.
             None if frame == b"{}" => {}
             None => wrong = Some(String::from_utf8_lossy(frame).into_owned()),
         })?;
-        wrong.map_or(Ok(slots), |reply| Err(format!("expected acknowledgements, found {reply}")))
+        wrong.map_or(Ok(slots), |reply| Err(ClientError::Reply { expected: "acknowledgements", reply }))
     }
 }
 

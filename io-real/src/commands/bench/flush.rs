@@ -1,14 +1,17 @@
-//! How long the machine's disk takes: what the figures of a benchmark are to be seen beside.
+//! The disk's flush latency, as a baseline for a benchmark's results.
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Instant;
 
+use crate::commands::Failure;
+use crate::error::cannot;
+
 const FLUSHES: usize = 200;
 
-/// Median and 99th percentile of the second of three flushes that start together, nanoseconds.
-pub fn measure(folder: &Path) -> Result<(u64, u64), String> {
-    let fail = |error: std::io::Error| format!("{}: {error}", folder.display());
+/// The median and 99th percentile, in nanoseconds, of the second fastest of three concurrent flushes.
+pub fn measure(folder: &Path) -> Result<(u64, u64), Failure> {
+    let fail = cannot("write", folder);
     let mut files = Vec::new();
     for number in 0..3 {
         let path = folder.join(format!("flush-{number}"));

@@ -1,9 +1,9 @@
-//! `tigerchat bench`: a closed loop of publishes over one WebSocket, each window in turn; or so many a second ([`paced`]); or
-//! pages of history.
+//! `tigerchat bench`: publishes over one WebSocket in a closed loop or at a fixed rate ([`open_loop`]), or reads history
+//! ([`pages`]).
 //!
-//! The client is as lean as can be, so that what is measured is the server. Latency is from the write of a publish to the
-//! read of its acknowledgement. The machine's flush time is measured in the same run: the second of three flushes
-//! of 4 KiB started together, which is what a quorum of three waits for.
+//! The client is minimal, so that the server is what is measured. Latency runs from writing a publish to reading its
+//! acknowledgement. The same run measures the disk: the second fastest of three concurrent 4 KiB flushes, which is what
+//! a quorum of three replicas waits for.
 
 mod client;
 mod flush;
@@ -19,39 +19,54 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use tigerchat_core::vsr::replica::Stages;
 
+use super::Failure;
 use crate::cli::Bench;
 use crate::commands::dev::{Dev, temporary_folder};
+use crate::crypto::entropy;
 use crate::disk::Mode;
-use crate::server::checkpoint_flag::Listener;
-use crate::server::launch;
+use crate::error::cannot;
+use crate::net::endpoint::Endpoint;
+use crate::server::checkpoint_flag::FlagReader;
 
-use client::Client;
+use client::{Client, ClientError};
 
-/// A run that is as long as its time ends after so many messages, however fast it is.
+#[derive(Debug, thiserror::Error)]
+enum BenchError {
+    #[error("expected windows of 1 to 1024 and 1 to 60 seconds")]
+    WindowOrTime,
+    #[error("expected 1 to {ROOMS_MAX} rooms and at most {ASKED_MAX} messages")]
+    RoomsOrMessages,
+    #[error("expected --token-file with the token to use")]
+    NoToken,
+    #[error("{edge}: {source}")]
+    Resolve { edge: Endpoint, source: std::io::Error },
+}
+
+/// A timed run also ends after this many messages.
 const MESSAGES_MAX: u64 = 5_000_000;
-/// So many may be asked for.
+/// The limit of `--messages`.
 const ASKED_MAX: u64 = 100_000_000;
 const ROOMS_MAX: u32 = 1_000_000;
 /// Not counted at the beginning of a run.
 const WARM_UP: Duration = Duration::from_millis(300);
 
-/// What one run showed.
+/// The results of one run.
 #[derive(Debug)]
 struct Run {
     window: u32,
     acknowledged: u64,
     seconds: f64,
     latencies: Histogram<u64>,
-    /// Of these, those that were under way while a replica made a checkpoint.
-    beside: Histogram<u64>,
+    /// The latencies of the messages that were in flight during a checkpoint.
+    during_checkpoint: Histogram<u64>,
 }
 
-pub fn run(args: &Bench) -> Result<(), String> {
+pub fn run(args: &Bench) -> Result<(), Failure> {
     if args.windows.iter().any(|window| !(1..=1024).contains(window)) || !(1..=60).contains(&args.seconds) {
-        return Err("expected windows of 1 to 1024 and 1 to 60 seconds".into());
+        return Err(BenchError::WindowOrTime.into());
     }
     if !(1..=ROOMS_MAX).contains(&args.rooms) || args.messages.is_some_and(|many| many > ASKED_MAX) {
-        return Err(format!("expected 1 to {ROOMS_MAX} rooms and at most {ASKED_MAX} messages"));
+        return Err(BenchError::RoomsOrMessages.into());
     }
     if args.pages > 0 {
         let (edge, token, _) = target(args, Path::new(""))?;
@@ -62,7 +77,7 @@ pub fn run(args: &Bench) -> Result<(), String> {
     let (edge, token, dev) = target(args, folder.path())?;
     if !args.json {
         println!(
-            "flush: the second of three 4 KiB flushes at once: p50 {} us, p99 {} us",
+            "flush (second fastest of three concurrent 4 KiB flushes): p50 {} us, p99 {} us",
             flush.0 / 1000,
             flush.1 / 1000
         );
@@ -95,15 +110,15 @@ impl Run {
 }
 
 /// The edge to measure: the one named, or one of our own.
-fn target(args: &Bench, folder: &Path) -> Result<(SocketAddr, String, Option<Dev>), String> {
+fn target(args: &Bench, folder: &Path) -> Result<(SocketAddr, String, Option<Dev>), Failure> {
     if let Some(edge) = &args.edge {
-        let edge = edge.resolve().map_err(|error| format!("{edge}: {error}"))?[0];
-        let path = args.token_file.as_ref().ok_or("expected --token-file with the token to use")?;
-        let token = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let edge = edge.resolve().map_err(|source| BenchError::Resolve { edge: edge.clone(), source })?[0];
+        let path = args.token_file.as_ref().ok_or(BenchError::NoToken)?;
+        let token = std::fs::read_to_string(path).map_err(cannot("read", path))?;
         return Ok((edge, token.trim().into(), None));
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto).map_err(|error| error.to_string())?;
+    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto)?;
     Ok((dev.ws, "demo:bench".into(), Some(dev)))
 }
 
@@ -113,13 +128,13 @@ fn show(runs: &[Run], flush: (u64, u64), json: bool) {
     if json {
         let rates: Vec<f64> = runs.iter().map(Run::rate).collect();
         let mut between = median.latencies.clone();
-        between.subtract(&median.beside).expect("they are part of all");
+        between.subtract(&median.during_checkpoint).expect("they are part of all");
         println!(
             "{}",
             json!({"window": median.window, "acks_per_second": median.rate(), "runs": rates, "p50_ns": at(0.5),
                 "p99_ns": at(0.99), "p999_ns": at(0.999), "max_ns": median.latencies.max(),
                 "flush_p50_ns": flush.0, "flush_p99_ns": flush.1,
-                "beside_checkpoints": distribution(&median.beside), "between_checkpoints": distribution(&between)})
+                "beside_checkpoints": distribution(&median.during_checkpoint), "between_checkpoints": distribution(&between)})
         );
     } else {
         println!(
@@ -140,20 +155,20 @@ fn distribution(latencies: &Histogram<u64>) -> Value {
         "max_ns": latencies.max()})
 }
 
-/// The rooms that are published in: one of its own for each run, or those of a long one, which are the same each time.
-fn rooms_of(args: &Bench, client: &mut Client) -> Result<Vec<String>, String> {
+/// Opens the rooms to publish in: a new room for each run, or with `--rooms` the same ones every time.
+fn rooms_of(args: &Bench, client: &mut Client) -> Result<Vec<String>, ClientError> {
     let rooms: Vec<String> = match args.rooms {
-        1 => vec![format!("bench-{:08x}", u32::from_le_bytes(launch::entropy()))],
+        1 => vec![format!("bench-{:08x}", u32::from_le_bytes(entropy()))],
         many => (0..many).map(|number| format!("bench-{number}")).collect(),
     };
-    // They may be there already; that is asked as well.
+    // Opening a room that exists already succeeds.
     for some in rooms.chunks(256) {
         client.open(some)?;
     }
     Ok(rooms)
 }
 
-/// Which room is next: spread evenly, in an order without a pattern that a cache could learn.
+/// Picks rooms uniformly, in an order that a cache cannot predict.
 struct Spread(u64);
 
 impl Spread {
@@ -174,81 +189,92 @@ struct Prepared {
     spread: Spread,
     body: String,
     run_key: [u8; 4],
-    listener: Listener,
+    flags: FlagReader,
 }
 
 impl Prepared {
-    fn new(args: &Bench, edge: SocketAddr, token: &str) -> Result<Self, String> {
+    fn new(args: &Bench, edge: SocketAddr, token: &str) -> Result<Self, Failure> {
         let mut client = Client::connect(edge, token)?;
         Ok(Self {
             rooms: rooms_of(args, &mut client)?,
             client,
-            spread: Spread(u64::from_le_bytes(launch::entropy())),
+            spread: Spread(u64::from_le_bytes(entropy())),
             body: "x".repeat(args.size.saturating_sub(2).max(1)),
-            run_key: launch::entropy(),
-            listener: Listener::new(&args.checkpoints)?,
+            run_key: entropy(),
+            flags: FlagReader::new(&args.checkpoints)?,
         })
     }
 }
 
-/// Latencies of what was acknowledged.
+/// The latencies of acknowledged messages.
 struct Measured {
     latencies: Histogram<u64>,
-    beside: Histogram<u64>,
-    /// Whether a replica made a checkpoint at the last look, and until when one may have.
-    is_working: bool,
-    worked_until: Option<Instant>,
+    during_checkpoint: Histogram<u64>,
+    /// Whether a replica was writing a checkpoint at the last poll, and the latest time when one may have been.
+    is_checkpointing: bool,
+    checkpointed_until: Option<Instant>,
 }
 
 impl Measured {
     fn new() -> Self {
         let latencies = Histogram::new(3).expect("three digits");
-        Self { beside: latencies.clone(), latencies, is_working: false, worked_until: None }
+        Self {
+            during_checkpoint: latencies.clone(),
+            latencies,
+            is_checkpointing: false,
+            checkpointed_until: None,
+        }
     }
 
-    /// Acknowledgements came. Says when.
-    fn look(&mut self, listener: &Listener) -> Instant {
+    /// Polls the checkpoint flags after acknowledgements arrived. Returns the current time.
+    fn poll(&mut self, flags: &FlagReader) -> Instant {
         let now = Instant::now();
-        let was_working = std::mem::replace(&mut self.is_working, listener.is_any_working());
-        if was_working || self.is_working {
-            self.worked_until = Some(now);
+        let was_checkpointing = std::mem::replace(&mut self.is_checkpointing, flags.is_any_set());
+        if was_checkpointing || self.is_checkpointing {
+            self.checkpointed_until = Some(now);
         }
         now
     }
 
-    /// Who waited for the end of a checkpoint counts as beside it, though it is over by now.
-    fn note(&mut self, sent: Instant, now: Instant) {
+    /// A message that overlapped a checkpoint counts as during it, even if the checkpoint has finished since.
+    fn record(&mut self, sent: Instant, now: Instant) {
         let nanos = u64::try_from(now.saturating_duration_since(sent).as_nanos()).unwrap_or(u64::MAX);
         self.latencies.record(nanos).expect("it grows by itself");
-        if self.worked_until >= Some(sent) {
-            self.beside.record(nanos).expect("it grows by itself");
+        if self.checkpointed_until >= Some(sent) {
+            self.during_checkpoint.record(nanos).expect("it grows by itself");
         }
     }
 
     fn into_run(self, window: u32, time: Duration) -> Run {
-        let Self { latencies, beside, .. } = self;
-        Run { window, acknowledged: latencies.len(), seconds: time.as_secs_f64(), latencies, beside }
+        let Self { latencies, during_checkpoint, .. } = self;
+        Run {
+            window,
+            acknowledged: latencies.len(),
+            seconds: time.as_secs_f64(),
+            latencies,
+            during_checkpoint,
+        }
     }
 }
 
-fn one_run(args: &Bench, edge: SocketAddr, token: &str, window: u32) -> Result<Run, String> {
+fn one_run(args: &Bench, edge: SocketAddr, token: &str, window: u32) -> Result<Run, Failure> {
     let prepared = Prepared::new(args, edge, token)?;
     match args.rate {
         Some(rate) => {
             let messages = args.messages.unwrap_or(args.seconds * u64::from(rate));
-            open_loop::run(prepared, messages, rate)
+            Ok(open_loop::run(prepared, messages, rate)?)
         }
         None => closed_loop(args, prepared, window),
     }
 }
 
 /// Each message is sent as another one is acknowledged.
-fn closed_loop(args: &Bench, prepared: Prepared, window: u32) -> Result<Run, String> {
-    let Prepared { mut client, rooms, mut spread, body, run_key, listener } = prepared;
+fn closed_loop(args: &Bench, prepared: Prepared, window: u32) -> Result<Run, Failure> {
+    let Prepared { mut client, rooms, mut spread, body, run_key, flags } = prepared;
     let mut measured = Measured::new();
     let mut number = 0_u64;
     let most = args.messages.unwrap_or(MESSAGES_MAX);
-    // A run of so many messages counts each of them.
+    // With `--messages`, every message counts.
     let warm = Instant::now() + if args.messages.is_some() { Duration::ZERO } else { WARM_UP };
     let time = if args.messages.is_some() { Duration::MAX } else { Duration::from_secs(args.seconds) };
     let (mut started, mut acknowledged) = (Instant::now(), 0);
@@ -260,7 +286,7 @@ fn closed_loop(args: &Bench, prepared: Prepared, window: u32) -> Result<Run, Str
     let mut sent_at = vec![Instant::now(); window as usize];
     loop {
         let slots = client.acknowledgements()?;
-        let now = measured.look(&listener);
+        let now = measured.poll(&flags);
         let counts = now >= warm;
         if counts && acknowledged == 0 && args.messages.is_none() {
             started = now;
@@ -268,7 +294,7 @@ fn closed_loop(args: &Bench, prepared: Prepared, window: u32) -> Result<Run, Str
         let done = counts && now.duration_since(started) >= time;
         for slot in slots {
             if counts {
-                measured.note(sent_at[slot as usize], now);
+                measured.record(sent_at[slot as usize], now);
                 acknowledged += 1;
             }
             if args.messages.is_none_or(|most| number < most) {
@@ -286,7 +312,7 @@ fn closed_loop(args: &Bench, prepared: Prepared, window: u32) -> Result<Run, Str
 
 /// The edge's counters, as `/metrics` shows them.
 fn metrics(edge: SocketAddr) -> Vec<(String, u64)> {
-    // They are renewed twice a second.
+    // The edge refreshes them twice a second.
     std::thread::sleep(Duration::from_millis(600));
     let Ok(mut stream) = TcpStream::connect(edge) else { return Vec::new() };
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {edge}\r\n\r\n");
@@ -298,7 +324,7 @@ fn metrics(edge: SocketAddr) -> Vec<(String, u64)> {
     rows.filter_map(|(name, value)| Some((name.to_string(), value.parse().ok()?))).collect()
 }
 
-/// What edge and replicas had counted at a moment.
+/// A snapshot of the counters of the edge and the replicas.
 struct Counted {
     edge: Vec<(String, u64)>,
     replicas: Option<Stages>,
@@ -314,14 +340,14 @@ impl Counted {
     }
 }
 
-/// Where the time of a request went, on average, in microseconds. `edge in to edge out` is what the edge sees of a
-/// request, from its first command to its reply; what batch wait, quorum and commit do not explain of it are the
-/// edge itself, the sockets between edge and primary, and waiting for a core.
+/// Prints the mean time of a request per stage, in microseconds. `edge in to edge out` runs from a request's first
+/// command to its reply. What batch wait, quorum and commit leave of it is spent in the edge, in the sockets between
+/// edge and primary, and waiting for a CPU.
 fn show_stages(before: &Counted, after: &Counted, json: bool) {
     let grown = |name: &str| after.edge(name).saturating_sub(before.edge(name));
     let requests = grown("tigerchat_edge_requests_total").max(1);
     let commands = grown("tigerchat_edge_commands_total");
-    let whole = grown("tigerchat_edge_request_nanoseconds_total") / requests / 1000;
+    let total = grown("tigerchat_edge_request_nanoseconds_total") / requests / 1000;
     let stages = before.replicas.zip(after.replicas).map(|(before, after)| {
         let entries = (after.entries - before.entries).max(1);
         let wait = (after.batch_wait - before.batch_wait) / (after.requests - before.requests).max(1) / 1000;
@@ -334,13 +360,13 @@ fn show_stages(before: &Counted, after: &Counted, json: bool) {
         });
         println!(
             "{}",
-            json!({"commands": commands, "requests": requests, "edge_us": whole, "stages": stages})
+            json!({"commands": commands, "requests": requests, "edge_us": total, "stages": stages})
         );
         return;
     }
-    print!("       {commands} commands in {requests} requests; us: edge in to edge out {whole}");
+    print!("       {commands} commands in {requests} requests; us: edge in to edge out {total}");
     if let Some((entries, wait, quorum, commit)) = stages {
-        let rest = whole.saturating_sub(wait + quorum + commit);
+        let rest = total.saturating_sub(wait + quorum + commit);
         print!(
             " = batch wait {wait} + primary to quorum {quorum} + commit {commit} + edge and sockets {rest}; {entries} entries"
         );

@@ -1,25 +1,25 @@
-//! An open loop: each message is sent when it is due, whether or not those before it were answered.
+//! An open-loop load: each message is sent when it is due, whether or not earlier ones were acknowledged.
 //!
-//! The one law: **latency counts from when a message was due**. A server that stands still for a moment is late for all
-//! that fell into it, and a closed loop would see one of them.
+//! Invariant: latency is measured from the due time, which avoids coordinated omission. A stall then counts against
+//! every message that was due during it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
-use super::client::Client;
+use super::client::{Client, ClientError};
 use super::{Measured, Prepared, Run};
 
-/// So many may be unanswered, which is what an edge takes of one connection. What is due then waits, and that counts.
+/// The most unacknowledged messages, which is an edge's limit per connection. Waiting for it counts as latency.
 pub const WINDOW: u32 = 1024;
-/// Until somebody looks again whether there is room.
-const SOON: Duration = Duration::from_micros(50);
+/// The polling interval while the window is full.
+const POLL: Duration = Duration::from_micros(50);
 
 /// When each message is to be sent.
 #[derive(Clone, Copy)]
 struct Pace {
     began: Instant,
-    /// A second.
+    /// Messages per second.
     rate: u32,
 }
 
@@ -29,12 +29,12 @@ impl Pace {
     }
 }
 
-/// Says so many messages, so many a second.
-pub fn run(mut prepared: Prepared, messages: u64, rate: u32) -> Result<Run, String> {
+/// Publishes `messages` messages at `rate` per second.
+pub fn run(mut prepared: Prepared, messages: u64, rate: u32) -> Result<Run, ClientError> {
     let mut writer = prepared.client.writer()?;
     let (answered, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let pace = Pace { began: Instant::now(), rate };
-    let Prepared { client, rooms, spread, body, run_key, listener } = &mut prepared;
+    let Prepared { client, rooms, spread, body, run_key, flags } = &mut prepared;
     let mut measured = Measured::new();
     scope(|scope| {
         let sender = scope.spawn(|| {
@@ -42,16 +42,16 @@ pub fn run(mut prepared: Prepared, messages: u64, rate: u32) -> Result<Run, Stri
                 sleep(pace.due(number).saturating_duration_since(Instant::now()));
                 let is_full = || number - answered.load(Ordering::Relaxed) >= WINDOW.into();
                 while is_full() && !is_over.load(Ordering::Relaxed) {
-                    // Nobody answers what has not left.
+                    // Buffered messages cannot be acknowledged.
                     writer.flush()?;
-                    sleep(SOON);
+                    sleep(POLL);
                 }
                 if is_over.load(Ordering::Relaxed) {
                     break;
                 }
                 let slot = u32::try_from(number).expect("fewer are asked for");
                 writer.publish(&rooms[spread.next(rooms.len())], slot, number, *run_key, body);
-                // What is due already leaves together.
+                // Messages that are already due share one write.
                 if number + 1 == messages || pace.due(number + 1) > Instant::now() {
                     writer.flush()?;
                 }
@@ -60,20 +60,20 @@ pub fn run(mut prepared: Prepared, messages: u64, rate: u32) -> Result<Run, Stri
         });
         let read = read(client, messages, |slots| {
             answered.fetch_add(slots.len() as u64, Ordering::Relaxed);
-            let now = measured.look(listener);
+            let now = measured.poll(flags);
             for slot in slots {
-                measured.note(pace.due(slot.into()), now);
+                measured.record(pace.due(slot.into()), now);
             }
         });
         is_over.store(true, Ordering::Relaxed);
-        // Who sends may have ended because who reads did.
+        // The reader's error comes first, because it may have stopped the sender.
         read.and(sender.join().expect("it does not panic"))
     })?;
     Ok(measured.into_run(WINDOW, pace.began.elapsed()))
 }
 
-/// Takes so many acknowledgements.
-fn read(client: &mut Client, messages: u64, mut take: impl FnMut(Vec<u32>)) -> Result<(), String> {
+/// Reads `messages` acknowledgements.
+fn read(client: &mut Client, messages: u64, mut take: impl FnMut(Vec<u32>)) -> Result<(), ClientError> {
     let mut left = messages;
     while left > 0 {
         let slots = client.acknowledgements()?;

@@ -1,5 +1,4 @@
-//! Pages of history, one after the other, each at a random place of a random room: what was said long ago lies in no
-//! cache.
+//! The history benchmark: reads pages one at a time, at random positions of random rooms, so that caches rarely help.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -10,14 +9,15 @@ use serde_json::json;
 use super::Spread;
 use super::client::Client;
 use crate::cli::Bench;
-use crate::server::launch;
+use crate::commands::Failure;
+use crate::crypto::entropy;
 
-/// Messages of a page.
+/// Messages per page.
 const LIMIT: u32 = 50;
 
-pub fn run(args: &Bench, edge: SocketAddr, token: &str) -> Result<(), String> {
+pub fn run(args: &Bench, edge: SocketAddr, token: &str) -> Result<(), Failure> {
     let mut client = Client::connect(edge, token)?;
-    let mut spread = Spread(u64::from_le_bytes(launch::entropy()));
+    let mut spread = Spread(u64::from_le_bytes(entropy()));
     let mut latencies = Histogram::<u64>::new(3).expect("three digits");
     let mut messages = 0;
     for _ in 0..args.pages {
@@ -27,7 +27,7 @@ pub fn run(args: &Bench, edge: SocketAddr, token: &str) -> Result<(), String> {
         let began = Instant::now();
         messages += client.page(&room, from, LIMIT)?;
         let nanos = u64::try_from(began.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        latencies.record(nanos).map_err(|error| error.to_string())?;
+        latencies.record(nanos).expect("the histogram resizes itself");
     }
     let at = |quantile| latencies.value_at_quantile(quantile);
     if args.json {

@@ -17,10 +17,11 @@ use self::template::Shared;
 use crate::cli;
 use crate::config::nodes::Node;
 use crate::config::{Config, ConfigError, ConfigFile, FILE_NAME, Origin, Overrides};
-use crate::crypto::keys::{self, numbered};
+use crate::crypto::entropy;
+use crate::crypto::keys;
 use crate::crypto::signing::Signer;
 use crate::disk;
-use crate::server::launch::entropy;
+use crate::error::{FileError, numbered};
 
 const OPERATOR: &str = "operator";
 const FOUNDERS_MAX: usize = 7;
@@ -31,9 +32,8 @@ pub enum InitError {
     Exists(PathBuf),
     #[error("{}", numbered(ErrorCode::CannotCreate, format_args!("{}: {}", .0.display(), .1)))]
     Write(PathBuf, io::Error),
-    /// A key file's own error, which names the file.
     #[error("{}", numbered(ErrorCode::CannotCreate, .0))]
-    Secret(String),
+    Secret(FileError),
     #[error(transparent)]
     Config(#[from] ConfigError),
 }

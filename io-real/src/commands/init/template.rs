@@ -9,7 +9,7 @@ use crate::cli;
 use crate::config::nodes::Node;
 use crate::config::{ADMIN_PORT, CLIENTS_PORT, Config, PEERS_PORT};
 use crate::net::endpoint::Endpoint;
-use crate::server::launch::Size;
+use crate::server::data_file::Size;
 
 pub const TOKENS: &str =
     "# One line per token: USER SHA256. `tigerchat token USER --append-to FILE` adds one.\n";

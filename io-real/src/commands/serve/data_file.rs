@@ -11,10 +11,11 @@ use tracing::{info, warn};
 
 use crate::commands::Failure;
 use crate::config::Config;
-use crate::crypto::keys::{self, MasterKey, numbered};
+use crate::crypto::keys::{self, MasterKey};
 use crate::disk;
+use crate::error::{InFileExt as _, numbered};
 use crate::server::reactor::LoopError;
-use crate::server::{capacity, launch};
+use crate::server::{capacity, data_file};
 
 /// What is at the configured path.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub fn inspect(config: &Config, replica: ReplicaId) -> Result<Found, Failure> {
         let key = config.values.parsed::<bool>("storage.encrypt").then(|| config.master_key()).transpose()?;
         return Ok(Found { path, superblock: None, key });
     }
-    let superblock = launch::superblock_of(&path)?;
+    let superblock = data_file::superblock_of(&path)?;
     let found = &superblock.config;
     if (found.cluster, found.replica) != (config.cluster, replica) {
         let cause = format!(
@@ -49,7 +50,7 @@ pub fn inspect(config: &Config, replica: ReplicaId) -> Result<Found, Failure> {
         return Err(config.values.conflict(&["storage.data_file", "cluster.id"], cause).into());
     }
     let key = superblock.envelope.map(|_| config.master_key()).transpose()?;
-    keys::sealer(&superblock, key.as_ref()).map_err(|error| format!("{}: {error}", path.display()))?;
+    keys::sealer(&superblock, key.as_ref()).in_file(&path)?;
     Ok(Found { path, superblock: Some(superblock), key })
 }
 
@@ -66,7 +67,7 @@ pub fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<M
         }
         return Ok((path, key));
     }
-    capacity::must_do(&path, &shard)?;
+    capacity::check(&path, &shard)?;
     if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         let fail = |error| numbered(ErrorCode::CannotCreate, format_args!("{}: {error}", folder.display()));
         disk::create_private_folder(folder).map_err(fail)?;
@@ -79,7 +80,7 @@ pub fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<M
             "this replica waits to be added by `tigerchat standby` or `tigerchat replace-replica`"
         );
     }
-    launch::format(&path, &shard, founders.unwrap_or_else(Members::unknown), key.as_ref())?;
+    data_file::format(&path, &shard, founders.unwrap_or_else(Members::unknown), key.as_ref())?;
     Ok((path, key))
 }
 

@@ -85,14 +85,14 @@ fn a_file_for_which_there_is_no_room_is_made_when_there_is() {
     let bench = Bench::new("no-room", Mode::Auto);
     let path = bench.folder.join("another");
     limit(Some(FIXED - 1));
-    let why = format(&path, &[7; 4096], FIXED).unwrap_err();
-    assert!(why.contains("no room for its 16384 bytes"), "{why}");
+    let why = format(&path, &[7; 4096], FIXED).unwrap_err().to_string();
+    assert!(why.contains("not enough disk space for 16384 bytes"), "{why}");
     assert_eq!(std::fs::read_dir(&bench.folder).unwrap().count(), 1, "nothing is left of it");
-    // A file that was there before is nobody's to remove.
-    assert!(format(&bench.path, &[7; 4096], FIXED).unwrap_err().contains("exists already"));
+    // A file that existed before must not be removed.
+    assert!(format(&bench.path, &[7; 4096], FIXED).unwrap_err().to_string().contains("exists already"));
     assert!(bench.path.exists());
     limit(None);
-    assert_eq!(format(&path, &[7; 4096], FIXED), Ok(()));
+    format(&path, &[7; 4096], FIXED).unwrap();
 }
 
 #[test]

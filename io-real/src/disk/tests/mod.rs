@@ -89,8 +89,8 @@ impl Drop for Bench {
 
 fn round_trip(mode: Mode) -> bool {
     let mut bench = Bench::new("round", mode);
-    assert!(format(&bench.path, &[7; 4096], FIXED).unwrap_err().contains("never overwrites"));
-    assert!(open(&bench.path, mode).unwrap_err().contains("another process"));
+    assert!(format(&bench.path, &[7; 4096], FIXED).unwrap_err().to_string().contains("never overwritten"));
+    assert!(open(&bench.path, mode).unwrap_err().to_string().contains("another process"));
     assert_eq!(bench.write(4096, 9, true), Ok(()));
     assert_eq!(bench.read(4096), Ok(vec![9; BLOCK]));
     assert_eq!(bench.len(), FIXED, "in front of the grid nothing grows");
@@ -167,10 +167,10 @@ fn what_touches_the_same_bytes_is_done_in_order_whoever_does_it() {
 fn a_file_that_cannot_be_opened_is_reported_with_the_real_error_in_every_mode() {
     let folder = tempfile::tempdir().unwrap();
     for mode in [Mode::Auto, Mode::Direct, Mode::Buffered] {
-        let why = open(folder.path(), mode).unwrap_err();
+        let why = open(folder.path(), mode).unwrap_err().to_string();
         assert!(why.contains("Is a directory") && !why.contains("direct IO"), "{why}");
-        let why = open(&folder.path().join("none"), mode).unwrap_err();
-        assert!(why.contains("make one with `tigerchat format`"), "{why}");
+        let why = open(&folder.path().join("none"), mode).unwrap_err().to_string();
+        assert!(why.contains("create one with `tigerchat format`"), "{why}");
     }
 }
 

@@ -1,6 +1,7 @@
-//! What the sizes of a shard ask of the machine that a replica of it runs on.
+//! The memory and disk space that a shard's limits require.
 //!
-//! The one law: **what could not be served when it is full is refused before there is a file**: sizes never change.
+//! Invariant: limits that could not be served at full load are refused before the file exists, because they can
+//! never be changed.
 
 mod memory_limit;
 
@@ -12,73 +13,89 @@ use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::vsr::CACHED_MAX;
 
 use self::memory_limit::memory_limit;
-use crate::server::launch::must_fit;
+use crate::error::{InFile, InFileExt as _};
+use crate::server::data_file::{UnfitSizes, check_sizes};
 
 const MIB: u64 = 1 << 20;
-/// Bytes that one of each takes at most: its rows in the pages of the state, copies of these while a checkpoint is made, and
-/// what finds them (`docs/storage.md`, "What it costs").
+/// The most bytes that one row takes: in the pages of the state, in their copies during a checkpoint, and in the
+/// indexes (`docs/operating/sizing.md`).
 const ROOM: u64 = 847;
-/// The same where names of rooms have no table of their own.
+/// The same for formats in which room names have no table of their own.
 const ROOM_WITH_NAME: u64 = 1026;
 const KEY: u64 = 746;
 const PRESENT: u64 = 326;
 const THREAD: u64 = 180;
-/// Buffers of the size of an entry that are in use at a time, as a rule.
+/// The usual number of entry-sized buffers in use at once.
 const BUFFERS: u64 = 256;
 
-/// Bytes of memory that a replica takes when its tables are full; the index of its history comes besides.
+#[derive(Debug, thiserror::Error)]
+pub enum CapacityError {
+    #[error(transparent)]
+    Sizes(#[from] UnfitSizes),
+    #[error(
+        "expected sizes that leave half of the file for messages, found tables that need {} MiB of at most {} MiB: \
+         choose fewer rooms or keys, or a larger --size",
+        tables / MIB, file / MIB
+    )]
+    Space { tables: u64, file: u64 },
+    #[error(
+        "expected sizes that fit the {} MiB of memory of this machine or container, found sizes that need up to {} \
+         MiB: {}",
+        available / MIB, needed.div_ceil(MIB), breakdown(limits)
+    )]
+    Memory { available: u64, needed: u64, limits: Limits },
+}
+
+fn breakdown(limits: &Limits) -> String {
+    let Limits { rooms, keys, present, threads, .. } = *limits;
+    let rows = [
+        (rooms, "rooms", ROOM),
+        (keys, "keys", KEY),
+        (present, "presence entries", PRESENT),
+        (threads, "threads", THREAD),
+    ];
+    rows.map(|(count, name, bytes)| format!("{count} {name} take {} MiB", u64::from(count) * bytes / MIB))
+        .join(", ")
+}
+
+/// The bytes of memory that a replica needs when its tables are full, without the index of its history.
 pub fn memory(config: &ShardConfig) -> u64 {
     let Limits { rooms, keys, present, threads, .. } = config.limits;
     let room = if config.limits.names { ROOM } else { ROOM_WITH_NAME };
     let rows = [(rooms, room), (keys, KEY), (present, PRESENT), (threads, THREAD)];
     let tables: u64 = rows.iter().map(|(count, bytes)| u64::from(*count) * bytes).sum();
-    // Messages of two intervals, and where they lie.
+    // The messages of two checkpoint intervals, and their index.
     let messages = 3 * config.layout.interval_bytes();
     let cache = (CACHED_MAX * config.layout.grid().block_bytes()) as u64;
     tables + messages + cache + BUFFERS * config.layout.entry_max() as u64
 }
 
-/// The same, for people.
+/// [`memory`], formatted for output.
 pub fn memory_shown(config: &ShardConfig) -> String {
     format!("{} MiB", memory(config).div_ceil(MIB))
 }
 
-/// Whether a replica of these sizes can do its work on this machine.
-pub fn must_do(path: &Path, config: &ShardConfig) -> Result<(), String> {
-    must_fit(path, config)?;
-    let done = must_have_memory(config, memory_limit()).and_then(|()| must_leave_room(config));
-    done.map_err(|why| format!("{}: {why}", path.display()))
+/// Checks that a replica with these sizes can run on this machine.
+pub fn check(path: &Path, config: &ShardConfig) -> Result<(), InFile<CapacityError>> {
+    check_sizes(config).map_err(CapacityError::from).in_file(path)?;
+    check_memory(config, memory_limit()).and_then(|()| check_space(config)).in_file(path)
 }
 
-fn must_leave_room(config: &ShardConfig) -> Result<(), String> {
+fn check_space(config: &ShardConfig) -> Result<(), CapacityError> {
     let chat = Chat::new(config.limits, &config.layout);
-    let (set_aside, most) = (chat.forest().blocks_wanted(0), u64::from(config.layout.blocks_max));
-    if set_aside > most / 2 {
+    let (reserved, most) = (chat.forest().blocks_wanted(0), u64::from(config.layout.blocks_max));
+    if reserved > most / 2 {
         let block = config.layout.grid().block_bytes() as u64;
-        return Err(format!(
-            "expected sizes that leave half of the file for messages, found tables that need {} MiB of at most {}: fewer rooms \
-             or keys, or a larger --size",
-            set_aside * block / MIB,
-            most * block / MIB
-        ));
+        return Err(CapacityError::Space { tables: reserved * block, file: most * block });
     }
     Ok(())
 }
 
-fn must_have_memory(config: &ShardConfig, here: Option<u64>) -> Result<(), String> {
-    match here {
-        Some(here) if memory(config) > here => {
-            let Limits { rooms, keys, present, threads, .. } = config.limits;
-            Err(format!(
-                "expected sizes that fit the memory of this machine or container, {} MiB, found such as may take {}: {rooms} rooms take {} \
-                 MiB, {keys} keys {}, {present} present {}, {threads} threads {}",
-                here / MIB,
-                memory_shown(config),
-                u64::from(rooms) * ROOM / MIB,
-                u64::from(keys) * KEY / MIB,
-                u64::from(present) * PRESENT / MIB,
-                u64::from(threads) * THREAD / MIB
-            ))
+fn check_memory(config: &ShardConfig, available: Option<u64>) -> Result<(), CapacityError> {
+    let needed = memory(config);
+    match available {
+        Some(available) if needed > available => {
+            Err(CapacityError::Memory { available, needed, limits: config.limits })
         }
         _ => Ok(()),
     }
@@ -89,7 +106,7 @@ mod tests {
     use tigerchat_core::types::{ClusterId, ReplicaId};
 
     use super::*;
-    use crate::server::launch::{Size, shard_config};
+    use crate::server::data_file::{Size, shard_config};
 
     const MANY: u32 = 4_000_000;
 
@@ -101,7 +118,7 @@ mod tests {
 
     /// Bytes of virtual memory that this process has.
     #[cfg(target_os = "linux")]
-    fn asked_for() -> u64 {
+    fn virtual_memory() -> u64 {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let size = status.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB"));
         1024 * size.unwrap().trim().parse::<u64>().unwrap()
@@ -119,11 +136,15 @@ mod tests {
             |limits: &mut Limits| limits.threads = MANY,
         ] {
             let many = with(Size::Dev, change);
-            let said = memory(&many) - memory(&few);
-            let before = asked_for();
+            let estimated = memory(&many) - memory(&few);
+            let before = virtual_memory();
             let chat = Chat::new(many.limits, &many.layout);
-            let taken = asked_for() - before;
-            assert!((said * 2 / 5..said).contains(&taken), "{said} said, {taken} taken: {:?}", many.limits);
+            let taken = virtual_memory() - before;
+            assert!(
+                (estimated * 2 / 5..estimated).contains(&taken),
+                "{estimated} estimated, {taken} taken: {:?}",
+                many.limits
+            );
             drop(chat);
         }
     }
@@ -136,16 +157,18 @@ mod tests {
 
         let path = Path::new("file");
         for size in [Size::Dev, Size::Standard] {
-            assert_eq!(must_do(path, &with(size, |_| {})), Ok(()));
-            assert_eq!(must_have_memory(&with(size, |_| {}), Some(1 << 30)), Ok(()));
+            check(path, &with(size, |_| {})).unwrap();
+            check_memory(&with(size, |_| {}), Some(1 << 30)).unwrap();
         }
         let large = with(Size::Standard, |limits| limits.rooms = 3_000_000);
-        let why = must_have_memory(&large, Some(1 << 30)).unwrap_err();
+        let why = check_memory(&large, Some(1 << 30)).unwrap_err().to_string();
         assert!(why.contains("1024 MiB") && why.contains("3000000 rooms take 2423 MiB"), "{why}");
-        assert_eq!(must_have_memory(&large, None), Ok(()), "who knows");
+        check_memory(&large, None).expect("an unknown limit refuses nothing");
         let cramped = with(Size::Dev, |limits| limits.rooms = MANY);
-        assert!(must_leave_room(&cramped).unwrap_err().contains("leave half of the file for messages"));
+        assert!(
+            check_space(&cramped).unwrap_err().to_string().contains("leave half of the file for messages")
+        );
         let none = with(Size::Dev, |limits| limits.rooms = 0);
-        assert!(must_do(path, &none).unwrap_err().contains("expected sizes that fit each other"));
+        assert!(check(path, &none).unwrap_err().to_string().contains("expected sizes that fit each other"));
     }
 }

@@ -1,44 +1,72 @@
 //! A replica's data file before it runs: its sizes, formatting it, and reading its superblock.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use tigerchat_core::chat::{Limits, shape_is_sane};
 use tigerchat_core::errors::{Entry, ErrorCode};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::{Layout, SUPERBLOCK_ZONE};
-use tigerchat_core::store::superblock::{ShardConfig, Superblock};
-use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId};
+use tigerchat_core::store::superblock::{OpenError, ShardConfig, Superblock};
+use tigerchat_core::types::{ClusterId, ReplicaId};
 
-use crate::crypto::keys::{self, MasterKey};
+use super::SHARD;
+use crate::crypto::keys::{KeyError, MasterKey};
 use crate::disk;
+use crate::error::{InFile, InFileExt as _, numbered};
 
-/// The only shard until there is a directory.
-pub const SHARD: ShardId = ShardId(1);
-
-/// What entries and blocks may be formatted with. The least holds three of the largest messages.
+/// The allowed sizes of entries and blocks. The smallest holds three of the largest messages.
 pub const UNITS_KIB: [usize; 4] = [64, 128, 256, 512];
-/// Bytes of the largest payload that any shard sends.
-pub const PAYLOAD_MAX: usize = UNITS_KIB[UNITS_KIB.len() - 1] * 1024;
 
-/// Random bytes from the operating system.
-pub fn entropy<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).expect("the operating system has randomness");
-    bytes
+/// Why a data file cannot be used. The caller adds its path.
+#[derive(Debug, thiserror::Error)]
+pub enum DataFileError {
+    #[error("expected a data file: {0}: create one with `tigerchat format`")]
+    Missing(io::Error),
+    #[error("cannot read: {0}")]
+    Read(#[from] io::Error),
+    #[error("{}", cut_short(*expected, *found))]
+    CutShort { expected: u64, found: u64 },
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error(transparent)]
+    Sizes(#[from] UnfitSizes),
+    #[error("expected a replica of cluster {expected}, found one of cluster {found}")]
+    OtherCluster { expected: ClusterId, found: ClusterId },
+    #[error(
+        "expected --standby, or an initial replica of a shard whose membership has never changed, found replica \
+         {replica} (initial replicas: {founders:?})"
+    )]
+    NotFounder { replica: u16, founders: Vec<u16> },
 }
 
-/// Sizes of a data file. What it takes at once is made by `format`; the rest as history grows, and is never given back.
+fn cut_short(expected: u64, found: u64) -> String {
+    let Entry { message, action, .. } = ErrorCode::CutShort.entry();
+    let what = format!("expected at least {expected} bytes, found {found}: {message} ({action})");
+    numbered(ErrorCode::CutShort, what)
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum CreateError {
+    #[error(transparent)]
+    Sizes(#[from] InFile<UnfitSizes>),
+    #[error(transparent)]
+    Disk(#[from] InFile<disk::CreateError>),
+}
+
+/// A size preset. `format` allocates the fixed part; the rest grows with history and never shrinks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Size {
-    /// 16 MiB at once, then 4 MiB at a time, up to 4 GiB: for a developer's machine.
+    /// For development: starts at 16 MiB and grows in steps of 4 MiB, up to 4 GiB.
     Dev,
-    /// 1 GiB at once, then 64 MiB at a time, up to 1 TiB: for production.
+    /// For production: starts at 1 GiB and grows in steps of 64 MiB, up to 1 TiB.
     Standard,
 }
 
-/// What `format` decides for a replica.
+/// The default configuration of a replica for a size preset.
 pub fn shard_config(cluster: ClusterId, replica: ReplicaId, size: Size) -> ShardConfig {
     let block_sectors = 16;
     let (limits, layout) = match size {
@@ -56,60 +84,49 @@ pub fn shard_config(cluster: ClusterId, replica: ReplicaId, size: Size) -> Shard
     ShardConfig { cluster, shard: SHARD, replica, pipeline: 8, sessions: 64, window: 8, layout, limits }
 }
 
-/// Whether a data file has as many bytes as it must have to be of use. What is missing behind them are damaged blocks, which
-/// other replicas repair.
-pub fn must_be_as_long(expected: u64, found: u64) -> Result<(), String> {
-    if found >= expected {
-        return Ok(());
-    }
-    let Entry { message, action, .. } = ErrorCode::CutShort.entry();
-    let what = format!("expected at least {expected} bytes, found {found}: {message} ({action})");
-    Err(keys::numbered(ErrorCode::CutShort, what))
+/// Checks that the file has its fixed part. Anything missing after that counts as damaged blocks, which peers repair.
+pub fn check_length(expected: u64, found: u64) -> Result<(), DataFileError> {
+    if found >= expected { Ok(()) } else { Err(DataFileError::CutShort { expected, found }) }
 }
 
-/// What the first bytes of a data file say, up to [`SUPERBLOCK_ZONE`] of them.
-pub fn superblock_in(zone: &[u8]) -> Result<Superblock, String> {
+/// Decodes the superblock from the first bytes of a data file, up to [`SUPERBLOCK_ZONE`] of them.
+pub fn superblock_in(zone: &[u8]) -> Result<Superblock, DataFileError> {
     Superblock::open(zone).map_err(|error| {
-        // A short file may be anything; with a superblock it is what is left of one of ours.
+        // A short file is a truncated data file only if it has a valid copy of the superblock.
         let is_ours = Superblock::read_copies(zone).iter().any(Result::is_ok);
-        let cut = must_be_as_long(SUPERBLOCK_ZONE as u64, zone.len() as u64);
-        cut.err().filter(|_| is_ours).unwrap_or_else(|| error.to_string())
+        let cut = check_length(SUPERBLOCK_ZONE as u64, zone.len() as u64);
+        cut.err().filter(|_| is_ours).unwrap_or_else(|| error.into())
     })
 }
 
-/// What the superblock of a data file says.
-pub fn superblock_of(path: &Path) -> Result<Superblock, String> {
+/// Reads the superblock of a data file.
+pub fn superblock_of(path: &Path) -> Result<Superblock, InFile<DataFileError>> {
     let mut zone = Vec::new();
     let read = File::open(path).and_then(|file| file.take(SUPERBLOCK_ZONE as u64).read_to_end(&mut zone));
-    read.map_err(|error| {
-        format!("{}: expected a data file: {error}: make one with `tigerchat format`", path.display())
-    })?;
-    superblock_in(&zone).map_err(|error| format!("{}: {error}", path.display()))
+    read.map_err(DataFileError::Missing).and_then(|_| superblock_in(&zone)).in_file(path)
 }
 
-/// The same as another replica of the cluster has.
-pub fn config_like(path: &Path, cluster: ClusterId, replica: ReplicaId) -> Result<ShardConfig, String> {
+/// The configuration of the data file at `path`, which must belong to `cluster`, for another replica.
+pub fn config_like(
+    path: &Path,
+    cluster: ClusterId,
+    replica: ReplicaId,
+) -> Result<ShardConfig, InFile<DataFileError>> {
     let config = superblock_of(path)?.config;
     if config.cluster != cluster {
-        let (path, found) = (path.display(), config.cluster);
-        return Err(format!("{path}: expected a replica of cluster {cluster}, found one of {found}"));
+        return Err(DataFileError::OtherCluster { expected: cluster, found: config.cluster }).in_file(path);
     }
     Ok(ShardConfig { replica, ..config })
 }
 
-/// The members that another replica of a shard was formatted with, if this one is to be among them.
-pub fn founders_like(path: &Path, replica: ReplicaId) -> Result<Members, String> {
+/// The initial members of the data file at `path`, which must include `replica`.
+pub fn founders_like(path: &Path, replica: ReplicaId) -> Result<Members, InFile<DataFileError>> {
     let members = superblock_of(path)?.members;
     if members.number == 0 && members.get(replica).is_some() {
         return Ok(members);
     }
-    let first: Vec<u16> = members.ids().filter(|_| members.number == 0).map(|id| id.0).collect();
-    Err(format!(
-        "{}: expected --standby, or one of the first replicas of a shard that has not changed its members, found replica {} \
-         (first ones: {first:?})",
-        path.display(),
-        replica.0
-    ))
+    let founders = members.ids().filter(|_| members.number == 0).map(|id| id.0).collect();
+    Err(DataFileError::NotFounder { replica: replica.0, founders }).in_file(path)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -129,9 +146,10 @@ pub fn founders(replicas: u8, quorum: Option<u8>) -> Result<Members, UnsafeQuoru
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "expected sizes that fit each other (an even number of log entries, {entries} at least, blocks no larger than entries, \
-     three of the largest messages in a block, no more than 2^24 rooms and threads, 1 to 2^24 keys and present), found \
-     {layout:?} with bodies of up to {} bytes, {} rooms, {} threads, {} keys and {} present",
+    "expected sizes that fit each other (an even number of at least {entries} log entries, blocks no larger than \
+     entries, space for three of the largest messages in a block, at most 2^24 rooms and threads, 1 to 2^24 keys and \
+     presence entries), found {layout:?} with bodies of up to {} bytes, {} rooms, {} threads, {} keys and {} \
+     presence entries",
     limits.body_max, limits.rooms, limits.threads, limits.keys, limits.present
 )]
 pub struct UnfitSizes {
@@ -149,51 +167,38 @@ pub fn check_sizes(config: &ShardConfig) -> Result<(), UnfitSizes> {
     if fits { Ok(()) } else { Err(UnfitSizes { entries, layout, limits }) }
 }
 
-/// The same, with the file's name in the error.
-pub fn must_fit(path: &Path, config: &ShardConfig) -> Result<(), String> {
-    check_sizes(config).map_err(|error| format!("{}: {error}", path.display()))
-}
-
-/// The master key that a new data file is sealed with. None if it is not to be: that has to be said, but of a developer's.
+/// The master key that encrypts a new data file. Only a file of size `dev` may go without a key and without `--unsealed`.
 pub fn key_for(
     config: &ShardConfig,
     flag: Option<&Path>,
     is_unsealed: bool,
-) -> Result<Option<MasterKey>, String> {
+) -> Result<Option<MasterKey>, KeyError> {
     if is_unsealed {
         return Ok(None);
     }
     match MasterKey::find(flag)? {
-        None if !is_dev(config) => Err(keys::missing(
-            &"expected a master key to seal the file with, found none (`tigerchat key make FILE` makes one; --unsealed \
-              leaves the file as anybody can read it who has the disk)",
-        )),
+        None if !is_dev(config) => Err(KeyError::MissingForNewFile),
         key => Ok(key),
     }
 }
 
-/// Whether a file is one of those that nobody minds to lose, or to show. By how many blocks it grows can't be chosen
-/// but by the size.
+/// Whether a file was formatted with `--size dev`. The growth step shows it, because no flag overrides that.
 pub fn is_dev(config: &ShardConfig) -> bool {
     let dev = shard_config(config.cluster, config.replica, Size::Dev).layout;
     config.layout.grid_step == dev.grid_step
 }
 
-/// Makes a replica's data file, sealed if there is a key.
+/// Creates a replica's data file, encrypted if there is a key.
 pub fn format(
     path: &Path,
     config: &ShardConfig,
     members: Members,
     key: Option<&MasterKey>,
-) -> Result<(), String> {
-    must_fit(path, config)?;
+) -> Result<(), CreateError> {
+    check_sizes(config).in_file(path)?;
     let envelope = key.map(|key| key.envelope(config));
     let zone = Superblock { envelope, ..Superblock::format(config.clone(), members) }.zone();
-    disk::format(path, &zone, config.layout.hot_size())
-}
-
-pub fn replica_address(replica: u16) -> Address {
-    Address::Replica { shard: SHARD, replica: ReplicaId(replica) }
+    Ok(disk::format(path, &zone, config.layout.hot_size())?)
 }
 
 #[cfg(test)]
@@ -204,7 +209,7 @@ mod tests {
     fn every_size_that_is_offered_can_be_made_and_has_the_sizes_that_its_help_says() {
         for (size, fixed, step, most) in [(Size::Dev, 16, 4, 4 << 10), (Size::Standard, 1024, 64, 1 << 20)] {
             let config = shard_config(ClusterId(1), ReplicaId(0), size);
-            assert_eq!(must_fit(Path::new("file"), &config), Ok(()));
+            check_sizes(&config).unwrap();
             let layout = config.layout;
             let mib = |bytes: u64| bytes >> 20;
             assert_eq!(mib(layout.hot_size()), fixed);
@@ -215,14 +220,15 @@ mod tests {
 
     #[test]
     fn sizes_that_do_not_fit_each_other_are_refused_before_a_file_is_made() {
-        let path = std::env::temp_dir().join(format!("tigerchat-test-sizes-{}", std::process::id()));
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("file");
         let sound = shard_config(ClusterId(1), ReplicaId(0), Size::Dev);
         let odd = Layout { wal_slots: 255, ..sound.layout };
         let cramped = Layout { block_sectors: 1, ..sound.layout };
         for layout in [odd, cramped] {
             let config = ShardConfig { layout, ..sound.clone() };
             let error = format(&path, &config, Members::first(3, 2).expect("a majority"), None).unwrap_err();
-            assert!(error.contains("expected sizes that fit each other"), "{error}");
+            assert!(error.to_string().contains("expected sizes that fit each other"), "{error}");
             assert!(!path.exists());
         }
     }
