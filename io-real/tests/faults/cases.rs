@@ -1,4 +1,4 @@
-//! The faults, one row of the table each: what is done, how often, and within what time service has to be back.
+//! The fault cases: what each injects, how often, and how soon service must be back.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use crate::cluster::{REPLICAS, SCRUB_CYCLE};
 use crate::runner::Stage;
 use crate::traffic::wait_until;
 
-/// Within what time a message that was sent after the fault is to be acknowledged.
+/// How soon a message that was sent after the fault must be acknowledged.
 #[derive(Clone, Copy)]
 pub struct Bound {
     pub median: Option<Duration>,
@@ -19,14 +19,14 @@ pub struct Bound {
 #[derive(Clone, Copy)]
 pub struct Row {
     pub name: &'static str,
-    /// In the full form; the short form has each once, the primary's kill three times.
+    /// Rounds in the full form. The short form runs one, or three for `kill-primary`.
     pub count: usize,
     pub bound: Bound,
     /// Whether links go through proxies.
     pub proxied: bool,
-    /// Within what time replicas read all of their files again.
+    /// The replicas' `--scrub-cycle`.
     pub scrub_cycle: &'static str,
-    /// One round: from the fault to a cluster that is whole again.
+    /// Injects the fault and undoes it. Returns when the time without service began.
     pub round: fn(&mut Stage, usize) -> Instant,
 }
 
@@ -71,7 +71,7 @@ pub fn all() -> Vec<Row> {
         row("flip-live-log", 6, 400, |stage, round| flip(stage, round, Area::Log, true)),
         row("flip-live-superblock", 8, 400, |stage, round| flip(stage, round, Area::Superblock, true)),
         row("flip-live-checkpoint", 6, 400, |stage, round| flip(stage, round, Area::Checkpoint, true)),
-        // Once a day it would come by a block of an old run only after half a minute, in a file as small as this.
+        // With the default cycle, the scrubber needs half a minute to reach an old block even in a file this small.
         Row { scrub_cycle: "1s", ..row("flip-live-history", 4, 400, flip_history) },
         Row { scrub_cycle: "1s", ..row("flip-live-scrubbed", 6, 400, flip_until_scrubbed) },
         row("flip-stopped-log", 6, 400, |stage, round| flip(stage, round, Area::Log, false)),
@@ -86,10 +86,10 @@ fn kill_primary(stage: &mut Stage, _: usize) -> Instant {
     kill_and_restart(stage, primary, ms(100))
 }
 
-/// With a full window before the kill and until it was restarted; 20,000 messages in twelve rounds before the kills,
-/// and what is said until the restarts: all together must stay in the history of a developer's cluster (8 MiB, some
-/// 49,000 of these), or the oldest would be missed. Then it catches up under little load: a state transfer is slower
-/// than checkpoints come while all disks are busy.
+/// Keeps the window full from before the kill until the restart. Twelve rounds publish 20,000 messages before the kills,
+/// and more until the restarts. The total must fit the history of a `dev` cluster (8 MiB, about 49,000 messages), or the
+/// oldest would count as lost. The replica then catches up under light load, because with all disks busy a state
+/// transfer cannot keep up with new checkpoints.
 fn kill_under_load(stage: &mut Stage, _: usize) -> Instant {
     stage.load(1_700);
     let primary = stage.primary();
@@ -103,15 +103,15 @@ fn kill_backup(stage: &mut Stage, round: usize) -> Instant {
     kill_and_restart(stage, backup, ms(100))
 }
 
-/// No fault: the operator gives the lead away, to both others in turn. No request may fail, and none may wait for long.
+/// Not a fault: a leader transfer, to each backup in turn. No request may fail or wait long.
 fn transfer_under_load(stage: &mut Stage, round: usize) -> Instant {
     let to = stage.backup(round);
-    let at = stage.hand_over(to, 500);
+    let at = stage.transfer_leader(to, 500);
     stage.relieve();
     at
 }
 
-/// A quorum is left, and is to be as quick as all three were: the same number of messages is timed with and without.
+/// The remaining quorum must be as fast as all three replicas: times the same number of messages before and after.
 fn without_backup(stage: &mut Stage, round: usize, hangs: bool) -> Instant {
     const MESSAGES: usize = 2_500;
     let backup = stage.backup(round);
@@ -129,8 +129,7 @@ fn without_backup(stage: &mut Stage, round: usize, hangs: bool) -> Instant {
     at
 }
 
-/// One backup after the other, as who upgrades in haste does it: the first is back, and has not caught up, when the second
-/// falls. Until it has, there is no quorum.
+/// A hasty rolling restart: the second backup is killed before the first has caught up. There is no quorum until it has.
 fn restart_in_haste(stage: &mut Stage, round: usize) -> Instant {
     let (first, second) = (stage.backup(round), stage.backup(round + 1));
     stage.load(300);
@@ -150,7 +149,7 @@ fn kill_and_restart(stage: &mut Stage, replica: usize, away: Duration) -> Instan
     at
 }
 
-/// It comes back believing that it leads.
+/// The primary resumes believing that it still leads.
 fn stop_primary(stage: &mut Stage, _: usize) -> Instant {
     let primary = stage.primary();
     let at = stage.fault(|cluster| cluster.freeze(primary));
@@ -159,7 +158,7 @@ fn stop_primary(stage: &mut Stage, _: usize) -> Instant {
     at
 }
 
-/// Between the primary and both backups; edges reach all three.
+/// Cuts the links between the primary and both backups. Edges still reach all three.
 fn cut(stage: &mut Stage, from_it: bool, to_it: bool) -> Instant {
     let primary = stage.primary();
     let others = (0..REPLICAS).filter(move |other| *other != primary);
@@ -180,8 +179,8 @@ fn cut(stage: &mut Stage, from_it: bool, to_it: bool) -> Instant {
     at
 }
 
-/// Between the primary and both edges, until there is service again: the replicas hear each other as ever, so nobody takes
-/// over.
+/// Cuts the links between the primary and both edges until service is back. The replicas stay connected, so there is no
+/// view change.
 fn cut_edges(stage: &mut Stage, from_them: bool, to_them: bool) -> Instant {
     let primary = stage.primary();
     let set = |stage: &Stage, cut: bool| {
@@ -193,12 +192,12 @@ fn cut_edges(stage: &mut Stage, from_them: bool, to_them: bool) -> Instant {
     };
     let at = stage.fault_by(|stage| set(stage, true));
     stage.hold(at, ms(300));
-    assert_eq!(stage.cluster.standing().primary(), Some(primary), "it leads as ever");
+    assert_eq!(stage.cluster.status().primary(), Some(primary), "the primary is unchanged");
     set(stage, false);
     at
 }
 
-/// Between the primary and one backup: a quorum is left.
+/// Cuts the link between the primary and one backup, which leaves a quorum.
 fn cut_one_link(stage: &mut Stage, round: usize) -> Instant {
     let (primary, backup) = (stage.primary(), stage.backup(round));
     let set = |stage: &Stage, cut| {
@@ -212,7 +211,7 @@ fn cut_one_link(stage: &mut Stage, round: usize) -> Instant {
     at
 }
 
-/// Every connection of the primary ends; its process lives, and so does the way to it.
+/// Resets every connection of the primary, which stays alive and reachable.
 fn reset_links(stage: &mut Stage, _: usize) -> Instant {
     let primary = stage.primary();
     let at = stage.fault_by(|stage| {
@@ -236,17 +235,18 @@ fn slow_links(stage: &mut Stage, _: usize) -> Instant {
     at
 }
 
-/// Writes fail for a while; the replica goes on when there is room.
+/// Writes fail for a while, and the replica resumes when there is space.
 fn fill_disk(stage: &mut Stage, primary: bool) -> Instant {
     let replica = if primary { stage.primary() } else { stage.backup(0) };
     let at = stage.fault(|cluster| cluster.fill_disk(replica, true));
     stage.hold(at, ms(500));
-    make_room(stage, replica);
+    free_space(stage, replica);
     at
 }
 
-/// Two disks of three, without the primary's or with it, in turn: nothing new is taken until there is room, and reads go on,
-/// also after longer than a primary bears it otherwise that nothing is committed. Service counts from when there is room.
+/// Fills two of three disks, alternately without and with the primary's. Writes are refused until there is space, and
+/// reads continue, even past the timeout at which a primary without commits would abdicate. The time without service
+/// counts from when space is freed.
 fn fill_quorum(stage: &mut Stage, round: usize) -> Instant {
     let one = if round.is_multiple_of(2) { stage.backup(0) } else { stage.primary() };
     let full = [one, stage.backup(1)];
@@ -255,26 +255,26 @@ fn fill_quorum(stage: &mut Stage, round: usize) -> Instant {
     sleep(ms(3_500));
     stage.refuses_and_reads();
     let at = Instant::now();
-    full.iter().for_each(|replica| make_room(stage, *replica));
+    full.iter().for_each(|replica| free_space(stage, *replica));
     stage.hold(at, ms(100));
     at
 }
 
-/// The primary goes on until its log is full; then another one does, and it follows when there is room.
+/// The primary serves until its log is full. Then another replica leads, and the old one catches up once it has space.
 fn stop_growth(stage: &mut Stage, _: usize) -> Instant {
     let primary = stage.primary();
     let at = stage.fault(|cluster| cluster.stop_growth(primary));
     stage.load_until_replaced(primary);
-    make_room(stage, primary);
+    free_space(stage, primary);
     at
 }
 
-fn make_room(stage: &mut Stage, replica: usize) {
-    assert!(!stage.cluster.has_ended(replica), "replica {replica} ended for its full disk");
+fn free_space(stage: &mut Stage, replica: usize) {
+    assert!(!stage.cluster.has_ended(replica), "replica {replica} exited because of its full disk");
     stage.cluster.fill_disk(replica, false);
 }
 
-/// A backup whose disk is full can't enter the next view: there is none before the primary is back.
+/// A backup with a full disk cannot enter the next view, so no view starts until the primary is back.
 fn fill_disk_and_kill(stage: &mut Stage, round: usize) -> Instant {
     let (primary, full) = (stage.primary(), stage.backup(round));
     let at = stage.fault(|cluster| {
@@ -284,7 +284,7 @@ fn fill_disk_and_kill(stage: &mut Stage, round: usize) -> Instant {
     sleep(ms(300));
     stage.cluster.start_replica(primary);
     stage.hold(at, ms(500));
-    make_room(stage, full);
+    free_space(stage, full);
     at
 }
 
@@ -292,15 +292,15 @@ fn fill_disk_and_kill(stage: &mut Stage, round: usize) -> Instant {
 enum Area {
     Log,
     Superblock,
-    /// One of the blocks without which a checkpoint can't be opened.
+    /// One of the blocks that are needed to open a checkpoint.
     Checkpoint,
 }
 
-/// What opening a checkpoint reads, each in its turn.
+/// The kinds of block that opening a checkpoint reads. Rounds cycle through them.
 const OPENED: [Kind; 5] = [Kind::Root, Kind::Manifest, Kind::FreeSet, Kind::Index, Kind::Pages];
 
-/// Bytes of a file that is in use, or of one whose replica was killed: then it has to start from what is left.
-/// The primary's and a backup's in turn.
+/// Corrupts a file while it is in use (`live`) or after its replica was killed, then restarts the replica from it.
+/// Alternates between a backup and the primary.
 fn flip(stage: &mut Stage, round: usize, area: Area, live: bool) -> Instant {
     let replica = if round.is_multiple_of(2) { stage.backup(round / 2) } else { stage.primary() };
     if live {
@@ -321,7 +321,7 @@ fn damage(stage: &Stage, replica: usize, round: usize, area: Area) {
     let within = 100 + 16 * (round as u64 % 16);
     match area {
         Area::Log => {
-            // Entries that the others have, and that lie behind no checkpoint yet.
+            // Entries that the other replicas have, and that no checkpoint covers yet.
             for op in stage.committed().saturating_sub(4)..stage.committed() {
                 let slot = u32::try_from(op % u64::from(layout.wal_slots)).unwrap();
                 stage.cluster.flip(replica, layout.slot_offset(slot) + within);
@@ -335,33 +335,34 @@ fn damage(stage: &Stage, replica: usize, round: usize, area: Area) {
     }
 }
 
-/// The same while nobody is killed: the replica serves on with the damage until it comes by it, and repairs it. The log,
-/// the superblock and blocks, a backup's and the primary's.
+/// Corrupts the log, the superblock or a block of a running replica, which serves on until its scrubber finds and repairs
+/// the damage. Alternates between a backup and the primary.
 fn flip_until_scrubbed(stage: &mut Stage, round: usize) -> Instant {
     let replica = if round.is_multiple_of(2) { stage.backup(round / 2) } else { stage.primary() };
     let area = [Area::Log, Area::Superblock, Area::Checkpoint][round / 2 % 3];
-    let (told, mut flips, mut flipped) = (stage.cluster.rot_told(replica), round, Instant::now());
+    let (reported, mut flips, mut flipped) =
+        (stage.cluster.corruption_reported(replica), round, Instant::now());
     let at = stage.fault_by(|stage| damage(stage, replica, flips, area));
     wait_until("scrubbing has found it", || {
-        // What is written over before it was read again is whole again: then somewhere else.
+        // A write may overwrite the damage before the scrubber finds it, so corrupt another place.
         if flipped.elapsed() > ms(400) {
             (flips, flipped) = (flips + 1, Instant::now());
             damage(stage, replica, flips, area);
         }
-        stage.cluster.rot_told(replica) > told
+        stage.cluster.corruption_reported(replica) > reported
     });
-    wait_until("it is repaired", || stage.cluster.is_whole(replica));
-    assert!(!stage.cluster.has_ended(replica), "replica {replica} ended for what rotted");
+    wait_until("it is repaired", || stage.cluster.is_intact(replica));
+    assert!(!stage.cluster.has_ended(replica), "replica {replica} exited because of the corruption");
     stage.hold(at, ms(100));
     at
 }
 
-/// Messages that nobody asks for rot on a running replica: it finds them by itself, and has them from another.
+/// Corrupts history that no client reads. The running replica must find it and repair it from a peer.
 fn flip_history(stage: &mut Stage, round: usize) -> Instant {
     let replica = if round.is_multiple_of(2) { stage.backup(round / 2) } else { stage.primary() };
     let grid = stage.cluster.layout(replica).grid();
     let at = stage.fault(|cluster| {
-        // A merge may have written the block anew meanwhile: then another one.
+        // Compaction may have rewritten the block meanwhile, so retry with another one.
         wait_until("a block of messages is damaged", || {
             let block = cluster.block_of(replica, Kind::Records);
             cluster.flip(replica, grid.offset_of(block) + 100);
@@ -373,7 +374,7 @@ fn flip_history(stage: &mut Stage, round: usize) -> Instant {
     at
 }
 
-/// The file of the primary or of a backup, in turn. Its process dies with it.
+/// Deletes the file of the primary or of a backup, alternately, and kills its process.
 fn delete_file(stage: &mut Stage, round: usize) -> Instant {
     let lost = if round.is_multiple_of(2) { stage.primary() } else { stage.backup(0) };
     let at = stage.fault(|cluster| {

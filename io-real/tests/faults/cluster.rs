@@ -1,4 +1,4 @@
-//! Replica processes, three as a rule, and two edges on loopback, and what an operator or a bad day does to them.
+//! Replica processes (usually three) and two edges on loopback, with operator commands and fault injection.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::traffic::wait_until;
 const CLUSTER: &str = "c0ffee00c0ffee00c0ffee00c0ffee00";
 pub const REPLICAS: usize = 3;
 pub const EDGES: usize = 2;
-/// What `start` takes for `--scrub-cycle` unless told otherwise.
+/// The default of `start --scrub-cycle`.
 pub const SCRUB_CYCLE: &str = "1d";
 
 fn tigerchat() -> Command {
@@ -44,7 +44,7 @@ impl Drop for Process {
     }
 }
 
-/// Where everybody listens, and through what they reach each other.
+/// The proxies through which the processes reach each other.
 pub struct Links {
     /// `replicas[from][to]`, for `from < to`: a replica dials those with a higher id.
     replicas: Vec<Vec<Option<Proxy>>>,
@@ -88,15 +88,15 @@ impl Links {
     }
 }
 
-/// What the operator's `members` says.
+/// The parsed output of `tigerchat members`.
 #[derive(Debug, Default)]
-pub struct Standing {
+pub struct Status {
     pub committed: u64,
-    /// Those that are heard and acknowledged something.
+    /// The members that are reachable and have acknowledged an op.
     pub members: Vec<Member>,
 }
 
-impl Standing {
+impl Status {
     pub fn primary(&self) -> Option<usize> {
         self.members.iter().find(|member| member.role == "primary").map(|member| member.id)
     }
@@ -106,9 +106,9 @@ impl Standing {
 pub struct Member {
     pub id: usize,
     pub role: String,
-    /// What its process that was heard last acknowledged.
+    /// The op that its most recently heard process acknowledged.
     pub acknowledged: u64,
-    /// When that was, or earlier.
+    /// A lower bound on when it was last heard.
     pub heard: Instant,
 }
 
@@ -116,22 +116,22 @@ pub struct Cluster {
     pub folder: PathBuf,
     /// How many replicas it began with.
     founders: usize,
-    /// What `format` and `edge` take for `--size`.
+    /// The `--size` of `format` and `edge`.
     size: &'static str,
-    /// Within what time replicas read all of their files again, as `start` takes it.
+    /// The `--scrub-cycle` of `start`.
     scrub_cycle: &'static str,
-    /// The master key of sealed files, as options of a command.
+    /// The `--key` option, if the files are encrypted.
     key: Vec<String>,
     addresses: Vec<SocketAddr>,
     replicas: Vec<Option<Process>>,
-    /// The addresses of the edges' clients.
+    /// The edges' client addresses.
     pub edges: Vec<SocketAddr>,
     edge_processes: Vec<Process>,
     pub token: String,
     pub links: Option<Links>,
 }
 
-/// Files of production sizes are sealed.
+/// Creates a master key if the size requires encryption.
 fn sealed_with(size: &str, folder: &Path) -> Vec<String> {
     if size == "dev" {
         return Vec::new();
@@ -147,7 +147,7 @@ fn list(addresses: impl IntoIterator<Item = SocketAddr>) -> String {
 }
 
 impl Cluster {
-    /// `proxied`: all links go through proxies, which costs time, so only where links are at fault.
+    /// `proxied` routes all links through proxies. That adds latency, so only link faults use it.
     pub fn start(
         name: &str,
         founders: usize,
@@ -189,7 +189,7 @@ impl Cluster {
         self.folder.join(format!("replica-{replica}.tigerchat"))
     }
 
-    /// Where a replica tells whether it makes a checkpoint.
+    /// A replica's `--tell-checkpoints` file.
     pub fn checkpoints_of(&self, replica: usize) -> PathBuf {
         self.folder.join(format!("replica-{replica}.working"))
     }
@@ -205,7 +205,7 @@ impl Cluster {
         assert!(made.unwrap().success());
     }
 
-    /// What everybody says goes to a file, for whoever asks why.
+    /// Appends the process's log to a file, for failure reports.
     fn spawn(&self, name: &str, command: &mut Command) -> Process {
         let said = File::options().create(true).append(true).open(self.folder.join(name)).unwrap();
         Process(command.stdout(Stdio::null()).stderr(said).spawn().unwrap())
@@ -223,7 +223,7 @@ impl Cluster {
         let mut start = Command::new(env!("CARGO_BIN_EXE_tigerchat"));
         start.arg("start");
         start.arg(self.file(replica)).args(&self.key);
-        // There from now on, for whoever listens.
+        // Created now, so that `bench` can open it at once.
         File::create(self.checkpoints_of(replica)).unwrap();
         start.arg("--tell-checkpoints").arg(self.checkpoints_of(replica));
         start.args(["--scrub-cycle", self.scrub_cycle]);
@@ -252,12 +252,12 @@ impl Cluster {
         self.edge_processes.push(process);
     }
 
-    /// `SIGKILL`: nothing is flushed, nobody is told.
+    /// Sends `SIGKILL`, so nothing is flushed and no peer is notified.
     pub fn kill(&mut self, replica: usize) {
         self.replicas[replica] = None;
     }
 
-    /// Whether it ended by itself.
+    /// Whether the process exited by itself.
     pub fn has_ended(&mut self, replica: usize) -> bool {
         self.replicas[replica].as_mut().is_none_or(|process| process.0.try_wait().unwrap().is_some())
     }
@@ -274,13 +274,12 @@ impl Cluster {
         kill_process(self.running(replica), Signal::CONT).expect("our own child");
     }
 
-    /// Every write of this process fails from now on, or none.
+    /// Makes every write of this process fail, or undoes that.
     pub fn fill_disk(&self, replica: usize, full: bool) {
         self.limit_files(replica, full.then_some(0));
     }
 
-    /// The log of this process has its place and is written as ever; of a checkpoint no block is, as where a full disk lets
-    /// the file grow no more.
+    /// Keeps the file from growing, like a full disk: writes to the preallocated log succeed, and checkpoint blocks fail.
     pub fn stop_growth(&self, replica: usize) {
         self.limit_files(replica, Some(self.layout(replica).hot_size()));
     }
@@ -304,8 +303,8 @@ impl Cluster {
         Superblock::open(&zone).unwrap().config.layout
     }
 
-    /// A block of this kind, of those that the checkpoint of a replica's file names. The file may be in use: what was
-    /// read while a checkpoint followed the other is looked at again.
+    /// A block of this kind that the replica's checkpoint references. The file may be in use, so a read that overlaps a
+    /// new checkpoint is retried.
     pub fn block_of(&self, replica: usize, kind: Kind) -> u64 {
         let (file, grid) = (File::open(self.file(replica)).unwrap(), self.layout(replica).grid());
         let mut found = None;
@@ -323,8 +322,8 @@ impl Cluster {
         found.expect("waited for").address
     }
 
-    /// Whether this block of the checkpoint is damaged now (or any, when none is named). `None`: a checkpoint followed the
-    /// other while it was read.
+    /// Whether this block of the checkpoint (or, without one, any block) is damaged. `None` if a new checkpoint
+    /// overlapped the read.
     pub fn is_damaged(&self, replica: usize, block: Option<u64>) -> Option<bool> {
         let file = File::open(self.file(replica)).unwrap();
         let verified = verify(&mut |offset, into| file.read_exact_at(into, offset).is_ok()).ok()?;
@@ -333,8 +332,8 @@ impl Cluster {
         verified.is_complete.then_some(found)
     }
 
-    /// Whether all that a replica needs of its file is there: superblock, entries behind the checkpoint, blocks.
-    pub fn is_whole(&self, replica: usize) -> bool {
+    /// Whether the superblock, the entries after the checkpoint, and the blocks are all intact.
+    pub fn is_intact(&self, replica: usize) -> bool {
         let file = File::open(self.file(replica)).unwrap();
         let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
         let mut zone = vec![0; SUPERBLOCK_ZONE];
@@ -343,15 +342,15 @@ impl Cluster {
         copies && log && self.is_damaged(replica, None) == Some(false)
     }
 
-    /// How much rot a replica has found on its disk since it began to say so.
-    pub fn rot_told(&self, replica: usize) -> u64 {
+    /// How much corruption the replica has reported in its log.
+    pub fn corruption_reported(&self, replica: usize) -> u64 {
         let said = self.folder.join(format!("replica-{replica}.said"));
         let said = std::fs::read_to_string(said).unwrap_or_default();
         let mut counts = said.lines().filter_map(|line| Some(line.split_once(" damaged=")?.1));
         counts.next_back().map_or(0, |rest| rest.split(' ').next().unwrap().parse().unwrap())
     }
 
-    /// Gives the lead away, as an operator does. Returns how long that took.
+    /// Runs `transfer-leader`, and returns how long the transfer took.
     pub fn transfer_leader(&self, to: usize) -> Duration {
         let done = self.operate("transfer-leader", &["--to", &to.to_string(), "--json"]);
         let done = done.unwrap_or_else(|error| panic!("transfer-leader: {error}"));
@@ -359,7 +358,7 @@ impl Cluster {
         Duration::from_secs_f64(done["took_ms"].as_f64().expect("a time") / 1000.0)
     }
 
-    /// One byte becomes another one, on the disk.
+    /// Corrupts one byte on disk.
     pub fn flip(&self, replica: usize, offset: u64) {
         let file = File::options().read(true).write(true).open(self.file(replica)).unwrap();
         let mut byte = [0];
@@ -368,7 +367,7 @@ impl Cluster {
         file.sync_all().unwrap();
     }
 
-    /// The disk is gone; a new replica with a new id takes the place of the one who had it.
+    /// Replaces a replica whose disk is lost with a new one under a new id.
     pub fn replace(&mut self, lost: usize) -> usize {
         let (new, at) = (self.replicas.len(), free_port());
         self.addresses.push(at);
@@ -383,7 +382,7 @@ impl Cluster {
         new
     }
 
-    /// What a command of operators says, or why it failed.
+    /// The output of an operator command, or its error.
     pub fn operate(&self, command: &str, options: &[&str]) -> Result<String, String> {
         let ids = self.addresses.iter().enumerate().map(|(id, address)| format!("{id}={address}"));
         let known = ids.collect::<Vec<_>>().join(",");
@@ -397,34 +396,34 @@ impl Cluster {
         if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
     }
 
-    /// How all members stand, if anybody knows.
-    pub fn standing(&self) -> Standing {
+    /// The state of all members, if any replica answers.
+    pub fn status(&self) -> Status {
         let asked = Instant::now();
         let shown = self.operate("members", &[]).unwrap_or_default();
-        let mut standing = Standing::default();
+        let mut status = Status::default();
         for line in shown.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[..] {
                 ["members", _, "view", _, "op", committed, ..] => {
-                    standing.committed = committed.parse().unwrap();
+                    status.committed = committed.parse().unwrap();
                 }
                 ["replica", id, role, "acknowledged", "op", op, "heard", ms, ..] => {
                     let (id, acknowledged) = (id.parse().unwrap(), op.parse().unwrap());
                     let heard = asked - Duration::from_millis(ms.parse().unwrap());
-                    standing.members.push(Member { id, role: role.into(), acknowledged, heard });
+                    status.members.push(Member { id, role: role.into(), acknowledged, heard });
                 }
                 _ => {}
             }
         }
-        standing
+        status
     }
 
-    /// Those who should be running.
+    /// The replicas that should be running.
     pub fn alive(&self) -> Vec<usize> {
         (0..self.replicas.len()).filter(|replica| self.replicas[*replica].is_some()).collect()
     }
 
-    /// The room as a replica's file has it: the number in each sequence. Sequences that are missing or doubled end it.
+    /// The publisher's number in each message of the room, read from a replica's file. A gap or duplicate is an error.
     pub fn log_of(&self, replica: usize, room: &str) -> Result<Vec<u64>, String> {
         let file = self.file(replica);
         let output = tigerchat().arg("inspect").arg(&file).args(["--log", "--json"]).output().unwrap();
@@ -450,8 +449,8 @@ impl Cluster {
         self.edge_processes.clear();
     }
 
-    /// The last lines that each process said.
-    pub fn said(&self) -> String {
+    /// The last log lines of each process.
+    pub fn log_tails(&self) -> String {
         let mut said = String::new();
         let mut files: Vec<PathBuf> =
             std::fs::read_dir(&self.folder).unwrap().map(|file| file.unwrap().path()).collect();

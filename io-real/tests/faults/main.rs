@@ -1,9 +1,11 @@
-//! Faults against real processes: three replicas and two edges on loopback, a publisher with a window in flight, a
-//! subscriber on the other edge, and one fault after the other. At the end of each row every acknowledged message is
-//! there once, in order, in the log of every replica, and the subscriber saw each exactly once (I03, I05, I16, I32).
+//! Fault injection against real processes: three replicas and two edges on loopback, a publisher with a window of
+//! messages in flight, and a subscriber on the other edge.
 //!
-//! `cargo test` runs the short form, each fault once and several at a time, and judges what is lost and doubled;
-//! `cargo xtask faults` runs the full form on a release build and judges times as well.
+//! Invariant: after each case, every acknowledged message is in every replica's log once and in order, and the
+//! subscriber saw each exactly once (I03, I05, I16, I32).
+//!
+//! `cargo test` runs the short form: few rounds, several cases at a time, and only loss and duplication fail.
+//! `cargo xtask faults` runs the full form on a release build, and also enforces the time bounds.
 
 #![allow(unreachable_pub, reason = "a binary: `pub` says what its other files may use")]
 
@@ -26,14 +28,14 @@ use cases::Row;
 const HELP: &str = "\
 cargo xtask faults [--json] [--rounds N] [NAME...]
 
-  NAME      only the faults whose names contain one of these; --list shows them
-  --json    JSON for scripts, one object
-  --rounds  so many rounds of each fault, instead of the number that each has";
+  NAME      run only the faults whose names contain one of these; --list shows all names
+  --json    print one JSON object
+  --rounds  run N rounds of each fault instead of its default number";
 
-/// Faults at a time where no time is judged: most of each is waiting.
+/// Concurrent cases in the short form, where times are not enforced. Each case mostly waits.
 const AT_A_TIME: usize = 3;
 
-/// What is asked for. `cargo test` hands its own arguments to every test: the short form steps over those.
+/// The short form ignores unknown options, because `cargo test` passes its own to every test.
 #[derive(Default)]
 struct Arguments {
     full: bool,
@@ -103,7 +105,7 @@ fn main() -> ExitCode {
     if table.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// What came of each row, in their order.
+/// Runs the cases, and returns their outcomes in order.
 fn play(
     rows: &[Row],
     at_a_time: usize,

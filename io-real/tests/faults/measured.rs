@@ -1,26 +1,26 @@
-//! What some rows promise besides that nothing is lost: figures that are compared with those of the same cluster a
-//! moment before, so that a slow machine does not fail them.
+//! Latency and throughput bounds of some cases. They are relative to the same cluster a moment earlier, so that a slow
+//! machine does not fail them.
 
 use std::fmt;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// How much longer a message may take that was on its way while the lead was given away, at the 99th percentile.
+/// The most that a leader transfer may add to the 99th percentile of latency.
 const ADDED: Duration = Duration::from_millis(20);
-/// What has to be left of the throughput of three replicas when one of them hangs or is dead, in percent.
+/// The percentage of throughput that must remain when one of three replicas hangs or is dead.
 const LEFT: f64 = 90.0;
 
 /// What was measured in the rounds of a row.
 #[derive(Default)]
 pub enum Measured {
-    /// The row promises no more than service.
+    /// The case has only its bound on the time without service.
     #[default]
     Nothing,
-    /// Latencies of messages before the lead was given away, and of those that were on their way meanwhile; how long it
-    /// took each time, as the command says; and how many requests got an error.
-    HandOver { before: Vec<Duration>, during: Vec<Duration>, took: Vec<Duration>, refused: u64 },
-    /// Of each round, what was left of the throughput, in percent.
+    /// Latencies before and during leader transfers, each transfer's duration as the command reports it, and the number
+    /// of failed requests.
+    Transfer { before: Vec<Duration>, during: Vec<Duration>, took: Vec<Duration>, refused: u64 },
+    /// The remaining throughput in each round, in percent.
     Throughput { left: Vec<f64> },
 }
 
@@ -28,7 +28,7 @@ fn ms(time: Duration) -> f64 {
     (time.as_secs_f64() * 10_000.0).round() / 10.0
 }
 
-/// The value that so many percent of all do not exceed.
+/// The nearest-rank percentile.
 fn percentile(times: &[Duration], percent: usize) -> Duration {
     let mut times = times.to_vec();
     times.sort_unstable();
@@ -38,16 +38,16 @@ fn percentile(times: &[Duration], percent: usize) -> Duration {
 fn median(values: &[f64]) -> f64 {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);
-    // Of an even number the lower one: more is better here.
+    // With an even count, take the lower value, which is the conservative one here.
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
 }
 
 impl Measured {
-    pub fn add_hand_over(&mut self, latencies: [Vec<Duration>; 2], time: Duration) {
+    pub fn add_transfer(&mut self, latencies: [Vec<Duration>; 2], time: Duration) {
         if let Self::Nothing = self {
-            *self = Self::HandOver { before: Vec::new(), during: Vec::new(), took: Vec::new(), refused: 0 };
+            *self = Self::Transfer { before: Vec::new(), during: Vec::new(), took: Vec::new(), refused: 0 };
         }
-        if let Self::HandOver { before, during, took, .. } = self {
+        if let Self::Transfer { before, during, took, .. } = self {
             let [earlier, meanwhile] = latencies;
             before.extend(earlier);
             during.extend(meanwhile);
@@ -57,12 +57,12 @@ impl Measured {
 
     /// How many requests got an error in all rounds together.
     pub fn set_refused(&mut self, count: u64) {
-        if let Self::HandOver { refused, .. } = self {
+        if let Self::Transfer { refused, .. } = self {
             *refused = count;
         }
     }
 
-    /// The same number of messages took so long with all replicas, and with one less.
+    /// Records how long the same number of messages took with all replicas, and without one.
     pub fn add_throughput(&mut self, all: Duration, without_one: Duration) {
         let share = 100.0 * all.as_secs_f64() / without_one.as_secs_f64();
         match self {
@@ -79,7 +79,7 @@ impl Measured {
     pub fn is_kept(&self) -> bool {
         match self {
             Self::Nothing => true,
-            Self::HandOver { before, during, refused, .. } => {
+            Self::Transfer { before, during, refused, .. } => {
                 *refused == 0 && !during.is_empty() && Self::added(before, during) < ADDED
             }
             Self::Throughput { left } => median(left) >= LEFT,
@@ -89,7 +89,7 @@ impl Measured {
     pub fn json(&self) -> Value {
         match self {
             Self::Nothing => Value::Null,
-            Self::HandOver { before, during, took, refused } => json!({
+            Self::Transfer { before, during, took, refused } => json!({
                 "p99_before_ms": ms(percentile(before, 99)),
                 "p99_during_ms": ms(percentile(during, 99)),
                 "added_ms": ms(Self::added(before, during)),
@@ -108,10 +108,10 @@ impl fmt::Display for Measured {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => Ok(()),
-            Self::HandOver { before, during, took, refused } => write!(
+            Self::Transfer { before, during, took, refused } => write!(
                 f,
-                "{} messages on their way while the lead was given away took {} ms longer (p99 {} ms, {} ms before; bound \
-                 {} ms), {refused} requests got an error; it took {} ms in the median, {} ms at worst",
+                "{} messages in flight during leader transfers took {} ms longer (p99 {} ms, {} ms before; bound {} ms), \
+                 and {refused} requests failed; transfers took {} ms in the median, {} ms at worst",
                 during.len(),
                 ms(Self::added(before, during)),
                 ms(percentile(during, 99)),

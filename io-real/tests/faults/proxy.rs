@@ -1,7 +1,7 @@
-//! A link between two processes that can be cut one way or both, slowed, or reset: a TCP proxy with threads of its own.
+//! A TCP proxy that can cut a link in one or both directions, delay it, or reset it.
 //!
-//! What is held back while a link is cut comes when it is whole again, in order, as TCP's own retransmission would
-//! bring it. All threads end with the proxy.
+//! Bytes held back during a cut are delivered in order when it heals, as TCP retransmission would do. All threads exit
+//! with the proxy.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -12,17 +12,17 @@ use std::time::Duration;
 
 /// Connections that a link has at a time; more are refused.
 const CONNECTIONS_MAX: usize = 16;
-/// A thread looks so often whether it has to end.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often a thread checks whether it must exit.
+const POLL: Duration = Duration::from_millis(50);
 const CHUNK: usize = 64 * 1024;
 
 #[derive(Default)]
 struct State {
     ended: AtomicBool,
-    /// From the one who dials to the one who listens.
+    /// The direction from the dialer to the listener.
     cut_there: AtomicBool,
     cut_back: AtomicBool,
-    /// Each chunk waits so long, ms.
+    /// The delay of each chunk, in ms.
     delay: AtomicU64,
     open: Mutex<Vec<TcpStream>>,
 }
@@ -61,7 +61,7 @@ impl Proxy {
         self.state.delay.store(u64::try_from(delay.as_millis()).unwrap(), SeqCst);
     }
 
-    /// Closes what is open; new connections are welcome.
+    /// Closes the open connections. New ones are still accepted.
     pub fn reset(&self) {
         for stream in self.state.open.lock().unwrap().drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
@@ -87,14 +87,14 @@ fn accept(listener: &TcpListener, target: SocketAddr, state: &Arc<State>) {
             break;
         }
         pumps.retain(|pump| !pump.is_finished());
-        // A target that refuses is heard of: the connection to us ends at once.
+        // If the target refuses, closing our side at once passes that on.
         let (Ok(near), Ok(far)) = (dialled, TcpStream::connect(target)) else { continue };
         if pumps.len() >= 2 * CONNECTIONS_MAX {
             continue;
         }
         for stream in [&near, &far] {
             let _ = stream.set_nodelay(true);
-            let _ = stream.set_read_timeout(Some(LOOK));
+            let _ = stream.set_read_timeout(Some(POLL));
         }
         let (Ok(near_too), Ok(far_too)) = (near.try_clone(), far.try_clone()) else { continue };
         if let (Ok(near), Ok(far)) = (near.try_clone(), far.try_clone()) {

@@ -1,4 +1,4 @@
-//! A row on its way: a cluster with its clients, rounds of a fault, and the judgement at the end.
+//! The runner of one case: starts a cluster with clients, injects the rounds of a fault, and checks the final logs.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -7,25 +7,25 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::cases::Row;
-use crate::cluster::{Cluster, REPLICAS, Standing};
+use crate::cluster::{Cluster, REPLICAS, Status};
 use crate::measured::Measured;
-use crate::traffic::{Client, PATIENCE, ROOM, Told, Traffic, wait_until, words_of};
+use crate::traffic::{Client, Observed, ROOM, TIMEOUT, Traffic, panic_message, wait_until};
 
-/// Messages before the first fault: so that there are checkpoints, and a log that has gone round.
+/// Messages before the first fault, so that checkpoints exist and the log has wrapped.
 const WARM_UP: usize = 400;
-/// How long a cluster is watched after it is whole again.
+/// How long a cluster is observed after it has recovered.
 const AFTERWARDS: Duration = Duration::from_millis(50);
 
 pub struct Stage {
     pub cluster: Cluster,
     traffic: Traffic,
-    standing: Standing,
+    status: Status,
     /// Messages in flight at each fault.
     in_flight: Vec<u64>,
     measured: Measured,
 }
 
-/// What came of a row.
+/// The result of a case.
 #[derive(Default)]
 pub struct Outcome {
     pub rounds: usize,
@@ -46,8 +46,8 @@ impl Stage {
     fn start(row: &Row) -> Self {
         let cluster = Cluster::start(row.name, REPLICAS, row.proxied, "dev", row.scrub_cycle);
         let traffic = Traffic::start(&cluster);
-        let (standing, measured) = (Standing::default(), Measured::default());
-        Self { cluster, traffic, standing, in_flight: Vec::new(), measured }
+        let (status, measured) = (Status::default(), Measured::default());
+        Self { cluster, traffic, status, in_flight: Vec::new(), measured }
     }
 
     fn warm_up(&mut self) {
@@ -59,26 +59,26 @@ impl Stage {
     }
 
     pub fn primary(&self) -> usize {
-        self.standing.primary().expect("settled")
+        self.status.primary().expect("settled")
     }
 
-    /// One of those who do not lead.
+    /// One of the running backups.
     pub fn backup(&self, which: usize) -> usize {
         let primary = self.primary();
         let backups: Vec<usize> = self.cluster.alive().into_iter().filter(|one| *one != primary).collect();
         backups[which % backups.len()]
     }
 
-    /// As of the last time that the cluster was whole.
+    /// The commit number when the cluster last settled.
     pub fn committed(&self) -> u64 {
-        self.standing.committed
+        self.status.committed
     }
 
     pub fn fault(&mut self, does: impl FnOnce(&mut Cluster)) -> Instant {
         self.fault_by(|stage| does(&mut stage.cluster))
     }
 
-    /// Does it with a window of messages in flight. Returns when.
+    /// Injects a fault with a window of messages in flight, and returns the time of injection.
     pub fn fault_by(&mut self, does: impl FnOnce(&mut Self)) -> Instant {
         self.traffic.fill_window();
         self.in_flight.push(self.traffic.in_flight());
@@ -87,24 +87,24 @@ impl Stage {
         at
     }
 
-    /// Publishes so many with a full window, which stays full until it is `relieved`.
+    /// Publishes `messages` with a full window, which stays full until [`Self::relieve`].
     pub fn load(&self, messages: usize) {
         self.traffic.keep_full(true);
         let goal = self.traffic.count() + messages;
         wait_until("messages are acknowledged", || self.traffic.count() >= goal);
     }
 
-    /// Publishes with a full window until another than this one leads.
+    /// Publishes with a full window until another replica leads.
     pub fn load_until_replaced(&self, primary: usize) {
         self.traffic.keep_full(true);
         wait_until("another replica leads", || {
-            let members = self.cluster.standing().members;
+            let members = self.cluster.status().members;
             members.iter().any(|member| member.role == "primary" && member.id != primary)
         });
         self.relieve();
     }
 
-    /// Waits until what is new is refused for want of room. Nothing is acknowledged then, and what was is read by all.
+    /// Waits until writes are refused for lack of space. Then nothing may be acknowledged, and every edge must serve reads.
     pub fn refuses_and_reads(&self) {
         self.traffic.wait_for_refusal();
         let acknowledged = self.traffic.count();
@@ -115,18 +115,18 @@ impl Stage {
             let head: usize = reader.wait_for("history")["head"].as_str().unwrap().parse().unwrap();
             assert!(head >= acknowledged, "{acknowledged} are acknowledged, {head} can be read");
         }
-        assert_eq!(self.traffic.count(), acknowledged, "acknowledged without room for it");
+        assert_eq!(self.traffic.count(), acknowledged, "acknowledged despite full disks");
     }
 
-    /// How long so many messages take with a full window, which stays full until it is `relieved`.
+    /// Times [`Self::load`].
     pub fn time(&self, messages: usize) -> Duration {
         let began = Instant::now();
         self.load(messages);
         began.elapsed()
     }
 
-    /// Gives the lead to this replica, with a full window, and notes how long messages took before and meanwhile.
-    pub fn hand_over(&mut self, to: usize, before: usize) -> Instant {
+    /// Transfers leadership to `to` with a full window, and records the latencies before and during the transfer.
+    pub fn transfer_leader(&mut self, to: usize, before: usize) -> Instant {
         let began = Instant::now();
         self.load(before);
         let (mut took, mut ended) = (Duration::ZERO, began);
@@ -137,7 +137,7 @@ impl Stage {
         self.hold(ended, Duration::from_millis(50));
         let latencies =
             [(began, at), (ended - took, ended)].map(|(from, until)| self.traffic.latencies(from, until));
-        self.measured.add_hand_over(latencies, took);
+        self.measured.add_transfer(latencies, took);
         at
     }
 
@@ -150,35 +150,35 @@ impl Stage {
         self.traffic.keep_full(false);
     }
 
-    /// Waits until there is service again, and leaves everything as it is for a while.
+    /// Waits until service is back, then leaves the fault in place for `time`.
     pub fn hold(&self, fault: Instant, time: Duration) {
         wait_until("service is back", || self.traffic.first_after(fault).is_some());
         sleep(time);
     }
 
-    /// Waits until somebody leads, all vote, and each has what is committed now.
+    /// Waits until there is a primary, all replicas vote, and each has every op that is committed now.
     fn settle(&mut self) {
         let began = Instant::now();
         let mut goal = None;
         loop {
-            self.standing = self.cluster.standing();
-            let members = &self.standing.members;
+            self.status = self.cluster.status();
+            let members = &self.status.members;
             let leads = members.iter().any(|member| member.role == "primary");
             let vote = members.iter().filter(|member| ["primary", "voter"].contains(&member.role.as_str()));
             if leads && vote.count() == REPLICAS {
-                let goal = *goal.get_or_insert(self.standing.committed);
-                // What a process said before it was killed is not what the next one has.
+                let goal = *goal.get_or_insert(self.status.committed);
+                // An acknowledgement from before a kill says nothing about the restarted process.
                 if members.iter().all(|member| member.heard > began && member.acknowledged >= goal) {
                     return;
                 }
             }
-            assert!(began.elapsed() < PATIENCE, "not whole within {PATIENCE:?}: {:?}", self.standing);
+            assert!(began.elapsed() < TIMEOUT, "not settled within {TIMEOUT:?}: {:?}", self.status);
             sleep(Duration::from_millis(20));
         }
     }
 }
 
-/// All rounds of a row, and what is left at the end.
+/// Runs all rounds of a case, and checks the final state.
 pub fn play(row: &Row, rounds: usize) -> Outcome {
     let mut outcome = Outcome::default();
     let mut stage = Stage::start(row);
@@ -198,43 +198,43 @@ pub fn play(row: &Row, rounds: usize) -> Outcome {
     stage.measured.set_refused(stage.traffic.refused());
     outcome.measured = std::mem::take(&mut stage.measured);
     if let Err(panic) = played {
-        outcome.failed = Some(format!("{}\n{}", words_of(&*panic), stage.cluster.said()));
+        outcome.failed = Some(format!("{}\n{}", panic_message(&*panic), stage.cluster.log_tails()));
         return outcome;
     }
     let Stage { mut cluster, traffic, .. } = stage;
     match traffic.finish() {
-        Ok(told) => judge(&mut cluster, &told, &mut outcome),
+        Ok(observed) => judge(&mut cluster, &observed, &mut outcome),
         Err(why) => outcome.failed = Some(why),
     }
     if let Some(why) = &mut outcome.failed {
-        *why = format!("{why}\n{}", cluster.said());
+        *why = format!("{why}\n{}", cluster.log_tails());
     }
     outcome
 }
 
 /// Every acknowledged message once, in its place, in the log of every replica and in what the subscriber saw.
-fn judge(cluster: &mut Cluster, told: &Told, outcome: &mut Outcome) {
-    outcome.acknowledged = told.acknowledged.len();
+fn judge(cluster: &mut Cluster, observed: &Observed, outcome: &mut Outcome) {
+    outcome.acknowledged = observed.acknowledged.len();
     cluster.stop_edges();
     let mut lost = BTreeSet::new();
     let mut doubled: BTreeSet<u64> = BTreeSet::new();
-    let mut look = |log: &[u64]| {
+    let mut check = |log: &[u64]| {
         let mut once = BTreeSet::new();
         doubled.extend(log.iter().filter(|number| !once.insert(**number)));
         let place = |seq: u64| log.get(usize::try_from(seq - 1).unwrap());
-        let gone = told.acknowledged.iter().filter(|one| place(one.seq) != Some(&one.number));
+        let gone = observed.acknowledged.iter().filter(|one| place(one.seq) != Some(&one.number));
         lost.extend(gone.map(|one| one.number));
     };
-    let in_order = told.seen.iter().zip(1..).all(|((seq, _), expected)| *seq == expected);
-    let seen: Vec<u64> = told.seen.iter().map(|(_, number)| *number).collect();
-    look(&seen);
+    let in_order = observed.seen.iter().zip(1..).all(|((seq, _), expected)| *seq == expected);
+    let seen: Vec<u64> = observed.seen.iter().map(|(_, number)| *number).collect();
+    check(&seen);
     if !in_order {
         outcome.failed = Some("the subscriber missed an event, or saw one twice or out of order".into());
     }
     for replica in cluster.alive() {
         match final_log(cluster, replica, seen.len()) {
             Ok(log) => {
-                look(&log);
+                check(&log);
                 if log != seen {
                     outcome.failed =
                         Some(format!("the log of replica {replica} is not what the subscriber saw"));
@@ -246,10 +246,10 @@ fn judge(cluster: &mut Cluster, told: &Told, outcome: &mut Outcome) {
     (outcome.lost, outcome.doubled) = (lost.len(), doubled.len());
 }
 
-/// One that was started last may still be catching up: its file is looked at until it has everything.
+/// The last replica to start may still be catching up, so this polls its file until it has everything.
 fn final_log(cluster: &mut Cluster, replica: usize, len: usize) -> Result<Vec<u64>, String> {
     let began = Instant::now();
-    while began.elapsed() < PATIENCE && cluster.log_of(replica, ROOM).is_ok_and(|log| log.len() < len) {
+    while began.elapsed() < TIMEOUT && cluster.log_of(replica, ROOM).is_ok_and(|log| log.len() < len) {
         sleep(Duration::from_millis(50));
     }
     cluster.kill(replica);

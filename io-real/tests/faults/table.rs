@@ -1,4 +1,4 @@
-//! The summary: a row for each fault, a verdict for each row.
+//! The summary table, with one row and one verdict per fault.
 
 use std::time::Duration;
 
@@ -112,9 +112,11 @@ impl Table {
             }
         }
         println!(
-            "\n{build} build, {cores} cores. in flight: messages not yet acknowledged at a fault, the least. median, worst: from the fault to the first acknowledgement of a message sent \
-             after it (bound: worst, or median / worst). pause: the longest time without any acknowledgement, healing \
-             included."
+            "\n{build} build, {cores} cores.\n\
+             in flight: the fewest unacknowledged messages at any fault.\n\
+             median, worst: from the fault to the first acknowledgement of a message sent after it.\n\
+             pause: the longest time without an acknowledgement, including recovery.\n\
+             bound: the limit for worst, or for median / worst."
         );
     }
 

@@ -1,4 +1,4 @@
-//! A publisher with a window in flight, a subscriber on the other edge, and what both know.
+//! A publisher with a window in flight, a subscriber on the other edge, and what both observe.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -14,22 +14,22 @@ use tungstenite::{Message, WebSocket};
 use crate::cluster::Cluster;
 
 pub const ROOM: &str = "faults";
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 const IN_FLIGHT: usize = 64;
-/// The error of a shard that has no room for more.
+/// The error of a shard that is out of disk space.
 const STORAGE_FULL: u64 = 11009;
-/// In flight at each fault, at least; a few places of the window stay free for what is sent after the fault.
+/// The minimum in flight at each fault. A few slots of the window stay free for messages sent after it.
 const BURST: u64 = 56;
-/// One message so often between faults.
+/// The time between messages between faults.
 const PACE: Duration = Duration::from_millis(2);
-/// So often a new message is sent where none is acknowledged.
+/// The time between new messages while none is acknowledged.
 const ASKS: Duration = Duration::from_millis(50);
-/// A client that says nothing for 50 s is let go.
+/// The edge disconnects a client after 50 s of silence.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(10);
-/// A read waits so long.
+/// The timeout of a read.
 const READ: Duration = Duration::from_millis(1);
 
-/// A client as anybody would write it.
+/// An ordinary WebSocket client.
 pub struct Client {
     socket: WebSocket<TcpStream>,
 }
@@ -47,7 +47,7 @@ impl Client {
                 client.wait_for("connect");
                 return client;
             }
-            assert!(began.elapsed() < PATIENCE, "the edge does not listen");
+            assert!(began.elapsed() < TIMEOUT, "the edge does not listen");
             sleep(Duration::from_millis(5));
         }
     }
@@ -68,7 +68,7 @@ impl Client {
             {
                 None
             }
-            Err(error) => panic!("the edge let us go: {error}"),
+            Err(error) => panic!("the edge disconnected: {error}"),
         }
     }
 
@@ -81,7 +81,7 @@ impl Client {
                     return reply.clone();
                 }
             }
-            assert!(began.elapsed() < PATIENCE, "no answer to {wanted}");
+            assert!(began.elapsed() < TIMEOUT, "no answer to {wanted}");
         }
     }
 }
@@ -98,18 +98,18 @@ struct Shared {
     /// Messages to be sent at once.
     burst: AtomicU64,
     in_flight: AtomicU64,
-    /// The window is to be full at all times.
+    /// Keep the window full at all times.
     full: AtomicBool,
     /// Messages that may be in flight beyond the window.
     beyond: AtomicU64,
     /// Requests that got an error, all of them temporary.
     refused: AtomicU64,
-    /// Those of them that were refused for want of room.
-    no_room: AtomicU64,
-    /// The publisher ends when all is acknowledged.
+    /// Those that were refused for lack of space.
+    no_space: AtomicU64,
+    /// Makes the publisher exit once everything is acknowledged.
     enough: AtomicBool,
     acknowledged: Mutex<Vec<Acknowledged>>,
-    /// The subscriber ends when it has so many.
+    /// The subscriber exits after this many events.
     expected: AtomicU64,
 }
 
@@ -119,8 +119,8 @@ pub struct Traffic {
     subscriber: JoinHandle<Vec<(u64, u64)>>,
 }
 
-/// What the clients know at the end.
-pub struct Told {
+/// What the clients observed.
+pub struct Observed {
     pub acknowledged: Vec<Acknowledged>,
     /// Sequence and number of each event, as they came.
     pub seen: Vec<(u64, u64)>,
@@ -130,7 +130,7 @@ impl Traffic {
     pub fn start(cluster: &Cluster) -> Self {
         let shared = Arc::new(Shared::default());
         shared.expected.store(u64::MAX, SeqCst);
-        // Each opens the room: what one edge acknowledged another one may learn a moment later.
+        // Both open the room, because one edge may learn of the other's acknowledgement a moment later.
         let [publisher, subscriber] = [0, 1].map(|edge| {
             let mut client = Client::connect(cluster.edges[edge], &cluster.token);
             client.send(&json!({"id": 2, "room_open": {"room": ROOM}}));
@@ -150,15 +150,15 @@ impl Traffic {
         }
     }
 
-    /// Fills the window; what follows meets messages in flight.
+    /// Fills the window, so that the next fault meets messages in flight.
     pub fn fill_window(&self) {
         let began = Instant::now();
         while self.shared.in_flight.load(SeqCst) < BURST / 2 {
-            assert!(began.elapsed() < PATIENCE, "the window is never full");
+            assert!(began.elapsed() < TIMEOUT, "the window is never full");
             if self.shared.burst.load(SeqCst) == 0 {
                 self.shared.burst.store(BURST, SeqCst);
             }
-            // Not asleep: they are acknowledged within a millisecond.
+            // Do not sleep: they are acknowledged within a millisecond.
             std::thread::yield_now();
         }
     }
@@ -182,20 +182,20 @@ impl Traffic {
         self.shared.refused.load(SeqCst)
     }
 
-    /// Sends new messages until one is refused because the shard has no room for more. (What is under way stays so.)
+    /// Sends new messages until one is refused for lack of space. Messages in flight stay in flight.
     pub fn wait_for_refusal(&self) {
-        let (before, mut sent) = (self.shared.no_room.load(SeqCst), Instant::now());
-        wait_until("new messages are refused for want of room", || {
+        let (before, mut sent) = (self.shared.no_space.load(SeqCst), Instant::now());
+        wait_until("new messages are refused for lack of space", || {
             if sent.elapsed() > ASKS {
                 sent = Instant::now();
                 self.shared.beyond.fetch_add(1, SeqCst);
             }
-            self.shared.no_room.load(SeqCst) > before
+            self.shared.no_space.load(SeqCst) > before
         });
         self.shared.beyond.store(0, SeqCst);
     }
 
-    /// How long each message took that was on its way between the two.
+    /// The latency of each message that was in flight between `from` and `until`.
     pub fn latencies(&self, from: Instant, until: Instant) -> Vec<Duration> {
         let acknowledged = self.shared.acknowledged.lock().unwrap();
         let later = acknowledged.iter().rev().take_while(|one| one.at >= from);
@@ -222,19 +222,20 @@ impl Traffic {
         longest
     }
 
-    /// Lets everything in flight be acknowledged and seen.
-    pub fn finish(self) -> Result<Told, String> {
+    /// Waits until everything in flight is acknowledged and delivered.
+    pub fn finish(self) -> Result<Observed, String> {
         self.shared.enough.store(true, SeqCst);
-        self.publisher.join().map_err(|panic| format!("publisher: {}", words_of(&*panic)))?;
+        self.publisher.join().map_err(|panic| format!("publisher: {}", panic_message(&*panic)))?;
         self.shared.expected.store(self.shared.acknowledged.lock().unwrap().len() as u64, SeqCst);
-        let seen = self.subscriber.join().map_err(|panic| format!("subscriber: {}", words_of(&*panic)))?;
+        let seen =
+            self.subscriber.join().map_err(|panic| format!("subscriber: {}", panic_message(&*panic)))?;
         let acknowledged = std::mem::take(&mut *self.shared.acknowledged.lock().unwrap());
-        Ok(Told { acknowledged, seen })
+        Ok(Observed { acknowledged, seen })
     }
 }
 
-/// What a panic said.
-pub fn words_of(panic: &(dyn Any + Send)) -> &str {
+/// The message of a panic.
+pub fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let owned = panic.downcast_ref::<String>().map(String::as_str);
     owned.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("it panicked")
 }
@@ -242,7 +243,7 @@ pub fn words_of(panic: &(dyn Any + Send)) -> &str {
 pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let began = Instant::now();
     while !done() {
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
         sleep(Duration::from_millis(1));
     }
 }
@@ -257,7 +258,7 @@ fn key(number: u64) -> String {
     format!("{now:012x}{number:020x}")
 }
 
-/// Publishes at a pace, and in bursts when told to; what gets a temporary error is sent again with its key.
+/// Publishes steadily, and in bursts on request. After a temporary error it retries with the same key.
 fn publish(mut client: Client, shared: &Shared) {
     let mut waiting: BTreeMap<u64, Waiting> = BTreeMap::new();
     let (mut next, mut due, mut heard) = (0, Instant::now(), Instant::now());
@@ -276,7 +277,7 @@ fn publish(mut client: Client, shared: &Shared) {
             shared.burst.fetch_sub(burst.min(1), SeqCst);
         }
         let Some(reply) = client.read() else {
-            assert!(waiting.is_empty() || heard.elapsed() < PATIENCE, "no service for {PATIENCE:?}");
+            assert!(waiting.is_empty() || heard.elapsed() < TIMEOUT, "no service for {TIMEOUT:?}");
             continue;
         };
         heard = Instant::now();
@@ -285,8 +286,8 @@ fn publish(mut client: Client, shared: &Shared) {
             assert_eq!(error["temporary"], json!(true), "{reply}");
             shared.refused.fetch_add(1, SeqCst);
             if error["code"] == json!(STORAGE_FULL) {
-                shared.no_room.fetch_add(1, SeqCst);
-                // Not as fast as the edge can refuse it.
+                shared.no_space.fetch_add(1, SeqCst);
+                // Back off instead of retrying as fast as the edge can refuse.
                 sleep(PACE);
             }
             send_publish(&mut client, number, &waiting[&number].key);
@@ -305,7 +306,7 @@ fn send_publish(client: &mut Client, number: u64, key: &str) {
     client.send(&json!({"id": number + 10, "publish": {"room": ROOM, "key": key, "body": body}}));
 }
 
-/// Reads the stream of the room until it has all that is expected, and a little longer.
+/// Reads the room's events until all expected ones have arrived, and a little longer.
 fn subscribe(mut client: Client, shared: &Shared) -> Vec<(u64, u64)> {
     client.send(&json!({"id": 2, "subscribe": {"room": ROOM, "since": {"seq": "0"}}}));
     let mut seen: Vec<(u64, u64)> = Vec::new();
@@ -318,12 +319,12 @@ fn subscribe(mut client: Client, shared: &Shared) -> Vec<(u64, u64)> {
         let Some(frame) = client.read() else {
             let expected = shared.expected.load(SeqCst);
             quiet += 1;
-            // Nothing may come twice after all has come once.
+            // The extra wait catches late duplicates.
             if seen.len() as u64 >= expected && quiet > 20 {
                 return seen;
             }
-            let late = expected != u64::MAX && since.elapsed() > PATIENCE;
-            assert!(!late, "expected {expected} events, saw {} within {PATIENCE:?}", seen.len());
+            let late = expected != u64::MAX && since.elapsed() > TIMEOUT;
+            assert!(!late, "expected {expected} events, saw {} within {TIMEOUT:?}", seen.len());
             continue;
         };
         (since, quiet) = (Instant::now(), 0);

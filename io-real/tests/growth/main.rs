@@ -1,11 +1,11 @@
-//! How cost grows with history: three replicas and an edge as processes on loopback, many rooms, message after message,
-//! and a look at certain numbers of them, after which a backup is restarted, and then all are. At the end messages come
-//! at several rates, a replica is rebuilt from nothing while the others serve, and most of the history goes by a rule of retention.
+//! A benchmark of how costs grow with history: three replicas and an edge as processes on loopback, with many rooms. At
+//! certain message counts it takes a sample, then restarts a backup, then all replicas. At the end it measures several
+//! fixed rates, rebuilds a replica from nothing under load, and removes most of the history by a retention rule.
 //!
-//! Before each look a new shard takes its first messages in turn with this one, before the last one three times: hosts do not stay
-//! as fast as they are, and what came within the same minute can be compared.
+//! Before each sample (three times before the last), a new shard is measured too. A host's speed drifts, so only runs
+//! within the same minute are comparable.
 //!
-//! `cargo test` runs the short form, which judges that all of it works and no time; `cargo xtask growth` measures.
+//! `cargo test` runs the short form, which checks that everything works and ignores times. `cargo xtask growth` measures.
 
 #![allow(
     unreachable_pub,
@@ -39,36 +39,35 @@ use traffic::Client;
 const HELP: &str = "\
 cargo xtask growth [--json] [--plot] [--rates [--alone]] [--messages N] [--rooms N] [--window N]
 
-  --messages  so many in all [default: 20000000]; looked at are 1, 5, 10, 20, 50 million and the last
-  --rooms     in so many rooms [default: 100000]
-  --window    so many in flight [default: 1024]
-  --rates     nothing but what checkpoints add to commits at several rates, once the messages are there
-  --alone     these on a shard of one replica: no other takes its core, and no quorum hides its pauses
-  --json      one object for scripts, on standard output
-  --plot      write docs/growth.json (the same object, after each look) and docs/growth.svg (curves)
+  --messages  total messages [default: 20000000]; samples are taken at 1, 5, 10, 20 and 50 million and at the end
+  --rooms     number of rooms [default: 100000]
+  --window    messages in flight [default: 1024]
+  --rates     after publishing the messages, measure only the latency that checkpoints add at several rates
+  --alone     with --rates, use one replica: no other competes for its CPU, and no quorum hides its pauses
+  --json      print one JSON object
+  --plot      after each sample, write docs/growth.json (the same object) and docs/growth.svg (charts)
 
-Progress goes to standard error. Needs some 320 bytes of disk for each message and replica, below the folder for temporary
-files (TMPDIR), and removes them at its end; what an earlier run left there, because it was killed, is removed first.";
+Progress goes to standard error. The run needs about 320 bytes of disk per message and replica in TMPDIR, and frees
+them at the end. Files left by a killed run are removed first.";
 
-/// Looked at on the way.
-const LOOKS: [u64; 5] = [1_000_000, 5_000_000, 10_000_000, 20_000_000, 50_000_000];
-/// Said at a time: what is shown at a look is about the last of these.
+/// The message counts at which samples are taken.
+const SAMPLES: [u64; 5] = [1_000_000, 5_000_000, 10_000_000, 20_000_000, 50_000_000];
+/// Messages per `bench` run. A sample describes the last run before it.
 const PART: u64 = 1_000_000;
 const PAGES: u64 = 1_000;
-/// So many of them before the last look are said in turn with a new shard; before the others one.
+/// How many runs before the last sample alternate with a new shard. Other samples use one.
 const PAIRS: u64 = 3;
-/// Said before each look, in so many runs and so many a second: what a checkpoint adds to a commit is seen where the machine
-/// is idle most of the time. At twice the rate the host of a virtual machine was seen to stop it ten times a second
-/// (`docs/performance.md`, "Commits beside checkpoints").
+/// The messages, runs and rate of the light load before each sample, which shows what a checkpoint adds to a commit on
+/// a mostly idle machine. At twice this rate, a hypervisor was seen to pause its guest ten times a second.
 const CALM: u64 = 100_000;
 const CALM_RUNS: u64 = 5;
 const CALM_RATE: u64 = 500;
-/// Before these: a disk is slow for a while after the gigabytes of the new shard were written and removed.
+/// The pause before the light load, because a disk is slow for a while after the new shard's gigabytes are deleted.
 const REST: Duration = Duration::from_secs(30);
-/// Bytes of disk for a message and replica that have to be free at the beginning.
+/// The free disk space required per message and replica, in bytes.
 const BYTES_EACH: u64 = 320;
-/// However large the shard: after that it is not coming back.
-const PATIENCE: Duration = Duration::from_secs(900);
+/// A replica that is not back after this long has failed, however large the shard.
+const TIMEOUT: Duration = Duration::from_secs(900);
 
 struct Plan {
     full: bool,
@@ -118,7 +117,7 @@ fn parse(mut given: impl Iterator<Item = String>) -> Result<Option<Plan>, String
         }
     }
     if plan.replicas < REPLICAS && !plan.only_rates {
-        return Err("expected --rates beside --alone: all else needs a backup".into());
+        return Err("expected --rates with --alone: the other measurements need a backup replica".into());
     }
     Ok(Some(plan))
 }
@@ -135,7 +134,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if let Err(why) = make_room(&plan) {
+    if let Err(why) = prepare_disk(&plan) {
         eprintln!("growth: {why}");
         return ExitCode::from(2);
     }
@@ -144,57 +143,57 @@ fn main() -> ExitCode {
         shard.bench(&[("--messages", plan.messages), ("--windows", plan.window), ("--runs", 1)]);
         match shard.rates() {
             rows if plan.json => println!("{}", json!({"rates": rows})),
-            rows => rates::tell(&rows),
+            rows => rates::print(&rows),
         }
         return ExitCode::SUCCESS;
     }
-    let mut looks = Vec::new();
-    // Between two looks there is something to say.
-    let goals = LOOKS.into_iter().filter(|goal| *goal + PAGES <= plan.messages).chain([plan.messages]);
+    let mut samples = Vec::new();
+    // Skip a sample that is too close to the final one.
+    let goals = SAMPLES.into_iter().filter(|goal| *goal + PAGES <= plan.messages).chain([plan.messages]);
     for goal in goals {
-        looks.push(shard.grow_to(goal));
-        tell(&plan, looks.last().expect("just pushed"));
-        keep(&plan, &looks, &[]);
+        samples.push(shard.grow_to(goal));
+        print(&plan, samples.last().expect("just pushed"));
+        save(&plan, &samples, &[]);
     }
     let mut ends = Vec::new();
     for end in [Shard::rates, Shard::rebuild, Shard::shrink] {
         ends.push(end(&mut shard));
-        keep(&plan, &looks, &ends);
+        save(&plan, &samples, &ends);
     }
     if plan.json {
-        println!("{}", figures(&plan, &looks, &ends));
+        println!("{}", figures(&plan, &samples, &ends));
     } else {
-        rates::tell(&ends[0]);
+        rates::print(&ends[0]);
         ends[1..].iter().for_each(|end| println!("{end}"));
     }
     if !plan.full {
-        plot::must_be_drawn(&plot::svg(&looks), looks.len());
-        // An open loop that falls behind by more than its window comes to its end all the same.
+        plot::must_be_drawn(&plot::svg(&samples), samples.len());
+        // An open loop that falls behind by more than its window must still finish.
         shard.bench(&[("--messages", 3_000), ("--rate", 1_000_000), ("--runs", 1)]);
         let alone = Plan { only_rates: true, replicas: 1, plot: None, ..plan };
-        rates::tell(&Shard::start(&alone, "alone-growth").rates());
+        rates::print(&Shard::start(&alone, "alone-growth").rates());
     }
     ExitCode::SUCCESS
 }
 
-/// `ends`: open loops, the rebuild, and what a rule of retention gave back, as far as they are known.
-fn figures(plan: &Plan, looks: &[Value], ends: &[Value]) -> Value {
+/// `ends` holds the results so far of the rates, the rebuild and retention.
+fn figures(plan: &Plan, samples: &[Value], ends: &[Value]) -> Value {
     json!({
-        "messages": plan.messages, "rooms": plan.rooms, "window": plan.window, "looks": looks,
+        "messages": plan.messages, "rooms": plan.rooms, "window": plan.window, "looks": samples,
         "rates": ends.first(), "rebuild": ends.get(1), "retention": ends.get(2),
     })
 }
 
-/// What was measured so far is written at once: a run of hours may be ended.
-fn keep(plan: &Plan, looks: &[Value], ends: &[Value]) {
+/// Writes the results so far, because a run takes hours and may be interrupted.
+fn save(plan: &Plan, samples: &[Value], ends: &[Value]) {
     let Some(folder) = &plan.plot else { return };
-    let text = serde_json::to_string_pretty(&figures(plan, looks, ends)).expect("values are JSON");
+    let text = serde_json::to_string_pretty(&figures(plan, samples, ends)).expect("values are JSON");
     std::fs::write(folder.join("growth.json"), text + "\n").unwrap();
-    std::fs::write(folder.join("growth.svg"), plot::svg(looks)).unwrap();
+    std::fs::write(folder.join("growth.svg"), plot::svg(samples)).unwrap();
 }
 
-/// Removes what earlier runs left behind, and looks whether the disk is large enough.
-fn make_room(plan: &Plan) -> Result<(), String> {
+/// Removes what earlier runs left behind, and checks that the disk is large enough.
+fn prepare_disk(plan: &Plan) -> Result<(), String> {
     let folder = std::env::temp_dir();
     for entry in std::fs::read_dir(&folder).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -210,70 +209,77 @@ fn make_room(plan: &Plan) -> Result<(), String> {
     let (free, needed) = (disk.f_bavail * disk.f_frsize, messages * BYTES_EACH * plan.replicas as u64);
     if free < needed {
         let mib = |bytes: u64| bytes >> 20;
-        let why = format!("expected {} MiB free, found {}: set TMPDIR, or say less", mib(needed), mib(free));
+        let why = format!(
+            "expected {} MiB free, found {}: set TMPDIR, or lower --messages",
+            mib(needed),
+            mib(free)
+        );
         return Err(format!("{}: {why}", folder.display()));
     }
     Ok(())
 }
 
-fn tell(plan: &Plan, look: &Value) {
+fn print(plan: &Plan, sample: &Value) {
     if plan.json {
         return;
     }
-    if look["first"] == json!(true) {
+    if sample["first"] == json!(true) {
         println!(
-            "   messages    acks/s   p50 ms   p99 ms p99.9 ms  max ms  bytes each  memory MiB (most)  cold page p50 / p99 ms  \
-             restart ms  of all"
+            "   messages    acks/s   p50 ms   p99 ms p99.9 ms  max ms  bytes each  memory MiB (peak)  cold page p50 / p99 ms  \
+             restart ms  all ms"
         );
     }
-    let ms = |name: &str| look[name].as_f64().unwrap_or(0.0) / 1e6;
+    let ms = |name: &str| sample[name].as_f64().unwrap_or(0.0) / 1e6;
     println!(
         "{:>11} {:>9} {:>8.1} {:>8.1} {:>8.1} {:>7.0} {:>11.1} {:>11} {:>6} {:>12.2} / {:<9.2} {:>10} {:>7}",
-        look["messages"].as_u64().unwrap_or(0),
-        look["acks_per_second"].as_f64().unwrap_or(0.0).round(),
+        sample["messages"].as_u64().unwrap_or(0),
+        sample["acks_per_second"].as_f64().unwrap_or(0.0).round(),
         ms("p50_ns"),
         ms("p99_ns"),
         ms("p999_ns"),
         ms("max_ns"),
-        look["bytes_each"].as_f64().unwrap_or(0.0),
-        look["memory_mib"].as_u64().unwrap_or(0),
-        look["memory_most_mib"].as_u64().unwrap_or(0),
+        sample["bytes_each"].as_f64().unwrap_or(0.0),
+        sample["memory_mib"].as_u64().unwrap_or(0),
+        sample["memory_most_mib"].as_u64().unwrap_or(0),
         ms("page_p50_ns"),
         ms("page_p99_ns"),
-        look["restart_backup_ms"].as_u64().unwrap_or(0),
-        look["restart_all_ms"].as_u64().unwrap_or(0),
+        sample["restart_backup_ms"].as_u64().unwrap_or(0),
+        sample["restart_all_ms"].as_u64().unwrap_or(0),
     );
     let of = |name: &str| {
-        let ms = |quantile: &str| look[name][quantile].as_f64().unwrap_or(0.0) / 1e6;
+        let ms = |quantile: &str| sample[name][quantile].as_f64().unwrap_or(0.0) / 1e6;
         format!(
             "{:.1} / {:.1} / {:.1} ms ({})",
             ms("p50_ns"),
             ms("p99_ns"),
             ms("p999_ns"),
-            look[name]["count"]
+            sample[name]["count"]
         )
     };
-    let (anew, share) = (look["new_shard_acks_per_second"].as_f64(), look["of_new_shard"].as_f64());
-    let (anew, share) = (anew.expect("a rate"), share.expect("a share"));
-    println!("            a new shard takes {anew:.0} a second: {:+.0} %", 100.0 * (share - 1.0));
+    let (baseline, share) = (sample["new_shard_acks_per_second"].as_f64(), sample["of_new_shard"].as_f64());
+    let (baseline, share) = (baseline.expect("a rate"), share.expect("a share"));
+    println!(
+        "            a new shard does {baseline:.0} per second; this one {:+.0} %",
+        100.0 * (share - 1.0)
+    );
     for (when, beside, between) in [
         ("", "beside_checkpoints", "between_checkpoints"),
         (&format!(" at {CALM_RATE} a second"), "calm_beside_checkpoints", "calm_between_checkpoints"),
     ] {
         println!(
-            "            p50 / p99 / p99.9{when}: beside checkpoints {}, between them {}",
+            "            p50 / p99 / p99.9{when}: during checkpoints {}, between them {}",
             of(beside),
             of(between)
         );
     }
 }
 
-/// The cluster, and how much was said in it.
+/// The cluster, and the number of messages published to it.
 struct Shard<'a> {
     plan: &'a Plan,
     cluster: Cluster,
     messages: u64,
-    /// What the files took before the first message.
+    /// The disk space of a file before the first message.
     empty: u64,
 }
 
@@ -282,13 +288,13 @@ impl<'a> Shard<'a> {
         let size = if plan.full { "standard" } else { "dev" };
         let cluster = Cluster::start(name, plan.replicas, false, size, SCRUB_CYCLE);
         std::fs::write(cluster.folder.join("token"), &cluster.token).unwrap();
-        let empty = taken(&cluster.file(0));
-        // There is service when a client is answered.
+        let empty = allocated(&cluster.file(0));
+        // The shard is serving once a client is answered.
         drop(Client::connect(cluster.edges[0], &cluster.token));
         Self { plan, cluster, messages: 0, empty }
     }
 
-    /// What `bench` says, as JSON.
+    /// Runs `bench`, and returns its JSON output.
     fn bench(&self, options: &[(&str, u64)]) -> Value {
         let mut command = Command::new(env!("CARGO_BIN_EXE_tigerchat"));
         command.args(["bench", "--json", "--edge", &self.cluster.edges[0].to_string(), "--token-file"]);
@@ -301,14 +307,14 @@ impl<'a> Shard<'a> {
         }
         let output = command.output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "bench: {said}{}", self.cluster.said());
+        assert!(output.status.success(), "bench: {said}{}", self.cluster.log_tails());
         let text = String::from_utf8(output.stdout).unwrap();
         serde_json::from_str(text.lines().next().unwrap_or_default()).unwrap()
     }
 
-    /// Says messages until it are so many. What the last part of them showed; of all parts the least and the most; of the last ones
-    /// the medians beside a new shard.
-    fn say_until(&mut self, goal: u64) -> Value {
+    /// Publishes until there are `goal` messages. Returns the last run's results, with the lowest rate and highest latency
+    /// of all runs, and the median rates of the runs that were paired with a new shard.
+    fn publish_until(&mut self, goal: u64) -> Value {
         let (mut least, mut most, mut pairs) = (f64::MAX, 0, Vec::new());
         let is_last = goal + CALM >= self.plan.messages;
         let paired = if is_last { PAIRS * PART } else { PART };
@@ -319,13 +325,13 @@ impl<'a> Shard<'a> {
             let rate = ran["acks_per_second"].as_f64().unwrap_or(0.0);
             (least, most) = (least.min(rate), most.max(ran["max_ns"].as_u64().unwrap_or(0)));
             if goal - self.messages < paired {
-                pairs.push((rate, self.anew()));
+                pairs.push((rate, self.baseline()));
             }
             if self.messages == goal {
                 (ran["acks_least"], ran["max_ns"]) = (json!(least), json!(most));
                 ran["acks_per_second"] = median(pairs.iter().map(|(here, _)| *here)).into();
-                ran["anew"] = median(pairs.iter().map(|(_, anew)| *anew)).into();
-                ran["of_anew"] = median(pairs.iter().map(|(here, anew)| here / anew)).into();
+                ran["baseline"] = median(pairs.iter().map(|(_, baseline)| *baseline)).into();
+                ran["of_baseline"] = median(pairs.iter().map(|(here, baseline)| here / baseline)).into();
                 return ran;
             }
             eprintln!("{} of {} messages, {rate:.0} a second", self.messages, self.plan.messages);
@@ -336,19 +342,19 @@ impl<'a> Shard<'a> {
         let first = self.messages == 0;
         let more = goal - self.messages;
         let few = if self.plan.full { CALM.min(more / 2) } else { more / 5 } / CALM_RUNS * CALM_RUNS;
-        let ran = self.say_until(goal - few);
+        let ran = self.publish_until(goal - few);
         let calm = self.calm(few);
         let pages = self.bench(&[("--pages", if self.plan.full { PAGES } else { 20 })]);
         assert!(pages["messages"].as_u64().unwrap() > 0, "pages are empty: {pages}");
         let memory: Vec<(u64, u64)> = self.cluster.alive().iter().map(|one| self.memory(*one)).collect();
-        let file = taken(&self.cluster.file(0));
+        let file = allocated(&self.cluster.file(0));
         let restarts = (self.restart_backup(), self.restart_all());
         json!({
             "first": first, "messages": goal, "acks_per_second": ran["acks_per_second"], "p50_ns": ran["p50_ns"],
             "p99_ns": ran["p99_ns"], "p999_ns": ran["p999_ns"], "max_ns": ran["max_ns"],
             "acks_per_second_at_least": ran["acks_least"], "beside_checkpoints": ran["beside_checkpoints"],
             "between_checkpoints": ran["between_checkpoints"],
-            "new_shard_acks_per_second": ran["anew"], "of_new_shard": ran["of_anew"],
+            "new_shard_acks_per_second": ran["baseline"], "of_new_shard": ran["of_baseline"],
             "calm_beside_checkpoints": calm.0, "calm_between_checkpoints": calm.1,
             "restart_backup_ms": restarts.0, "restart_all_ms": restarts.1,
             "file_bytes": file, "bytes_each": (file - self.empty) as f64 / goal as f64,
@@ -358,7 +364,7 @@ impl<'a> Shard<'a> {
         })
     }
 
-    /// Says so many messages at a slow pace: of the latencies beside checkpoints and between them the medians of several runs.
+    /// Publishes at a low rate. Returns the median latencies during and between checkpoints over several runs.
     fn calm(&mut self, messages: u64) -> (Value, Value) {
         if self.plan.full {
             sleep(REST);
@@ -371,15 +377,15 @@ impl<'a> Shard<'a> {
         rates::medians(&runs)
     }
 
-    /// Messages a second of a new shard that takes its first ones, while this one rests.
-    fn anew(&self) -> f64 {
+    /// The messages per second of a new shard, measured while this one is idle.
+    fn baseline(&self) -> f64 {
         let other = Shard::start(self.plan, "new-growth");
         let messages = if self.plan.full { PART - CALM } else { self.plan.messages / 4 };
         let ran = other.bench(&[("--messages", messages), ("--windows", self.plan.window), ("--runs", 1)]);
         ran["acks_per_second"].as_f64().expect("a rate")
     }
 
-    /// Resident, now and at most, MiB.
+    /// Current and peak resident memory, in MiB.
     fn memory(&self, replica: usize) -> (u64, u64) {
         let id = self.cluster.running(replica).as_raw_nonzero();
         let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
@@ -391,8 +397,8 @@ impl<'a> Shard<'a> {
     }
 
     fn primary(&self) -> usize {
-        let standing = self.cluster.standing();
-        standing.members.iter().find(|member| member.role == "primary").expect("somebody leads").id
+        let status = self.cluster.status();
+        status.members.iter().find(|member| member.role == "primary").expect("somebody leads").id
     }
 
     fn a_backup(&self) -> usize {
@@ -400,22 +406,22 @@ impl<'a> Shard<'a> {
         (0..REPLICAS).find(|one| *one != primary).expect("three replicas")
     }
 
-    /// Until the process of this replica that runs `since` then has acknowledged what is committed now.
+    /// Waits until this replica, heard after `since`, has acknowledged everything that is committed now.
     fn wait_for(&self, replica: usize, since: Instant) {
         let began = Instant::now();
-        let goal = self.cluster.standing().committed;
+        let goal = self.cluster.status().committed;
         loop {
-            let standing = self.cluster.standing();
-            let member = standing.members.iter().find(|member| member.id == replica && member.heard > since);
+            let status = self.cluster.status();
+            let member = status.members.iter().find(|member| member.id == replica && member.heard > since);
             if member.is_some_and(|member| member.role != "standby" && member.acknowledged >= goal) {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "replica {replica} is not back: {standing:?}");
+            assert!(began.elapsed() < TIMEOUT, "replica {replica} is not back: {status:?}");
             sleep(Duration::from_millis(10));
         }
     }
 
-    /// A backup is killed and started again: until it has all.
+    /// Kills and restarts a backup. Returns the ms until it has caught up.
     fn restart_backup(&mut self) -> u64 {
         let backup = self.a_backup();
         self.cluster.kill(backup);
@@ -425,7 +431,7 @@ impl<'a> Shard<'a> {
         millis(began)
     }
 
-    /// All replicas are killed and started again: until a message is acknowledged.
+    /// Kills and restarts all replicas. Returns the ms until a command is acknowledged.
     fn restart_all(&mut self) -> u64 {
         (0..REPLICAS).for_each(|replica| self.cluster.kill(replica));
         let began = Instant::now();
@@ -438,7 +444,7 @@ impl<'a> Shard<'a> {
         took
     }
 
-    /// The file of a backup is deleted and another replica put in its place, while messages are sent.
+    /// Deletes a backup's file and replaces the replica, under load.
     fn rebuild(&mut self) -> Value {
         let lost = self.a_backup();
         std::fs::remove_file(self.cluster.file(lost)).unwrap();
@@ -454,7 +460,7 @@ impl<'a> Shard<'a> {
                 has_all.store(true, Ordering::SeqCst);
                 millis(began)
             });
-            // Messages go on until it has all, or for so many parts.
+            // Keep publishing until it has caught up, for at most ten runs.
             for _ in 0..10 {
                 let ran =
                     shard.bench(&[("--messages", part), ("--windows", shard.plan.window), ("--runs", 1)]);
@@ -469,7 +475,7 @@ impl<'a> Shard<'a> {
             (waits.join().expect("it came back"), under_load)
         });
         self.messages += meanwhile;
-        let bytes = taken(&self.cluster.file(new));
+        let bytes = allocated(&self.cluster.file(new));
         json!({
             "rebuild of a replica, ms": took, "bytes": bytes,
             "MiB a second": bytes as f64 / 1_048_576.0 / (took as f64 / 1000.0),
@@ -478,13 +484,13 @@ impl<'a> Shard<'a> {
         })
     }
 
-    /// Rooms keep a tenth of what they have from now on, and messages go on: until each file takes less than half of what it took,
-    /// or for as many messages as there were.
+    /// Sets retention to a tenth of each room, then publishes until every file has shrunk to half, or the number of
+    /// messages has doubled.
     fn shrink(&mut self) -> Value {
-        // Beside what an empty one takes, of which the log is the most.
+        // Without the size of an empty file, which is mostly the log.
         let files = |shard: &Self| {
-            let taken = |one: &usize| taken(&shard.cluster.file(*one)).saturating_sub(shard.empty);
-            shard.cluster.alive().iter().map(taken).max()
+            let allocated = |one: &usize| allocated(&shard.cluster.file(*one)).saturating_sub(shard.empty);
+            shard.cluster.alive().iter().map(allocated).max()
         };
         let (there, before) = (self.messages, files(self).expect("replicas run"));
         let kept = (there / self.plan.rooms / 10).max(1);
@@ -522,6 +528,6 @@ fn millis(since: Instant) -> u64 {
 }
 
 /// Bytes that a file takes on its disk.
-fn taken(file: &Path) -> u64 {
+fn allocated(file: &Path) -> u64 {
     std::fs::metadata(file).unwrap().blocks() * 512
 }

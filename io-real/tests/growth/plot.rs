@@ -1,6 +1,6 @@
-//! Curves of what `growth` measured, as an SVG: a small chart for each quantity over the number of messages.
+//! An SVG of the results of `growth`: a small chart of each quantity over the number of messages.
 //!
-//! The one law: **what is drawn is what was measured**: a point for each look, the axis from zero, no smoothing.
+//! Invariant: the charts show raw measurements: one point per sample, axes from zero, no smoothing.
 
 use std::fmt::Write as _;
 
@@ -8,31 +8,31 @@ use serde_json::Value;
 
 const WIDTH: f64 = 300.0;
 const HEIGHT: f64 = 190.0;
-/// Room for the title above, for numbers at the left and below, and to the next chart.
+/// Margins for the title, the axis labels and the next chart.
 const TOP: f64 = 34.0;
 const LEFT: f64 = 58.0;
 const BELOW: f64 = 36.0;
 const RIGHT: f64 = 24.0;
 const COLUMNS: usize = 3;
 
-/// A chart: its title, and the name and label of each curve, in what it is divided by.
+/// A chart's title, the divisor of its values, and the JSON field and label of each curve.
 type Chart = (&'static str, f64, &'static [(&'static str, &'static str)]);
 
 const CHARTS: [Chart; 6] = [
     (
-        "acknowledgements, thousands a second",
+        "acknowledgements, thousands per second",
         1e3,
         &[("acks_per_second", ""), ("new_shard_acks_per_second", "a new shard, the same minute")],
     ),
-    ("bytes of the file for each message", 1.0, &[("bytes_each", "")]),
+    ("file bytes per message", 1.0, &[("bytes_each", "")]),
     ("latency of acknowledgements, ms", 1e6, &[("p999_ns", "p99.9"), ("p99_ns", "p99"), ("p50_ns", "p50")]),
     ("cold page of 50, ms", 1e6, &[("page_p99_ns", "p99"), ("page_p50_ns", "p50")]),
     ("restart, ms", 1.0, &[("restart_all_ms", "of all"), ("restart_backup_ms", "of a backup")]),
-    ("memory of a replica at most, MiB", 1.0, &[("memory_most_mib", "")]),
+    ("peak memory of a replica, MiB", 1.0, &[("memory_most_mib", "")]),
 ];
 const COLOURS: [&str; 3] = ["#0b6e99", "#c0562f", "#5a7d2a"];
 
-pub fn svg(looks: &[Value]) -> String {
+pub fn svg(samples: &[Value]) -> String {
     let rows = CHARTS.len().div_ceil(COLUMNS);
     let (cell_width, cell_height) = (LEFT + WIDTH + RIGHT, TOP + HEIGHT + BELOW);
     let (width, height) = (cell_width * COLUMNS as f64, cell_height * rows as f64);
@@ -43,18 +43,18 @@ pub fn svg(looks: &[Value]) -> String {
     for (at, chart) in CHARTS.iter().enumerate() {
         let (x, y) = ((at % COLUMNS) as f64 * cell_width + LEFT, (at / COLUMNS) as f64 * cell_height + TOP);
         let _ = writeln!(out, "<g transform=\"translate({x} {y})\">");
-        draw(&mut out, chart, looks);
+        draw(&mut out, chart, samples);
         out.push_str("</g>\n");
     }
     out.push_str("</svg>\n");
     out
 }
 
-fn draw(out: &mut String, (title, unit, curves): &Chart, looks: &[Value]) {
-    let of = |look: &Value, name: &str| look[name].as_f64().map(|value| value / unit);
-    let all = looks.iter().flat_map(|look| curves.iter().filter_map(move |(name, _)| of(look, name)));
+fn draw(out: &mut String, (title, unit, curves): &Chart, samples: &[Value]) {
+    let of = |sample: &Value, name: &str| sample[name].as_f64().map(|value| value / unit);
+    let all = samples.iter().flat_map(|sample| curves.iter().filter_map(move |(name, _)| of(sample, name)));
     let top = rounded_up(all.fold(0.0, f64::max));
-    let most = looks.iter().filter_map(|look| look["messages"].as_f64()).fold(1.0, f64::max);
+    let most = samples.iter().filter_map(|sample| sample["messages"].as_f64()).fold(1.0, f64::max);
     let place = |messages: f64, value: f64| (messages / most * WIDTH, HEIGHT - value / top * HEIGHT);
     let _ = writeln!(out, "<text x=\"0\" y=\"-12\" font-weight=\"bold\">{title}</text>");
     for quarter in 0..=4_u8 {
@@ -64,9 +64,9 @@ fn draw(out: &mut String, (title, unit, curves): &Chart, looks: &[Value]) {
         let _ =
             writeln!(out, "<text x=\"-6\" y=\"{:.1}\" text-anchor=\"end\">{}</text>", y + 4.0, number(value));
     }
-    // Numbers of looks that stand close together are left out.
+    // Skip labels that would overlap.
     let mut free_from = f64::MIN;
-    for messages in looks.iter().filter_map(|look| look["messages"].as_f64()) {
+    for messages in samples.iter().filter_map(|sample| sample["messages"].as_f64()) {
         let x = place(messages, 0.0).0;
         if x >= free_from {
             let text = number(messages / 1e6);
@@ -79,9 +79,9 @@ fn draw(out: &mut String, (title, unit, curves): &Chart, looks: &[Value]) {
         }
     }
     for ((name, label), colour) in curves.iter().zip(COLOURS) {
-        let points: Vec<(f64, f64)> = looks
+        let points: Vec<(f64, f64)> = samples
             .iter()
-            .filter_map(|look| Some(place(look["messages"].as_f64()?, of(look, name)?)))
+            .filter_map(|sample| Some(place(sample["messages"].as_f64()?, of(sample, name)?)))
             .collect();
         let line: Vec<String> = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
         let _ = writeln!(
@@ -114,10 +114,10 @@ fn number(value: f64) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_string()
 }
 
-/// The short form tries this: a point of each curve for each look, and nothing that is no number.
-pub fn must_be_drawn(svg: &str, looks: usize) {
+/// The short form's check: each curve has one point per sample, and every coordinate is a number.
+pub fn must_be_drawn(svg: &str, samples: usize) {
     let curves: usize = CHARTS.iter().map(|(_, _, curves)| curves.len()).sum();
-    assert_eq!(svg.matches("<circle").count(), curves * looks, "{svg}");
+    assert_eq!(svg.matches("<circle").count(), curves * samples, "{svg}");
     assert_eq!(svg.matches("<polyline").count(), curves);
     assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
 }

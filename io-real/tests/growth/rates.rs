@@ -1,4 +1,4 @@
-//! What checkpoints add to commits, in open loops at several rates and at full load.
+//! The latency that checkpoints add to commits, in open loops at several rates and at full load.
 
 use std::thread::sleep;
 
@@ -6,26 +6,27 @@ use serde_json::{Value, json};
 
 use crate::{CALM_RUNS, Plan, REST, Shard, median};
 
-/// Messages a second.
+/// Messages per second.
 const RATES: [u64; 5] = [2_000, 10_000, 20_000, 30_000, 45_000];
-/// Of a run: three intervals or more.
+/// The duration of a run, which covers at least three checkpoint intervals.
 const SECONDS: u64 = 15;
-/// Messages of a run at full load: about as long.
+/// Messages in a run at full load, which takes about as long.
 const FULL: u64 = 1_200_000;
-/// The same where nothing else is measured. All 1,024 in flight are late together, so of fewer p99.9 is the one longest stall.
+/// The same with `--rates`. All 1,024 messages in flight are delayed together, so in a shorter run p99.9 is just the
+/// longest stall.
 const FULL_LONG: u64 = 6_000_000;
 
 fn at_full_load(plan: &Plan) -> u64 {
     if plan.only_rates { FULL_LONG } else { FULL }
 }
 
-/// In all runs together.
+/// The number of messages in all runs together.
 pub fn messages(plan: &Plan) -> u64 {
     (RATES.iter().sum::<u64>() * SECONDS + at_full_load(plan)) * CALM_RUNS
 }
 
 impl Shard<'_> {
-    /// A row for each rate, and one for a closed loop. They take turns, because hosts drift.
+    /// A row for each rate, and one for a closed loop. The runs are interleaved, because a host's speed drifts.
     pub fn rates(&mut self) -> Value {
         let (rates, rounds) = if self.plan.full { (&RATES[..], CALM_RUNS) } else { (&RATES[..1], 1) };
         let open = rates.iter().map(|rate| (("--rate", *rate), rate * SECONDS));
@@ -33,7 +34,7 @@ impl Shard<'_> {
             open.chain([(("--windows", self.plan.window), at_full_load(self.plan))]).collect();
         let mut runs = vec![Vec::new(); loads.len()];
         for round in 1..=rounds {
-            eprintln!("commits beside checkpoints, round {round} of {rounds}");
+            eprintln!("commits during checkpoints, round {round} of {rounds}");
             if self.plan.full {
                 sleep(REST);
             }
@@ -55,7 +56,7 @@ impl Shard<'_> {
     }
 }
 
-/// Of the latencies beside checkpoints, and of those between them.
+/// The median latencies during checkpoints and between them.
 pub fn medians(runs: &[Value]) -> (Value, Value) {
     let of = |when: &str| {
         let at = |name: &str| median(runs.iter().map(|run| run[when][name].as_f64().unwrap_or(0.0)));
@@ -67,8 +68,8 @@ pub fn medians(runs: &[Value]) -> (Value, Value) {
     (of("beside_checkpoints"), of("between_checkpoints"))
 }
 
-pub fn tell(rows: &Value) {
-    println!("   a second   p50 / p99 / p99.9 ms beside checkpoints, between them   added at p99.9");
+pub fn print(rows: &Value) {
+    println!(" per second   p50 / p99 / p99.9 ms during checkpoints, between them   added at p99.9");
     for row in rows.as_array().expect("one for each rate") {
         let ms = |when: &str| {
             ["p50_ns", "p99_ns", "p999_ns"].map(|at| row[when][at].as_f64().expect("a time") / 1e6)

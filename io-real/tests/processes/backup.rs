@@ -1,4 +1,4 @@
-//! `tigerchat backup` and `tigerchat restore` from outside: while the shard serves, and into a cluster that goes on.
+//! `tigerchat backup` of a running shard, and `tigerchat restore` into a cluster that continues from it.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::support::shard::Shard;
-use crate::support::{Dev, folder, hear, say};
+use crate::support::{Dev, Folder, hear, say};
 use serde_json::{Value, json};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
@@ -34,7 +34,7 @@ fn done(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// What a command that must fail complained of.
+/// The error of a command that must fail.
 fn refused(arguments: &[&str]) -> String {
     let output = tigerchat(arguments);
     assert!(!output.status.success(), "{arguments:?}: {output:?}");
@@ -45,14 +45,14 @@ fn data_file(folder: &Path, replica: u16) -> PathBuf {
     folder.join(format!("replica-{replica}.tigerchat"))
 }
 
-/// The lines of the messages that a data file has of the room, each verified.
+/// The verified export lines of the room's messages in a data file.
 fn messages(file: &Path) -> Vec<String> {
     let exported = done(&["export", "--room", "general", "--file", text(file)]);
     let lines: Vec<&str> = exported.lines().collect();
     lines[1..lines.len() - 1].iter().map(|line| (*line).to_owned()).collect()
 }
 
-/// Restores the whole shard into a new folder; returns the cluster.
+/// Restores all replicas into a new folder, and returns the cluster id.
 fn restored(backup: &Path, into: &Path, lineage: u32) -> String {
     std::fs::create_dir_all(into).expect("room");
     let mut cluster = "new".to_owned();
@@ -80,7 +80,8 @@ fn restored(backup: &Path, into: &Path, lineage: u32) -> String {
 
 #[test]
 fn a_serving_shard_is_backed_up_and_restored_into_a_cluster_that_goes_on() {
-    let folder = folder("backup");
+    let temporary = Folder::new("backup");
+    let folder = temporary.0.clone();
     let (old, new) = (folder.join("old"), folder.join("new"));
     let mut dev = Dev::start(&old);
     let mut ada = dev.line_client();
@@ -95,7 +96,7 @@ fn a_serving_shard_is_backed_up_and_restored_into_a_cluster_that_goes_on() {
     let young = best_backup(&old, &folder, "young", 3);
     (4..=BEFORE).for_each(&mut send);
 
-    // While somebody goes on.
+    // While a client publishes.
     let (said, enough) = (AtomicU64::new(BEFORE), AtomicBool::new(false));
     let backup = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -104,7 +105,7 @@ fn a_serving_shard_is_backed_up_and_restored_into_a_cluster_that_goes_on() {
                 said.fetch_add(1, Ordering::Relaxed);
             }
         });
-        // Also when a backup is not what it must be: a test that stands still says nothing.
+        // Stop the publisher even if an assertion fails, or the test would hang.
         let _stop = Stop(&enough);
         let mut newest = None;
         for round in 0..3 {
@@ -123,16 +124,15 @@ fn a_serving_shard_is_backed_up_and_restored_into_a_cluster_that_goes_on() {
     let of_new = messages(&data_file(&new, 1));
     assert!(of_new.len() as u64 > BEFORE && of_new[..] == of_old[..of_new.len()], "the same history");
 
-    goes_on(&new, &of_new);
+    continues(&new, &of_new);
     a_restored_cluster_is_backed_up(&folder, &new);
     let youngest = folder.join("youngest");
     restored(&young, &youngest, 1);
     assert_eq!(messages(&data_file(&youngest, 2))[..3], of_old[..3]);
     what_is_refused(&folder, &backup, &data_file(&old, 0));
-    std::fs::remove_dir_all(folder).expect("ours");
 }
 
-/// Ends who talks, however the test goes on.
+/// Stops the publisher when dropped.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -141,7 +141,7 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Backups of all three replicas; the one that has most. What was acknowledged is in it.
+/// Backs up all three replicas, and returns the newest backup, which has every acknowledged message.
 fn best_backup(old: &Path, folder: &Path, name: &str, acknowledged: u64) -> PathBuf {
     let mut best = None;
     for replica in 0..REPLICAS {
@@ -172,8 +172,8 @@ fn best_backup(old: &Path, folder: &Path, name: &str, acknowledged: u64) -> Path
     backup
 }
 
-/// The restored cluster serves what it has, and more is said in it.
-fn goes_on(new: &Path, before: &[String]) {
+/// The restored cluster serves its history and accepts new messages.
+fn continues(new: &Path, before: &[String]) {
     const MORE: usize = 300;
     for _ in 0..2 {
         let had = messages(&data_file(new, 0)).len();
@@ -200,7 +200,7 @@ fn a_restored_cluster_is_backed_up(folder: &Path, new: &Path) {
     done(&["backup", "--file", text(&data_file(new, 0)), "--out", text(&again)]);
     restored(&again, &third, 2);
     assert_eq!(messages(&data_file(&third, 0)), messages(&data_file(new, 0)));
-    // Of one backup all replicas are made alike, but for who they are.
+    // Replicas restored from one backup differ only in their ids.
     let rows = |replica| {
         let shown = done(&["inspect", "--json", text(&data_file(&third, replica))]);
         let rows = shown.lines().filter(|row| row.contains("\"root\"") || row.contains("\"chain\""));
@@ -280,7 +280,7 @@ fn what_is_refused(folder: &Path, backup: &Path, old: &Path) {
     assert!(!nothing.exists() && !folder.join("nothing.part").exists());
 }
 
-/// Copies a backup; returns the bytes of one part.
+/// Copies a backup, and returns the content of one of its files.
 fn copy(backup: &Path, to: &Path, part: &str) -> Vec<u8> {
     let _ = std::fs::remove_dir_all(to);
     std::fs::create_dir_all(to).expect("room");
@@ -311,7 +311,7 @@ fn heads(file: &Path) -> (u64, u64) {
 }
 
 #[test]
-fn what_is_before_a_damaged_entry_of_a_lone_replica_is_backed_up_and_a_shard_goes_on_from_it() {
+fn a_single_replica_with_a_damaged_entry_is_backed_up_to_the_damage_and_restored() {
     let mut shard = Shard::formatted_of("damaged-log", 1);
     shard.begin(0);
     shard.start_edge();
@@ -343,7 +343,7 @@ fn what_is_before_a_damaged_entry_of_a_lone_replica_is_backed_up_and_a_shard_goe
     assert_eq!(heads(&file), (lost - 1, 5));
     shard.begin(0);
     shard.start_edge_of(cluster, &shard.peers());
-    // Only the message after those that were saved is acknowledged with this sequence.
+    // The next message follows the last one that was saved.
     shard.published = 5;
     shard.publish(&json!({"number": "another"}));
 }

@@ -12,7 +12,7 @@ use tungstenite::{Message, WebSocket};
 
 const OPEN_FILES: u32 = 64;
 
-/// Whether a publish with this key is answered by its result; an error is asked again.
+/// Whether a publish with this key succeeds. The caller retries after an error.
 fn publishes(client: &mut WebSocket<TcpStream>, number: u64) -> bool {
     let command = json!({"id": 2, "publish": {"room": "general", "key": key(number), "body": number}});
     client.send(Message::text(command.to_string())).expect("it reads");
@@ -24,10 +24,10 @@ fn publishes(client: &mut WebSocket<TcpStream>, number: u64) -> bool {
     }
 }
 
-/// Somebody who comes to stay.
+/// A client that connects and stays.
 fn guest(at: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(at).unwrap();
-    // Who is refused may be gone before this.
+    // A refused connection may be closed already.
     let _ = stream.write_all(b"GET /v1/ws HTTP/1.1\r\nUpgrade: websocket\r\nSec-WebSocket-Key: a\r\n\r\n");
     stream
 }
@@ -46,7 +46,7 @@ fn an_edge_that_is_full_of_clients_finds_its_replicas_again() {
     ada.send(Message::text(connect.to_string())).unwrap();
     assert!(publishes(&mut ada, 1));
 
-    // More than it can hold, and more of them whenever a socket becomes free.
+    // More clients than it can hold, with more waiting whenever a socket becomes free.
     let mut crowd: Vec<TcpStream> = (0..2 * OPEN_FILES).map(|_| guest(at)).collect();
     for replica in 0..3 {
         shard.replicas[replica] = None;
@@ -56,13 +56,13 @@ fn an_edge_that_is_full_of_clients_finds_its_replicas_again() {
         wait_until("the edge serves who is there", || publishes(&mut ada, number));
     }
 
-    // When they are gone there is room for others, also for those who came meanwhile.
+    // Once they leave, other clients are accepted, including those that were waiting.
     drop(crowd);
     wait_until("somebody else is let in", || shard.rpc(&json!({"id": 1, "whoami": {}})).is_some());
 }
 
 #[test]
-fn who_came_when_there_was_no_descriptor_is_let_in_as_soon_as_there_is() {
+fn a_waiting_client_is_accepted_as_soon_as_a_descriptor_is_free() {
     let mut shard = Shard::start("late");
     shard.open_room();
     let (at, edge) = shard.edge.take().expect("started");
@@ -77,7 +77,7 @@ fn who_came_when_there_was_no_descriptor_is_let_in_as_soon_as_there_is() {
     let mut answer = [0; 12];
     client.read_exact(&mut answer).expect_err("it is not let in");
     limit(before.current);
-    // Nobody else comes, whose coming would be announced.
+    // No further connection arrives to trigger a readiness event.
     client.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     client.read_exact(&mut answer).expect("it is let in");
     assert_eq!(&answer, b"HTTP/1.1 200");

@@ -1,26 +1,27 @@
-//! `tigerchat dev` from outside: it finds its data again, and bad guests harm nobody.
+//! `tigerchat dev`: data survives a restart, and malformed requests do not affect other clients.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::support::process::{key, wait_until};
-use crate::support::{Dev, connect, folder, hear, say};
+use crate::support::{Dev, Folder, connect, hear, say};
 use serde_json::{Value, json};
 use tungstenite::{Message, WebSocket};
 
-/// What a request of these bytes is answered, to the end of the connection.
+/// Sends raw bytes, and returns the response up to the end of the connection.
 fn ask(dev: &Dev, request: &[u8]) -> String {
     let mut stream = connect(&dev.web);
     stream.write_all(request).expect("it reads");
     let mut answer = Vec::new();
-    // A refusal may reset what was not read; what was answered before counts.
+    // A refusal may reset the connection; the response before the reset counts.
     let _ = stream.read_to_end(&mut answer);
     String::from_utf8_lossy(&answer).into_owned()
 }
 
 #[test]
-fn what_was_said_is_there_after_a_restart() {
-    let folder = folder("restart");
+fn messages_survive_a_restart() {
+    let temporary = Folder::new("restart");
+    let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);
     let (mut ada, mut bob) = (dev.line_client(), dev.line_client());
     for client in [&mut ada, &mut bob] {
@@ -38,12 +39,12 @@ fn what_was_said_is_there_after_a_restart() {
     say(&mut carol, "history\n");
     hear(&mut carol, "kept for ever");
     dev.stop();
-    std::fs::remove_dir_all(folder).expect("ours");
 }
 
 #[test]
-fn bad_guests_are_refused_and_harm_nobody() {
-    let folder = folder("guests");
+fn malformed_requests_are_refused_and_do_not_affect_others() {
+    let temporary = Folder::new("guests");
+    let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);
     let host = format!("Host: {}\r\n", dev.web);
     assert!(ask(&dev, b"\x16\x03\x01 nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
@@ -56,7 +57,7 @@ fn bad_guests_are_refused_and_harm_nobody() {
     let chunked = "Authorization: Bearer demo:ada\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n";
     let chunked = ask(&dev, format!("POST /v1/rpc HTTP/1.1\r\n{host}{chunked}").as_bytes());
     assert!(chunked.starts_with("HTTP/1.1 411"), "a body that does not say how long it is: {chunked}");
-    // Half a request and then silence: the server ends it, long before the test loses patience.
+    // Half a request and then silence: the server closes the connection well before the test's timeout.
     assert_eq!(ask(&dev, b"GET / HTTP/1.1\r\nHo"), "");
 
     let mut ada = dev.line_client();
@@ -67,17 +68,17 @@ fn bad_guests_are_refused_and_harm_nobody() {
     say(&mut ada, "send still here\n");
     hear(&mut ada, "still here");
     dev.stop();
-    std::fs::remove_dir_all(folder).expect("ours");
 }
 
 #[test]
-fn who_sends_lines_and_closes_is_answered_and_nobody_is_kept() {
-    let folder = folder("ends");
+fn a_half_closed_line_client_is_answered_and_no_connection_leaks() {
+    let temporary = Folder::new("ends");
+    let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);
     for _ in 0..100 {
         connect(&dev.lines).write_all(b"\n").expect("it reads");
     }
-    // As `nc -N` does: no more will come, and answers are waited for.
+    // Half-close and wait for the replies, as `nc -N` does.
     let mut half = connect(&dev.lines);
     half.write_all(b"join general\nsend said in one go\n").expect("it reads");
     half.shutdown(std::net::Shutdown::Write).expect("it is open");
@@ -89,10 +90,9 @@ fn who_sends_lines_and_closes_is_answered_and_nobody_is_kept() {
         ask(&dev, request.as_bytes()).contains("\ntigerchat_edge_connections 0\n")
     });
     dev.stop();
-    std::fs::remove_dir_all(folder).expect("ours");
 }
 
-/// The next frame that says something.
+/// The next frame that is not a ping.
 fn read(client: &mut WebSocket<TcpStream>) -> Value {
     loop {
         match client.read().expect("it is open") {
@@ -107,7 +107,8 @@ fn read(client: &mut WebSocket<TcpStream>) -> Value {
 
 #[test]
 fn a_frame_that_is_too_large_is_refused_by_number_before_anything_ends() {
-    let folder = folder("large");
+    let temporary = Folder::new("large");
+    let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);
     let (mut client, _) =
         tungstenite::client(format!("ws://{}/v1/ws", dev.web), connect(&dev.web)).expect("a door");
@@ -118,17 +119,16 @@ fn a_frame_that_is_too_large_is_refused_by_number_before_anything_ends() {
     };
     client.send(Message::text(r#"{"id":1,"connect":{"token":"demo:ada"}}"#)).expect("it reads");
     assert_eq!(read(&mut client)["id"], json!(1));
-    // Its author hears that it is this one, and goes on.
+    // The error names the command, and the connection stays open.
     client.send(publish(2, 70 << 10)).expect("it reads");
     let refused = read(&mut client);
     assert_eq!((&refused["id"], &refused["error"]["code"]), (&json!(2), &json!(11001)), "{refused}");
     client.send(Message::text(r#"{"id":3,"ping":{}}"#)).expect("it reads");
     assert_eq!(read(&mut client)["id"], json!(3));
-    // Nobody reads one without end: here it does end, by number too.
+    // A far larger frame closes the connection, also with a numbered error.
     client.send(publish(4, 4 << 20)).expect("it reads");
     assert_eq!(read(&mut client)["error"]["code"], json!(11001));
     let closed = client.read().expect("a close frame");
     assert!(matches!(&closed, Message::Close(Some(frame)) if u16::from(frame.code) == 3501), "{closed:?}");
     dev.stop();
-    std::fs::remove_dir_all(folder).expect("ours");
 }

@@ -1,5 +1,5 @@
-//! `tigerchat erase --now` in earnest: three replica processes and an edge, and afterwards not a byte of what was erased in
-//! any of their files, while everything beside it is there and verifies.
+//! `tigerchat erase --now` with three replica processes and an edge: no byte of an erased message remains in any file,
+//! and the other messages remain and verify.
 
 use crate::support::process::{key, tigerchat, times_in_file, wait_until};
 use crate::support::shard::Shard;
@@ -16,19 +16,19 @@ fn say(shard: &mut Shard, count: u64) {
     }
 }
 
-/// How often a text lies in the files of the replicas.
+/// How often a text occurs in each replica's file.
 fn found(shard: &Shard, text: &str) -> Vec<usize> {
     (0..3).map(|replica| times_in_file(shard.file(replica), text)).collect()
 }
 
-/// Erases a message now: for how many ms that went on.
+/// Erases a message with `--now`, and returns the duration in ms.
 fn took(shard: &Shard, seq: &str) -> u64 {
     let said = shard.operate("erase", &["--room", "general", "--seq", seq, "--now"]).unwrap();
     let last = said.lines().last().unwrap().strip_suffix(" ms").unwrap();
     last.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// Over and over: wherever a sector of it is left, some of these are whole.
+/// Repeats the word, so that any surviving sector of the message contains a full copy.
 fn secret(word: &str) -> String {
     word.repeat(6_000 / word.len())
 }
@@ -48,19 +48,15 @@ fn verified(shard: &Shard, replica: usize) -> String {
 }
 
 /// The registry's advice is for clients. The room's last entry is 506.
-fn what_is_not_there_is_told_as_an_operator_needs_it(shard: &Shard) {
+fn errors_have_advice_for_operators(shard: &Shard) {
     for (seq, room, expected) in [
         (
             "507",
             "general",
-            "14003 position_ahead: expected the sequence of a message of room general, whose last one is 506",
+            "14003 position_ahead: expected a sequence number of room general, whose last one is 506",
         ),
         ("9999", "general", "whose last one is 506, found 9999"),
-        (
-            "1",
-            "nowhere",
-            "13001 room_unknown: expected a room of tenant 1, found none that is called \"nowhere\"",
-        ),
+        ("1", "nowhere", "13001 room_unknown: tenant 1 has no room \"nowhere\""),
     ] {
         let wrong = shard.operate("erase", &["--room", room, "--seq", seq]).unwrap_err();
         assert!(wrong.contains(expected), "{wrong}");
@@ -72,7 +68,7 @@ fn what_is_not_there_is_told_as_an_operator_needs_it(shard: &Shard) {
 fn what_is_erased_now_is_in_no_file_of_any_replica() {
     let mut shard = Shard::start("erase");
     shard.open_room();
-    // One that is in runs and was merged by now, and one that is in memory and the log alone.
+    // One message that was compacted into runs, and one that is only in memory and the log.
     say(&mut shard, 100);
     publish(&mut shard, &secret("an-old-secret."));
     say(&mut shard, 400);
@@ -82,14 +78,14 @@ fn what_is_erased_now_is_in_no_file_of_any_replica() {
         wait_until("all have it", || found(&shard, word).iter().all(|count| *count > 0));
     }
 
-    // The author takes one away, the operator the other, and has both gone from the disks.
+    // The author erases one and the operator the other, whose `--now` wipes both from the disks.
     let erase = json!({"id": 1, "erase": {"room": "general", "key": key(9_999), "seq": "101"}});
     let erased = shard.rpc(&erase).unwrap();
     assert_eq!(erased["erase"]["seq"], json!("506"), "{erased}");
     assert_eq!(shard.rpc(&erase).unwrap()["erase"]["duplicate"], json!(true));
     let wrong = shard.operate("erase", &["--room", "general", "--seq", "506"]).unwrap_err();
-    assert!(wrong.contains("13008") && wrong.contains("the entry of an erasure"), "{wrong}");
-    what_is_not_there_is_told_as_an_operator_needs_it(&shard);
+    assert!(wrong.contains("13008") && wrong.contains("the record of an erasure"), "{wrong}");
+    errors_have_advice_for_operators(&shard);
     let said = shard.operate("erase", &["--room", "general", "--seq", "502", "--now"]).unwrap();
     for replica in 0..3 {
         assert!(said.contains(&format!("replica {replica}: gone from its disk")), "{said}");
@@ -98,7 +94,7 @@ fn what_is_erased_now_is_in_no_file_of_any_replica() {
     assert_eq!(found(&shard, "a-new-secret."), [0, 0, 0], "{said}");
     println!("{said}");
 
-    // What stood beside them is there, and goes on.
+    // The other messages remain, and the room accepts new ones.
     shard.published += 2;
     say(&mut shard, 3);
     let page = |from: &str| {
@@ -112,17 +108,17 @@ fn what_is_erased_now_is_in_no_file_of_any_replica() {
         assert_eq!((&messages[1]["erased"], messages[1].get("body")), (&json!(true), None), "{messages}");
         assert_eq!(messages[2]["body"]["text"], json!(format!("number {}", seq + 1)), "{messages}");
     }
-    // A range: two messages, and the two entries that say what was erased.
+    // A range of two messages and two erasure records.
     let range = ["--room", "general", "--from", "504", "--to", "507"];
     let said = shard.operate("erase", &range).unwrap();
-    assert!(said.contains("of messages 504 to 507 of room general 2 are erased"), "{said}");
+    assert!(said.contains("2 of messages 504 to 507 of room general are erased"), "{said}");
     let messages = page("504");
     let erased = |at: usize| (messages[at]["kind"].clone(), messages[at]["erased"] == json!(true));
     assert_eq!([0, 1, 2].map(erased), [(json!(1), true), (json!(1), true), (json!(2), false)], "{messages}");
     let wrong = shard.operate("erase", &["--room", "general", "--from", "1", "--to", "257"]).unwrap_err();
     assert!(wrong.contains("expected 1 to 256 messages"), "{wrong}");
     wait_until("all have the newest", || found(&shard, "number 510").iter().all(|count| *count > 0));
-    // Some hundred ops of a ms or two. Where replies go astray, each costs a second; a busy machine is busy for once.
+    // A few hundred ops of 1 to 2 ms; a misrouted reply would cost a second. The best of three tolerates a busy machine.
     let quickest = ["11", "12", "13"].map(|seq| took(&shard, seq)).into_iter().min().unwrap();
     assert!(quickest < 4_000, "{quickest} ms");
     shard.edge = None;

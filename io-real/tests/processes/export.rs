@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::support::{Dev, folder, hear, say};
+use crate::support::{Dev, Folder, hear, say};
 use serde_json::Value;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
@@ -25,7 +25,7 @@ fn said(output: &Output) -> String {
     said
 }
 
-/// What `verify` ends with and complains of.
+/// The exit code and error of `verify`.
 fn verify(file: &Path, options: &[&str]) -> (Option<i32>, String) {
     let output = tigerchat(&[&["verify"], options].concat(), file);
     (output.status.code(), said(&output))
@@ -36,7 +36,7 @@ fn json(file: &Path) -> Value {
     serde_json::from_slice(&output.stdout).expect("one object")
 }
 
-/// Exports `general` of the replica's file that has most of it.
+/// Exports `general` from the replica's file with the most messages.
 fn exported(folder: &Path) -> (PathBuf, PathBuf) {
     let mut best: Option<(u64, PathBuf, PathBuf)> = None;
     for replica in 0..3 {
@@ -58,7 +58,8 @@ fn exported(folder: &Path) -> (PathBuf, PathBuf) {
 
 #[test]
 fn a_room_is_exported_and_verified_away_from_its_cluster() {
-    let folder = folder("export");
+    let temporary = Folder::new("export");
+    let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);
     let mut ada = dev.line_client();
     say(&mut ada, "join general\n");
@@ -74,7 +75,6 @@ fn a_room_is_exported_and_verified_away_from_its_cluster() {
     signed_exports(&folder, &file, &out);
     what_can_not_be_exported(&folder, &file, &out);
     data_files(&folder, &file);
-    std::fs::remove_dir_all(folder).expect("ours");
 }
 
 fn a_whole_export(file: &Path, out: &Path) {
@@ -82,7 +82,7 @@ fn a_whole_export(file: &Path, out: &Path) {
     let whole = json(out);
     assert_eq!(whole["whole"], true);
     assert_eq!((&whole["first"], &whole["count"]), (&1.into(), &MESSAGES.into()));
-    // The last ops may be in flight as far as one file can tell, but no more than a pipeline of them.
+    // One file cannot prove that its last ops are committed, but that affects at most one pipeline of them.
     assert!(whole["unproven"].as_u64().is_some_and(|unproven| unproven <= 8), "{whole}");
     let chain = whole["chain"].as_str().expect("a text");
     let inspected = tigerchat(&["inspect"], file);
@@ -98,7 +98,7 @@ fn a_whole_export(file: &Path, out: &Path) {
     assert!(text.lines().nth(8).is_some_and(|line| line.contains("number 7 of them")), "{text}");
 }
 
-/// One exports and signs, another signs if its file has the same.
+/// One replica exports and signs, and another signs if its file confirms the export.
 fn signed_exports(folder: &Path, file: &Path, all: &Path) {
     let out = folder.join("signed.jsonl");
     let to = out.to_str().expect("ours");
@@ -112,7 +112,7 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
     assert!(output.status.success() && said(&output).contains(&mine), "{}", said(&output));
     let whole = json(&out);
     assert_eq!(whole["signed_by"], Value::from(vec![mine.clone()]));
-    // What may not be committed is exported, and not signed.
+    // Unproven messages are exported, but never signed.
     let unproven = json(all)["unproven"].as_u64().expect("a number");
     assert_eq!((&whole["unproven"], &whole["count"]), (&0.into(), &(MESSAGES as u64 - unproven).into()));
     let left_out = format!("the newest {unproven} messages are left out");
@@ -134,7 +134,7 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
     let refused = sign(foreign);
     assert!(!refused.status.success() && said(&refused).contains("expected a file of cluster 601d"));
 
-    // Whoever makes the text's own digest right again has not made the signature right again.
+    // Recomputing the export's digest does not repair its signature.
     let text = std::fs::read_to_string(&out).expect("ours");
     let (op, head) = (whole["op"].as_u64().expect("a number"), whole["head"].as_u64().expect("a number"));
     let changes = [
@@ -149,7 +149,7 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
         let (code, wrong) = verify(&out, &["--signed-by", &mine]);
         assert!(code == Some(1) && wrong.contains("signed.jsonl.sig:1: 17010"), "{to}: {wrong}");
     }
-    // Nor does anybody sign a text that ends before the room did.
+    // An export that omits the room's last message is not signed.
     std::fs::write(&out, shortened(&text, head)).expect("room");
     let refused = said(&sign(to));
     let expected =
@@ -157,7 +157,7 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
     assert!(refused.contains(&expected), "{refused}");
     std::fs::write(&out, text).expect("room");
 
-    // A signature of anything else is told, whoever is asked for.
+    // An invalid signature is an error even if --signed-by does not name its key.
     let beside = out.with_extension("jsonl.sig");
     let signatures = std::fs::read_to_string(&beside).expect("signed");
     let (rest, digits) = signatures.trim_end().rsplit_once(' ').expect("three words in each line");
@@ -166,13 +166,13 @@ fn signed_exports(folder: &Path, file: &Path, all: &Path) {
     assert!(code == Some(1) && wrong.contains("signed.jsonl.sig:2: 17010"), "{wrong}");
 }
 
-/// The text with the digest that it must have.
+/// The export with a recomputed digest.
 fn resealed(text: &str) -> String {
     let (above, _) = text.split_at(text.rfind(r#""sha256":""#).expect("the last line has it") + 10);
     format!("{above}{}\"}}\n", Digest::of(above.as_bytes()))
 }
 
-/// The text without its last message, the one at `head`, and whole.
+/// A valid export without the last message, the one at `head`.
 fn shortened(text: &str, head: u64) -> String {
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
     let (first, messages) = (lines[0], &lines[1..lines.len() - 2]);
@@ -247,7 +247,7 @@ fn data_files(folder: &Path, file: &Path) {
     let out = folder.join("no-export");
     let to = out.to_str().expect("ours");
     let output = tigerchat(&["export", "--room", "general", "--out", to, "--file"], &copy);
-    assert!(!output.status.success() && said(&output).contains("not whole"), "{}", said(&output));
+    assert!(!output.status.success() && said(&output).contains("not intact"), "{}", said(&output));
     assert!(!out.exists(), "nothing is left of it");
 
     for (name, bytes) in [("foreign", &b"Dear diary. "[..]), ("empty", b""), ("json", b"{\"a\":1}\n")] {
@@ -255,7 +255,7 @@ fn data_files(folder: &Path, file: &Path) {
         std::fs::write(&path, bytes.repeat(usize::from(!bytes.is_empty()) * 5000)).expect("room");
         let (code, complaint) = verify(&path, &[]);
         assert!(
-            code == Some(2) && complaint.contains("expected what `tigerchat export` wrote"),
+            code == Some(2) && complaint.contains("expected an export from `tigerchat export`"),
             "{complaint}"
         );
     }

@@ -1,7 +1,8 @@
-//! `tigerchat format` from outside: what is chosen there is in the file, and another replica can have the same.
+//! `tigerchat format`: its options are stored in the file, and `--like` copies them for another replica.
 
 use std::path::Path;
 
+use crate::support::Folder;
 use crate::support::process::{tigerchat, wait_until};
 use crate::support::shard::Shard;
 use serde_json::{Value, json};
@@ -15,8 +16,8 @@ fn superblock(file: &Path) -> Superblock {
 #[test]
 fn a_file_like_that_of_another_replica_has_its_sizes_and_quorums() {
     const CLUSTER: &str = "11ce0000000000000000000000000000";
-    let folder = std::env::temp_dir().join(format!("tigerchat-format-like-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+    let temporary = Folder::new("format-like");
+    let folder = &temporary.0;
     let (first, second) = (folder.join("first"), folder.join("second"));
     let format = |file: &Path, replica: &str, options: &[&str]| {
         let words = ["format", "--json", "--cluster", CLUSTER, "--replica", replica];
@@ -60,7 +61,7 @@ fn a_file_like_that_of_another_replica_has_its_sizes_and_quorums() {
     assert_eq!((layout.wal_slots, layout.grid().file_size(layout.blocks_max.into()) >> 30), (64, 2));
     assert_eq!(first.members, second.members);
 
-    // Who is none of them joins later; and sizes are not taken from two places.
+    // A replica outside the initial members needs --standby, and --like conflicts with explicit sizes.
     let beyond = format(&folder.join("third"), "5", &like).unwrap_err();
     assert!(beyond.contains("expected --standby") && beyond.contains("[0, 1, 2, 3, 4]"), "{beyond}");
     let joins = format(&folder.join("third"), "5", &[&like[..], &["--standby"]].concat()).unwrap();
@@ -69,13 +70,12 @@ fn a_file_like_that_of_another_replica_has_its_sizes_and_quorums() {
         let refused = format(&folder.join("none"), "1", &[&like[..], &twice].concat()).unwrap_err();
         assert!(refused.contains("cannot be used with"), "{refused}");
     }
-    let _ = std::fs::remove_dir_all(&folder);
 }
 
 #[test]
-fn what_format_is_told_of_a_shard_is_kept_in_its_file() {
-    let folder = std::env::temp_dir().join(format!("tigerchat-retention-format-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+fn the_limits_given_to_format_are_stored_in_the_file() {
+    let temporary = Folder::new("format-limits");
+    let folder = &temporary.0;
     let file = folder.join("data");
     let format = |options: &[&str]| {
         let words = ["format", "--cluster", "new", "--replica", "0", "--replicas", "1", "--size", "dev"];
@@ -109,10 +109,9 @@ fn what_format_is_told_of_a_shard_is_kept_in_its_file() {
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("limits: 50 rooms, 600 keys, 70 present, 17 threads"), "{shown}");
     assert!(shown.contains("limits: 5000 messages of each room are kept, for 7776000 s"), "{shown}");
-    let _ = std::fs::remove_dir_all(&folder);
 }
 
-/// The edge is told nothing of these sizes. One replica misses all, gets it as blocks, and is needed for a quorum then.
+/// The edge does not know these sizes. One replica misses everything, catches up by state transfer, and is then needed for a quorum.
 #[test]
 fn a_shard_serves_with_the_largest_entries_and_blocks() {
     let mut shard = Shard::formatted("large-units");

@@ -1,4 +1,4 @@
-//! Files of every released format, opened by the binary of today: `golden/README.md`.
+//! Files of every released format, opened by the current binary. See `golden/README.md`.
 
 #[path = "../golden/sparse.rs"]
 mod sparse;
@@ -27,9 +27,9 @@ const SIGNATURE: &str = "SHA256SUMS.sig";
 /// Golden files stay small.
 const SIZE_MAX: usize = 200 << 10;
 const MESSAGES: u64 = 40;
-/// Of these, in files that have any, messages that were erased; one of them answers another, and one was answered.
+/// The erased messages, in files that have any. One is a reply, and one has a reply.
 const ERASED: [u64; 3] = [3, 9, 20];
-/// A hundred years, seconds: golden files grow old.
+/// A hundred years in seconds, so that the messages in golden files never expire.
 const CENTURY: u32 = 36_500 * 86_400;
 
 fn golden() -> PathBuf {
@@ -61,7 +61,7 @@ fn refused(words: &[&str]) -> String {
 }
 
 impl Folder {
-    /// A golden file as it was.
+    /// Unpacks a golden file.
     fn unpacked(&self, name: &str) -> String {
         let packed = std::fs::read(golden().join(format!("{name}.sparse"))).unwrap();
         assert!(packed.len() <= SIZE_MAX, "{name} is small");
@@ -70,7 +70,7 @@ impl Folder {
         path
     }
 
-    /// A golden backup as it was: its folder.
+    /// Unpacks a golden backup, and returns its folder.
     fn unpacked_backup(&self, name: &str, parts: &[&str]) -> String {
         let backup = self.path(&format!("{name}-backup"));
         std::fs::create_dir(&backup).unwrap();
@@ -81,7 +81,7 @@ impl Folder {
         backup
     }
 
-    /// The master key, as only its owner may read it.
+    /// Writes the master key to a file that only its owner can read.
     fn key(&self) -> String {
         let path = self.path("master-key");
         let key = std::fs::read(golden().join("master-key")).unwrap();
@@ -174,8 +174,8 @@ fn rows(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Each row that was said once is said again, with these fields at least: later binaries may say more.
-fn must_say_again(expected: &str, found: &str) {
+/// Every expected row must still appear with at least its fields. Later binaries may add more.
+fn assert_rows_kept(expected: &str, found: &str) {
     let found = rows(found);
     let agrees = |expected: &Value, found: &Value| {
         expected.as_object().unwrap().iter().all(|(name, value)| found.get(name) == Some(value))
@@ -197,7 +197,7 @@ fn cluster_of(inspected: &str) -> String {
 }
 
 #[test]
-fn data_files_of_every_format_say_what_they_said_and_serve() {
+fn data_files_of_every_format_keep_their_content_and_serve() {
     let folder = Folder::new("files");
     let key = folder.key();
     let key = Some(key.as_str());
@@ -206,7 +206,7 @@ fn data_files_of_every_format_say_what_they_said_and_serve() {
         let file = folder.unpacked(&format!("{name}/data"));
         let expected = std::fs::read_to_string(golden().join(name).join("data.json")).unwrap();
         let found = inspected(&file, key);
-        must_say_again(&expected, &found);
+        assert_rows_kept(&expected, &found);
         let mut words = vec!["verify", &file];
         words.extend(key.iter().flat_map(|key| ["--key", key]));
         done(&words);
@@ -215,7 +215,7 @@ fn data_files_of_every_format_say_what_they_said_and_serve() {
             std::fs::read(folder.unpacked(&format!("{name}/data"))).unwrap()
         );
 
-        // It lies elsewhere than the replica left it that made it.
+        // The file is a copy of the one that its replica ran on.
         done(&["moved", "--stopped-before-copying", &file]);
         let shard = Shard::start(&folder, &cluster_of(&found), &file, key);
         let last =
@@ -226,7 +226,7 @@ fn data_files_of_every_format_say_what_they_said_and_serve() {
         let more: Vec<Value> = (1..=30).map(|number| shard.publish("general", MESSAGES + number)).collect();
         assert_eq!(more[29]["seq"], json!((head + 30).to_string()), "{more:?}");
         if ["v2", "v3"].contains(&name) {
-            // Formatted before there were rules of rooms: it has no room for any.
+            // These formats predate per-room rules, and have no table for them.
             let set = shard.retention("set", &["--room", "tea", "--messages", "1"]);
             assert!(set.expect_err("it has none").contains("16013"));
         } else {
@@ -241,13 +241,13 @@ fn data_files_of_every_format_say_what_they_said_and_serve() {
     }
 }
 
-/// It is one of two voters, so it serves nobody alone.
+/// It is one of two voters, so it cannot serve alone.
 #[test]
-fn the_file_of_a_voter_that_was_promoted_says_what_it_said() {
+fn the_file_of_a_promoted_voter_keeps_its_content() {
     let folder = Folder::new("promoted");
     let file = folder.unpacked("v2-promoted/data");
     let expected = std::fs::read_to_string(golden().join("v2-promoted/data.json")).unwrap();
-    must_say_again(&expected, &inspected(&file, None));
+    assert_rows_kept(&expected, &inspected(&file, None));
     let disk = rows(&expected).iter().find_map(|row| row["promoted_disk"].as_str().map(str::to_owned));
     let said = done(&["inspect", &file]);
     assert!(said.contains(&format!("disk {}; it was promoted", disk.unwrap())), "{said}");
@@ -277,7 +277,7 @@ fn exports_and_backups_of_every_format_are_read() {
         let out = folder.path(&format!("{name}-restored"));
         let words = ["restore", "--from", &backup, "--cluster", "new", "--replica", "0", "--out", &out];
         done(&[&words[..], made_by, &["--key", &key]].concat());
-        // Rooms and messages go on as they were; of the chain nothing is another.
+        // Rooms, messages and chain values are unchanged.
         let said = |text: &str| {
             let rows = rows(text).into_iter().filter(|row| row.get("chain").is_some());
             rows.collect::<Vec<_>>()
@@ -380,7 +380,7 @@ fn make_golden_files() {
         shard.publish("tea", 2000 + number);
     }
     drop(shard);
-    // Names of rooms have had a table of their own since then: the same versions, another form.
+    // Room names have their own table now: the same versions with another layout.
     let version = |bytes: &[u8]| format!("v{}-names", u32::from_le_bytes(bytes[16..20].try_into().unwrap()));
     let bytes = std::fs::read(&file).unwrap();
     let plain = version(&bytes);
@@ -424,7 +424,7 @@ fn make_golden_files() {
     }
 }
 
-/// See `golden/README.md`. Threads and erasures, a signed backup, and a sealed file while its key changes.
+/// See `golden/README.md`. Threads and erasures, a signed backup, and an encrypted file during a key rotation.
 #[test]
 #[ignore = "a tool: makes golden files of the formats of today, and overwrites none"]
 fn make_golden_files_of_threads_erasures_and_keys() {
@@ -466,7 +466,7 @@ fn make_golden_files_of_threads_erasures_and_keys() {
     let words = ["restore", "--unverified", "--from", &backup, "--cluster", cluster, "--replica", "0"];
     done(&[&words[..], &["--out", &sealed, "--key", &key]].concat());
     done(&["key", "rotate", &sealed, "--key", &key, "--begin"]);
-    // What is written from now on is under the new key.
+    // Later writes use the new key.
     let shard = Shard::start(&folder, cluster, &sealed, Some(&key));
     shard.publish("tea", 1);
     drop(shard);

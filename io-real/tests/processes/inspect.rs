@@ -1,4 +1,4 @@
-//! `tigerchat inspect` from outside, on files that are whole, and on such as a bad day leaves.
+//! `tigerchat inspect` on intact, damaged and truncated files.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::support::{Dev, folder, hear, say};
+use crate::support::{Dev, Folder, hear, say};
 use memchr::memmem;
 use serde_json::{Value, json};
 use tigerchat_core::offline::{FileBlocks, Stopped};
@@ -16,10 +16,10 @@ use tigerchat_core::store::sector::Zone;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::wire::entry::Digest;
 
-/// More than two checkpoints of ops: each message is answered before the next is said, so each has an op of its own.
+/// More than two checkpoints of ops. Each message is acknowledged before the next is sent, so each has its own op.
 const MESSAGES: usize = 300;
 
-/// What `inspect` printed, as JSON rows, and what it complained of.
+/// The JSON rows that `inspect` printed, and its error.
 struct Shown {
     rows: Vec<Value>,
     complaint: Option<String>,
@@ -37,7 +37,7 @@ impl Shown {
         assert!(!said.contains("panicked"), "{said}");
         let text = String::from_utf8(output.stdout).expect("UTF-8");
         let rows = text.lines().map(|line| serde_json::from_str(line).expect("a row is JSON")).collect();
-        // What people read must not panic either.
+        // The text output must not panic either.
         let plain =
             Command::new(env!("CARGO_BIN_EXE_tigerchat")).arg("inspect").args(options).arg(file).output();
         let plain = plain.expect("the binary starts");
@@ -67,7 +67,7 @@ impl Shown {
     }
 }
 
-/// A copy of a replica's file that something is done to.
+/// A copy of a replica's file, to be damaged.
 struct Copied(PathBuf);
 
 impl Copied {
@@ -109,8 +109,9 @@ fn block_of(file: &Path, wanted: Kind) -> (u64, u64) {
 }
 
 #[test]
-fn what_is_whole_is_shown_whatever_else_is_not() {
-    let folder = folder("inspect");
+fn intact_parts_are_shown_despite_damage_elsewhere() {
+    let temporary = Folder::new("inspect");
+    let folder = temporary.0.clone();
     let dev = Dev::start(&folder);
     let mut ada = dev.line_client();
     say(&mut ada, "join general\n");
@@ -128,11 +129,10 @@ fn what_is_whole_is_shown_whatever_else_is_not() {
     damaged_superblocks(&file);
     files_that_are_cut_short(&file);
     nothing_of_ours(&folder);
-    std::fs::remove_dir_all(folder).expect("ours");
 }
 
-/// Ends the cluster, and says who has all messages: one that stopped early may lack the last. As it stops a replica may be
-/// writing its superblock, two copies and then the others: where all do, they are started and stopped again.
+/// Stops the cluster, and returns a file with all messages; a replica that stopped early may lack the last. A replica may
+/// also stop halfway through writing its superblock copies. If all did, the cluster is started and stopped again.
 fn stopped_at_rest(mut dev: Dev, folder: &Path) -> PathBuf {
     for _ in 0..20 {
         dev.stop();
@@ -181,7 +181,7 @@ fn damaged_messages(file: &Path) {
 /// Payloads of a checkpoint's blocks, by address.
 type Payloads = BTreeMap<u64, Vec<u8>>;
 
-/// Writes something else in a block, and then its digest in those that name it, up to the root.
+/// Changes a block's content, and updates its digest in every referencing block up to the root.
 fn rewrite(payloads: &mut Payloads, address: u64, from: &[u8], to: &[u8]) {
     let payload = payloads.get_mut(&address).expect("one of them");
     let before = Digest::of(payload);
@@ -196,7 +196,7 @@ fn rewrite(payloads: &mut Payloads, address: u64, from: &[u8], to: &[u8]) {
     }
 }
 
-/// As a replica would leave it that wrote another message than it was given: every block is whole.
+/// Simulates a replica that stored a wrong message: every block still has a valid digest.
 fn wrong_messages(file: &Path) {
     let copy = Copied::of(file, "wrong");
     let open = copy.open();
@@ -299,7 +299,7 @@ fn files_that_are_cut_short(file: &Path) {
     for (at, cut) in cuts.into_iter().chain([SUPERBLOCK_ZONE as u64, 20_000, 5000, 1, 0]).enumerate() {
         copy.cut(cut);
         let shown = Shown::of(&copy.0, &["--log", "--verify"]);
-        // Of the last step a part was never used; without any block there is no checkpoint.
+        // Part of the last growth step was never used, but without any block there is no checkpoint.
         assert!(shown.complaint.is_some() || at == 0, "cut to {cut}");
         if (SUPERBLOCK_ZONE as u64..=hot_size).contains(&cut) {
             assert_eq!(shown.one("complete"), &json!(false), "cut to {cut}");
@@ -326,13 +326,13 @@ fn nothing_of_ours(folder: &Path) {
     std::fs::write(&foreign, b"Dear diary. ".repeat(10_000)).expect("room");
     let shown = Shown::of(&foreign, &["--log", "--verify"]);
     assert!(shown.complaint().contains("found something else"), "{}", shown.complaint());
-    assert!(Shown::of(&folder.join("none"), &[]).complaint().contains("can't be read"));
+    assert!(Shown::of(&folder.join("none"), &[]).complaint().contains("cannot read"));
     assert!(Shown::of(folder, &[]).complaint.is_some(), "a folder is no file");
 }
 
-/// As `tigerchat ... | head` does it: the command ends, and says nothing of it.
+/// With `tigerchat ... | head`, the command exits silently.
 #[test]
-fn who_stops_reading_ends_a_command() {
+fn a_closed_pipe_ends_a_command_silently() {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let ended = Command::new(env!("CARGO_BIN_EXE_tigerchat")).arg("version").stdout(writer).output().unwrap();

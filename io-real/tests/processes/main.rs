@@ -1,5 +1,5 @@
-//! The binary as its users have it: processes, sockets, files. One program for all of it, so that tests that wait do so at
-//! the same time. What breaks on purpose while somebody watches is in `tests/faults`.
+//! Tests of the binary from outside, through processes, sockets and files. They form one test program, so that their
+//! waiting overlaps. Fault injection under load is in `tests/faults`.
 
 #[path = "../support/mod.rs"]
 mod support;

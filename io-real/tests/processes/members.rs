@@ -1,5 +1,5 @@
-//! A lost disk, in earnest: three replica processes and an edge, a data file deleted under `SIGKILL`, another replica
-//! put in its place by `replace-replica`, and a publisher who is served all the while (H23).
+//! Membership with real processes: lost, reformatted and outdated data files are refused or replaced by
+//! `replace-replica`, while the shard keeps serving a publisher (H23).
 
 use std::io::Read;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use crate::support::process::{Process, tigerchat, wait_until};
 use crate::support::shard::Shard;
 use serde_json::{Value, json};
 
-/// One message more.
+/// Publishes the next message.
 fn publish(shard: &mut Shard) {
     let number = shard.published + 1;
     shard.publish(&json!(number));
@@ -39,7 +39,7 @@ fn h23_a_deleted_data_file_is_replaced_by_another_replica_while_the_shard_serves
     });
     assert!(shard.roles().iter().all(|(id, _)| *id != lost));
 
-    // It counts now: another one may go, and a restart of everything finds the members again.
+    // The new replica votes now: another one may fail, and the membership survives a full restart.
     let primary = shard.roles().iter().find(|(_, role)| role == "primary").expect("a primary").0;
     shard.replicas[primary] = None;
     (0..20).for_each(|_| publish(&mut shard));
@@ -49,7 +49,7 @@ fn h23_a_deleted_data_file_is_replaced_by_another_replica_while_the_shard_serves
     shard.replicas[new] = Some(shard.run(new, &listen));
     shard.replicas[primary] = Some(shard.run(primary, &["--peers", &peers]));
     (0..20).for_each(|_| publish(&mut shard));
-    // What any replica has of it may be a little older.
+    // A local read on any replica may lag a little.
     let last = json!({"id": 1, "history": {"room": "general", "limit": 1, "consistency": "linearizable"}});
     let mut head = Value::Null;
     wait_until("history is read", || {
@@ -65,7 +65,7 @@ fn h23_a_deleted_data_file_is_replaced_by_another_replica_while_the_shard_serves
 fn h23_a_new_shard_is_shown_without_a_primary_until_all_its_replicas_run() {
     let mut shard = Shard::formatted("unborn");
     [0, 1].into_iter().for_each(|replica| shard.begin(replica));
-    let waits = "no primary yet: a new shard begins when all its replicas run, and waits for 2\n";
+    let waits = "no primary yet: a new shard bootstraps when all its replicas run, and waits for 2\n";
     wait_until("the two have heard of each other", || {
         shard.operate("members", &[]).is_ok_and(|shown| shown.ends_with(waits))
     });
@@ -78,7 +78,7 @@ fn h23_a_new_shard_is_shown_without_a_primary_until_all_its_replicas_run() {
 #[test]
 fn members_are_shown_where_they_are_reached_and_nobody_leads_without_a_quorum() {
     let mut shard = Shard::formatted("shown");
-    // Null as long as nobody answers.
+    // Null while no replica answers.
     let shown = |shard: &Shard| -> Value {
         let printed = shard.operate("members", &["--json"]).unwrap_or_default();
         serde_json::from_str(&printed).unwrap_or_default()
@@ -109,7 +109,7 @@ fn members_are_shown_where_they_are_reached_and_nobody_leads_without_a_quorum() 
         );
     }
 
-    // Whoever led goes on running, and leads nobody.
+    // The former primary keeps running without a quorum.
     (0..3).filter(|id| *id as u64 != leads).for_each(|id| shard.replicas[id] = None);
     let mut alone = Value::Null;
     wait_until("the others are missed", || {
@@ -119,12 +119,12 @@ fn members_are_shown_where_they_are_reached_and_nobody_leads_without_a_quorum() 
     assert_eq!(alone["primary"], Value::Null, "{alone}");
     assert!(shard.roles().iter().all(|(_, role)| role == "voter"), "{:?}", shard.roles());
     let text = shard.operate("members", &[]).unwrap();
-    assert!(text.contains("no quorum: 1 of 3 voters are heard, and 2 are needed"), "{text}");
+    assert!(text.contains("no quorum: 1 of 3 voters are reachable, and 2 are needed"), "{text}");
 }
 
-/// The mistake that `replace-replica` is there to spare: the old id on a new file.
+/// The mistake that `replace-replica` prevents: the old id on a new file.
 #[test]
-fn h23_a_data_file_that_was_formatted_anew_is_refused_while_the_shard_serves() {
+fn h23_a_reformatted_data_file_is_refused_while_the_shard_serves() {
     let mut shard = Shard::start("anew");
     shard.open_room();
     (0..5).for_each(|_| publish(&mut shard));
@@ -136,7 +136,7 @@ fn h23_a_data_file_that_was_formatted_anew_is_refused_while_the_shard_serves() {
     must_be_refused(&mut shard, &file, &peers, "17011 formatted_anew");
 }
 
-/// The bytes of a backup's file are put back from earlier, over those that are there: so does a snapshot of its volume.
+/// A backup replica's file is overwritten in place with an earlier state, as a volume snapshot would do.
 #[test]
 fn h23_an_older_state_of_a_data_file_in_its_place_is_refused_while_the_shard_serves() {
     let mut shard = Shard::start("older");
@@ -147,7 +147,7 @@ fn h23_an_older_state_of_a_data_file_in_its_place_is_refused_while_the_shard_ser
     shard.replicas[backup] = None;
     std::fs::copy(&file, &earlier).unwrap();
     shard.begin(backup);
-    // Only with it there is a quorum.
+    // Make this replica necessary for a quorum.
     let other = shard.roles().iter().find(|(id, role)| role == "voter" && *id != backup).expect("of three").0;
     shard.replicas[other] = None;
     (0..5).for_each(|_| publish(&mut shard));
@@ -157,9 +157,9 @@ fn h23_an_older_state_of_a_data_file_in_its_place_is_refused_while_the_shard_ser
     must_be_refused(&mut shard, &file, &peers, "17013 file_older");
 }
 
-/// A backup's file is put back from earlier: what a tool for backups does, and what `cp` does.
+/// A backup replica's file is replaced by an earlier copy, as a backup tool or `cp` would do.
 #[test]
-fn h23_a_copy_of_a_data_file_is_refused_while_the_shard_serves_and_one_that_was_moved_is_told_so() {
+fn h23_a_copy_of_a_data_file_is_refused_until_moved_confirms_it() {
     let mut shard = Shard::start("copies");
     shard.open_room();
     (0..5).for_each(|_| publish(&mut shard));
@@ -175,7 +175,7 @@ fn h23_a_copy_of_a_data_file_is_refused_while_the_shard_serves_and_one_that_was_
     std::fs::copy(&earlier, &file).unwrap();
     must_be_refused(&mut shard, &file, &peers, "17012 file_copied");
 
-    // Its own file is moved, and nothing was lost.
+    // Move its current file, which has lost nothing.
     std::fs::copy(&own, &file).unwrap();
     let moved = |options: &[&str]| {
         let output = tigerchat().arg("moved").arg(&file).args(options).output().unwrap();
@@ -185,17 +185,17 @@ fn h23_a_copy_of_a_data_file_is_refused_while_the_shard_serves_and_one_that_was_
     let (done, said) = moved(&[]);
     assert!(!done && said.contains("expected --stopped-before-copying"), "{said}");
     let (done, said) = moved(&["--stopped-before-copying"]);
-    assert!(done && said.contains("the file of its replica now"), "{said}");
+    assert!(done && said.contains("now the replica's data file"), "{said}");
     let (done, said) = moved(&[]);
     assert!(done && said.contains("nothing to do"), "{said}");
     shard.begin(backup);
     let other = (0..3).find(|id| *id != backup).unwrap();
     shard.replicas[other] = None;
-    // Only with it there is a quorum.
+    // This replica is necessary for a quorum.
     (0..5).for_each(|_| publish(&mut shard));
 }
 
-/// Starts a replica on a file that is not that of its id: it ends and says why, while the shard serves.
+/// Starts a replica on an unusable file. It must exit with `error` while the shard keeps serving.
 fn must_be_refused(shard: &mut Shard, file: &Path, peers: &str, error: &str) {
     let mut start = tigerchat();
     start.arg("start").arg(file).args(["--peers", peers]);
@@ -211,7 +211,7 @@ fn must_be_refused(shard: &mut Shard, file: &Path, peers: &str, error: &str) {
     (0..5).for_each(|_| publish(shard));
 }
 
-/// A backup of a shard whose members changed makes a new cluster of those members, and of no one else.
+/// After a membership change, a backup restores into a cluster of exactly the new members.
 fn restored_with_other_members(shard: &mut Shard, lost: usize) {
     let members: Vec<usize> = shard.roles().into_iter().map(|(id, _)| id).collect();
     assert_eq!(members.len(), 3, "{members:?}");
@@ -225,7 +225,7 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
             out
         })
         .collect();
-    // What was acknowledged is on two of three disks: the backup that has most of it.
+    // Acknowledged messages are on two of three disks, so take the newest backup.
     let head = |backup: &PathBuf| {
         let about = std::fs::read_to_string(backup.join("backup.json")).unwrap();
         serde_json::from_str::<Value>(&about).unwrap()["head"].as_u64().unwrap()
@@ -242,7 +242,7 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
     let complaint = String::from_utf8(refused.stderr).unwrap();
     assert!(complaint.contains("expected the id of a member"), "{complaint}");
 
-    // Elsewhere than before: the members' addresses are those of the old cluster.
+    // Use new addresses: those among the members belong to the old cluster.
     let places: Vec<(usize, SocketAddr)> = members.iter().map(|id| (*id, free_port())).collect();
     let peers = places.iter().map(|(id, at)| format!("{id}={at}")).collect::<Vec<_>>().join(",");
     let mut cluster = "new".to_string();
@@ -267,7 +267,7 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
         let reply = shard.rpc(&json!({"id": 1, "history": {"room": "general", "limit": 200}}));
         reply.is_some_and(|reply| reply["history"]["head"] == json!(said))
     });
-    // The one that came later goes first: it is dialled anew, and counts when another one is away.
+    // Stop the replica that joined later first. It must be dialed again, and count while another one is down.
     for away in [2, 0, 1] {
         shard.replicas[away] = None;
         (0..5).for_each(|_| publish(shard));
@@ -275,7 +275,7 @@ fn restored_with_other_members(shard: &mut Shard, lost: usize) {
         (0..5).for_each(|_| publish(shard));
     }
 
-    // Restored once more it would lack what it has acknowledged since.
+    // Restored a second time, it would lack what it has acknowledged since.
     let again = shard.folder.join(format!("restored-{}", members[1]));
     shard.replicas[1] = None;
     std::fs::remove_file(&again).unwrap();

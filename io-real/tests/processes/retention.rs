@@ -1,5 +1,5 @@
-//! `tigerchat retention` in earnest: three replica processes and an edge, rules that change while they run, and what is
-//! served, exported and verified afterwards.
+//! `tigerchat retention` with three replica processes and an edge: rules change while they run, and removed messages
+//! are no longer served or exported.
 
 use crate::support::process::{tigerchat, wait_until};
 use crate::support::shard::Shard;
@@ -35,11 +35,11 @@ fn rules_change_while_the_shard_runs_and_what_is_gone_is_served_and_exported_no_
     assert!(neither.contains("--messages or --age"), "{neither}");
     for (command, more) in [("retention show", &[][..]), ("retention set", &["--messages", "5"])] {
         let nowhere = shard.operate(command, &[&["--room", "nowhere"], more].concat()).unwrap_err();
-        assert!(nowhere.contains("13001") && nowhere.contains("look at --room and --tenant"), "{nowhere}");
+        assert!(nowhere.contains("13001") && nowhere.contains("check --room and --tenant"), "{nowhere}");
         assert!(!nowhere.contains("open the room"), "that is for clients: {nowhere}");
     }
 
-    // The tenant's rule, and that of the room, which goes before it.
+    // The tenant's rule, and the room's rule that overrides it.
     let tenant = shown(&shard, "retention set", &["--messages", "20"]);
     assert_eq!(tenant["of_tenant"]["messages"], json!(20), "{tenant}");
     let room = shown(&shard, "retention set", &["--room", "general", "--messages", "10"]);
@@ -60,7 +60,7 @@ fn rules_change_while_the_shard_runs_and_what_is_gone_is_served_and_exported_no_
     let text = shard.operate("retention set", &["--room", "general", "--messages", "forever"]).unwrap();
     assert!(text.contains("history: 10 messages, 21 to 30"), "what is gone stays gone: {text}");
 
-    // By age: so long that nothing goes at once, and then until the room is short.
+    // By age: long enough that nothing expires at once; then wait for the room to shrink.
     let aged = shown(&shard, "retention set", &["--room", "general", "--age", "2s"]);
     assert_eq!((&aged["effective"]["age_s"], &aged["late_s"]), (&json!(2), &json!(2)), "{aged}");
     wait_until("messages become too old", || {
@@ -74,8 +74,8 @@ fn rules_change_while_the_shard_runs_and_what_is_gone_is_served_and_exported_no_
     files_know_the_rules(shard, first);
 }
 
-/// Replicas that begin anew know the rules, and so does whoever reads their files: nothing before `first` is there. The last
-/// message is in the files of a quorum: who is killed may not have had it yet.
+/// Restarted replicas and offline readers apply the rules too: nothing before `first` remains. Only a quorum of the
+/// files is sure to have the last message, because a killed replica may not have received it.
 fn files_know_the_rules(mut shard: Shard, first: u64) {
     shard.replicas.clear();
     for replica in 0..3 {

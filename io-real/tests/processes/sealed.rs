@@ -1,5 +1,5 @@
-//! A sealed data file, in earnest: a replica and an edge as processes, a message that nobody finds in the file, and
-//! keys that are missing, wrong or of no use (H41, H42).
+//! Encrypted data files, with a replica and an edge as processes: no plaintext in the file, key rotation, and keys that
+//! are missing, wrong or unneeded (H41, H42).
 
 use std::io::Read;
 use std::net::SocketAddr;
@@ -20,14 +20,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const BODY: &str = "what nobody may read who finds this disk";
 
 impl Folder {
-    /// Makes the file of a shard's only replica.
+    /// Formats the file of a single-replica shard.
     fn format(&self, name: &str, key: Option<&str>) -> String {
         let file = self.path(name);
         let mut words = vec!["format", "--cluster", CLUSTER, "--replica", "0", "--replicas", "1"];
         words.extend(["--size", "dev", &file]);
         words.extend(key.iter().flat_map(|key| ["--key", key]));
         let printed = said(&words).unwrap();
-        assert_eq!(printed.contains("sealed with master key"), key.is_some(), "{printed}");
+        assert_eq!(printed.contains("encrypted with master key"), key.is_some(), "{printed}");
         file
     }
 
@@ -52,7 +52,7 @@ fn said_with(words: &[&str], environment: &[(&str, &str)]) -> Result<String, Str
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// The shard of one file and an edge, which end by `SIGKILL`.
+/// A single-replica shard and an edge, killed with `SIGKILL` when dropped.
 struct Served<'a> {
     _replica: Process,
     _edge: Process,
@@ -61,12 +61,12 @@ struct Served<'a> {
 }
 
 impl<'a> Served<'a> {
-    /// What the replica says of itself goes to `told`.
-    fn start(folder: &Folder, token: &'a str, file: &str, more: &[&str], told: Stdio) -> Self {
+    /// The replica's log goes to `log`.
+    fn start(folder: &Folder, token: &'a str, file: &str, more: &[&str], log: Stdio) -> Self {
         let (replica, web) = (free_port().to_string(), free_port());
         let words = ["start", file, "--peers", &replica];
         let mut start = tigerchat();
-        start.args(words).args(more).stdout(Stdio::null()).stderr(told);
+        start.args(words).args(more).stdout(Stdio::null()).stderr(log);
         let _replica = Process(start.spawn().unwrap());
         let (listen, tokens) = (web.to_string(), folder.path("tokens"));
         let words = ["edge", "--cluster", CLUSTER, "--replicas", &replica, "--size", "dev"];
@@ -101,7 +101,7 @@ impl<'a> Served<'a> {
     }
 }
 
-/// Says one message to the shard of this file and ends everything by `SIGKILL`; what its history was before.
+/// Publishes one message to this file's shard, then kills it. Returns the history before that message.
 fn publish(folder: &Folder, token: &str, file: &str, key: Option<&str>) -> Value {
     let more: Vec<&str> = key.iter().flat_map(|key| ["--key", key]).collect();
     let served = Served::start(folder, token, file, &more, Stdio::inherit());
@@ -110,13 +110,13 @@ fn publish(folder: &Folder, token: &str, file: &str, key: Option<&str>) -> Value
     history
 }
 
-/// How often the message is to be read in a file, by anybody.
+/// How often the message occurs in a file's raw bytes.
 fn found(file: &str) -> usize {
     times_in_file(file, BODY)
 }
 
 #[test]
-fn h42_a_sealed_file_shows_nothing_is_served_with_its_key_and_says_which_key_it_lacks() {
+fn h42_an_encrypted_file_has_no_plaintext_serves_with_its_key_and_names_a_missing_key() {
     let folder = Folder::new("shown");
     let token = folder.token();
     let (key, other) = (folder.path("key"), folder.path("other-key"));
@@ -136,9 +136,9 @@ fn h42_a_sealed_file_shows_nothing_is_served_with_its_key_and_says_which_key_it_
 
     let shown = said(&["inspect", "--log", "--verify", "--key", &key, &sealed]).unwrap();
     assert_eq!(shown.matches(BODY).count(), 2, "{shown}");
-    assert!(shown.contains(&format!("sealed with master key {id}")), "{shown}");
+    assert!(shown.contains(&format!("encrypted with master key {id}")), "{shown}");
 
-    // A key that is not there says nothing of the file: it is not called damaged.
+    // A missing key does not make the file count as damaged.
     let unverified = tigerchat().args(["verify", &sealed]).output().unwrap();
     let complaint = String::from_utf8(unverified.stderr).unwrap();
     assert_eq!(unverified.status.code(), Some(2), "{complaint}");
@@ -169,14 +169,14 @@ fn h42_a_sealed_file_shows_nothing_is_served_with_its_key_and_says_which_key_it_
     }
 }
 
-/// Makes a key file, and says the key's id.
+/// Creates a key file, and returns the key's id.
 fn make_key(file: &str) -> String {
     let made = said(&["key", "make", file]).unwrap();
     made.lines().next().unwrap().rsplit(' ').next().unwrap().to_string()
 }
 
 #[test]
-fn a_production_file_is_sealed_unless_somebody_says_otherwise_and_keys_are_found_in_the_environment() {
+fn a_production_file_is_encrypted_by_default_and_keys_come_from_the_environment() {
     let folder = Folder::new("default");
     let key = folder.path("key");
     let id = make_key(&key);
@@ -193,10 +193,10 @@ fn a_production_file_is_sealed_unless_somebody_says_otherwise_and_keys_are_found
     assert!(refused.contains("17001 key_missing") && refused.contains("--unsealed"), "{refused}");
     assert!(!Path::new(&folder.path("none")).exists(), "no file is made");
     let asked = run(&words("plain"), &["--unsealed"], &[(KEY_ITSELF, &itself)]).unwrap();
-    assert!(asked.contains("not sealed"), "{asked}");
+    assert!(asked.contains("not encrypted"), "{asked}");
     std::fs::remove_file(folder.path("plain")).unwrap();
 
-    let sealed = format!("sealed with master key {id}");
+    let sealed = format!("encrypted with master key {id}");
     for (name, environment) in [("by-file", (KEY_FILE, &key)), ("by-itself", (KEY_ITSELF, &itself))] {
         let environment = [(environment.0, environment.1.as_str())];
         let made = run(&words(name), &[], &environment).unwrap();
@@ -228,7 +228,7 @@ fn h41_keys_change_and_the_shard_goes_on() {
     publish(&folder, &token, &file, Some(&key));
     let before = std::fs::read(&file).unwrap();
 
-    // Killed wherever it is, again and again: what there is opens and is whole.
+    // Kill the rotation repeatedly at arbitrary points: the file must stay intact.
     let mut interrupted = 0;
     for millis in 0..12 {
         let mut rotating = tigerchat()
@@ -245,14 +245,14 @@ fn h41_keys_change_and_the_shard_goes_on() {
     }
     assert!(interrupted > 0);
     let done = said(&["key", "rotate", "--key", &key, &file]).unwrap();
-    assert!(done.contains("the old key opens nothing any more"), "{done}");
+    assert!(done.contains("the old key is no longer used"), "{done}");
     let after = std::fs::read(&file).unwrap();
     let sectors = |bytes: &[u8]| bytes[32768..].chunks(4096).map(<[u8]>::to_vec).collect::<Vec<_>>();
     let is_blank = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
     for (old, new) in sectors(&before).iter().zip(&sectors(&after)) {
-        assert!(old != new || is_blank(old), "each sector was sealed anew");
+        assert!(old != new || is_blank(old), "each sector was re-encrypted");
     }
-    // The old superblock over the new sectors: the old node key opens none of them.
+    // With the old superblock over the new sectors, the old file key decrypts none of them.
     let mut forged = after.clone();
     forged[..32768].copy_from_slice(&before[..32768]);
     let old = folder.path("old");
@@ -269,7 +269,7 @@ fn h41_keys_change_and_the_shard_goes_on() {
     let history = publish(&folder, &token, &file, Some(&next));
     assert_eq!(history["head"], json!("2"), "{history}");
 
-    // Nobody rotates under a replica that runs, nor what is not sealed.
+    // Rotation refuses a file that is in use, or not encrypted.
     let peers = free_port().to_string();
     let mut words = vec!["start", &file, "--peers", &peers];
     words.extend(["--key", &next]);
@@ -280,15 +280,15 @@ fn h41_keys_change_and_the_shard_goes_on() {
     assert!(said(&["key", "rotate", "--key", &next, &file]).unwrap_err().contains("stop it first"));
     drop(running);
     let plain = folder.format("plain", None);
-    assert!(said(&["key", "rotate", &plain]).unwrap_err().contains("is not sealed"));
+    assert!(said(&["key", "rotate", &plain]).unwrap_err().contains("is not encrypted"));
     assert!(said(&["key", "rotate", "--key", &key, &plain]).unwrap_err().contains("17006"));
 }
 
-/// Says how many sectors a file has under the key before its own, whatever else is to be said of it.
+/// How many sectors still use the previous file key, even if `inspect` fails.
 fn left(file: &str, key: &str) -> u64 {
     let output = tigerchat().args(["inspect", "--verify", "--key", key, file]).output().unwrap();
     let shown = String::from_utf8(output.stdout).unwrap();
-    let line = shown.lines().find(|line| line.ends_with("sectors are left under its old key"));
+    let line = shown.lines().find(|line| line.ends_with("sectors still use the old key"));
     let count = line.and_then(|line| line.split(' ').nth(1)).unwrap_or_else(|| panic!("{shown}"));
     count.parse().unwrap()
 }
@@ -302,26 +302,26 @@ fn h41_a_replica_changes_the_key_of_its_file_while_it_serves() {
     publish(&folder, &token, &file, Some(&key));
     let begin = ["key", "rotate", "--begin", "--key", &key, &file];
     assert!(said(&begin).unwrap().contains("start the replica"));
-    assert!(said(&begin).unwrap_err().contains("was begun before"));
+    assert!(said(&begin).unwrap_err().contains("already in progress"));
     assert!(left(&file, &key) > 0);
     let begun = std::fs::read(&file).unwrap();
 
-    let told = folder.path("told");
-    let to = Stdio::from(std::fs::File::create(&told).unwrap());
+    let log = folder.path("log");
+    let to = Stdio::from(std::fs::File::create(&log).unwrap());
     let served = Served::start(&folder, &token, &file, &["--key", &key, "--scrub-cycle", "2s"], to);
     let (began, mut number) = (Instant::now(), 1);
-    let said_so = |what: &str| std::fs::read_to_string(&told).unwrap().contains(what);
-    while !said_so("the old key no longer decrypts anything") {
+    let has_logged = |what: &str| std::fs::read_to_string(&log).unwrap().contains(what);
+    while !has_logged("the old key no longer decrypts anything") {
         number += 1;
         served.publish(number);
-        assert!(began.elapsed() < PATIENCE, "{}", std::fs::read_to_string(&told).unwrap());
+        assert!(began.elapsed() < PATIENCE, "{}", std::fs::read_to_string(&log).unwrap());
     }
-    assert!(said_so("re-encrypting the data file"));
+    assert!(has_logged("re-encrypting the data file"));
     drop(served);
     let shown = said(&["inspect", "--verify", "--key", &key, &file]).unwrap();
-    assert!(!shown.contains("is being changed"), "{shown}");
+    assert!(!shown.contains("rotation in progress"), "{shown}");
 
-    // The superblock that names both keys, over what there is now: the old one opens none of it.
+    // With the two-key superblock over the final sectors, the old key decrypts none of them.
     let mut forged = std::fs::read(&file).unwrap();
     forged[..32768].copy_from_slice(&begun[..32768]);
     let both = folder.path("both");
@@ -356,7 +356,8 @@ fn h42_sectors_that_changed_places_are_named() {
         let mut words = vec!["inspect", "--verify", &file];
         words.extend(key.iter().flat_map(|key| ["--key", key]));
         let complaint = said(&words).unwrap_err();
-        let expected = format!("at {one} lies that of {other}, at {other} lies that of {one}");
+        let expected =
+            format!("the sector at {one} belongs at {other}, the sector at {other} belongs at {one}");
         assert!(
             complaint.contains("17007 sectors_moved: 2 sectors") && complaint.contains(&expected),
             "{complaint}"
@@ -378,7 +379,7 @@ fn a_backup_of_a_sealed_file_is_sealed_and_is_restored_with_its_key_under_any_ke
     assert!(said(&[&words[..], &["--key", &other]].concat()).unwrap_err().contains("17002"));
     assert!(!Path::new(&backup).exists());
     let made = said(&[&words[..], &["--key", &key, "--unsigned"]].concat()).unwrap();
-    assert!(made.contains(&format!("sealed with master key {id}, not signed")), "{made}");
+    assert!(made.contains(&format!("encrypted with master key {id}, not signed")), "{made}");
     for part in ["backup.json", "superblock", "blocks", "log"] {
         assert_eq!(found(&format!("{backup}/{part}")), 0, "{part}");
     }
@@ -405,11 +406,11 @@ fn a_backup_of_a_sealed_file_is_sealed_and_is_restored_with_its_key_under_any_ke
     assert!(wrong.contains("17002") && wrong.contains(&id) && wrong.contains(&other_id), "{wrong}");
     assert!(!Path::new(&folder.path("none")).exists());
     let same = restore("same", &["--key", &key]).unwrap();
-    assert!(same.contains(&format!("sealed with master key {id}")), "{same}");
+    assert!(same.contains(&format!("encrypted with master key {id}")), "{same}");
     let moved = restore("moved", &["--backup-key", &key, "--key", &other]).unwrap();
-    assert!(moved.contains(&format!("sealed with master key {other_id}")), "{moved}");
+    assert!(moved.contains(&format!("encrypted with master key {other_id}")), "{moved}");
     let opened = restore("opened", &["--backup-key", &key, "--unsealed"]).unwrap();
-    assert!(opened.contains("not sealed"), "{opened}");
+    assert!(opened.contains("not encrypted"), "{opened}");
     for (name, key) in [("same", Some(&key)), ("moved", Some(&other)), ("opened", None)] {
         let file = folder.path(name);
         let mut words = vec!["inspect", "--log", "--verify", &file];
@@ -418,7 +419,7 @@ fn a_backup_of_a_sealed_file_is_sealed_and_is_restored_with_its_key_under_any_ke
         assert_eq!(found(&file) > 0, key.is_none(), "{name}");
     }
 
-    // Who has no key and makes the sums right again changes nothing unnoticed.
+    // Without the key, recomputing the checksums does not hide a change.
     let path = format!("{backup}/log");
     let bytes = std::fs::read(&path).unwrap();
     for at in [0, 20, bytes.len() / 2, bytes.len() - 1] {

@@ -1,4 +1,4 @@
-//! Backups are signed, and restored from only when the one who was named has signed them.
+//! Signed backups: `restore` accepts one only with a signature by the key that the operator names.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +13,7 @@ fn said(words: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-/// Makes a signing key; its public key.
+/// Creates a signing key, and returns its public key.
 fn make_key(file: &str) -> String {
     let made = said(&["key", "make-signing", file]).unwrap();
     let public = said(&["key", "public", file]).unwrap().trim().to_owned();
@@ -21,19 +21,19 @@ fn make_key(file: &str) -> String {
     let secret = std::fs::read_to_string(file).unwrap();
     let secret = secret.trim().strip_prefix("ed25519-secret ").unwrap();
     assert!(!made.contains(secret) && secret != public);
-    assert!(said(&["key", "make-signing", file]).unwrap_err().contains("can't be made"), "never overwrites");
+    assert!(said(&["key", "make-signing", file]).unwrap_err().contains("cannot create"), "never overwrites");
     public
 }
 
 #[test]
-fn a_backup_is_restored_only_if_whoever_was_named_has_signed_it() {
+fn a_backup_is_restored_only_if_the_named_key_signed_it() {
     let folder = Folder::new("signed");
     let (key, other) = (folder.path("key"), folder.path("other"));
     let (public, other_public) = (make_key(&key), make_key(&other));
     let (file, backup) = (folder.path("file"), folder.path("monday"));
     said(&["format", "--cluster", "new", "--replica", "0", "--replicas", "1", "--unsealed", &file]).unwrap();
 
-    // A file of production is not backed up unsigned by mistake, nor with what is no signing key.
+    // A production file is not backed up unsigned by mistake, or with a key of the wrong kind.
     let words = ["backup", "--file", &file, "--out", &backup];
     let more = |more: &[&str]| said(&[&words[..], more].concat());
     let unnamed = more(&[]).unwrap_err();
@@ -65,7 +65,7 @@ fn a_backup_is_restored_only_if_whoever_was_named_has_signed_it() {
     assert!(wrong.contains("17010") && wrong.contains(&public) && wrong.contains(&other_public), "{wrong}");
     assert!(restore(&["--signed-by", &public[1..]]).unwrap_err().contains("64 hexadecimal digits"));
 
-    // Who makes the sums right again has not made the signature right again: not even --unverified takes it.
+    // Recomputing the checksums invalidates the signature, and even --unverified refuses that.
     let path = format!("{backup}/backup.json");
     let about = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, about.replace("\"lineage\": 0", "\"lineage\": 7")).unwrap();
@@ -80,7 +80,7 @@ fn a_backup_is_restored_only_if_whoever_was_named_has_signed_it() {
         let changed = restore(named).unwrap_err();
         assert!(changed.contains("17010") && changed.contains("SHA256SUMS.sig"), "{changed}");
     }
-    // And who takes it away has none.
+    // A removed signature does not satisfy --signed-by.
     std::fs::remove_file(format!("{backup}/SHA256SUMS.sig")).unwrap();
     let gone = restore(&["--signed-by", &public]).unwrap_err();
     assert!(gone.contains("17010") && gone.contains("found none"), "{gone}");

@@ -1,5 +1,5 @@
-//! `transfer-leader` among real processes: the lead goes to whom the operator names while messages are published, and
-//! stays when that can't be (H58).
+//! `transfer-leader` with real processes: leadership moves to the named replica while messages are published, and stays
+//! where it is if that is impossible (H58).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -17,7 +17,7 @@ fn primary(shard: &Shard) -> usize {
     found.expect("waited for")
 }
 
-/// Publishes one message after the other until told to end. What comes back is how many; none may fail.
+/// Publishes messages one at a time until stopped, and returns their number. None may fail.
 fn publish_on(
     shard: &Arc<Shard>,
     enough: &Arc<AtomicBool>,
@@ -36,7 +36,7 @@ fn publish_on(
 }
 
 #[test]
-fn h58_an_operator_gives_the_lead_away_and_no_request_fails() {
+fn h58_no_request_fails_during_a_leader_transfer() {
     let shard = Shard::start("transfer");
     shard.open_room();
     let (shard, enough, count) = (Arc::new(shard), Arc::default(), Arc::default());
@@ -55,16 +55,16 @@ fn h58_an_operator_gives_the_lead_away_and_no_request_fails() {
         wait_until("the new primary serves", || count.load(SeqCst) >= goal);
         before = target;
     }
-    // To whom does not matter, only that it is another one.
+    // Without a target, any other replica will do.
     let said = shard.operate("transfer-leader", &[]).unwrap();
-    assert!(said.contains(&format!("replica {before} gave it the lead within")), "{said}");
+    assert!(said.contains(&format!("replica {before} transferred leadership in")), "{said}");
     assert_ne!(primary(&shard), before);
     enough.store(true, SeqCst);
     publisher.join().expect("no request failed");
 }
 
 #[test]
-fn h58_an_operator_is_told_why_the_lead_stays() {
+fn h58_a_refused_leader_transfer_reports_why() {
     let mut shard = Shard::start("transfer-refused");
     shard.open_room();
     let leads = primary(&shard);
@@ -82,6 +82,6 @@ fn h58_an_operator_is_told_why_the_lead_stays() {
     let away = (leads + 1) % 3;
     shard.replicas[away] = None;
     let down = shard.operate("transfer-leader", &["--to", &away.to_string()]).unwrap_err();
-    assert!(down.contains("the lead is where it was") && down.contains("16008"), "{down}");
+    assert!(down.contains("the primary is unchanged") && down.contains("16008"), "{down}");
     shard.publish(&json!("served"));
 }

@@ -1,4 +1,4 @@
-//! A development cluster as a process, for tests that look at it from outside.
+//! Shared helpers of the process tests: a `tigerchat dev` process, line clients and temporary folders.
 
 #![allow(unreachable_pub, dead_code, reason = "each test uses what it needs of it")]
 
@@ -14,12 +14,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-/// Generous: a loaded machine is slow, not wrong.
-const PATIENCE: Duration = Duration::from_secs(20);
+use tempfile::TempDir;
+
+/// Generous, so that a loaded machine does not fail tests.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Dev {
     process: Child,
-    /// Kept open: it says something when it ends.
+    /// Kept open, because the process prints a line when it exits.
     _output: BufReader<ChildStdout>,
     pub web: String,
     pub lines: String,
@@ -56,7 +58,7 @@ impl Dev {
         BufReader::new(connect(&self.lines))
     }
 
-    /// As Ctrl-C would; it must end well.
+    /// Sends SIGINT, and asserts a successful exit.
     pub fn stop(&mut self) {
         let id = self.process.id().to_string();
         assert!(Command::new("kill").args(["-INT", &id]).status().expect("kill runs").success());
@@ -65,7 +67,7 @@ impl Dev {
 }
 
 impl Drop for Dev {
-    /// A test that failed leaves nobody behind.
+    /// Kills the process if a test fails before stopping it.
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -74,7 +76,7 @@ impl Drop for Dev {
 
 pub fn connect(to: &str) -> TcpStream {
     let stream = TcpStream::connect(to).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout above zero");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout above zero");
     stream
 }
 
@@ -82,7 +84,7 @@ pub fn say(client: &mut BufReader<TcpStream>, line: &str) {
     client.get_mut().write_all(line.as_bytes()).expect("it reads");
 }
 
-/// Reads lines until one holds `what`.
+/// Reads lines until one contains `what`.
 pub fn hear(client: &mut BufReader<TcpStream>, what: &str) {
     let mut line = String::new();
     while !line.contains(what) {
@@ -92,27 +94,13 @@ pub fn hear(client: &mut BufReader<TcpStream>, what: &str) {
     }
 }
 
-pub fn folder(name: &str) -> PathBuf {
-    let folder = std::env::temp_dir().join(format!("tigerchat-test-{name}-{}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&folder);
-    folder
-}
-
-/// A folder that goes with its test.
-pub struct Folder(pub PathBuf);
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
+/// A temporary folder that is removed with its test.
+pub struct Folder(pub PathBuf, TempDir);
 
 impl Folder {
     pub fn new(name: &str) -> Self {
-        let folder = std::env::temp_dir().join(format!("tigerchat-folder-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&folder);
-        std::fs::create_dir_all(&folder).unwrap();
-        Self(folder)
+        let folder = TempDir::with_prefix(format!("tigerchat-test-{name}-")).unwrap();
+        Self(folder.path().into(), folder)
     }
 
     pub fn path(&self, name: &str) -> String {

@@ -1,19 +1,19 @@
-//! Ports for processes that are told beforehand where to listen.
+//! Ports for processes that must be given their addresses in advance.
 //!
-//! The one law: **a port that was given is nobody else's until this process ends**. A port that the system chose for a
-//! listener which is closed again is not that: the next listener or outgoing connection may get it.
+//! Invariant: a returned port is reserved until this process exits. Binding port 0 and closing the listener would not
+//! guarantee that, because the next listener or outgoing connection could get the same port.
 
 use std::collections::BTreeMap;
 use std::fs::{File, read_to_string};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Mutex;
 
-/// Below the range from which the system takes ports for outgoing connections and for listeners at port 0.
+/// Below the system's ephemeral port range.
 const FIRST: u16 = 10_000;
-/// Where that range begins on Linux, unless it says otherwise; on others it begins higher.
+/// The default start of that range on Linux. Other systems start higher.
 const USUAL_END: u16 = 32_768;
 
-/// The ports of this process, each with the lock that keeps other tests from it.
+/// The reserved ports, each with the file lock that excludes other test processes.
 static TAKEN: Mutex<BTreeMap<u16, File>> = Mutex::new(BTreeMap::new());
 
 pub fn free_port() -> SocketAddr {

@@ -1,4 +1,4 @@
-//! Processes of `tigerchat`, and what a client says to their edge over HTTP.
+//! Processes of `tigerchat`, and HTTP requests to their edges.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
-/// Generous: a loaded machine is slow, not wrong.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Generous, so that a loaded machine does not fail tests.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The binary, without the keys of whoever runs the tests.
+/// The binary, without master keys from the test runner's environment.
 pub fn tigerchat() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tigerchat"));
     command.env_remove("TIGERCHAT_MASTER_KEY_FILE").env_remove("TIGERCHAT_MASTER_KEY");
@@ -34,7 +34,7 @@ pub fn rpc(at: SocketAddr, token: &str, command: &Value) -> Option<Value> {
     ask(at, token, "POST /v1/rpc", &command.to_string())
 }
 
-/// What the edge answers to a request, if it is JSON.
+/// The edge's response to a request, if it is JSON.
 pub fn ask(at: SocketAddr, token: &str, what: &str, body: &str) -> Option<Value> {
     let mut stream = TcpStream::connect(at).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -48,7 +48,7 @@ pub fn ask(at: SocketAddr, token: &str, what: &str, body: &str) -> Option<Value>
     serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
 
-/// A client's key. It is of its time: old ones are refused.
+/// An idempotency key. It contains the current time, because old keys are refused.
 pub fn key(number: u64) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     format!("{now:012x}{number:020x}")
@@ -57,12 +57,12 @@ pub fn key(number: u64) -> String {
 pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let began = Instant::now();
     while !done() {
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
         sleep(Duration::from_millis(20));
     }
 }
 
-/// How often a text is to be read in a file, by anybody.
+/// How often a text occurs in a file's raw bytes.
 pub fn times_in_file(file: impl AsRef<Path>, text: &str) -> usize {
     let bytes = std::fs::read(file).expect("a file that can be read");
     memchr::memmem::find_iter(&bytes, text).count()

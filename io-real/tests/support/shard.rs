@@ -1,4 +1,4 @@
-//! Replicas (three, or one) and an edge as processes, each with a file in one folder.
+//! Replicas and an edge as processes, with their files in one temporary folder.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
+use super::Folder;
 use super::port::free_port;
 use super::process::{Process, ask, key, rpc, tigerchat, wait_until};
 
@@ -20,6 +21,8 @@ pub struct Shard {
     pub edge: Option<(SocketAddr, Process)>,
     pub token: String,
     pub published: u64,
+    /// Dropped last, after the processes that use it.
+    temporary: Folder,
 }
 
 impl Shard {
@@ -30,15 +33,15 @@ impl Shard {
         this
     }
 
-    /// Three files of a new shard; nobody runs.
+    /// Formats three replicas without starting them.
     pub fn formatted(name: &str) -> Self {
         Self::formatted_of(name, 3)
     }
 
-    /// The same of so many replicas.
+    /// Formats `founders` replicas without starting them.
     pub fn formatted_of(name: &str, founders: usize) -> Self {
-        let folder = std::env::temp_dir().join(format!("tigerchat-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let temporary = Folder::new(name);
+        let folder = temporary.0.clone();
         let printed = tigerchat().args(["token", "ada"]).output().unwrap().stdout;
         let printed = String::from_utf8(printed).unwrap();
         let after =
@@ -47,13 +50,13 @@ impl Shard {
         std::fs::write(folder.join("tokens"), after("line")).unwrap();
         let addresses = (0..founders).map(|_| free_port()).collect();
         let replicas = (0..founders).map(|_| None).collect();
-        let this = Self { folder, founders, addresses, replicas, edge: None, token, published: 0 };
+        let this = Self { folder, founders, addresses, replicas, edge: None, token, published: 0, temporary };
         let count = founders.to_string();
         (0..founders).for_each(|replica| this.format(replica, &["--replicas", &count]));
         this
     }
 
-    /// Starts one of the first replicas.
+    /// Starts one of the initial replicas.
     pub fn begin(&mut self, replica: usize) {
         self.replicas[replica] = Some(self.run(replica, &["--peers", &self.peers()]));
     }
@@ -90,7 +93,7 @@ impl Shard {
         self.run_edge(tigerchat(), cluster, replicas);
     }
 
-    /// An edge that may open no more than so many files and sockets.
+    /// Starts an edge with a limit on open files.
     pub fn start_edge_within(&mut self, open_files: u32) {
         let mut limited = Command::new("sh");
         limited.args(["-c", &format!("ulimit -n {open_files} && exec \"$0\" \"$@\"")]);
@@ -109,7 +112,7 @@ impl Shard {
         self.edge = Some((at, Process(edge.unwrap())));
     }
 
-    /// A replica whose file was made to join: it knows nobody.
+    /// Formats and starts a standby, which knows no peers.
     pub fn join(&mut self) -> (usize, SocketAddr) {
         let (replica, at) = (self.replicas.len(), free_port());
         self.addresses.push(at);
@@ -119,7 +122,7 @@ impl Shard {
         (replica, at)
     }
 
-    /// Runs a command of the operator (of one word or more): what it printed, or its error.
+    /// Runs an operator command of one or more words. Returns its output, or its error.
     pub fn operate(&self, command: &str, options: &[&str]) -> Result<String, String> {
         let output = tigerchat()
             .args(command.split(' '))
@@ -146,7 +149,7 @@ impl Shard {
         rpc(self.edge.as_ref().expect("started").0, &self.token, command)
     }
 
-    /// What the edge answers to a path.
+    /// The edge's response to a GET request.
     pub fn get(&self, path: &str) -> Value {
         ask(self.edge.as_ref().expect("started").0, &self.token, &format!("GET {path}"), "").unwrap()
     }
@@ -158,7 +161,7 @@ impl Shard {
         });
     }
 
-    /// Publishes one message, with its key again until it is acknowledged as the next of the room.
+    /// Publishes one message, retrying with the same key until it is acknowledged with the next sequence number.
     pub fn publish(&mut self, body: &Value) {
         self.published += 1;
         let key = key(self.published);
@@ -175,6 +178,5 @@ impl Drop for Shard {
     fn drop(&mut self) {
         self.edge = None;
         self.replicas.clear();
-        let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
