@@ -75,7 +75,7 @@ pub fn operator_text(bytes: &[u8]) {
 pub fn backup_about(bytes: &[u8]) {
     let Ok(about) = About::parse(bytes) else { return };
     let again = serde_json::to_vec(&about).expect("a manifest always serializes");
-    assert_eq!(About::parse(&again), Ok(about));
+    assert_eq!(About::parse(&again).ok(), Some(about));
 }
 
 /// Fuzzes key files. No input may parse as both a master key and a signing key.
