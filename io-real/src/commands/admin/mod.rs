@@ -20,6 +20,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::membership::{ADDRESS_MAX, Change, Member, Members};
 use tigerchat_core::types::{Address, ReplicaId};
 use tigerchat_core::wire::codec::Reader;
+use tigerchat_core::wire::flags::members::{BOOTSTRAPPING, FROM_PRIMARY};
 use tigerchat_core::wire::frame::{Command, Frame};
 
 use self::cluster::Cluster;
@@ -237,13 +238,13 @@ impl Answer {
         let Some(Address::Replica { replica: by, .. }) = header.from() else { return None };
         Some(Self {
             by,
-            bootstrapping: (header.flags.get() & 2 == 2).then(|| missing.collect()),
+            bootstrapping: (header.flags.get() & BOOTSTRAPPING != 0).then(|| missing.collect()),
             members,
             known,
             release,
             cleared,
             primary: header.primary()?,
-            is_primary: header.flags.get() & 1 == 1,
+            is_primary: header.flags.get() & FROM_PRIMARY != 0,
             view: header.view.get(),
             commit: header.commit.get(),
             error: header.error(),
