@@ -56,7 +56,7 @@ fn broken(texts: &BTreeMap<String, String>) -> Vec<String> {
                     }
                 }
                 Event::Code(code) if is_path(&code) && !exists(&code) => {
-                    report(range.start, format!("there is no {code}"))
+                    report(range.start, format!("there is no {code}"));
                 }
                 _ => {}
             }

@@ -52,7 +52,7 @@ fn steps_of(page: &str, language: &str) -> Vec<Step> {
     for event in Parser::new(page) {
         match (event, &mut block) {
             (Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(kind))), _) => {
-                block = Some((kind, String::new()))
+                block = Some((kind, String::new()));
             }
             (Event::Text(more), Some((_, text))) => text.push_str(&more),
             (Event::End(TagEnd::CodeBlock), _) => {
