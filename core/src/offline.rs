@@ -48,7 +48,7 @@ impl fmt::Display for ReadError {
                 write!(f, "the checkpoint is damaged")
             }
             Self::Fatal(Fatal::Release(wrong)) => wrong.fmt(f),
-            Self::Fatal(other) => write!(f, "the replica could not start: {other:?}"),
+            Self::Fatal(other) => write!(f, "the replica could not start: {other}"),
         }
     }
 }

@@ -39,7 +39,7 @@ impl fmt::Display for WrongRelease {
         let older = if needed < oldest { "an older" } else { "a newer" };
         write!(
             f,
-            "{}: it has ops of release {needed}, this binary runs {oldest} to {newest}: start it with {older} one",
+            "{}: the data file needs release {needed}, but this binary supports {oldest} to {newest}: use {older} binary",
             ErrorCode::ReleaseUnfit.entry().code
         )
     }

@@ -119,7 +119,7 @@ fn h60_a_binary_that_is_too_old_for_its_log_ends_and_says_which_it_needs() {
     assert!(cluster.outside[backup].sent.is_empty(), "it said nothing");
     assert_eq!(
         TOO_OLD.to_string(),
-        "16012: it has ops of release 2, this binary runs 1 to 1: start it with a newer one"
+        "16012: the data file needs release 2, but this binary supports 1 to 1: use a newer binary"
     );
     cluster.nodes[backup] = None;
     publish(&mut cluster, 2);
@@ -147,7 +147,7 @@ fn h60_a_binary_that_no_longer_runs_the_release_of_a_checkpoint_does_not_open_it
     cluster.binaries[1] = Releases { oldest: 2, newest: 3, hold: false };
     let error = cluster.try_start(1).unwrap_err();
     assert_eq!(error, OpenError::Release(WrongRelease { needed: 1, oldest: 2, newest: 3 }));
-    assert!(error.to_string().ends_with("start it with an older one"), "{error}");
+    assert!(error.to_string().ends_with("use an older binary"), "{error}");
 }
 
 #[test]

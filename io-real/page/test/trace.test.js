@@ -122,7 +122,7 @@ test("a run that broke a promise says so, and its violation is one step away", a
   run.marks.push([run.end, run.lanes.length, "violation", "agreement: two logs"]);
   await writeFile(join(folder, "broken.html"), `${head}id="run">${JSON.stringify(run).replaceAll("<", "\\u003c")}${rest.slice(at)}`);
   await page.goto(pathToFileURL(join(folder, "broken.html")).href);
-  assert.equal(await page.locator("#verdict.broken").textContent(), "broke agreement: two logs");
+  assert.equal(await page.locator("#verdict.broken").textContent(), "agreement failed: two logs");
   await page.keyboard.press("v");
   await page.locator("#details dd").filter({ hasText: "agreement: two logs" }).waitFor();
   assert.equal(await page.locator("#details dd").first().textContent(), "violation");

@@ -56,7 +56,7 @@
   const atOf = (item) => item.frame ? item.frame[0] : item.mark[0];
   const frameShown = (f) => !hidden.lanes.has(f[2]) && !hidden.lanes.has(f[3]) && !hidden.kinds.has(f[4]);
   const markShown = (m) => !hidden.lanes.has(m[1]) && !hidden.kinds.has(frameKinds + markKinds.indexOf(m[2]));
-  const fateOf = (f) => f[7] === 1 ? "nobody heard it" : f[1] < 0 ? `${run.fates[f[5]]}: it never comes` : f[1] > end ? "still on its way" : run.fates[f[5]];
+  const fateOf = (f) => f[7] === 1 ? "no receiver" : f[1] < 0 ? `${run.fates[f[5]]}: not delivered` : f[1] > end ? "still in flight" : run.fates[f[5]];
   const textOf = (item) => item.frame
     ? `${run.kinds[item.frame[4]]} ${lanes[item.frame[2]].name}→${lanes[item.frame[3]].name}${isLost(item.frame) ? " lost" : item.frame[5] ? " " + run.fates[item.frame[5]] : ""}`
     : `${item.mark[2]} ${item.mark[1] < lanes.length ? lanes[item.mark[1]].name + " " : ""}${item.mark[3]}`;
@@ -480,7 +480,7 @@
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => { readStyles(); draw(); });
 
   $("title").textContent = run.title;
-  $("verdict").textContent = run.verdict ? `broke ${run.verdict.checker}: ${run.verdict.what}` : "every promise held";
+  $("verdict").textContent = run.verdict ? `${run.verdict.checker} failed: ${run.verdict.what}` : "all checks passed";
   $("verdict").className = run.verdict ? "broken" : "";
   $("command").textContent = run.command;
   chips($("processes"), lanes.map((lane) => lane.name), hidden.lanes);
