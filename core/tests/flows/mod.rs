@@ -233,7 +233,7 @@ impl Flow {
             assert_eq!(
                 found,
                 expected,
-                "line {} of {name}.txt; the module says how to write it anew",
+                "line {} of {name}.txt; the module documentation explains how to regenerate it",
                 line + 1
             );
         }
