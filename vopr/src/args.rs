@@ -8,6 +8,7 @@ const EXAMPLES: &str = "\
 Examples:
   vopr                                 run 1000 seeds on all cores
   vopr --seeds 30000                   run as many seeds as the nightly job
+  vopr --tables                        also print what the seeds covered
   vopr --minutes 10 --stop-at-first    run for ten minutes, or until the first failure
   vopr --seed 4711                     run one seed and print every event
   vopr --seed 4711 --trace run.html    write the run as an HTML timeline

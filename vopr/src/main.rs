@@ -25,35 +25,55 @@ use vopr::trace::{Heading, Recorder};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+// Options are added here, because a new field would break code that builds the public `Args`.
+#[derive(Parser)]
+#[command(name = "vopr")]
+struct Cli {
+    #[command(flatten)]
+    args: Args,
+
+    /// Also print the coverage tables and distributions
+    #[arg(long, conflicts_with_all = ["json", "digests", "shrink"])]
+    tables: bool,
+}
+
+impl Cli {
+    fn text_of(&self, report: &Report) -> String {
+        if self.tables { report.to_string() } else { report.summary() }
+    }
+}
+
 fn main() -> ExitCode {
-    let args = Args::parse();
+    let cli = Cli::parse();
+    let args = &cli.args;
     let Some(plan) = Plan::named(&args.plan) else {
         let known: Vec<_> = Plan::ALL.iter().map(|plan| plan.name).collect();
         let complaint = format!("unknown plan {}; expected one of: {}", args.plan, known.join(", "));
-        Args::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit();
+        Cli::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit();
     };
     if let Some(file) = &args.junit
         && let Err(error) = std::fs::write(file, "")
     {
         // Fail now rather than after hours of simulation.
         let complaint = format!("--junit {}: cannot write the report: {error}", file.display());
-        Args::command().error(clap::error::ErrorKind::Io, complaint).exit();
+        Cli::command().error(clap::error::ErrorKind::Io, complaint).exit();
     }
     catch_panics();
     let passed = match (&args.scenario, args.seed) {
-        (Some(file), _) => from_file(&args, file),
-        (None, Some(seed)) => one(&args, &Recipe::of(&plan, seed)),
+        (Some(file), _) => from_file(&cli, file),
+        (None, Some(seed)) => one(&cli, &Recipe::of(&plan, seed)),
         (None, None) if args.shrink || args.trace.is_some() => {
             let complaint = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
-            Args::command().error(clap::error::ErrorKind::MissingRequiredArgument, complaint).exit()
+            Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, complaint).exit()
         }
-        (None, None) => many(&args, &plan),
+        (None, None) => many(&cli, &plan),
     };
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Runs a swarm and prints its report.
-fn many(args: &Args, plan: &Plan) -> bool {
+fn many(cli: &Cli, plan: &Plan) -> bool {
+    let args = &cli.args;
     let orders = orders(args);
     let mut progress = Progress::new(&orders);
     let one = |seed| run_seed(plan, seed, args.check_determinism);
@@ -63,7 +83,7 @@ fn many(args: &Args, plan: &Plan) -> bool {
     print(&match (args.digests, args.json) {
         (true, _) => digests(&harvest),
         (_, true) => format!("{}\n", report.to_json()),
-        _ => report.to_string(),
+        _ => cli.text_of(&report),
     });
     write_junit(args, &report) && report.passed()
 }
@@ -86,7 +106,8 @@ fn orders(args: &Args) -> Orders {
 }
 
 /// Runs or shrinks one recipe. Prints every event, unless `--json` or `--trace` is given.
-fn one(args: &Args, recipe: &Recipe) -> bool {
+fn one(cli: &Cli, recipe: &Recipe) -> bool {
+    let args = &cli.args;
     if args.shrink {
         return shrink_to_file(args, recipe);
     }
@@ -133,7 +154,7 @@ fn one(args: &Args, recipe: &Recipe) -> bool {
         print(&format!("{}\n", report.to_json()));
     } else {
         let digest = digest.map_or_else(String::new, |digest| format!("event digest: {digest}\n"));
-        print(&format!("\n{report}{digest}"));
+        print(&format!("\n{}{digest}", cli.text_of(&report)));
     }
     write_junit(args, &report) && drawn && report.passed()
 }
@@ -208,14 +229,15 @@ fn write_junit(args: &Args, report: &Report) -> bool {
 }
 
 /// Runs a scenario script, or a recipe written by `--shrink`.
-fn from_file(args: &Args, file: &Path) -> bool {
+fn from_file(cli: &Cli, file: &Path) -> bool {
+    let args = &cli.args;
     let refuse = |why: String| -> ! {
         let complaint = format!("{}: {why}", file.display());
-        Args::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit()
+        Cli::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit()
     };
     let text = std::fs::read_to_string(file).unwrap_or_else(|error| refuse(error.to_string()));
     if Recipe::is_recipe(&text) {
-        return one(args, &Recipe::parse(&text).unwrap_or_else(|why| refuse(why)));
+        return one(cli, &Recipe::parse(&text).unwrap_or_else(|why| refuse(why)));
     }
     if args.shrink {
         refuse("--shrink needs a seed or a recipe, but this file is a script".to_owned());

@@ -19,8 +19,6 @@ use crate::swarm::{Failure, Harvest};
 
 /// The number of failures printed in full. The others are listed by seed.
 const TOLD: usize = 10;
-/// The swarm size from which minimum activity is enforced. A single seed may well have few faults.
-const JUDGED_FROM: usize = 20;
 
 /// The results of a swarm.
 #[derive(Clone, Debug, Serialize)]
@@ -73,7 +71,7 @@ impl Report {
     pub fn new(args: &Args, harvest: &Harvest, floors: Floors, elapsed: Duration) -> Self {
         let seeds = harvest.runs.len();
         let work = Work::of(&harvest.runs);
-        let below = work.below(floors);
+        let below = work.significantly_below(floors, &harvest.runs);
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
         // Other plans enable only some faults, so they cannot reach full coverage.
@@ -85,7 +83,7 @@ impl Report {
             plan: args.plan.clone(),
             failed: harvest.failed,
             failures: told(args, harvest),
-            below: if seeds < JUDGED_FROM { Vec::new() } else { below },
+            below,
             work,
             coverage: harvest.coverage.clone(),
             boundaries: harvest.boundaries.clone(),
@@ -157,11 +155,33 @@ fn told(args: &Args, harvest: &Harvest) -> Vec<Told> {
     harvest.listed.iter().map(|(seed, checker)| tell(*seed, checker, harvest.failures.get(seed))).collect()
 }
 
+/// The full report, with all tables.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for failure in self.failures.iter().take(TOLD) {
-            write!(f, "{failure}")?;
-        }
+        self.write_activity(f)?;
+        self.write_tables(f)?;
+        self.write_outcome(f)
+    }
+}
+
+/// A report without its coverage tables and distributions.
+struct Summary<'a>(&'a Report);
+
+impl fmt::Display for Summary<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.write_activity(f)?;
+        self.0.write_outcome(f)
+    }
+}
+
+impl Report {
+    /// The report as text, without its coverage tables and distributions.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        Summary(self).to_string()
+    }
+
+    fn write_activity(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
             "{} seeds starting at {}, plan {}, build {}",
@@ -183,6 +203,10 @@ impl fmt::Display for Report {
         for (name, spread) in rows {
             writeln!(f, "{name:<13}{:>12}{:>12}{:>12}", spread.least, spread.median, spread.most)?;
         }
+        Ok(())
+    }
+
+    fn write_tables(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.coverage.is_empty() {
             write!(f, "\n{}", self.coverage)?;
         }
@@ -201,6 +225,11 @@ impl fmt::Display for Report {
         if !self.stories.is_empty() {
             write!(f, "\n{}", self.stories)?;
         }
+        Ok(())
+    }
+
+    /// The cost, the failures and the verdict. They come last, where a reader of a terminal looks first.
+    fn write_outcome(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cpu = self.cpu_ms_per_seed.map_or(String::new(), |ms| format!(", {ms:.1} ms of CPU each"));
         let minutes = self.virtual_seconds / 60;
         writeln!(
@@ -208,6 +237,9 @@ impl fmt::Display for Report {
             "\n{:.1} s, {:.1} seeds/s{cpu}, {minutes} virtual minutes",
             self.seconds, self.seeds_per_second
         )?;
+        for failure in self.failures.iter().take(TOLD) {
+            write!(f, "{failure}")?;
+        }
         for complaint in &self.below {
             writeln!(f, "TOO LITTLE ACTIVITY: {complaint}")?;
         }
@@ -220,9 +252,7 @@ impl fmt::Display for Report {
             failed => writeln!(f, "FAILED: {failed} of {} seeds: {}", self.seeds, self.failed_seeds()),
         }
     }
-}
 
-impl Report {
     /// The failing seeds with their checkers. `.ci/nightly` parses this list from the report's last line.
     fn failed_seeds(&self) -> String {
         let mut list = String::new();
@@ -240,10 +270,11 @@ impl Report {
 
 impl fmt::Display for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {} failed {}: {}", self.seed, self.checker, self.what)?;
+        writeln!(f, "\nlast events of seed {}:", self.seed)?;
         for event in &self.events {
             writeln!(f, "    {event}")?;
         }
+        writeln!(f, "seed {} failed {}: {}", self.seed, self.checker, self.what)?;
         writeln!(f, "  build:  {BUILD}")?;
         writeln!(f, "  replay: {}", self.replay)?;
         writeln!(f, "  trace:  {} --trace seed-{}.html", self.replay, self.seed)?;
@@ -262,7 +293,7 @@ mod tests {
 
     fn report(failing: &[u64], stats: Stats) -> Report {
         let args = Args::parse_from(["vopr", "--start", "4"]);
-        let mut harvest = Harvest { runs: vec![stats; JUDGED_FROM], cpu: None, ..Harvest::default() };
+        let mut harvest = Harvest { runs: vec![stats; 100], cpu: None, ..Harvest::default() };
         for seed in failing {
             let (checker, what) = ("agreement".to_owned(), "two logs".to_owned());
             let events = vec!["1.5 s  replica 1 crashed".to_owned()];
@@ -295,7 +326,7 @@ mod tests {
         let report = report(&[17], BUSY);
         let told = report.to_string();
         assert!(
-            told.contains("seed 17 failed agreement: two logs\n    1.5 s  replica 1 crashed\n"),
+            told.contains("    1.5 s  replica 1 crashed\nseed 17 failed agreement: two logs\n"),
             "{told}"
         );
         assert!(told.contains(&format!("  build:  {BUILD}\n")), "{told}");
@@ -303,8 +334,18 @@ mod tests {
         assert!(told.contains("  replay: cargo run -p vopr -- --seed 17\n"), "{told}");
         assert!(told.contains("  trace:  cargo run -p vopr -- --seed 17 --trace seed-17.html\n"), "{told}");
         assert!(told.contains("  shrink: cargo run -p vopr -- --seed 17 --shrink\n"), "{told}");
-        assert!(told.ends_with("FAILED: 1 of 20 seeds: 17 (agreement)\n"), "{told}");
+        assert!(told.ends_with("FAILED: 1 of 100 seeds: 17 (agreement)\n"), "{told}");
         assert!(!report.passed());
+    }
+
+    #[test]
+    fn a_summary_is_short_and_ends_with_the_violation() {
+        let passing = report(&[], BUSY).summary();
+        assert!(passing.lines().count() <= 20 && passing.ends_with("all checks passed\n"), "{passing}");
+        let failing = report(&[17], BUSY);
+        for text in [failing.summary(), failing.to_string()] {
+            assert_eq!(text.lines().rev().nth(6), Some("seed 17 failed agreement: two logs"), "{text}");
+        }
     }
 
     #[test]

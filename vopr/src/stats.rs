@@ -136,21 +136,59 @@ impl Work {
     /// One message for each minimum that the median seed missed.
     #[must_use]
     pub fn below(&self, floors: Floors) -> Vec<String> {
-        let medians = [
-            ("operations", self.operations.median, floors.operations),
-            ("faults", self.faults.median, floors.faults),
-            ("crashes", self.crashes.median, floors.crashes),
-            ("view changes", self.view_changes.median, floors.view_changes),
-            ("repaired sectors", self.repaired.median, floors.repaired),
-            ("checkpoints", self.checkpoints.median, floors.checkpoints),
-            ("log wraps", self.wraps.median, floors.wraps),
-        ];
-        let below = medians.iter().filter(|(_, median, floor)| median < floor);
-        below
-            .map(|(what, median, floor)| {
-                format!("the median seed has {median} {what}, expected at least {floor}")
-            })
-            .collect()
+        self.minimums(floors).iter().filter_map(Minimum::missed).collect()
+    }
+
+    /// Like [`Self::below`], but without the misses that chance can explain. `runs` are those of `self`.
+    #[must_use]
+    pub fn significantly_below(&self, floors: Floors, runs: &[Stats]) -> Vec<String> {
+        let is_significant = |minimum: &&Minimum| {
+            let below = runs.iter().filter(|run| (minimum.of_run)(run) < minimum.floor).count();
+            runs.len() >= MEDIAN_DECIDES_FROM || below > most_below_by_chance(runs.len())
+        };
+        self.minimums(floors).iter().filter(is_significant).filter_map(Minimum::missed).collect()
+    }
+
+    fn minimums(&self, floors: Floors) -> [Minimum; 7] {
+        let minimum = |name, spread: Spread, floor, of_run: fn(&Stats) -> u64| Minimum {
+            name,
+            median: spread.median,
+            floor,
+            of_run,
+        };
+        [
+            minimum("operations", self.operations, floors.operations, |run| run.operations),
+            minimum("faults", self.faults, floors.faults, |run| run.faults),
+            minimum("crashes", self.crashes, floors.crashes, |run| run.crashes),
+            minimum("view changes", self.view_changes, floors.view_changes, |run| run.view_changes),
+            minimum("repaired sectors", self.repaired, floors.repaired, |run| run.repaired),
+            minimum("checkpoints", self.checkpoints, floors.checkpoints, |run| run.checkpoints),
+            minimum("log wraps", self.wraps, floors.wraps, |run| run.wraps),
+        ]
+    }
+}
+
+/// From this many seeds on, a median below its minimum always fails the swarm.
+const MEDIAN_DECIDES_FROM: usize = 1_000;
+
+/// A sign test. If the true median meets a minimum, more of `runs` than this miss it in fewer than 4 of a
+/// million swarms (Hoeffding's bound at 2.5 times the square root).
+fn most_below_by_chance(runs: usize) -> usize {
+    (runs + (25 * runs).isqrt()).div_ceil(2)
+}
+
+/// One kind of activity: what the median seed did, and what it must do.
+struct Minimum {
+    name: &'static str,
+    median: u64,
+    floor: u64,
+    of_run: fn(&Stats) -> u64,
+}
+
+impl Minimum {
+    fn missed(&self) -> Option<String> {
+        let Self { name, median, floor, .. } = self;
+        (median < floor).then(|| format!("the median seed has {median} {name}, expected at least {floor}"))
     }
 }
 
@@ -185,6 +223,19 @@ mod tests {
             "the median seed has 1 crashes, expected at least 2",
         ];
         assert_eq!(complaints, expected);
+    }
+
+    #[test]
+    fn a_small_swarm_fails_only_if_chance_cannot_explain_its_median() {
+        let fails = |idle: usize, seeds: usize| {
+            let mut runs = vec![Stats { crashes: 2, ..Stats::default() }; seeds];
+            runs[..idle].fill(Stats::default());
+            let floors = Floors { crashes: 2, ..Floors::default() };
+            !Work::of(&runs).significantly_below(floors, &runs).is_empty()
+        };
+        assert!(!fails(20, 20));
+        assert_eq!([fails(75, 100), fails(76, 100)], [false, true]);
+        assert_eq!([fails(500, 999), fails(499, 1_000), fails(500, 1_000)], [false, false, true]);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use io_sim::observe::history::{Observation, What};
 use io_sim::observe::trace::{Sight, Tell};
 use io_sim::world::network::Place;
 use serde::Serialize;
-use tigerchat_core::types::Instant;
+use tigerchat_core::types::{Address, Instant};
 use tigerchat_core::wire::frame::Command;
 
 use crate::coverage::{name_of, snake};
@@ -230,6 +230,14 @@ impl Record {
             What::Crashed { replica, .. } => (replica.0.into(), "crash"),
             What::Started { replica } => (replica.0.into(), "start"),
             What::Waits { replica, .. } => (replica.0.into(), "waits"),
+            What::Members { replica, .. } => (replica.0.into(), "members"),
+            What::Leaned { replica, .. } => (replica.0.into(), "claim"),
+            What::Replaced { replica } | What::GridFull { replica, .. } | What::Cleared { replica, .. } => {
+                (replica.0.into(), "disk")
+            }
+            What::Fuller { at: Address::Replica { replica, .. }, .. } => (replica.0.into(), "load"),
+            // The observation names an edge by its session, not by its lane.
+            What::Fuller { .. } => (self.users, "edge load"),
             What::Healed { .. } | What::Worked { .. } | What::Step { .. } | What::Quiet => {
                 (self.users + 1, "phase")
             }
@@ -271,6 +279,8 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use tigerchat_core::types::ReplicaId;
+
     use super::*;
 
     fn sent(number: u64) -> Sight {
@@ -301,6 +311,14 @@ mod tests {
         assert_eq!(kept, [(Some(3), Some(0)), (Some(4), Some(1)), (Some(5), Some(0))]);
         assert_eq!(run["lanes"].as_array().unwrap().len(), 4);
         assert!(run["verdict"].is_null());
+    }
+
+    #[test]
+    fn an_event_of_a_replica_is_in_its_lane() {
+        let recorder = Recorder::new(2, 1);
+        recorder.hear(&Observation { at: Instant(1), what: What::Replaced { replica: ReplicaId(1) } });
+        let run = data(&recorder.page(&heading(None)));
+        assert_eq!((&run["marks"][0][1], &run["marks"][0][2]), (&1.into(), &"disk".into()));
     }
 
     #[test]
