@@ -359,7 +359,7 @@ fn tiny_of(path: &str, replica: ReplicaId, members: Members) -> String {
 
 /// See `golden/README.md`.
 #[test]
-#[ignore = "a tool: makes golden files of the formats of today, and overwrites none"]
+#[ignore = "a generator of golden files for the current formats; it overwrites none"]
 fn make_golden_files() {
     let folder = Folder::new("made");
     let (file, backup) = (folder.path("data"), folder.path("backup"));
@@ -426,7 +426,7 @@ fn make_golden_files() {
 
 /// See `golden/README.md`. Threads and erasures, a signed backup, and an encrypted file during a key rotation.
 #[test]
-#[ignore = "a tool: makes golden files of the formats of today, and overwrites none"]
+#[ignore = "a generator of golden files for the current formats; it overwrites none"]
 fn make_golden_files_of_threads_erasures_and_keys() {
     let folder = Folder::new("made-more");
     let (file, backup, sealed) = (folder.path("data"), folder.path("backup"), folder.path("sealed"));
@@ -478,7 +478,7 @@ fn make_golden_files_of_threads_erasures_and_keys() {
 
 /// See `golden/README.md`. Ids of disks, in the superblock and among the members.
 #[test]
-#[ignore = "a tool: makes golden files of the formats of today, and overwrites none"]
+#[ignore = "a generator of golden files for the current formats; it overwrites none"]
 fn make_golden_file_of_a_voter_that_was_promoted() {
     let folder = Folder::new("made-promoted");
     let (first, file, address) = (folder.path("first"), folder.path("data"), free_port().to_string());

@@ -125,7 +125,7 @@ fn members_are_shown_where_they_are_reached_and_nobody_leads_without_a_quorum() 
 /// The mistake that `replace-replica` prevents: the old id on a new file.
 #[test]
 fn h23_a_reformatted_data_file_is_refused_while_the_shard_serves() {
-    let mut shard = Shard::start("anew");
+    let mut shard = Shard::start("reformatted");
     shard.open_room();
     (0..5).for_each(|_| publish(&mut shard));
     let lost = shard.roles().iter().find(|(_, role)| role == "voter").expect("a backup").0;
@@ -199,14 +199,14 @@ fn h23_a_copy_of_a_data_file_is_refused_until_moved_confirms_it() {
 fn must_be_refused(shard: &mut Shard, file: &Path, peers: &str, error: &str) {
     let mut start = tigerchat();
     start.arg("start").arg(file).args(["--peers", peers]);
-    let mut anew = Process(start.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+    let mut reformatted = Process(start.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     wait_until("the file is refused", || {
         publish(shard);
-        anew.0.try_wait().unwrap().is_some()
+        reformatted.0.try_wait().unwrap().is_some()
     });
-    assert!(!anew.0.wait().unwrap().success());
+    assert!(!reformatted.0.wait().unwrap().success());
     let mut said = String::new();
-    anew.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
+    reformatted.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
     assert!(said.contains(error) && said.contains("replace-replica"), "{said}");
     (0..5).for_each(|_| publish(shard));
 }

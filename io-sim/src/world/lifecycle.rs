@@ -110,8 +110,8 @@ impl World<'_> {
         }
         let failed = self.processes[place].disk.as_ref().is_some_and(Disk::flush_failed);
         let refused = matches!(why, Fatal::FormattedAnew | Fatal::FileOlder);
-        let anew = refused && self.lost.remove_rejected(place);
-        let expected = anew || why == Fatal::Removed || (why == Fatal::FsyncFailed && failed);
+        let reformatted = refused && self.lost.remove_rejected(place);
+        let expected = reformatted || why == Fatal::Removed || (why == Fatal::FsyncFailed && failed);
         assert!(expected, "replica {place} stopped: {why:?}");
         if failed && self.healed && self.core.contains(&place) {
             // Its disk failed just before healing, and nothing else would restart it.

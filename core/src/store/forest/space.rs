@@ -104,8 +104,8 @@ impl Forest {
     /// rewrites. Each erasure may rewrite the block that readers use and one that a compaction has
     /// partly consumed.
     fn erasure_blocks_needed(&self) -> u64 {
-        let anew = 2 * u64::from(self.shape.erasures_per_work) + 1;
-        self.run_max(Admits::Erasures.bytes(self)) + anew * STEP_BLOCKS as u64
+        let rewritten = 2 * u64::from(self.shape.erasures_per_work) + 1;
+        self.run_max(Admits::Erasures.bytes(self)) + rewritten * STEP_BLOCKS as u64
     }
 
     /// The maximum size of the current interval's run, in blocks.

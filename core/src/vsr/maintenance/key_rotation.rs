@@ -60,7 +60,7 @@ pub(in crate::vsr) struct Rotation {
     /// This pass cannot prove that no old sector remains, so another is needed.
     found: bool,
     /// Sectors re-encrypted since the process started.
-    anew: u64,
+    rewritten: u64,
     /// Other writes in flight.
     writes: Vec<Part>,
     image: Vec<u8>,
@@ -101,7 +101,7 @@ impl Rotation {
             looked: 0,
             sectors: 0,
             found: false,
-            anew: 0,
+            rewritten: 0,
             writes: Vec::new(),
             image: Vec::new(),
             payload: Vec::new(),
@@ -144,22 +144,22 @@ impl Rotation {
     /// Re-encrypts the first contiguous run of old-key sectors in the chunk. Returns their range, and
     /// whether the entire chunk is now under the new key.
     fn reseal(&mut self, place: Place<'_>, offset: u64) -> (Range<usize>, bool) {
-        let (mut anew, mut all) = (0..0, !self.image.is_empty());
+        let (mut rewritten, mut all) = (0..0, !self.image.is_empty());
         let sectors = self.image.chunks_exact_mut(SECTOR).enumerate();
         for ((number, sector), at) in sectors.zip((offset..).step_by(SECTOR)) {
             match sector::reseal(place, at, sector, &mut self.payload) {
-                Resealed::Anew if anew.is_empty() => anew = number..number + 1,
-                Resealed::Anew => anew.end = number + 1,
+                Resealed::Anew if rewritten.is_empty() => rewritten = number..number + 1,
+                Resealed::Anew => rewritten.end = number + 1,
                 found => {
                     all &= found == Resealed::Whole;
-                    if !anew.is_empty() {
+                    if !rewritten.is_empty() {
                         // The rest is examined after this write.
-                        return (anew, false);
+                        return (rewritten, false);
                     }
                 }
             }
         }
-        (anew, all)
+        (rewritten, all)
     }
 }
 
@@ -182,7 +182,7 @@ pub(in crate::vsr) fn may_write(rotation: &mut Option<Rotation>, part: Part) -> 
 impl fmt::Display for Rotation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let percent = self.looked * 100 / self.parts.max(1);
-        write!(f, "{percent} % scanned, {} sectors re-encrypted", self.anew)
+        write!(f, "{percent} % scanned, {} sectors re-encrypted", self.rewritten)
     }
 }
 
@@ -271,18 +271,20 @@ impl<M: Machine> Replica<M> {
         rotation.image.extend_from_slice(read.as_deref().unwrap_or_default());
         drop(read);
         let zone = if offset < rotation.layout.hot_size() { Zone::Wal } else { Zone::Grid };
-        let (anew, all) = rotation.reseal(self.config.place(zone).under(self.sealing.as_deref()), offset);
-        if anew.is_empty() && (all || again) {
+        let (rewritten, all) =
+            rotation.reseal(self.config.place(zone).under(self.sealing.as_deref()), offset);
+        if rewritten.is_empty() && (all || again) {
             return self.looked_at(effects);
         }
-        if anew.is_empty() {
+        if rewritten.is_empty() {
             // A read may fail or be misdirected, so unreadable or absent sectors are read a second time.
             return self.read_to_reseal(true, effects);
         }
-        let Some(mut data) = self.pool.draft(anew.len() * SECTOR) else { return };
-        let at = offset + (anew.start * SECTOR) as u64;
-        data.extend(&rotation.image[anew.start * SECTOR..anew.end * SECTOR]).expect("as large as asked for");
-        (rotation.found, rotation.anew) = (true, rotation.anew + anew.len() as u64);
+        let Some(mut data) = self.pool.draft(rewritten.len() * SECTOR) else { return };
+        let at = offset + (rewritten.start * SECTOR) as u64;
+        data.extend(&rotation.image[rewritten.start * SECTOR..rewritten.end * SECTOR])
+            .expect("as large as asked for");
+        (rotation.found, rotation.rewritten) = (true, rotation.rewritten + rewritten.len() as u64);
         rotation.stage = Stage::Writing { through: all };
         let token = Waits::Resealed.token();
         Self::submit(effects, DiskOp::Write { token, offset: at, data: data.seal(), durable: false });

@@ -325,7 +325,7 @@ fn read_under(stored: &mut Stored, keys: [u64; 2]) -> u64 {
 #[test]
 fn h41_what_is_under_the_old_key_is_written_and_what_is_under_none_is_read_twice() {
     use Waits::{Resealed, ToReseal};
-    for (keys, done, anew) in [
+    for (keys, done, rewritten) in [
         ([2, 2], &[ToReseal][..], 0),
         ([2, 0], &[ToReseal, ToReseal], 0),
         ([1, 1], &[ToReseal, Resealed], 2),
@@ -337,12 +337,12 @@ fn h41_what_is_under_the_old_key_is_written_and_what_is_under_none_is_read_twice
         stored.complete_all();
         assert_eq!(
             (&stored.done[..], stored.one.writes.is_pending()),
-            (done, anew > 0),
+            (done, rewritten > 0),
             "an entry may have waited"
         );
         assert_eq!(
             stored.one.rotation().unwrap().to_string(),
-            alloc::format!("2 % scanned, {anew} sectors re-encrypted")
+            alloc::format!("2 % scanned, {rewritten} sectors re-encrypted")
         );
     }
 }
