@@ -270,7 +270,10 @@ impl Report {
 
 impl fmt::Display for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "\nlast events of seed {}:", self.seed)?;
+        writeln!(f)?;
+        if !self.events.is_empty() {
+            writeln!(f, "last events of seed {}:", self.seed)?;
+        }
         for event in &self.events {
             writeln!(f, "    {event}")?;
         }
