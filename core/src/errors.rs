@@ -53,6 +53,11 @@ registry! {
     Forbidden = 10006, "forbidden", false, "the token or the role does not allow this", "ask for the required permission";
     Unsupported = 10007, "unsupported", false, "the method exists but this release does not support it", "use a newer server";
     Internal = 10008, "internal", true, "internal server error", "retry with the same key";
+    RouteUnknown = 10009, "route_unknown", false, "no HTTP route has this path", "check the path, and the prefix if there is a proxy";
+    MethodNotAllowed = 10010, "method_not_allowed", false, "the route does not support this HTTP method", "use a method that the Allow header lists";
+    UpgradeRequired = 10011, "upgrade_required", false, "the route needs a WebSocket handshake, with the headers Upgrade and Connection", "use a WebSocket client, and make any proxy forward both headers over HTTP/1.1";
+    RequestInvalid = 10012, "request_invalid", false, "the HTTP request has an invalid header, query parameter or body", "correct the part that is named";
+    RequestTimeout = 10013, "request_timeout", true, "the HTTP request did not arrive completely in time", "send it again";
     FrameTooLarge = 11001, "frame_too_large", false, "the frame is larger than the announced limit", "send smaller frames";
     BodyTooLarge = 11002, "body_too_large", false, "the message body is larger than the announced limit", "send a smaller body";
     TooManyInFlight = 11003, "too_many_in_flight", true, "this connection has too many commands in flight", "wait for replies, then retry";
@@ -131,6 +136,7 @@ registry! {
     TokensInvalid = 18006, "tokens_invalid", false, "the tokens file cannot be read, or has an invalid line", "correct the line that is named; `tigerchat token USER` prints a valid one";
     CannotCreate = 18007, "cannot_create", false, "a file or folder exists already or cannot be written", "choose another path; existing files are never overwritten";
     CannotListen = 18008, "cannot_listen", false, "an address cannot be resolved or bound", "stop the process that uses the port, or choose an address of this machine";
+    CertificateInvalid = 18009, "certificate_invalid", false, "the TLS certificate or its private key cannot be read, or they do not match", "name a PEM certificate chain, leaf first, and its unencrypted PEM key";
     PeerKeyUnknown = 19001, "peer_key_unknown", false, "the peer's key is not in this node's configuration", "if the peer belongs to the cluster, add its key under [nodes] and send SIGHUP";
     PeerOtherCluster = 19002, "peer_other_cluster", false, "the peer belongs to another cluster", "compare cluster.id and the addresses in both configurations";
     PeerDistrustsUs = 19003, "peer_distrusts_us", false, "the peer does not accept this node's key", "add this node's key under [nodes] in the peer's configuration and send it SIGHUP";
