@@ -70,6 +70,7 @@ registry! {
     TooManyThreads = 11010, "too_many_threads", false, "the shard has reached its thread limit", "publish without a parent, or ask the operator; if this was a retry, check the history first";
     TooManyErasures = 11011, "too_many_erasures", true, "too many erasures are waiting for a checkpoint", "retry with the same key after a pause";
     TooManyPolicies = 11012, "too_many_policies", false, "the shard has reached its limit of tenants with retention defaults", "reset another tenant's rules to `default`, or set rules per room";
+    RateLimited = 11013, "rate_limited", true, "the user, tenant or address has exceeded a rate limit; nothing was done", "retry after retry_after_ms";
     NoLeader = 12001, "no_leader", true, "the shard has no reachable primary right now", "retry with the same key";
     OutcomeUnknown = 12002, "outcome_unknown", true, "the command may or may not have been committed", "retry with the same key";
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
@@ -77,11 +78,11 @@ registry! {
     TooManyEdges = 12005, "too_many_edges", true, "the shard has reached its edge limit and does not serve this edge", "connect to another edge; operators: stop an edge that is not needed";
     RoomUnknown = 13001, "room_unknown", false, "no room of that name exists", "open the room first";
     KeyConflict = 13002, "key_conflict", false, "the idempotency key was already used with different content; seq is the original message", "use a new key for a new message";
-    KeyTooOld = 13003, "key_too_old", false, "the idempotency key is older than the shard's deduplication window", "check the history first; if the message is not there, send it with a new key";
-    KeyFromFuture = 13004, "key_from_future", false, "the idempotency key's timestamp is more than 60 s ahead of the cluster", "correct the client's clock using server_time; if the key was sent before, check the history first";
+    KeyTooOld = 13003, "key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work", "check the history first; if the message is not there, send it with a new key";
+    KeyFromFuture = 13004, "key_from_future", false, "the idempotency key's timestamp is more than 60 s ahead of the cluster; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work", "make a UUIDv7 from server_time, or correct the client's clock; if the key was sent before, check the history first";
     ExpectationFailed = 13005, "expectation_failed", false, "expect_seq is not the room's head; seq is the current head", "catch up from your position, then decide again";
     RoomNameInvalid = 13006, "room_name_invalid", false, "a room name must be 1 to 128 characters from A-Z a-z 0-9 . _ : -", "choose another name";
-    UserNameInvalid = 13007, "user_name_invalid", false, "a user name must be 1 to 64 printable characters without spaces", "choose another name";
+    UserNameInvalid = 13007, "user_name_invalid", false, "a user name must be 1 to 64 bytes of UTF-8, without spaces or invisible characters", "choose another name";
     NotErasable = 13008, "not_erasable", false, "this room entry is not a message", "check the entry's kind";
     PositionGone = 14001, "position_gone", false, "retention removed this position; first is the oldest retained position", "resubscribe from first";
     EpochMismatch = 14002, "epoch_mismatch", false, "the room was recreated after this cursor was issued", "drop the local copy and resubscribe";
@@ -91,12 +92,12 @@ registry! {
     PositionConflict = 14006, "position_conflict", false, "more than one of from, before, around and a time range was given", "give only one of them";
     RangeEmpty = 14007, "range_empty", false, "since_time is not before until_time", "swap them or widen the range";
     ClusterReplaced = 14008, "cluster_replaced", false, "the client's positions belong to a different cluster; this one may have been restored from a backup", "discard the stored epoch, seq and op, and connect without cluster and floor";
-    KeyInvalid = 15001, "key_invalid", false, "an idempotency key must be 32 hexadecimal digits in UUIDv7 or ULID layout", "generate a valid key";
+    KeyInvalid = 15001, "key_invalid", false, "an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters)", "generate a valid key";
     BodyMissing = 15002, "body_missing", false, "the command needs a body", "add a body";
     ParentUnknown = 15003, "parent_unknown", false, "the parent message does not exist, or retention removed it", "check the thread's parent";
     KindUnknown = 15004, "kind_unknown", false, "this release does not support that message kind", "use a newer server";
     ContentTypeInvalid = 15005, "content_type_invalid", false, "a content type must be at most 64 bytes", "use a shorter one";
-    BodyUnfit = 15006, "body_unfit", false, "the body is not portable JSON: it is nested deeper than 32 levels, has an unpaired surrogate, or has a number beyond the range of a double (1.8e308)", "simplify the body, or send such a value as a string";
+    BodyUnfit = 15006, "body_unfit", false, "the body is not portable JSON: it is nested deeper than 32 levels, has an unpaired surrogate or a duplicate member name, or has a number beyond the range of a double (1.8e308)", "simplify the body, or send such a value as a string";
     HostRefused = 16001, "host_refused", false, "the Host or Origin header names another site", "open the address that the server printed";
     ConfigChanged = 16002, "config_changed", false, "the membership has changed since this request was made", "check the members, then decide again";
     ChangeInFlight = 16003, "change_in_flight", true, "another membership change or leader transfer is in progress", "retry when it has finished";

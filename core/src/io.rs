@@ -179,6 +179,8 @@ impl CloseCode {
     pub const SLOW_CONSUMER: Self = Self(3001);
     pub const IDLE: Self = Self(3002);
     pub const TOO_MANY_CONNECTIONS: Self = Self(3003);
+    /// A new connection or an HTTP command exceeded a rate limit.
+    pub const RATE_LIMITED: Self = Self(3004);
     pub const UNAUTHENTICATED: Self = Self(3500);
     pub const PROTOCOL: Self = Self(3501);
 }

@@ -76,8 +76,9 @@ fn converse(transport: Transport, bytes: &[u8]) {
     let talker = world.heard.remove(&TALKER).unwrap_or_default();
     if transport == Transport::Line {
         assert!(talker.is_empty() || talker.ends_with(b"\n"), "output ends with a complete line");
+        let text = std::str::from_utf8(&talker).expect("output is UTF-8");
         assert!(
-            talker.iter().all(|byte| *byte >= b' ' || b"\n\t".contains(byte)),
+            !text.contains(|char: char| char.is_control() && !"\n\t".contains(char)),
             "output has no terminal control characters"
         );
     } else if transport == Transport::WebSocket {
@@ -112,6 +113,10 @@ fn request_each(world: &mut World, bytes: &[u8]) {
 fn read_frames(mut bytes: &[u8]) -> Vec<String> {
     let mut frames = Vec::new();
     while let [head, len, rest @ ..] = bytes {
+        if (*head, *len) == (0x89, 0) {
+            bytes = rest;
+            continue;
+        }
         assert_eq!(*head, 0x81, "an unfragmented text frame");
         let (size, rest) = match len {
             126 => (usize::from(u16::from_be_bytes([rest[0], rest[1]])), &rest[2..]),

@@ -53,7 +53,7 @@ use crate::wire::retention::Retain;
 
 pub use self::erase::erased_seq;
 pub use self::inspect::{RoomView, Usage};
-pub use self::names::{is_room_name, is_user_name};
+pub use self::names::{check_new_user_name, is_new_user_name, is_room_name, is_user_name};
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use crate::shard::limits::{LIMITS, Limits};
 

@@ -12,11 +12,53 @@ pub fn is_room_name(name: &str) -> bool {
     (1..=ROOM_NAME_MAX).contains(&name.len()) && name.as_bytes().iter().all(allowed)
 }
 
-/// Whether `name` is 1 to 64 bytes of UTF-8 without control, space, invisible or bidirectional-control
-/// characters.
+/// Whether `name` is 1 to 64 bytes of UTF-8 without control characters, spaces and the common invisible ones.
+///
+/// Replicas execute this rule, so it cannot change. [`check_new_user_name`] is stricter.
 #[must_use]
 pub fn is_user_name(name: &str) -> bool {
     (1..=USER_NAME_MAX).contains(&name.len()) && name.chars().all(is_visible)
+}
+
+/// The rule for names that are being chosen: [`is_user_name`], and no character that is blank or that Unicode
+/// calls default ignorable. The error names the cause.
+pub fn check_new_user_name(name: &str) -> Result<(), &'static str> {
+    if name.is_empty() {
+        Err("the user name is empty")
+    } else if name.len() > USER_NAME_MAX {
+        Err("the user name is longer than 64 bytes of UTF-8")
+    } else if !is_user_name(name) || name.chars().any(is_blank) {
+        Err("the user name has a space, a control character or an invisible character")
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether [`check_new_user_name`] accepts `name`.
+#[must_use]
+pub fn is_new_user_name(name: &str) -> bool {
+    check_new_user_name(name).is_ok()
+}
+
+/// The characters without a glyph that [`is_visible`] accepts.
+fn is_blank(char: char) -> bool {
+    matches!(
+        char,
+        '\u{34f}'
+            | '\u{61c}'
+            | '\u{115f}'..='\u{1160}'
+            | '\u{17b4}'..='\u{17b5}'
+            | '\u{180b}'..='\u{180f}'
+            | '\u{2800}'
+            | '\u{3164}'
+            | '\u{fe00}'..='\u{fe0f}'
+            | '\u{ffa0}'
+            | '\u{13430}'..='\u{13442}'
+            | '\u{16fe4}'
+            | '\u{1bca0}'..='\u{1bca3}'
+            | '\u{1d159}'
+            | '\u{1d173}'..='\u{1d17a}'
+    )
 }
 
 fn is_visible(char: char) -> bool {
@@ -64,6 +106,16 @@ impl UserName {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn new_names_have_no_blank_characters_but_old_ones_stay_valid() {
+        for blank in ['\u{3164}', '\u{34f}', '\u{61c}', '\u{fe0f}', '\u{2800}', '\u{115f}', '\u{ffa0}'] {
+            let name = alloc::format!("ada{blank}");
+            assert!(is_user_name(&name) && !is_new_user_name(&name), "{blank:?}");
+        }
+        assert!(["ann", "Jürgen", "李", "علي", "🐯"].into_iter().all(is_new_user_name));
+        assert!(check_new_user_name(&"李".repeat(22)).unwrap_err().contains("64 bytes"));
+    }
 
     #[test]
     fn names_are_what_the_registry_says() {

@@ -2,23 +2,73 @@
 //!
 //! A body is forwarded verbatim in the frames of every subscriber. A client that cannot parse one frame is
 //! stuck: it sees a gap, requests the message again and fails again. Parsers differ, so the edge rejects what
-//! common ones reject: deep nesting, unpaired surrogates, and numbers beyond the range of a double.
+//! common ones reject: deep nesting, unpaired surrogates, and numbers beyond the range of a double. It also
+//! rejects duplicate member names, of which parsers keep different values.
+
+use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
+
+use super::envelope::unquote;
+use crate::errors::ErrorCode;
 
 /// Maximum nesting of objects and arrays. The strictest common default is 64, and the frame adds its own
 /// levels.
-pub(super) const DEPTH_MAX: u32 = 32;
+const DEPTH_MAX: usize = 32;
 
-/// Whether common parsers accept `json`, which must already be valid JSON.
-pub(super) fn is_portable(json: &[u8]) -> bool {
-    let (mut at, mut depth) = (0, 0);
+/// Number of member names that are compared without allocation.
+const FEW: usize = 16;
+
+/// The member names seen so far, each with the offset of its object.
+#[derive(Default)]
+struct Names<'a> {
+    few: [(usize, &'a str); FEW],
+    len: usize,
+    others: BTreeSet<(usize, Cow<'a, str>)>,
+}
+
+impl<'a> Names<'a> {
+    /// Returns false if the object already has this name.
+    fn insert(&mut self, object: usize, name: Cow<'a, str>) -> bool {
+        if self.few[..self.len].contains(&(object, &name)) {
+            return false;
+        }
+        match name {
+            Cow::Borrowed(name) if self.len < FEW && self.others.is_empty() => {
+                self.few[self.len] = (object, name);
+                self.len += 1;
+                true
+            }
+            name => self.others.insert((object, name)),
+        }
+    }
+}
+
+pub(super) fn check_portable(json: &str) -> Result<(), ErrorCode> {
+    if is_portable(json) { Ok(()) } else { Err(ErrorCode::BodyUnfit) }
+}
+
+/// Whether common parsers accept `text`, which must already be valid JSON, and agree on its value.
+fn is_portable(text: &str) -> bool {
+    let (json, mut at, mut depth) = (text.as_bytes(), 0, 0);
+    let (mut starts, mut names) = ([0; DEPTH_MAX + 1], Names::default());
     while let Some(byte) = json.get(at) {
         match byte {
-            b'{' | b'[' => depth += 1,
+            b'{' | b'[' if depth == DEPTH_MAX => return false,
+            b'{' | b'[' => {
+                depth += 1;
+                starts[depth] = at;
+            }
             b'}' | b']' => depth -= 1,
-            b'"' => match string(&json[at + 1..]) {
-                Some(len) => at += len,
-                None => return false,
-            },
+            b'"' => {
+                let Some(len) = string(&json[at + 1..]) else { return false };
+                let is_name = json[at + len + 1..].trim_ascii_start().starts_with(b":");
+                if is_name
+                    && !unquote(&text[at..=at + len]).is_some_and(|name| names.insert(starts[depth], name))
+                {
+                    return false;
+                }
+                at += len;
+            }
             b'-' | b'0'..=b'9' => {
                 let is_part = |byte: &&u8| matches!(byte, b'-' | b'+' | b'.' | b'e' | b'E' | b'0'..=b'9');
                 let len = json[at..].iter().take_while(is_part).count();
@@ -28,9 +78,6 @@ pub(super) fn is_portable(json: &[u8]) -> bool {
                 at += len - 1;
             }
             _ => {}
-        }
-        if depth > DEPTH_MAX {
-            return false;
         }
         at += 1;
     }
@@ -87,6 +134,7 @@ mod tests {
         for json in [
             r#"{"text":"Hello","n":[1,-2.5e-7,0.1E+10,{}],"t":true,"x":null}"#,
             r#""\"quoted\" \\ \n é 🐯 \ud83d\udc2f \u00e9""#,
+            r#"{"a":{"a":"a","b":[{"a":1},{"a":2}]},"b":"a"}"#,
             "1e308",
             "-1.7976931348623157e308",
             "0e999",
@@ -95,7 +143,7 @@ mod tests {
             r#"{"brackets":"[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[[["}"#,
             &nested(32),
         ] {
-            assert!(is_portable(json.as_bytes()), "{json}");
+            assert!(is_portable(json), "{json}");
             assert!(serde_json::from_str::<serde_json::Value>(json).is_ok(), "{json}");
         }
     }
@@ -110,12 +158,15 @@ mod tests {
             r#""\ud83d x""#,
             r#""\ud83d\u0041""#,
             r#""\ud83d\ud83d\udc2f""#,
+            r#"{"a":1,"b":{},"a" :2}"#,
+            r#"[{"\u0061":1,"a":2}]"#,
+            &format!("{{{}\"19\":0}}", (0..20).map(|name| format!("\"{name}\":0,")).collect::<String>()),
             "[1e999]",
             "1.8e308",
             "1e99999999999999999999",
             &long,
         ] {
-            assert!(!is_portable(json.as_bytes()), "{json}");
+            assert!(!is_portable(json), "{json}");
         }
     }
 }

@@ -1,66 +1,49 @@
-//! Parsing of client commands from a JSON frame or a text line. Commands borrow from the input, without
-//! allocation.
+//! Client commands, and their parsing from JSON. A command borrows from the input, and allocates only for
+//! strings with escapes.
 
 use alloc::borrow::Cow;
-use alloc::string::String;
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-
-use super::body::is_portable;
-use super::page::{self, AskedPage};
+use super::body::check_portable;
+use super::envelope::{Envelope, Members, bad_id};
+use super::page;
+use super::refusal::Refusal;
 use crate::errors::ErrorCode;
 use crate::types::ClusterId;
 use crate::wire::chat::Key;
 use crate::wire::page::Span;
 
-/// A parsed command and its client-chosen id (zero in the line protocol).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Asked<'a> {
-    pub(super) id: u32,
-    pub(super) method: Method<'a>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A command of any transport.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Method<'a> {
     Connect {
-        token: Token<'a>,
+        token: Cow<'a, str>,
         /// The highest op whose effects the user has seen on any connection. No read returns older state.
         floor: u64,
         /// The cluster that the client's floor and positions belong to, if given.
         cluster: Option<ClusterId>,
     },
     Ping,
-    RoomOpen {
-        room: &'a str,
-    },
-    /// Line protocol only: opens the room and subscribes to it.
-    Join {
-        room: &'a str,
-    },
+    Whoami,
+    Status,
+    InRoom(Cow<'a, str>, RoomMethod<'a>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RoomMethod<'a> {
+    Open,
     Subscribe {
-        room: &'a str,
         since: Since,
+        /// The client prefers counts to single presence changes while the room is large.
+        counts: bool,
     },
-    Unsubscribe {
-        room: &'a str,
-    },
-    Publish {
-        room: &'a str,
-        key: Option<Key>,
-        parent: u64,
-        expect_seq: Option<u64>,
-        body: &'a [u8],
-        json: bool,
-    },
+    Unsubscribe,
+    Publish(NewMessage<'a>),
     /// Erases a message's content.
     Erase {
-        room: &'a str,
         key: Option<Key>,
         seq: u64,
     },
     History {
-        room: &'a str,
         /// The thread's parent, or zero for the whole room.
         thread: u64,
         span: Span,
@@ -68,35 +51,19 @@ pub(super) enum Method<'a> {
         read: Reading,
     },
     Presence {
-        room: &'a str,
+        /// The name after which the page starts, and the maximum number of names, if the client pages.
+        page: Option<(Cow<'a, str>, u32)>,
         read: Reading,
     },
-    /// Line protocol only: prints the floor to pass with the next login.
-    Floor,
-    Whoami,
-    Status,
-    Help,
-    Exit,
 }
 
-/// A token as received. In JSON it may contain escapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Token<'a> {
-    Plain(&'a [u8]),
-    /// A JSON string.
-    Quoted(&'a str),
-}
-
-impl<'a> Token<'a> {
-    /// The unescaped token, or `None` if it is not a valid JSON string.
-    pub(super) fn bytes(self) -> Option<Cow<'a, [u8]>> {
-        match self {
-            Self::Plain(bytes) => Some(Cow::Borrowed(bytes)),
-            Self::Quoted(json) => {
-                serde_json::from_str(json).ok().map(|text: String| text.into_bytes().into())
-            }
-        }
-    }
+pub(super) struct NewMessage<'a> {
+    pub(super) key: Option<Key>,
+    pub(super) parent: u64,
+    pub(super) expect_seq: Option<u64>,
+    pub(super) body: &'a [u8],
+    pub(super) json: bool,
 }
 
 /// The consistency requirements of a read.
@@ -108,14 +75,13 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    pub(super) fn asked(floor: Option<&str>, consistency: Option<&str>) -> Result<Self, ErrorCode> {
-        let linearizable = match consistency {
+    pub(super) fn parse(members: &Members<'_>) -> Result<Self, Refusal> {
+        let linearizable = match members.text("consistency")?.as_deref() {
             None | Some("local") => false,
             Some("linearizable") => true,
-            Some(_) => return Err(ErrorCode::Malformed),
+            Some(_) => return Err(Refusal::of_member("consistency", "must be local or linearizable")),
         };
-        let floor = floor.map_or(Ok(0), str::parse).map_err(|_| ErrorCode::Malformed)?;
-        Ok(Self { floor, linearizable })
+        Ok(Self { floor: members.number("floor")?.unwrap_or(0), linearizable })
     }
 }
 
@@ -131,248 +97,102 @@ pub(super) enum Since {
     Last(u32),
 }
 
-/// A parse error and the id of the command to answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
-    pub(super) id: u32,
-    pub(super) error: ErrorCode,
-}
-
 /// Maximum number of messages in a history page, and maximum `last`.
 pub(super) const PAGE_MAX: u32 = 200;
 
-#[derive(Deserialize)]
-struct Envelope<'a> {
-    #[serde(default)]
-    id: u32,
-    #[serde(borrow, default)]
-    connect: Option<Connect<'a>>,
-    #[serde(default)]
-    ping: Option<Nothing>,
-    #[serde(borrow, default)]
-    room_open: Option<Room<'a>>,
-    #[serde(borrow, default)]
-    subscribe: Option<Subscribe<'a>>,
-    #[serde(borrow, default)]
-    unsubscribe: Option<Room<'a>>,
-    #[serde(borrow, default)]
-    publish: Option<Publish<'a>>,
-    #[serde(borrow, default)]
-    erase: Option<Erase<'a>>,
-    #[serde(borrow, default)]
-    history: Option<AskedPage<'a>>,
-    #[serde(borrow, default)]
-    presence: Option<Presence<'a>>,
-    #[serde(default)]
-    whoami: Option<Nothing>,
-    #[serde(default)]
-    status: Option<Nothing>,
-}
-
-#[derive(Deserialize)]
-struct Nothing {}
-
-#[derive(Deserialize)]
-struct Connect<'a> {
-    #[serde(borrow)]
-    token: &'a RawValue,
-    #[serde(borrow, default)]
-    floor: Option<&'a str>,
-    #[serde(borrow, default)]
-    cluster: Option<&'a str>,
-}
-
-#[derive(Deserialize)]
-struct Room<'a> {
-    room: &'a str,
-}
-
-#[derive(Deserialize)]
-struct Subscribe<'a> {
-    room: &'a str,
-    #[serde(borrow, default)]
-    since: Option<Position<'a>>,
-    #[serde(default)]
-    last: Option<u32>,
-}
-
-#[derive(Deserialize)]
-struct Position<'a> {
-    #[serde(borrow, default)]
-    epoch: Option<&'a str>,
-    seq: &'a str,
-}
-
-#[derive(Deserialize)]
-struct Publish<'a> {
-    room: &'a str,
-    #[serde(borrow, default)]
-    key: Option<&'a str>,
-    #[serde(borrow, default)]
-    body: Option<&'a RawValue>,
-    #[serde(borrow, default)]
-    expect_seq: Option<&'a str>,
-    #[serde(borrow, default)]
-    parent: Option<&'a str>,
-}
-
-#[derive(Deserialize)]
-struct Erase<'a> {
-    room: &'a str,
-    #[serde(borrow, default)]
-    key: Option<&'a str>,
-    seq: &'a str,
-}
-
-#[derive(Deserialize)]
-struct Presence<'a> {
-    room: &'a str,
-    #[serde(borrow, default)]
-    floor: Option<&'a str>,
-    #[serde(borrow, default)]
-    consistency: Option<&'a str>,
-}
-
-/// The `text` field of a JSON body, shown to line-protocol clients.
-#[derive(Deserialize)]
-pub(super) struct TextBody<'a> {
-    #[serde(borrow)]
-    pub(super) text: Cow<'a, str>,
-}
-
-/// Parses a JSON envelope.
-pub(super) fn parse_json(bytes: &[u8]) -> Result<Asked<'_>, Refused> {
-    let refuse = |id, error| Err(Refused { id, error });
-    // `{}` is a heartbeat.
-    let Ok(envelope) = serde_json::from_slice::<Envelope<'_>>(bytes) else {
-        return refuse(0, ErrorCode::Malformed);
+/// Parses a JSON envelope into its id, which is zero if it has no valid one, and its command.
+pub(super) fn parse_json(bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
+    let Some(envelope) = Envelope::parse(bytes) else { return (0, Err(ErrorCode::Malformed.into())) };
+    let id = match envelope.id() {
+        Ok(id) => id,
+        Err(refusal) => return (0, Err(refusal)),
     };
-    let id = envelope.id;
-    let number = |text: &str| text.parse::<u64>().map_err(|_| Refused { id, error: ErrorCode::Malformed });
-    let method = if let Some(connect) = envelope.connect {
-        let cluster = |text| u128::from_str_radix(text, 16).map(ClusterId);
-        Method::Connect {
-            token: Token::Quoted(connect.token.get()),
-            floor: connect.floor.map_or(Ok(0), number)?,
-            cluster: connect
-                .cluster
-                .map(cluster)
-                .transpose()
-                .map_err(|_| Refused { id, error: ErrorCode::Malformed })?,
-        }
-    } else if let Some(publish) = envelope.publish {
-        let Some(body) = publish.body else { return refuse(id, ErrorCode::BodyMissing) };
-        let Some(key) = publish.key.and_then(parse_key) else { return refuse(id, ErrorCode::KeyInvalid) };
-        if !is_portable(body.get().as_bytes()) {
-            return refuse(id, ErrorCode::BodyUnfit);
-        }
-        Method::Publish {
-            room: publish.room,
-            key: Some(key),
-            parent: publish.parent.map_or(Ok(0), number)?,
-            expect_seq: publish.expect_seq.map(number).transpose()?,
-            body: body.get().as_bytes(),
-            json: true,
-        }
-    } else if let Some(subscribe) = envelope.subscribe {
-        let since = match (subscribe.since, subscribe.last) {
-            (Some(since), None) => {
-                Since::Position { epoch: since.epoch.map(number).transpose()?, seq: number(since.seq)? }
+    let method = match (envelope.mistake, &envelope.method) {
+        (Some(mistake), _) => Err(mistake),
+        // `{}` is a heartbeat.
+        (None, None) if envelope.size == 0 => Ok(Method::Ping),
+        (None, None) => Err(ErrorCode::UnknownMethod.into()),
+        (None, Some(members)) => method(members)
+            .and_then(|method| if id > 0 || method == Method::Ping { Ok(method) } else { Err(bad_id()) }),
+    };
+    (id, method)
+}
+
+fn method<'a>(members: &Members<'a>) -> Result<Method<'a>, Refusal> {
+    Ok(match members.name {
+        "ping" => Method::Ping,
+        "whoami" => Method::Whoami,
+        "status" => Method::Status,
+        "connect" => {
+            let cluster = members.text("cluster")?.map(|text| u128::from_str_radix(&text, 16));
+            let cluster =
+                cluster.transpose().map_err(|_| Refusal::of_member("cluster", "must be hexadecimal"))?;
+            Method::Connect {
+                token: members.required("token", Members::text)?,
+                floor: members.number("floor")?.unwrap_or(0),
+                cluster: cluster.map(ClusterId),
             }
-            (None, Some(last)) => Since::Last(last.min(PAGE_MAX)),
-            (None, None) => Since::Now,
-            (Some(_), Some(_)) => return refuse(id, ErrorCode::Malformed),
-        };
-        Method::Subscribe { room: subscribe.room, since }
-    } else if let Some(history) = envelope.history {
-        history.method().map_err(|error| Refused { id, error })?
-    } else if let Some(erase) = envelope.erase {
-        let Some(key) = erase.key.and_then(parse_key) else { return refuse(id, ErrorCode::KeyInvalid) };
-        Method::Erase { room: erase.room, key: Some(key), seq: number(erase.seq)? }
-    } else if let Some(Room { room }) = envelope.unsubscribe {
-        Method::Unsubscribe { room }
-    } else if let Some(Room { room }) = envelope.room_open {
-        Method::RoomOpen { room }
-    } else if let Some(Presence { room, floor, consistency }) = envelope.presence {
-        let read = Reading::asked(floor, consistency).map_err(|error| Refused { id, error })?;
-        Method::Presence { room, read }
-    } else if envelope.whoami.is_some() {
-        Method::Whoami
-    } else if envelope.status.is_some() {
-        Method::Status
-    } else if envelope.ping.is_some() || (id == 0 && bytes.trim_ascii() == b"{}") {
-        return Ok(Asked { id, method: Method::Ping });
+        }
+        _ => Method::InRoom(members.required("room", Members::text)?, room_method(members)?),
+    })
+}
+
+fn room_method<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
+    let key = || members.text("key")?.map(|text| parse_key(&text)).transpose();
+    Ok(match members.name {
+        "publish" => {
+            let body = members.json("body").ok_or(ErrorCode::BodyMissing)?;
+            let key = key()?;
+            check_portable(body)?;
+            let (parent, expect_seq) =
+                (members.number("parent")?.unwrap_or(0), members.number("expect_seq")?);
+            RoomMethod::Publish(NewMessage { key, parent, expect_seq, body: body.as_bytes(), json: true })
+        }
+        "room_open" => RoomMethod::Open,
+        "subscribe" => subscribe(members)?,
+        "unsubscribe" => RoomMethod::Unsubscribe,
+        "erase" => RoomMethod::Erase { key: key()?, seq: members.required("seq", Members::number)? },
+        "history" => page::parse_json(members)?,
+        "presence" => {
+            let (after, limit) = (members.text("after")?, members.count("limit", u32::MAX)?);
+            let is_paged = after.is_some() || limit.is_some();
+            let page = is_paged.then(|| (after.unwrap_or_default(), limit.unwrap_or(u32::MAX)));
+            RoomMethod::Presence { page, read: Reading::parse(members)? }
+        }
+        _ => return Err(ErrorCode::UnknownMethod.into()),
+    })
+}
+
+fn subscribe<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
+    let since = match (members.object(("since", &["epoch", "seq"]))?, members.count("last", PAGE_MAX)?) {
+        (Some(since), None) => {
+            Since::Position { epoch: since.number("epoch")?, seq: since.required("seq", Members::number)? }
+        }
+        (None, Some(last)) => Since::Last(last),
+        (None, None) => Since::Now,
+        (Some(_), Some(_)) => return Err(Refusal::of_member("last", "cannot be combined with `since`")),
+    };
+    let counts = match members.text("presence")?.as_deref() {
+        None | Some("users") => false,
+        Some("counts") => true,
+        Some(_) => return Err(Refusal::of_member("presence", "must be users or counts")),
+    };
+    Ok(RoomMethod::Subscribe { since, counts })
+}
+
+/// Parses an idempotency key: 32 hexadecimal digits, with any hyphens, or a ULID's 26 characters.
+pub(super) fn parse_key(text: &str) -> Result<Key, Refusal> {
+    const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+    let base32 = |byte: u8| CROCKFORD.iter().position(|digit| *digit == byte.to_ascii_uppercase());
+    let digits = || text.bytes().filter(|byte| *byte != b'-');
+    let key = if text.len() == 26 {
+        text.bytes().try_fold(0_u128, |key, byte| Some(key.checked_mul(32)? | base32(byte)? as u128))
+    } else if digits().count() == 32 {
+        digits().try_fold(0_u128, |key, byte| Some(key << 4 | u128::from(char::from(byte).to_digit(16)?)))
     } else {
-        return refuse(id, ErrorCode::UnknownMethod);
+        None
     };
-    if id == 0 { refuse(0, ErrorCode::Malformed) } else { Ok(Asked { id, method }) }
-}
-
-/// Parses an idempotency key: 32 hexadecimal digits. Hyphens are ignored, so UUID notation works.
-fn parse_key(text: &str) -> Option<Key> {
-    let mut key = [0; 16];
-    let mut digits = 0;
-    for byte in text.bytes().filter(|byte| *byte != b'-') {
-        let digit = char::from(byte).to_digit(16)?;
-        let at = key.get_mut(digits / 2)?;
-        *at = *at << 4 | u8::try_from(digit).ok()?;
-        digits += 1;
-    }
-    (digits == 32).then_some(Key(key))
-}
-
-/// Parses a line of the line protocol. `room` is the most recently joined room.
-pub(super) fn parse_line<'a>(line: &'a [u8], room: Option<&'a str>) -> Result<Asked<'a>, Refused> {
-    let refuse = |error| Err(Refused { id: 0, error });
-    let Ok(line) = core::str::from_utf8(line) else { return refuse(ErrorCode::Malformed) };
-    let line = line.trim_end_matches(['\r', '\n']);
-    let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
-    let rest = rest.trim();
-    let joined = room.ok_or(Refused { id: 0, error: ErrorCode::NotSubscribed });
-    let method = match word.trim() {
-        "login" => {
-            let (token, floor) = rest.split_once(' ').unwrap_or((rest, "0"));
-            let Ok(floor) = floor.trim().parse() else { return refuse(ErrorCode::Malformed) };
-            Method::Connect { token: Token::Plain(token.as_bytes()), floor, cluster: None }
-        }
-        "join" => Method::Join { room: rest },
-        "leave" => Method::Unsubscribe { room: if rest.is_empty() { joined? } else { rest } },
-        "send" | "send-key" => {
-            let (key, body) = if word == "send" {
-                (None, rest)
-            } else {
-                let (key, body) = rest.split_once(' ').unwrap_or((rest, ""));
-                (Some(parse_key(key).ok_or(Refused { id: 0, error: ErrorCode::KeyInvalid })?), body)
-            };
-            if body.is_empty() {
-                return refuse(ErrorCode::BodyMissing);
-            }
-            let body = body.as_bytes();
-            Method::Publish { room: joined?, key, parent: 0, expect_seq: None, body, json: false }
-        }
-        "erase" => {
-            let Ok(seq) = rest.trim_start_matches('#').parse() else { return refuse(ErrorCode::Malformed) };
-            Method::Erase { room: joined?, key: None, seq }
-        }
-        "users" => Method::Presence { room: joined?, read: Reading::default() },
-        "history" => page::line(joined?, 0, rest).map_err(|error| Refused { id: 0, error })?,
-        "thread" => page::thread_line(joined?, rest).map_err(|error| Refused { id: 0, error })?,
-        "reply" => {
-            let (parent, body) = rest.split_once(' ').unwrap_or((rest, ""));
-            let Ok(parent) = parent.parse() else { return refuse(ErrorCode::Malformed) };
-            if body.is_empty() {
-                return refuse(ErrorCode::BodyMissing);
-            }
-            let body = body.as_bytes();
-            Method::Publish { room: joined?, key: None, parent, expect_seq: None, body, json: false }
-        }
-        "floor" => Method::Floor,
-        "help" => Method::Help,
-        "exit" | "quit" => Method::Exit,
-        "" => Method::Ping,
-        _ => return refuse(ErrorCode::UnknownMethod),
-    };
-    Ok(Asked { id: 0, method })
+    key.map(|key| Key(key.to_be_bytes())).ok_or(ErrorCode::KeyInvalid.into())
 }
 
 #[cfg(test)]
@@ -381,42 +201,45 @@ mod tests {
 
     #[test]
     fn an_envelope_names_its_method_or_the_error_names_the_envelope() {
-        let asked = parse_json(br#"{"id":3,"publish":{"room":"r","key":"019a00000000000000000000000000ff","body":{"text":"x"}}}"#);
-        let Ok(Asked { id: 3, method: Method::Publish { room: "r", body, .. } }) = asked else {
-            panic!("{asked:?}")
+        let parsed = parse_json(br#"{"id":3,"publish":{"room":"r","key":"019a00000000000000000000000000ff","body":{"text":"x"}}}"#);
+        let (3, Ok(Method::InRoom(room, RoomMethod::Publish(message)))) = &parsed else {
+            panic!("{parsed:?}")
         };
-        assert_eq!(body, br#"{"text":"x"}"#);
-        let error = |bytes: &[u8]| parse_json(bytes).unwrap_err();
-        assert_eq!(error(b"nonsense"), Refused { id: 0, error: ErrorCode::Malformed });
-        assert_eq!(error(br#"{"id":4,"fly":{}}"#), Refused { id: 4, error: ErrorCode::UnknownMethod });
-        assert_eq!(error(br#"{"id":5,"publish":{"room":"r","body":1}}"#).error, ErrorCode::KeyInvalid);
-        assert_eq!(parse_json(b"{}").unwrap().method, Method::Ping);
+        assert_eq!((&**room, message.body), ("r", &br#"{"text":"x"}"#[..]));
+        assert_eq!(parse_json(b"nonsense"), (0, Err(ErrorCode::Malformed.into())));
+        assert_eq!(parse_json(br#"{"id":4,"fly":{}}"#), (4, Err(ErrorCode::UnknownMethod.into())));
+        let short_key = parse_json(br#"{"id":5,"publish":{"room":"r","key":"00","body":1}}"#);
+        assert_eq!(short_key, (5, Err(ErrorCode::KeyInvalid.into())));
+        assert_eq!(parse_json(b"{}"), (0, Ok(Method::Ping)));
     }
 
     #[test]
-    fn a_line_is_a_word_and_the_rest() {
-        assert_eq!(parse_line(b"join general\r\n", None).unwrap().method, Method::Join { room: "general" });
-        assert_eq!(parse_line(b"send hi", None).unwrap_err().error, ErrorCode::NotSubscribed);
-        let asked = parse_line(b"send hi there", Some("general")).unwrap();
-        assert!(matches!(asked.method, Method::Publish { body: b"hi there", json: false, .. }));
-        assert_eq!(parse_line(b"\xFF", None).unwrap_err().error, ErrorCode::Malformed);
-    }
-
-    #[test]
-    fn h48_every_door_takes_a_floor() {
-        let line = |line: &'static [u8]| parse_line(line, None).map(|asked| asked.method);
-        let login = |floor| Ok(Method::Connect { token: Token::Plain(b"demo:ada"), floor, cluster: None });
-        assert_eq!(line(b"login demo:ada"), login(0));
-        assert_eq!(line(b"login demo:ada 9001\r\n"), login(9001));
-        for wrong in [&b"login demo:ada x"[..], b"login demo:ada -1", b"login demo:ada 1 2"] {
-            assert_eq!(parse_line(wrong, None).unwrap_err().error, ErrorCode::Malformed);
+    fn a_key_is_hexadecimal_or_a_ulid() {
+        let key = Ok(Key(0x0156_3e3a_b5d3_d676_4c61_efb9_9302_bd5b_u128.to_be_bytes()));
+        for text in [
+            "01563e3ab5d3d6764c61efb99302bd5b",
+            "01563E3A-B5D3-D676-4C61-EFB99302BD5B",
+            "01ARZ3NDEKTSV4RRFFQ69G5FAV",
+            "01arz3ndektsv4rrffq69g5fav",
+        ] {
+            assert_eq!(parse_key(text), key, "{text}");
         }
+        for text in ["", "81ARZ3NDEKTSV4RRFFQ69G5FAV", "01ARZ3NDEKTSV4RRFFQ69G5FAU", &"0".repeat(33)] {
+            assert_eq!(parse_key(text), Err(ErrorCode::KeyInvalid.into()), "{text}");
+        }
+    }
+
+    #[test]
+    fn h48_json_reads_take_a_floor() {
         for what in ["history", "presence"] {
             let ask = |members: &str| {
                 let json = alloc::format!(r#"{{"id":1,"{what}":{{"room":"r"{members}}}}}"#);
-                match parse_json(json.as_bytes()).map(|asked| asked.method) {
-                    Ok(Method::History { read, .. } | Method::Presence { read, .. }) => Ok(read),
-                    other => Err(other.map(|_| ()).unwrap_err().error),
+                match parse_json(json.as_bytes()).1 {
+                    Ok(Method::InRoom(
+                        _,
+                        RoomMethod::History { read, .. } | RoomMethod::Presence { read, .. },
+                    )) => Ok(read),
+                    other => Err(other.unwrap_err().error),
                 }
             };
             assert_eq!(ask(""), Ok(Reading::default()));

@@ -3,13 +3,14 @@
 //! Invariant: output to a client is ordered and never dropped. Messages that would exceed the send budget are
 //! deferred: the subscription falls back to reading from history (H55).
 
-use alloc::collections::VecDeque;
-use alloc::string::String;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::EdgeLimits;
 use super::auth::User;
+use super::line::LineState;
+use super::rate::{Payer, Source};
 use crate::io::{EdgeEffect, EdgeEffects, Transport};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::types::{ConnectionId, Instant};
@@ -24,8 +25,17 @@ const HANDED: u32 = 8;
 pub(super) struct Connection {
     pub(super) transport: Transport,
     pub(super) user: Option<User>,
+    /// The user is one that the demo made up, so a login may replace it at any time.
+    pub(super) is_guest: bool,
+    /// The connection counts against the limits on unauthenticated connections.
+    pub(super) awaits_login: bool,
+    pub(super) source: Option<Source>,
     /// Commands whose outcome is not known yet.
     pub(super) in_flight: u32,
+    /// How many of them open a room.
+    pub(super) opening_rooms: u32,
+    /// Reads in flight, other than those of subscriptions.
+    pub(super) questions: u32,
     pub(super) subscriptions: Vec<Subscription>,
     /// The highest op whose effects this client has seen. No read returns older state (I15).
     pub(super) floor: u64,
@@ -42,10 +52,13 @@ pub(super) struct Connection {
     handed: u32,
     /// When the socket last accepted bytes. Meaningful while bytes are queued.
     pub(super) drained: Instant,
-    /// The current room of the line protocol.
-    pub(super) room: Option<String>,
-    /// Rooms with a pending `join`, in order, until they are open.
-    pub(super) joining: VecDeque<String>,
+    /// The time of the timer for heartbeats and timeouts.
+    pub(super) check_at: Option<Instant>,
+    /// The connection is in the edge's list of busy connections.
+    pub(super) is_busy: bool,
+    pub(super) line: Option<Box<LineState>>,
+    /// The socket is gone, and only queued lines remain. Output is discarded.
+    pub(super) is_detached: bool,
     /// The connection needs attention at the end of the turn: it has buffered output or a subscription to
     /// advance.
     pub(super) touched: bool,
@@ -66,6 +79,8 @@ pub(super) struct Connection {
 pub(super) struct Subscription {
     /// Index of the room.
     pub(super) room: usize,
+    /// Position of the connection in the room's list of subscribers.
+    pub(super) slot: usize,
     /// The next sequence to deliver.
     pub(super) next: u64,
     pub(super) state: SubscriptionState,
@@ -78,7 +93,7 @@ pub(super) enum SubscriptionState {
     /// Waiting for the first page, of at most `limit` messages. `id` is the command to answer. `epoch` is the
     /// room epoch that the client expects, or zero for any.
     Opening {
-        id: u32,
+        id: u64,
         epoch: u64,
         limit: u32,
     },
@@ -87,12 +102,24 @@ pub(super) enum SubscriptionState {
     Live,
 }
 
+impl Subscription {
+    /// Whether the `subscribe` command has been answered.
+    pub(super) fn is_open(&self) -> bool {
+        !matches!(self.state, SubscriptionState::Opening { .. })
+    }
+}
+
 impl Connection {
     pub(super) fn new(transport: Transport, limits: &EdgeLimits, now: Instant) -> Self {
         Self {
             transport,
             user: None,
+            is_guest: false,
+            awaits_login: false,
+            source: None,
             in_flight: 0,
+            opening_rooms: 0,
+            questions: 0,
             subscriptions: Vec::new(),
             floor: 0,
             opened: now,
@@ -103,8 +130,10 @@ impl Connection {
             queued: 0,
             handed: 0,
             drained: now,
-            room: None,
-            joining: VecDeque::new(),
+            check_at: None,
+            is_busy: false,
+            line: (transport == Transport::Line).then(Box::default),
+            is_detached: false,
             touched: false,
             gathering: None,
             is_cut: false,
@@ -114,10 +143,34 @@ impl Connection {
         }
     }
 
+    pub(super) fn payer(&self) -> Payer {
+        let user = self.user.as_ref();
+        let tenant = user.map(|user| u64::from(user.tenant.0));
+        Payer { user: user.map(|user| user.bucket), tenant, source: self.source }
+    }
+
+    /// Whether messages are shown with their time.
+    pub(super) fn is_timed(&self) -> bool {
+        self.line.as_ref().is_some_and(|line| line.is_timed)
+    }
+
+    /// Whether the shard's next replies answer all pending commands, in order.
+    pub(super) fn has_only_writes_pending(&self) -> bool {
+        self.opening_rooms == 0 && self.questions == 0 && self.subscriptions.iter().all(Subscription::is_open)
+    }
+
+    pub(super) fn is_answered(&self) -> bool {
+        self.in_flight == 0 && self.has_only_writes_pending()
+    }
+
+    pub(super) fn detach(&mut self) {
+        (self.is_detached, self.gathering, self.queued, self.handed) = (true, None, 0, 0);
+    }
+
     /// Buffers output for this client alone, until the turn ends or a shared buffer must follow it.
     pub(super) fn say(&mut self, me: ConnectionId, mut bytes: &[u8], pool: &Pool, effects: &mut EdgeEffects) {
         let all = bytes.len();
-        while !bytes.is_empty() && !self.broken {
+        while !bytes.is_empty() && !self.broken && !self.is_detached {
             let is_full = self.gathering.as_ref().is_some_and(|draft| draft.remaining() == 0);
             if is_full {
                 self.hand_over(me, effects);
@@ -149,6 +202,9 @@ impl Connection {
 
     /// Queues a buffer that is shared with other clients.
     pub(super) fn share(&mut self, me: ConnectionId, message: &SharedBuffer, effects: &mut EdgeEffects) {
+        if self.is_detached {
+            return;
+        }
         self.hand_over(me, effects);
         self.queued += message.len();
         self.handed = self.handed.saturating_add(1);

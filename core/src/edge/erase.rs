@@ -10,6 +10,7 @@ use super::Edge;
 use super::auth::User;
 use super::command::Reading;
 use super::reads::Purpose;
+use super::refusal::Refusal;
 use super::session::Waiting;
 use crate::errors::ErrorCode;
 use crate::io::EdgeEffects;
@@ -24,26 +25,26 @@ impl Edge {
     pub(super) fn erase(
         &mut self,
         connection: ConnectionId,
-        id: u32,
+        id: u64,
         user: &User,
         (room, key, seq): (&str, Option<Key>, u64),
         effects: &mut EdgeEffects,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<(), Refusal> {
         if seq == 0 {
-            return Err(ErrorCode::Malformed);
+            return Err(Refusal::malformed("the first message has seq 1"));
         }
         let key = key.unwrap_or_else(|| self.mint());
         let query = Query::History { tenant: user.tenant, room, from: seq, limit: 1 };
         // Read linearizably: each HTTP command has its own connection, which does not know the client's floor.
         let newest = Reading { linearizable: true, ..Reading::default() };
-        self.read(connection, Purpose::Erase { id, seq, key }, &query, newest, effects)
+        Ok(self.read(connection, Purpose::Erase { id, seq, key }, &query, newest, effects)?)
     }
 
     /// Continues an erasure with the result of reading the message.
     pub(super) fn erase_what_was_read(
         &mut self,
         connection: ConnectionId,
-        (id, seq, key): (u32, u64, Key),
+        (id, seq, key): (u64, u64, Key),
         query: &[u8],
         head: &AnswerHead,
         mut reader: Reader<'_>,
@@ -56,7 +57,7 @@ impl Edge {
         let refused = self.push_erasure(connection, (id, seq, key), query, head, message.as_ref());
         if let Err(error) = refused {
             let named = if error == ErrorCode::PositionAhead { head.head } else { 0 };
-            self.send_error(connection, id, error, named, effects);
+            self.send_error(connection, id, Refusal::at(error, named), effects);
             self.close_if_http(connection, effects);
         }
     }
@@ -64,7 +65,7 @@ impl Edge {
     fn push_erasure(
         &mut self,
         connection: ConnectionId,
-        (id, seq, key): (u32, u64, Key),
+        (id, seq, key): (u64, u64, Key),
         query: &[u8],
         head: &AnswerHead,
         message: Option<&MessageEvent<'_>>,

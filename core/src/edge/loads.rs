@@ -25,10 +25,9 @@ impl Edge {
     #[must_use]
     pub fn loads(&self) -> [Load; LOADS] {
         let limits = &self.config.limits;
-        let (mut in_flight, mut subscriptions, mut queued) = (0, 0, 0);
-        for client in self.connections.values() {
+        let (mut in_flight, subscriptions, mut queued) = (0, self.rooms.most_subscriptions(), 0);
+        for client in self.busy.list.iter().filter_map(|connection| self.connections.get(connection)) {
             in_flight = in_flight.max(client.in_flight as usize);
-            subscriptions = subscriptions.max(client.subscriptions.len());
             queued = queued.max(client.queued);
         }
         let (held, sent) = self.session.holds();

@@ -9,24 +9,35 @@
 //! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
 //! | `rooms` | subscriptions, fan-out, presence |
 //! | `serve`, `page`, `erase` | handling of client commands |
-//! | `command`, `body`, `text` | parsing of commands, encoding of replies |
-//! | `connection`, `auth` | per-client state and buffering, tokens |
+//! | `envelope`, `command`, `body` | parsing of JSON commands |
+//! | `text`, `refusal` | encoding of replies and errors |
+//! | `line` | the line protocol |
+//! | `admission`, `auth`, `rate`, `drain` | new connections, tokens, rate limits, shutdown |
+//! | `connection`, `liveness`, `timers` | per-client state and buffering, heartbeats and timeouts |
 //! | `timeouts`, `loads` | timeout settings, queue occupancy |
 
+mod admission;
 mod auth;
 mod body;
 mod command;
 mod connection;
+mod drain;
+mod envelope;
 mod erase;
 mod feed;
+mod line;
+mod liveness;
 pub mod loads;
 mod page;
+mod rate;
 mod reads;
+mod refusal;
 mod rooms;
 mod serve;
 mod session;
 mod text;
 mod timeouts;
+mod timers;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -36,12 +47,20 @@ use core::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use self::admission::Admission;
+use self::auth::TokenIndex;
 use self::connection::Connection;
+use self::drain::Drain;
 use self::feed::{Feed, Step};
+use self::liveness::Busy;
+use self::rate::RateLimiter;
+pub use self::rate::{Rate, RateLimits};
 use self::reads::Reads;
+use self::refusal::Refusal;
 use self::rooms::Rooms;
 use self::session::{Answered, Session};
 pub use self::timeouts::EdgeTimeouts;
+use self::timers::Timers;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
 use crate::pool::{Class, Pool, SharedBuffer};
@@ -58,6 +77,13 @@ pub(crate) use crate::wire::chat::JSON;
 /// Content type of a body published through the line protocol.
 const PLAIN: &str = "text/plain";
 
+/// The number of connections that the smallest pool is sized for.
+const POOL_CONNECTIONS: u32 = 10_000;
+/// The number of connections beyond which the pool does not grow. Its free lists are allocated up front.
+const POOL_CONNECTIONS_MAX: u32 = 2_000_000;
+/// The default for [`Edge::set_presence_counts_above`].
+pub const PRESENCE_COUNTS_ABOVE: u32 = 1_000;
+
 /// An edge's startup configuration.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
@@ -67,7 +93,7 @@ pub struct EdgeConfig {
     pub shard: ShardId,
     /// The shard's replicas at startup.
     pub replicas: Vec<ReplicaId>,
-    /// The static tokens that clients may authenticate with. Compared in constant time.
+    /// The static tokens that clients may authenticate with.
     pub tokens: Vec<TokenEntry>,
     /// Demo mode (`dev`): the token `demo:NAME` authenticates as NAME, and a line client without a login is a
     /// guest.
@@ -142,7 +168,8 @@ impl EdgeLimits {
 
     /// The buffer pool classes that an edge with these limits needs.
     ///
-    /// Each class has `frames` extra buffers for shard frames that the network holds. Short replies use the
+    /// The classes for client output grow in proportion to `connections`, from 10,000 up to two million. Each
+    /// class has `frames` extra buffers for shard frames that the network holds. Short replies use the
     /// smallest class, which has enough for one per client; pages use 4 KiB buffers. The sizes are closely
     /// spaced so that unread output pins little more memory than its length.
     #[must_use]
@@ -150,13 +177,15 @@ impl EdgeLimits {
         let requests = 4 * usize::from(self.window) + 8;
         let request = self.request as usize + crate::wire::entry::ENTRY_HEADER;
         let slot = request.next_multiple_of(4096);
+        let connections = self.connections.clamp(POOL_CONNECTIONS, POOL_CONNECTIONS_MAX);
+        let scaled = |count: u64| (count * u64::from(connections) / u64::from(POOL_CONNECTIONS)) as usize;
         let mut classes = alloc::vec![
-            Class { size: 512, count: 16 * 1024 + frames },
-            Class { size: 1024, count: 4096 + frames },
-            Class { size: 2048, count: 2048 + frames },
-            Class { size: connection::GATHER, count: 4096 + frames },
-            Class { size: 8 * 1024, count: 512 + frames },
-            Class { size: 20 * 1024, count: 256 + frames },
+            Class { size: 512, count: scaled(16 * 1024) + frames },
+            Class { size: 1024, count: scaled(4096) + frames },
+            Class { size: 2048, count: scaled(2048) + frames },
+            Class { size: connection::GATHER, count: scaled(4096) + frames },
+            Class { size: 8 * 1024, count: scaled(512) + frames },
+            Class { size: 20 * 1024, count: scaled(256) + frames },
         ];
         classes.retain(|class| class.size < slot);
         classes.push(Class { size: slot, count: requests + 64 + frames });
@@ -171,7 +200,7 @@ pub enum EdgeTimer {
     Resend,
     /// Renew the feed subscription and the session's lease.
     Follow,
-    /// Ping silent clients and close those that timed out.
+    /// Ping silent clients, resume delayed lines, and close clients that timed out or are being drained.
     Ping,
 }
 
@@ -209,7 +238,17 @@ pub struct Edge {
     reads: Reads,
     windows: Windows,
     follow_at: Instant,
-    ping_at: Instant,
+    sweep_at: Instant,
+    /// Timers for heartbeats and timeouts.
+    checks: Timers,
+    /// Timers of line connections that wait.
+    wakeups: Timers,
+    busy: Busy,
+    token_index: TokenIndex,
+    admission: Admission,
+    rates: RateLimiter,
+    drain: Option<Drain>,
+    presence_counts_above: u32,
     /// Connections that need attention at the end of the turn.
     touched: Vec<ConnectionId>,
     /// Reusable encoding buffers.
@@ -225,7 +264,8 @@ pub struct Edge {
     stats: EdgeStats,
 }
 
-const PING_EVERY: Duration = Duration::from_secs(1);
+/// Interval of the search for stuck clients and overdue commands.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 impl Edge {
     /// An edge with the default timeouts.
@@ -247,6 +287,7 @@ impl Edge {
             session: Session::new(&config, timeouts),
             windows: Windows::new(if config.hears_once { 2 * MEMBERS_MAX } else { 0 }),
             members: None,
+            token_index: TokenIndex::new(&config.tokens),
             config,
             timeouts,
             pool,
@@ -257,7 +298,14 @@ impl Edge {
             feed: Feed::new(timeouts, now.mono),
             reads: Reads::default(),
             follow_at: now.mono,
-            ping_at: now.mono,
+            sweep_at: now.mono,
+            checks: Timers::default(),
+            wakeups: Timers::default(),
+            busy: Busy::default(),
+            admission: Admission::default(),
+            rates: RateLimiter::default(),
+            drain: None,
+            presence_counts_above: PRESENCE_COUNTS_ABOVE,
             touched: Vec::new(),
             scratch: Vec::new(),
             shared: Vec::new(),
@@ -272,12 +320,19 @@ impl Edge {
     /// Replaces the static tokens. Clients that have already authenticated stay connected, even if their
     /// token is no longer listed.
     pub fn set_tokens(&mut self, tokens: Vec<TokenEntry>) {
+        self.token_index = TokenIndex::new(&tokens);
         self.config.tokens = tokens;
+    }
+
+    /// Sets the number of users above which a room's presence is sent as counts to the clients that ask for it.
+    pub fn set_presence_counts_above(&mut self, users: u32) {
+        self.presence_counts_above = users;
     }
 
     /// Replaces the limits without closing any connection.
     ///
     /// - `request` and `window` are ignored: they belong to the session with the shard and size the pool.
+    /// - The pool does not grow with a higher `connections`.
     /// - `ping` applies to new connections. An open one keeps the interval that its client was given.
     /// - A lower `send_queue` throttles open connections at once, but does not lower the backlog at which
     ///   they are closed ([`EdgeLimits::unread`]).
@@ -298,8 +353,8 @@ impl Edge {
             EdgeEvent::Opened { connection, transport, token } => {
                 self.opened(connection, transport, token, effects);
             }
-            EdgeEvent::Frame { connection, bytes } => self.on_bytes(connection, bytes, effects),
-            EdgeEvent::TooLarge { connection } => self.overrun(connection, effects),
+            EdgeEvent::Frame { connection, bytes } => self.on_input(connection, Some(bytes), effects),
+            EdgeEvent::TooLarge { connection } => self.on_input(connection, None, effects),
             EdgeEvent::Drained { connection, bytes } => self.drained(connection, bytes),
             EdgeEvent::Closed { connection } => self.closed(connection),
             EdgeEvent::Received { from, frame } => self.on_frame(from, &frame, effects),
@@ -321,6 +376,10 @@ impl Edge {
         if self.feed.follow_due {
             self.follow(effects);
         }
+        self.admission.arriving.clear();
+        for at in 0..self.touched.len() {
+            self.run_lines(self.touched[at], effects);
+        }
         self.session.turn_ended(now.mono, &self.pool, effects);
         self.resume_waiting_reads(effects);
         let mut touched = core::mem::take(&mut self.touched);
@@ -341,22 +400,14 @@ impl Edge {
         }
     }
 
-    /// Frees buffers by closing the stalled client that has the most bytes queued.
-    fn make_room(&mut self, effects: &mut EdgeEffects) {
-        let now = self.now.mono;
-        let stuck = self.connections.iter().filter(|(_, client)| {
-            client.queued > 0 && now.since(client.drained) >= self.timeouts.client_stuck_under_pressure
-        });
-        if let Some((connection, _)) = stuck.max_by_key(|(_, client)| client.queued) {
-            self.close(*connection, CloseCode::SLOW_CONSUMER, effects);
-        }
-    }
-
     #[must_use]
     pub fn deadline(&self) -> Option<(Instant, EdgeTimer)> {
         let again = [self.session.deadline(), self.reads.deadline()].into_iter().flatten().min();
         let again = again.map(|at| (at, EdgeTimer::Resend));
-        [again, Some((self.follow_at, EdgeTimer::Follow)), Some((self.ping_at, EdgeTimer::Ping))]
+        let drain = self.drain.as_ref().map(|drain| drain.next_step);
+        let clients = [self.checks.deadline(), self.wakeups.deadline(), drain];
+        let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
+        [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
             .into_iter()
             .flatten()
             .min()
@@ -374,20 +425,19 @@ impl Edge {
 
     #[must_use]
     pub fn stats(&self) -> EdgeStats {
-        let subscriptions = self.connections.values().map(|client| client.subscriptions.len() as u64).sum();
         EdgeStats {
             connections: self.connections.len() as u64,
-            subscriptions,
+            subscriptions: self.rooms.subscriptions,
             requests_in_flight: self.session.in_flight() as u64,
             ..self.stats
         }
     }
 
-    /// Readiness: the session is registered, the primary is reachable and has a quorum, and the feed has
-    /// started.
+    /// Readiness: the session is registered, the primary is reachable and has a quorum, the feed has
+    /// started, and the edge is not draining.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.session.hears_primary(self.now.mono) && self.feed.cursor > 0
+        self.session.hears_primary(self.now.mono) && self.feed.cursor > 0 && self.drain.is_none()
     }
 
     /// Whether the shard refused this edge because it has reached its edge limit.
@@ -406,26 +456,6 @@ impl Edge {
     #[must_use]
     pub fn leader(&self) -> (u64, ReplicaId) {
         (self.session.view, self.session.primary)
-    }
-
-    /// Notifies every client that the edge is shutting down, and closes its connection.
-    pub fn shutdown(&mut self, now: Now, effects: &mut EdgeEffects) {
-        self.now = now;
-        let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
-        for connection in connections {
-            self.frame_for(
-                connection,
-                |out, transport| match transport {
-                    Transport::Line => text::text(out, "* the edge is about to stop"),
-                    _ => text::text(
-                        out,
-                        "{\"push\":{\"going_away\":{\"code\":3000,\"delay_ms\":100,\"jitter_ms\":1000}}}",
-                    ),
-                },
-                effects,
-            );
-            self.close(connection, CloseCode::GOING_AWAY, effects);
-        }
     }
 
     fn on_frame(&mut self, from: Address, frame: &Frame, effects: &mut EdgeEffects) {
@@ -496,7 +526,7 @@ impl Edge {
     fn disconnect_all_clients(&mut self, effects: &mut EdgeEffects) {
         let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
         for connection in connections {
-            self.send_error(connection, 0, ErrorCode::TooManyEdges, 0, effects);
+            self.send_error(connection, 0, ErrorCode::TooManyEdges, effects);
             self.close(connection, CloseCode::GOING_AWAY, effects);
         }
         // No clients remain. They retry their unanswered commands elsewhere, with the same keys.
@@ -538,11 +568,28 @@ impl Edge {
                     self.follow_at = now.after(self.timeouts.follow_renew);
                 }
                 EdgeTimer::Ping => {
-                    let shortest_ping = self.check_clients(effects);
-                    self.ping_at = now.after(PING_EVERY.min(shortest_ping));
+                    if self.sweep_at <= now {
+                        self.sweep(effects);
+                    }
+                    self.check_clients(effects);
+                    self.wake_lines();
+                    self.drain_step(effects);
                 }
             }
         }
+    }
+
+    fn sweep(&mut self, effects: &mut EdgeEffects) {
+        let (now, retry) = (self.now.mono, self.timeouts.presence_retry);
+        self.sweep_at = now.after(SWEEP_EVERY);
+        if self.presence_refused_at.take_if(|since| now.since(*since) >= retry).is_some() {
+            self.report_presence();
+        }
+        self.report_rest();
+        for waiter in self.session.overdue(now) {
+            self.give_up(waiter, ErrorCode::OutcomeUnknown, effects);
+        }
+        self.sweep_busy(effects);
     }
 
     /// Sends a new follow request with a fresh nonce.
@@ -577,6 +624,7 @@ impl Edge {
     ) {
         self.touch(connection);
         let Some(client) = self.connections.get_mut(&connection) else { return };
+        self.busy.note(connection, client, self.now.mono);
         text::begin(&mut self.scratch);
         write(&mut self.scratch, client.transport);
         let bytes = text::end(&mut self.scratch, client.transport);
@@ -593,6 +641,7 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         let Some(client) = self.connections.get_mut(&connection) else { return };
+        self.busy.note(connection, client, self.now.mono);
         let transport = client.transport;
         let slot = &mut encoded[usize::from(transport == Transport::Line)];
         if slot.is_none() {
@@ -607,12 +656,12 @@ impl Edge {
     fn send_error(
         &mut self,
         to: ConnectionId,
-        id: u32,
-        error: ErrorCode,
-        seq: u64,
+        id: u64,
+        error: impl Into<Refusal>,
         effects: &mut EdgeEffects,
     ) {
-        self.frame_for(to, |out, transport| text::error(out, transport, id, error, seq), effects);
+        let refusal = error.into();
+        self.frame_for(to, |out, transport| refusal.write(out, transport, id), effects);
     }
 
     /// Closes a connection after queueing its buffered output.
@@ -621,14 +670,16 @@ impl Edge {
             client.hand_over(connection, effects);
             // A broken connection has lost some of its output.
             let why = if client.broken { CloseCode::SLOW_CONSUMER } else { why };
-            effects.push(EdgeEffect::Close { to: connection, why });
-            self.closed(connection);
+            if !client.is_detached {
+                effects.push(EdgeEffect::Close { to: connection, why });
+            }
+            self.remove_connection(connection);
         }
     }
 }
 
-/// A shared frame in both encodings: JSON in a WebSocket frame, and a text line.
-type Encoded = [Option<SharedBuffer>; 2];
+/// A shared frame in each encoding: JSON in a WebSocket frame, a text line, and a line with a timestamp.
+type Encoded = [Option<SharedBuffer>; 3];
 
 /// Encodes a frame for sharing. Returns `None` while buffers are scarce.
 fn encode(

@@ -5,9 +5,10 @@
 
 use alloc::vec::Vec;
 
-use serde::Deserialize;
-
-use super::command::{Method, PAGE_MAX, Reading};
+use super::command::{PAGE_MAX, Reading, RoomMethod};
+use super::envelope::Members;
+use super::line::{self, parse::sequence};
+use super::refusal::Refusal;
 use super::{Edge, text};
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
@@ -21,80 +22,54 @@ const PAGE: u32 = 50;
 /// Default page size in the line protocol.
 const LINES: u32 = 20;
 
-/// The `history` member of a JSON envelope.
-#[derive(Deserialize)]
-pub(super) struct AskedPage<'a> {
-    room: &'a str,
-    #[serde(borrow, default)]
-    thread: Option<&'a str>,
-    #[serde(borrow, default)]
-    from: Option<&'a str>,
-    #[serde(borrow, default)]
-    before: Option<&'a str>,
-    #[serde(borrow, default)]
-    around: Option<&'a str>,
-    #[serde(borrow, default)]
-    since_time: Option<&'a str>,
-    #[serde(borrow, default)]
-    until_time: Option<&'a str>,
-    #[serde(default)]
-    limit: Option<u32>,
-    #[serde(borrow, default)]
-    floor: Option<&'a str>,
-    #[serde(borrow, default)]
-    consistency: Option<&'a str>,
+/// A thread's parent is a message's sequence, and so cannot be zero.
+fn thread_of(parent: Option<u64>) -> Result<u64, ErrorCode> {
+    if parent == Some(0) { Err(ErrorCode::ParentUnknown) } else { Ok(parent.unwrap_or(0)) }
 }
 
-fn number(text: &str) -> Result<u64, ErrorCode> {
-    text.parse().map_err(|_| ErrorCode::Malformed)
+/// For compatibility, `from` 0 means the newest page.
+fn span_from(at: u64) -> Span {
+    if at == 0 { Span::Newest } else { Span::From(at) }
 }
 
-/// Parses a thread's parent, which is a message sequence and so cannot be zero.
-fn parent(text: &str) -> Result<u64, ErrorCode> {
-    number(text).and_then(|seq| if seq > 0 { Ok(seq) } else { Err(ErrorCode::ParentUnknown) })
-}
-
-impl<'a> AskedPage<'a> {
-    pub(super) fn method(&self) -> Result<Method<'a>, ErrorCode> {
-        let given = |text: Option<&str>| text.map(number).transpose();
-        let (from, before, around) = (given(self.from)?, given(self.before)?, given(self.around)?);
-        let (since, until) = (given(self.since_time)?, given(self.until_time)?);
-        let ways = [from, before, around, since.or(until)];
-        if ways.iter().flatten().count() > 1 {
-            return Err(ErrorCode::PositionConflict);
-        }
-        let span = match (from, before, around, since, until) {
-            // For compatibility, `from` 0 means the newest page.
-            (Some(0), ..) => Span::Newest,
-            (Some(at), ..) => Span::From(at),
-            (_, Some(at), ..) => Span::Before(at),
-            (_, _, Some(at), ..) => Span::Around(at),
-            (_, _, _, Some(since), until) => {
-                if until.is_some_and(|until| until <= since) {
-                    return Err(ErrorCode::RangeEmpty);
-                }
-                Span::Since { since, until }
-            }
-            (_, _, _, None, Some(until)) => Span::Until(until),
-            (None, None, None, None, None) => Span::Newest,
-        };
-        Ok(Method::History {
-            room: self.room,
-            thread: self.thread.map_or(Ok(0), parent)?,
-            span,
-            limit: self.limit.unwrap_or(PAGE).min(PAGE_MAX),
-            read: Reading::asked(self.floor, self.consistency)?,
-        })
+/// Parses the members of `history`.
+pub(super) fn parse_json<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
+    let (from, before, around) =
+        (members.number("from")?, members.number("before")?, members.number("around")?);
+    let (since, until) = (members.number("since_time")?, members.number("until_time")?);
+    let ways = [from, before, around, since.or(until)];
+    if ways.iter().flatten().count() > 1 {
+        return Err(ErrorCode::PositionConflict.into());
     }
+    let span = match (from, before, around, since, until) {
+        (Some(at), ..) => span_from(at),
+        (_, Some(at), ..) => Span::Before(at),
+        (_, _, Some(at), ..) => Span::Around(at),
+        (_, _, _, Some(since), until) => {
+            if until.is_some_and(|until| until <= since) {
+                return Err(ErrorCode::RangeEmpty.into());
+            }
+            Span::Since { since, until }
+        }
+        (_, _, _, None, Some(until)) => Span::Until(until),
+        (None, None, None, None, None) => Span::Newest,
+    };
+    Ok(RoomMethod::History {
+        thread: thread_of(members.number("thread")?)?,
+        span,
+        limit: members.count("limit", PAGE_MAX)?.unwrap_or(PAGE),
+        read: Reading::parse(members)?,
+    })
 }
 
 /// Parses the arguments of `history`: `[N]`, `from|before|around SEQ [N]` or `since|until TIME [N]`.
-pub(super) fn line<'a>(room: &'a str, thread: u64, rest: &str) -> Result<Method<'a>, ErrorCode> {
+pub(super) fn parse_line<'a>(parent: Option<u64>, rest: &str) -> Result<RoomMethod<'a>, Refusal> {
+    let thread = thread_of(parent)?;
     let mut words = rest.split_ascii_whitespace();
     let first = words.next();
-    let mut position = || words.next().ok_or(ErrorCode::Malformed).and_then(number);
+    let mut position = || sequence(words.next().unwrap_or_default());
     let span = match first {
-        Some("from") => Some(Span::From(position()?)),
+        Some("from") => Some(span_from(position()?)),
         Some("before") => Some(Span::Before(position()?)),
         Some("around") => Some(Span::Around(position()?)),
         Some("since") => Some(Span::Since { since: position()?, until: None }),
@@ -104,16 +79,10 @@ pub(super) fn line<'a>(room: &'a str, thread: u64, rest: &str) -> Result<Method<
     let limit = if span.is_some() { words.next() } else { first };
     let limit = limit.map_or(Ok(LINES), str::parse).map_err(|_| ErrorCode::Malformed)?;
     if words.next().is_some() {
-        return Err(ErrorCode::Malformed);
+        return Err(ErrorCode::Malformed.into());
     }
     let span = span.unwrap_or(Span::Newest);
-    Ok(Method::History { room, thread, span, limit: limit.min(PAGE_MAX), read: Reading::default() })
-}
-
-/// Parses the arguments of `thread`: the parent, followed by those of `history`.
-pub(super) fn thread_line<'a>(room: &'a str, rest: &str) -> Result<Method<'a>, ErrorCode> {
-    let (thread, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-    line(room, parent(thread)?, rest)
+    Ok(RoomMethod::History { thread, span, limit: limit.min(PAGE_MAX), read: Reading::default() })
 }
 
 impl Edge {
@@ -121,18 +90,19 @@ impl Edge {
     pub(super) fn history_page(
         &mut self,
         connection: ConnectionId,
-        (id, thread): (u32, u64),
+        (id, thread): (u64, u64),
         head: &AnswerHead,
         mut reader: Reader<'_>,
         effects: &mut EdgeEffects,
     ) {
         if let Some(error) = head.error {
-            let first = if thread > 0 { head.thread[0] } else { head.first };
-            self.send_error(connection, id, error, first, effects);
+            let [first, last] = if thread > 0 { head.thread } else { [head.first, head.head] };
+            let seq = if error == ErrorCode::PositionAhead { last } else { first };
+            self.send_error(connection, id, Refusal::at(error, seq), effects);
             return self.close_if_http(connection, effects);
         }
         let Some(client) = self.connections.get(&connection) else { return };
-        let (transport, op) = (client.transport, client.floor);
+        let (transport, op, is_timed) = (client.transport, client.floor, client.is_timed());
         let mut messages = Vec::new();
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
             messages.push(message);
@@ -140,10 +110,12 @@ impl Edge {
         messages.sort_unstable_by_key(|message| message.seq);
         if transport == Transport::Line {
             for message in &messages {
-                self.frame_for(connection, |out, _| text::line(out, message), effects);
+                self.frame_for(connection, |out, _| line::output::message(out, message, is_timed), effects);
             }
             if head.older || head.more {
                 self.frame_for(connection, |out, _| write_more(out, thread, head, &messages), effects);
+            } else if messages.is_empty() {
+                self.notice(connection, "* no messages", effects);
             }
             return;
         }
@@ -180,7 +152,7 @@ fn write_more(out: &mut Vec<u8>, thread: u64, head: &AnswerHead, messages: &[Mes
 
 fn write(
     out: &mut Vec<u8>,
-    (id, op): (u32, u64),
+    (id, op): (u64, u64),
     thread: u64,
     head: &AnswerHead,
     messages: &[MessageEvent<'_>],
@@ -221,20 +193,18 @@ fn write(
 
 #[cfg(test)]
 mod tests {
-    use super::super::command::{parse_json, parse_line};
+    use super::super::command::{Method, parse_json};
+    use super::super::line::parse::{LineCommand, parse};
     use super::*;
 
     fn span(members: &str) -> Result<(u64, Span, u32), ErrorCode> {
         let json = alloc::format!(r#"{{"id":1,"history":{{"room":"r"{members}}}}}"#);
         match parse_json(json.as_bytes()) {
-            Ok(asked) => match asked.method {
-                Method::History { thread, span, limit, .. } => Ok((thread, span, limit)),
-                other => panic!("{other:?}"),
-            },
-            Err(refused) => {
-                assert_eq!(refused.id, 1);
-                Err(refused.error)
+            (1, Ok(Method::InRoom(_, RoomMethod::History { thread, span, limit, .. }))) => {
+                Ok((thread, span, limit))
             }
+            (1, Err(refusal)) => Err(refusal.error),
+            other => panic!("{other:?}"),
         }
     }
 
@@ -265,13 +235,15 @@ mod tests {
 
     #[test]
     fn a_line_asks_for_a_page() {
-        let ask = |line: &str| match parse_line(line.as_bytes(), Some("r")) {
-            Ok(asked) => match asked.method {
-                Method::History { thread, span, limit, .. } => Ok((thread, span, limit)),
-                other => panic!("{other:?}"),
-            },
-            Err(refused) => Err(refused.error),
+        let ask = |line: &str| match parse(line.as_bytes(), Some("r")) {
+            Ok(LineCommand::Common(Method::InRoom(_, RoomMethod::History { thread, span, limit, .. }))) => {
+                Ok((thread, span, limit))
+            }
+            Ok(other) => panic!("{other:?}"),
+            Err(refusal) => Err(refusal.error),
         };
+        assert_eq!(ask("history from 0"), Ok((0, Span::Newest, 20)));
+        assert_eq!(ask("thread #3 from #2"), Ok((3, Span::From(2), 20)));
         assert_eq!(ask("history"), Ok((0, Span::Newest, 20)));
         assert_eq!(ask("history 7"), Ok((0, Span::Newest, 7)));
         assert_eq!(ask("history around 12"), Ok((0, Span::Around(12), 20)));

@@ -36,16 +36,16 @@ pub(super) enum Purpose {
         room: usize,
     },
     History {
-        id: u32,
+        id: u64,
         /// The thread's parent, or zero for the whole room.
         thread: u64,
     },
     Presence {
-        id: u32,
+        id: u64,
     },
     /// Looks up the author of a message to be erased.
     Erase {
-        id: u32,
+        id: u64,
         seq: u64,
         key: Key,
     },
@@ -92,20 +92,13 @@ impl Reads {
         self.list.len()
     }
 
-    /// Checks whether a client may start another read. Its subscriptions' reads do not count against `limit`.
-    pub(super) fn admit(&self, connection: ConnectionId, limit: u32) -> Result<(), ErrorCode> {
-        let is_its_own = |read: &&Read| {
-            read.connection == connection && !matches!(read.purpose, Purpose::Subscription { .. })
-        };
-        if self.list.iter().filter(is_its_own).count() >= limit as usize {
-            return Err(ErrorCode::TooManyInFlight);
-        }
-        if self.list.len() >= READS_MAX - FOR_SUBSCRIPTIONS { Err(ErrorCode::Overloaded) } else { Ok(()) }
+    /// Whether there is a slot for a read that is not a subscription's.
+    pub(super) fn has_space(&self) -> bool {
+        self.list.len() < READS_MAX - FOR_SUBSCRIPTIONS
     }
 
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.list.retain(|read| read.connection != connection);
-        self.waiting.retain(|waits| *waits != connection);
     }
 
     pub(super) fn forget_room(&mut self, connection: ConnectionId, room: usize) {
@@ -149,6 +142,16 @@ impl Edge {
         Ok(())
     }
 
+    fn end_read(&mut self, at: usize) -> Read {
+        let read = self.reads.list.swap_remove(at);
+        if let Some(client) = self.connections.get_mut(&read.connection)
+            && !matches!(read.purpose, Purpose::Subscription { .. })
+        {
+            client.questions -= 1;
+        }
+        read
+    }
+
     /// Gives free read slots to the connections that are waiting for one.
     pub(super) fn resume_waiting_reads(&mut self, effects: &mut EdgeEffects) {
         while self.reads.list.len() < READS_MAX
@@ -168,6 +171,10 @@ impl Edge {
             && !core::mem::replace(&mut client.waits, true)
         {
             self.reads.waiting.push_back(connection);
+        }
+        // Closed connections are removed lazily, in amortized constant time.
+        if self.reads.waiting.len() > 2 * self.connections.len() {
+            self.reads.waiting.retain(|connection| self.connections.contains_key(connection));
         }
     }
 
@@ -190,7 +197,7 @@ impl Edge {
         while at < self.reads.list.len() {
             let read = &mut self.reads.list[at];
             if now.since(read.since) >= self.timeouts.read {
-                let read = self.reads.list.swap_remove(at);
+                let read = self.end_read(at);
                 self.gave_up(read.connection, read.purpose, effects);
                 continue;
             }
@@ -215,7 +222,7 @@ impl Edge {
     fn gave_up(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
         match purpose {
             Purpose::History { id, .. } | Purpose::Presence { id } | Purpose::Erase { id, .. } => {
-                self.send_error(connection, id, ErrorCode::Behind, 0, effects);
+                self.send_error(connection, id, ErrorCode::Behind, effects);
                 self.close_if_http(connection, effects);
             }
             Purpose::Subscription { room } => self.subscription_unanswered(connection, room, effects),
@@ -240,7 +247,7 @@ impl Edge {
     fn shed_answer(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
         match purpose {
             Purpose::History { id, .. } | Purpose::Presence { id } | Purpose::Erase { id, .. } => {
-                self.send_error(connection, id, ErrorCode::Overloaded, 0, effects);
+                self.send_error(connection, id, ErrorCode::Overloaded, effects);
                 self.close_if_http(connection, effects);
             }
             Purpose::Subscription { room } => {
@@ -266,7 +273,7 @@ impl Edge {
         };
         let is_short = self.is_short_for(frame.body().len());
         if is_short && self.has_fair_share(self.reads.list[at].connection) {
-            let Read { connection, purpose, .. } = self.reads.list.swap_remove(at);
+            let Read { connection, purpose, .. } = self.end_read(at);
             return self.shed_answer(connection, purpose, effects);
         }
         let is_behind =
@@ -278,7 +285,7 @@ impl Edge {
             self.reads.due = self.reads.due.min(soon);
             return;
         }
-        let Read { connection, purpose, query, .. } = self.reads.list.swap_remove(at);
+        let Read { connection, purpose, query, .. } = self.end_read(at);
         let commit = frame.header.commit.get();
         if let Some(client) = self.connections.get_mut(&connection) {
             client.floor = client.floor.max(commit);

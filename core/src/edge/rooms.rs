@@ -6,14 +6,15 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::command::PAGE_MAX;
-use super::connection::{Subscription, SubscriptionState};
+use super::command::Since;
+use super::connection::{Connection, Subscription, SubscriptionState};
 use super::reads::Purpose;
+use super::refusal::Refusal;
 use super::session::{Waiter, Waiting};
-use super::text;
-use super::{Edge, Encoded, encode};
+use super::{Edge, Encoded, encode, line, text};
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
 use crate::types::{ConnectionId, TenantId};
@@ -36,7 +37,7 @@ pub(super) struct Room {
     seen: u64,
     subscribers: Vec<ConnectionId>,
     /// This edge's users in the room, each with their number of subscribed connections.
-    users: BTreeMap<String, u32>,
+    users: BTreeMap<Arc<str>, u32>,
 }
 
 /// All rooms with subscribers. A room keeps its index as long as it has any.
@@ -45,6 +46,9 @@ pub(super) struct Rooms {
     index: BTreeMap<TenantId, BTreeMap<String, usize>>,
     list: Vec<Option<Room>>,
     free: Vec<usize>,
+    pub(super) subscriptions: u64,
+    /// At index `n`, the number of connections that have more than `n` subscriptions. Has no trailing zero.
+    with_more_than: Vec<u32>,
 }
 
 impl Rooms {
@@ -75,10 +79,32 @@ impl Rooms {
         at
     }
 
-    /// Removes a subscriber, and the room with its last one. Does not report presence.
-    fn leave(&mut self, at: usize, connection: ConnectionId) {
-        let Some(room) = self.get_mut(at) else { return };
-        room.subscribers.retain(|one| *one != connection);
+    /// The number of subscriptions of the connection that has the most.
+    pub(super) fn most_subscriptions(&self) -> usize {
+        self.with_more_than.len()
+    }
+
+    /// Adds a subscriber that has `others` subscriptions already, and returns its slot.
+    fn enter(&mut self, at: usize, connection: ConnectionId, others: usize) -> usize {
+        if others == self.with_more_than.len() {
+            self.with_more_than.push(0);
+        }
+        self.with_more_than[others] += 1;
+        self.subscriptions += 1;
+        let subscribers = &mut self.get_mut(at).expect("the room exists").subscribers;
+        subscribers.push(connection);
+        subscribers.len() - 1
+    }
+
+    /// Removes a subscriber, and the room with its last one. Returns the subscriber that now has the slot. Does
+    /// not report presence.
+    fn leave(&mut self, at: usize, slot: usize, others: usize) -> Option<ConnectionId> {
+        self.with_more_than[others] -= 1;
+        self.with_more_than.pop_if(|count| *count == 0);
+        self.subscriptions -= 1;
+        let room = self.get_mut(at).expect("it has a subscriber");
+        room.subscribers.swap_remove(slot);
+        let moved = room.subscribers.get(slot).copied();
         if room.subscribers.is_empty() {
             let room = self.list[at].take().expect("looked at");
             if let Some(names) = self.index.get_mut(&room.tenant) {
@@ -86,6 +112,7 @@ impl Rooms {
             }
             self.free.push(at);
         }
+        moved
     }
 }
 
@@ -102,24 +129,23 @@ impl Edge {
     pub(super) fn subscribe(
         &mut self,
         connection: ConnectionId,
-        id: u32,
+        id: u64,
         name: &str,
-        since: super::command::Since,
+        since: Since,
         effects: &mut EdgeEffects,
     ) {
-        use super::command::Since;
         let Some(client) = self.connections.get(&connection) else { return };
         let Some(user) = client.user.clone() else { return };
         if !crate::chat::is_room_name(name) {
-            return self.send_error(connection, id, ErrorCode::RoomNameInvalid, 0, effects);
+            return self.send_error(connection, id, ErrorCode::RoomNameInvalid, effects);
         }
         let full = client.subscriptions.len() >= self.config.limits.subscriptions as usize;
         let known = self.rooms.find(user.tenant, name);
         if known.is_some_and(|room| client.subscriptions.iter().any(|one| one.room == room)) {
-            return self.send_error(connection, id, ErrorCode::AlreadySubscribed, 0, effects);
+            return self.send_error(connection, id, ErrorCode::AlreadySubscribed, effects);
         }
         if full {
-            return self.send_error(connection, id, ErrorCode::TooManySubscriptions, 0, effects);
+            return self.send_error(connection, id, ErrorCode::TooManySubscriptions, effects);
         }
         let (next, limit) = match since {
             Since::Now => (0, 0),
@@ -127,59 +153,76 @@ impl Edge {
             Since::Position { seq, .. } => (seq.saturating_add(1), CATCH_UP),
         };
         let at = self.rooms.find_or_make(user.tenant, name);
-        let room = self.rooms.get_mut(at).expect("just made");
-        room.subscribers.push(connection);
+        let slot = self.rooms.enter(at, connection, client.subscriptions.len());
         let epoch = if let Since::Position { epoch: Some(epoch), .. } = since { epoch } else { 0 };
         let state = SubscriptionState::Opening { id, epoch, limit };
         let client = self.connections.get_mut(&connection).expect("looked at");
-        client.subscriptions.push(Subscription { room: at, next, state, asked: false });
+        if client.subscriptions.is_empty() {
+            // Most connections have one subscription, and `push` would allocate space for four.
+            client.subscriptions.reserve_exact(1);
+        }
+        client.subscriptions.push(Subscription { room: at, slot, next, state, asked: false });
         self.touch(connection);
     }
 
+    /// The index of a room, if the connection is subscribed to it.
+    pub(super) fn subscribed_room(&self, connection: ConnectionId, name: &str) -> Option<usize> {
+        let client = self.connections.get(&connection)?;
+        let at = self.rooms.find(client.user.as_ref()?.tenant, name)?;
+        client.subscriptions.iter().any(|one| one.room == at).then_some(at)
+    }
+
     fn drop_subscription(&mut self, connection: ConnectionId, room: usize) {
-        if let Some(client) = self.connections.get_mut(&connection) {
-            client.subscriptions.retain(|one| one.room != room);
+        let Some(client) = self.connections.get_mut(&connection) else { return };
+        let Some(index) = client.subscriptions.iter().position(|one| one.room == room) else { return };
+        let Subscription { slot, asked, .. } = client.subscriptions.remove(index);
+        if asked {
+            self.reads.forget_room(connection, room);
         }
-        self.reads.forget_room(connection, room);
-        self.rooms.leave(room, connection);
+        if let Some(moved) = self.rooms.leave(room, slot, client.subscriptions.len()) {
+            let moved = self.connections.get_mut(&moved).and_then(|client| client.subscription(room));
+            moved.expect("a subscriber has a subscription").slot = slot;
+        }
     }
 
     /// Ends a subscription. The user's presence ends with their last one.
     pub(super) fn unsubscribe(&mut self, connection: ConnectionId, room: usize) {
         let Some(client) = self.connections.get(&connection) else { return };
-        let opened = client
-            .subscriptions
-            .iter()
-            .any(|one| one.room == room && !matches!(one.state, SubscriptionState::Opening { .. }));
+        let opened = client.subscriptions.iter().any(|one| one.room == room && one.is_open());
         if opened && let Some(user) = client.user.clone() {
-            self.count_user(room, &user.name, false);
+            self.count_user(connection, room, &user.name, false);
         }
         self.drop_subscription(connection, room);
     }
 
     /// Counts a user's connection into or out of a room. Only the first and the last are reported to the shard.
-    fn count_user(&mut self, at: usize, name: &str, enters: bool) {
+    pub(super) fn count_user(&mut self, connection: ConnectionId, at: usize, name: &Arc<str>, enters: bool) {
         let Some(room) = self.rooms.get_mut(at) else { return };
         let before = room.users.get(name).copied().unwrap_or(0);
         let after = if enters { before + 1 } else { before.saturating_sub(1) };
         if after == 0 {
             room.users.remove(name);
         } else if before == 0 {
-            room.users.insert(name.to_string(), after);
+            room.users.insert(name.clone(), after);
         } else if let Some(count) = room.users.get_mut(name) {
             *count = after;
         }
         if (before == 0) != (after == 0) {
-            self.report(at, name, enters);
+            self.report(connection, at, name, enters);
         }
     }
 
     /// Reports to the shard that a user entered or left. A report that cannot be queued is retried later.
-    fn report(&mut self, at: usize, name: &str, enters: bool) {
+    fn report(&mut self, connection: ConnectionId, at: usize, name: &str, enters: bool) {
         let Some(room) = self.rooms.get(at) else { return };
         let command = presence_of(room.tenant, &room.name, name, enters);
-        if !self.session.push(&command, NOBODY, self.now.mono, &self.pool) {
+        let client = self.connections.get_mut(&connection).filter(|client| enters && client.line.is_some());
+        let waiter =
+            if client.is_some() { Waiter { connection, id: 0, what: Waiting::Enter } } else { NOBODY };
+        if !self.session.push(&command, waiter, self.now.mono, &self.pool) {
             self.unreported.insert((room.tenant, room.name.clone(), name.to_string()));
+        } else if let Some(client) = client {
+            client.in_flight += 1;
         }
     }
 
@@ -187,7 +230,7 @@ impl Edge {
     pub(super) fn report_presence(&mut self) {
         for room in self.rooms.list.iter().flatten() {
             let names = room.users.keys();
-            self.unreported.extend(names.map(|name| (room.tenant, room.name.clone(), name.clone())));
+            self.unreported.extend(names.map(|name| (room.tenant, room.name.clone(), name.to_string())));
         }
         self.report_rest();
     }
@@ -196,7 +239,7 @@ impl Edge {
     pub(super) fn report_rest(&mut self) {
         while let Some((tenant, name, user)) = self.unreported.pop_first() {
             let room = self.rooms.find(tenant, &name).and_then(|at| self.rooms.get(at));
-            let is_here = room.is_some_and(|room| room.users.contains_key(&user));
+            let is_here = room.is_some_and(|room| room.users.contains_key(&*user));
             let command = presence_of(tenant, &name, &user, is_here);
             if !self.session.push(&command, NOBODY, self.now.mono, &self.pool) {
                 self.unreported.insert((tenant, name, user));
@@ -229,18 +272,18 @@ impl Edge {
         let room = self.rooms.get_mut(at).expect("found");
         room.seen = room.seen.max(message.seq);
         room.epoch = message.epoch;
-        let mut encoded: Encoded = [None, None];
+        let mut encoded = Encoded::default();
         let budget = self.config.limits.send_queue as usize;
         for connection in &room.subscribers {
             let Some(client) = self.connections.get_mut(connection) else { continue };
-            let (transport, queued) = (client.transport, client.queued);
+            let (transport, queued, is_timed) = (client.transport, client.queued, client.is_timed());
             let Some(subscription) = client.subscription(at) else { continue };
             if subscription.state != SubscriptionState::Live || message.seq < subscription.next {
                 continue;
             }
-            let slot = &mut encoded[usize::from(transport == Transport::Line)];
+            let slot = &mut encoded[usize::from(transport == Transport::Line) + usize::from(is_timed)];
             if slot.is_none() {
-                let write = |out: &mut Vec<u8>| write_event(out, transport, message);
+                let write = |out: &mut Vec<u8>| write_event(out, transport, message, is_timed);
                 *slot = encode(&mut self.shared, transport, &self.pool, write);
                 self.is_short |= slot.is_none();
             }
@@ -258,6 +301,7 @@ impl Edge {
             };
             subscription.next += 1;
             client.floor = client.floor.max(op);
+            self.busy.note(*connection, client, self.now.mono);
             client.share(*connection, bytes, effects);
             self.stats.deliveries += 1;
         }
@@ -273,7 +317,7 @@ impl Edge {
     ) {
         let Some(at) = self.rooms.find(tenant, name) else { return };
         let subscribers = self.rooms.get(at).expect("found").subscribers.len();
-        let mut encoded: Encoded = [None, None];
+        let mut encoded = Encoded::default();
         for index in 0..subscribers {
             let connection = self.rooms.get(at).expect("found").subscribers[index];
             let Some(client) = self.connections.get_mut(&connection) else { continue };
@@ -345,7 +389,7 @@ impl Edge {
         subscription.asked = false;
         if let SubscriptionState::Opening { id, .. } = subscription.state {
             self.drop_subscription(connection, at);
-            return self.send_error(connection, id, ErrorCode::Behind, 0, effects);
+            return self.send_error(connection, id, ErrorCode::Behind, effects);
         }
         self.touch(connection);
     }
@@ -374,7 +418,7 @@ impl Edge {
             if let Some(error) = error {
                 self.drop_subscription(connection, at);
                 let named = if error == ErrorCode::PositionGone { head.first } else { head.head };
-                return self.send_error(connection, id, error, named, effects);
+                return self.send_error(connection, id, Refusal::at(error, named), effects);
             }
             let first_message = RoomEvent::decode(&mut reader.clone());
             next = match (next, first_message) {
@@ -388,9 +432,14 @@ impl Edge {
             // silently.
             return self.lost_subscription(connection, at, error, head, effects);
         }
+        let is_timed = self.connections.get(&connection).is_some_and(Connection::is_timed);
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
             if message.seq == next {
-                self.frame_for(connection, |out, transport| write_event(out, transport, &message), effects);
+                self.frame_for(
+                    connection,
+                    |out, transport| write_event(out, transport, &message, is_timed),
+                    effects,
+                );
                 self.stats.deliveries += 1;
                 next += 1;
             }
@@ -419,7 +468,7 @@ impl Edge {
         &mut self,
         connection: ConnectionId,
         at: usize,
-        id: u32,
+        id: u64,
         next: u64,
         head: &AnswerHead,
         effects: &mut EdgeEffects,
@@ -440,7 +489,7 @@ impl Edge {
             |out, transport| write_subscribed(out, transport, id, &name, (next, op), head),
             effects,
         );
-        self.count_user(at, &user.name, true);
+        self.count_user(connection, at, &user.name, true);
     }
 
     fn lost_subscription(
@@ -456,15 +505,11 @@ impl Edge {
         let first = head.first;
         self.frame_for(connection, |out, transport| write_lost(out, transport, &name, error, first), effects);
     }
-
-    pub(super) fn limit_of(limit: u32) -> u32 {
-        limit.clamp(1, PAGE_MAX)
-    }
 }
 
-fn write_event(out: &mut Vec<u8>, transport: Transport, message: &MessageEvent<'_>) {
+fn write_event(out: &mut Vec<u8>, transport: Transport, message: &MessageEvent<'_>, is_timed: bool) {
     if transport == Transport::Line {
-        return text::line(out, message);
+        return line::output::message(out, message, is_timed);
     }
     text::text(out, "{\"push\":{\"room\":");
     text::string(out, message.room);
@@ -504,7 +549,7 @@ fn write_live(out: &mut Vec<u8>, transport: Transport, room: &str, seq: u64) {
 fn write_subscribed(
     out: &mut Vec<u8>,
     transport: Transport,
-    id: u32,
+    id: u64,
     room: &str,
     (next, op): (u64, u64),
     head: &AnswerHead,
@@ -530,7 +575,7 @@ fn write_subscribed(
 
 fn write_lost(out: &mut Vec<u8>, transport: Transport, room: &str, error: ErrorCode, first: u64) {
     if transport == Transport::Line {
-        return text::error(out, transport, 0, error, first);
+        return Refusal::at(error, first).write(out, transport, 0);
     }
     text::text(out, "{\"push\":{\"room\":");
     text::string(out, room);

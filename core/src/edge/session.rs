@@ -33,7 +33,7 @@ const WAITING_WINDOWS: usize = 2;
 pub(super) struct Waiter {
     pub(super) connection: ConnectionId,
     /// The client's command id, or zero if it has none.
-    pub(super) id: u32,
+    pub(super) id: u64,
     pub(super) what: Waiting,
 }
 
@@ -44,8 +44,16 @@ pub(super) enum Waiting {
     RoomOpen,
     /// The line protocol's `join`: subscribe once the room is open.
     Join,
+    /// A line client's presence, which its next `users` must include. It has no answer.
+    Enter,
     /// No client is notified, as for presence commands.
     Nobody,
+}
+
+impl Waiting {
+    pub(super) fn opens_room(self) -> bool {
+        matches!(self, Self::RoomOpen | Self::Join)
+    }
 }
 
 /// A batch of commands that is waiting for the window or has been sent.

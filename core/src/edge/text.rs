@@ -5,11 +5,9 @@
 
 use alloc::vec::Vec;
 
-use super::command::TextBody;
-use crate::chat::erased_seq;
-use crate::errors::ErrorCode;
+use super::line;
 use crate::io::Transport;
-use crate::wire::chat::{KIND_ERASURE, MessageEvent, Outcome};
+use crate::wire::chat::{MessageEvent, Outcome};
 
 /// Bytes reserved before the payload for the longest WebSocket frame header.
 const WS_HEADER_MAX: usize = 10;
@@ -86,12 +84,7 @@ pub(super) fn end(out: &mut Vec<u8>, transport: Transport) -> &[u8] {
             &out[WS_HEADER_MAX..]
         }
         Transport::Line => {
-            // Replace control characters, so that an event is always exactly one line.
-            for byte in &mut out[WS_HEADER_MAX..] {
-                if *byte < 0x20 && *byte != b'\t' {
-                    *byte = b' ';
-                }
-            }
+            line::output::blank_controls(out, WS_HEADER_MAX);
             out.push(b'\n');
             &out[WS_HEADER_MAX..]
         }
@@ -120,51 +113,15 @@ fn ws_header(len: usize) -> ([u8; WS_HEADER_MAX], usize) {
     }
 }
 
-pub(super) fn id(out: &mut Vec<u8>, id: u32) {
+pub(super) fn id(out: &mut Vec<u8>, id: u64) {
     if id > 0 {
         text(out, "\"id\":");
-        number(out, u64::from(id));
+        number(out, id);
         out.push(b',');
     }
 }
 
-/// Writes `{"id":1,"error":{...}}`, or `! 13001 room_unknown: ...` as a line. `seq` is the sequence that the
-/// error refers to, or zero.
-pub(super) fn error(out: &mut Vec<u8>, transport: Transport, command: u32, error: ErrorCode, seq: u64) {
-    let entry = error.entry();
-    if transport == Transport::Line {
-        text(out, "! ");
-        number(out, u64::from(entry.code));
-        out.push(b' ');
-        text(out, entry.name);
-        text(out, ": ");
-        text(out, entry.message);
-        text(out, " (");
-        text(out, entry.action);
-        return out.push(b')');
-    }
-    out.push(b'{');
-    id(out, command);
-    text(out, "\"error\":{\"code\":");
-    number(out, u64::from(entry.code));
-    text(out, ",\"name\":\"");
-    text(out, entry.name);
-    text(out, if entry.temporary { "\",\"temporary\":true" } else { "\",\"temporary\":false" });
-    if entry.temporary {
-        text(out, ",\"retry_after_ms\":200");
-    }
-    if seq > 0 {
-        text(out, ",\"seq\":");
-        big(out, seq);
-    }
-    text(out, ",\"message\":");
-    string(out, entry.message);
-    text(out, ",\"action\":");
-    string(out, entry.action);
-    text(out, "}}");
-}
-
-pub(super) fn published(out: &mut Vec<u8>, command: u32, method: &str, outcome: &Outcome) {
+pub(super) fn published(out: &mut Vec<u8>, command: u64, method: &str, outcome: &Outcome) {
     out.push(b'{');
     id(out, command);
     out.push(b'"');
@@ -244,27 +201,5 @@ fn body(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
             hex(out, message.body);
             out.push(b'"');
         }
-    }
-}
-
-/// `[general #7] ada: hello`
-pub(super) fn line(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
-    out.push(b'[');
-    text(out, message.room);
-    text(out, " #");
-    number(out, message.seq);
-    text(out, "] ");
-    text(out, message.author);
-    if message.erased.is_some() {
-        return text(out, ": (erased)");
-    }
-    if let Some(seq) = erased_seq(message.body).filter(|_| message.kind == KIND_ERASURE) {
-        text(out, " erased #");
-        return number(out, seq);
-    }
-    text(out, ": ");
-    match serde_json::from_slice::<TextBody<'_>>(message.body) {
-        Ok(body) if message.content_type == super::JSON => text(out, &body.text),
-        _ => out.extend_from_slice(message.body),
     }
 }

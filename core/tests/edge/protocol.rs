@@ -502,7 +502,7 @@ fn history_pages_say_how_to_continue_in_every_encoding() {
         world.lines(line)
     };
     ask("join general");
-    let said = ["[general #3] ada: \"no. 3\"", "* older: history before 3; newer: history from 4"];
+    let said = ["[general #3] ada: no. 3", "* older: history before 3; newer: history from 4"];
     assert_eq!(ask("history around 3 1"), said);
     assert_eq!(ask("thread 2 1").last().map(String::as_str), Some("* older: thread 2 before 2"));
     assert!(ask("reply 3 Hi").contains(&"* sent #6".to_string()));

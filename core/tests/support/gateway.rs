@@ -206,6 +206,10 @@ impl World {
         let mut rest = bytes.as_slice();
         let mut frames = Vec::new();
         while !rest.is_empty() {
+            if let Some(after_ping) = rest.strip_prefix(b"\x89\x00") {
+                rest = after_ping;
+                continue;
+            }
             assert_eq!(rest[0], 0x81, "an unmasked text frame");
             let (len, header) = match rest[1] {
                 126 => (usize::from(u16::from_be_bytes([rest[2], rest[3]])), 4),
