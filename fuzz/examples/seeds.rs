@@ -141,16 +141,13 @@ fn disks() -> io::Result<()> {
     (0..8_u8).try_for_each(|block| save("checkpoint", &format!("block-{block}"), &[block, 12, 0, 2]))
 }
 
-/// Seeds for the text formats: HTTP and operator input.
+/// Seeds for client streams and operator input.
 fn texts() -> io::Result<()> {
-    let upgrade = "GET /v1/ws?x=1 HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-        Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\
-        Sec-WebSocket-Protocol: tigerchat.v1.json\r\nOrigin: http://a\r\n\r\n";
-    let post = "POST /v1/rpc HTTP/1.1\r\nAuthorization: Bearer t\r\nContent-Length: 2\r\n\r\n{}";
-    let history = "GET /v1/rooms/general/history?from=3&limit=2 HTTP/1.1\r\nHost: a\r\n\r\n";
-    for (name, head) in [("upgrade", upgrade), ("post", post), ("history", history)] {
-        save("http_head", name, head.as_bytes())?;
-    }
+    let frames = b"\x02\x01\x82\0\0\0\0{\"\x89\x81\0\0\0\0p\x80\x83\0\0\0\0\":1\x88\x82\0\0\0\0\x03\xe8";
+    save("client_stream", "frames", frames)?;
+    save("client_stream", "lines", b"\x03\xff\xfd\x03\xff\xfa\x1f\0\xff\xf0join r\r\nsend x")?;
+    save("client_stream", "request", b"\0POST / HTTP/1.1\r\n\r\njoin r\n")?;
+    save("client_stream", "query", b"\0&from=3&limit=%32&consistency=local")?;
     let digits = "0123456789abcdef".repeat(4);
     save("key_file", "master", format!("{digits}\n").as_bytes())?;
     save("key_file", "signing", format!("ed25519-secret {digits}\n").as_bytes())?;

@@ -2,12 +2,12 @@
 //! `io-real/src/corpus.rs` compile the same functions to replay the corpora, so `cargo test` needs no fuzzer.
 
 mod clients;
+#[allow(dead_code, reason = "io-real uses the rest")]
+#[path = "../../io-real/src/gateway/decode/mod.rs"]
+mod decode;
 mod disks;
 #[path = "../../io-real/src/net/frame_decoder.rs"]
 mod frame_decoder;
-#[allow(dead_code, reason = "io-real uses the rest")]
-#[path = "../../io-real/src/gateway/http.rs"]
-mod http;
 #[allow(dead_code, reason = "io-real uses the rest")]
 #[path = "../../io-real/src/commands/backup/manifest.rs"]
 mod manifest;

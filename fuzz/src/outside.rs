@@ -1,5 +1,5 @@
-//! Fuzz targets for the parsers in `io-real`: HTTP request heads, peer streams and operator input. The
-//! including crate must provide `http`, `frame_decoder`, `parse` and `manifest` as sibling modules.
+//! Fuzz targets for the parsers in `io-real`: client streams, peer streams and operator input. The
+//! including crate must provide `decode`, `frame_decoder`, `parse` and `manifest` as sibling modules.
 
 use std::collections::VecDeque;
 
@@ -10,8 +10,8 @@ use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::{FRAME_HEADER, FrameHeader};
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::decode::{Decoded, history, lines, websocket};
 use super::frame_decoder::{Guard, Next, Receiver, next};
-use super::http::{HEAD_MAX, Parsed, history_command, parse, switching};
 use super::manifest::About;
 use super::parse::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret};
 use super::tokens_file::parse_tokens;
@@ -22,7 +22,7 @@ type Target = fn(&[u8]);
 /// This module's targets, by corpus name.
 pub const OUTSIDE_TARGETS: &[(&str, Target)] = &[
     ("backup_about", backup_about),
-    ("http_head", http_head),
+    ("client_stream", client_stream),
     ("key_file", key_file),
     ("link_stream", link_stream),
     ("operator_text", operator_text),
@@ -33,20 +33,33 @@ pub const OUTSIDE_TARGETS: &[(&str, Target)] = &[
 const ME: Address = Address::Replica { shard: ShardId(1), replica: ReplicaId(0) };
 const PAYLOAD_MAX: usize = 4096;
 
-/// Fuzzes HTTP request heads, including WebSocket upgrades. A head must parse as soon as it is complete,
-/// regardless of the bytes after it, and must not be able to inject a line into the response.
-pub fn http_head(bytes: &[u8]) {
-    let Parsed::Head(head) = parse(bytes) else { return };
-    assert!(head.len <= bytes.len().min(HEAD_MAX), "a head has a limit");
-    assert_eq!(parse(&bytes[..head.len - 1]), Parsed::Partial, "a head without its last byte is incomplete");
-    let answer = switching(&head);
-    assert!(answer.ends_with("\r\n\r\n") && answer.matches("\r\n\r\n").count() == 1, "{answer:?}");
-    assert_eq!(answer.lines().count(), if head.subprotocol { 6 } else { 5 }, "{answer:?}");
-    if let Some(command) = history_command(&head) {
+/// Fuzzes what a client sends: as WebSocket frames, as lines, and as the query of a history request. The first byte is the
+/// length of the pieces in which it arrives.
+pub fn client_stream(bytes: &[u8]) {
+    const LIMIT: usize = 200;
+    let Some((piece, stream)) = bytes.split_first() else { return };
+    let decode = |piece: usize| {
+        let (mut frames, mut lines) = (websocket::Decoder::new(LIMIT), lines::Decoder::new(LIMIT));
+        let (mut messages, mut texts) = (Vec::new(), Vec::new());
+        let show = |found: Decoded<'_>| {
+            if let Decoded::Text(bytes) | Decoded::Binary(bytes) = found {
+                assert!(bytes.len() <= LIMIT, "a message exceeds the limit");
+            }
+            format!("{found:?}")
+        };
+        for bytes in stream.chunks(piece) {
+            frames.feed(bytes, |found| messages.push(show(found)));
+            lines.feed(bytes, |found| texts.push(show(found)));
+        }
+        lines.finish(|found| texts.push(show(found)));
+        (messages, texts)
+    };
+    let whole = decode(stream.len().max(1));
+    assert_eq!(whole, decode(usize::from(*piece) + 1), "the result depends on how the stream is split");
+    if let Ok(command) = history::command("r", &String::from_utf8_lossy(stream)) {
         let read: Result<serde_json::Value, _> = serde_json::from_str(&command);
-        assert!(read.is_ok_and(|command| command["history"]["room"].is_string()), "{command}");
+        assert!(read.is_ok_and(|command| command["history"]["room"] == "r"), "{command}");
     }
-    assert_eq!(parse(&bytes[..head.len]), Parsed::Head(head), "later bytes do not affect the head");
 }
 
 /// Fuzzes addresses, cluster ids and token files.

@@ -2,7 +2,7 @@
 
 use crate::cli::{parse, tokens_file};
 use crate::commands::backup::manifest;
-use crate::gateway::http;
+use crate::gateway::decode;
 use crate::net::frame_decoder;
 
 #[path = "../../fuzz/src/corpus.rs"]

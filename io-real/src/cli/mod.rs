@@ -21,6 +21,7 @@ use crate::cli::parse::{At, Chain, Period};
 use crate::commands::admin::retention::{Age, Count};
 use crate::crypto::signing::PublicKey;
 use crate::disk::Mode;
+use crate::gateway::http::origin::Pattern;
 use crate::net::endpoint::Endpoint;
 use crate::server::data_file::{Size, UNITS_KIB};
 
@@ -130,7 +131,21 @@ pub struct Dev {
     #[arg(long, value_enum, default_value_t = Mode::Auto)]
     pub io: Mode,
     #[command(flatten)]
+    pub clients: Clients,
+    #[command(flatten)]
     pub log: Log,
+}
+
+/// Options for the clients of an edge that has no configuration file.
+#[derive(Debug, Default, Args)]
+pub struct Clients {
+    /// An origin whose pages may connect, such as `https://app.example.com`; repeat it for more. Without it, `edge` allows
+    /// all. `dev` always allows loopback.
+    #[arg(long = "origin", value_name = "ORIGIN", value_delimiter = ',')]
+    pub origins: Vec<Pattern>,
+    /// The most client connections [default: what the limit on open files allows, at most 100000].
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub max_connections: Option<u32>,
 }
 
 #[derive(Debug, Args)]
@@ -301,6 +316,8 @@ pub struct Edge {
     /// The --size that the replicas were formatted with. It limits the size of requests.
     #[arg(long, value_enum, default_value_t = Size::Standard)]
     pub size: Size,
+    #[command(flatten)]
+    pub clients: Clients,
     #[command(flatten)]
     pub log: Log,
 }

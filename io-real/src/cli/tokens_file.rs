@@ -20,6 +20,8 @@ pub enum Invalid {
     UserName,
     CommentMark,
     Encoding,
+    /// A name that existing files may have, but that no new token gets.
+    NewName(&'static str),
     /// The digest is also on this earlier line, for another user.
     SharedDigest {
         first_line: usize,
@@ -40,6 +42,7 @@ impl fmt::Display for Invalid {
                 f.write_str("a user name cannot begin with #, which starts a comment in the tokens file")
             }
             Self::Encoding => f.write_str("the text is not valid UTF-8"),
+            Self::NewName(cause) => f.write_str(cause),
             Self::SharedDigest { first_line } => {
                 write!(
                     f,

@@ -3,7 +3,7 @@
 
 use std::fs::Permissions;
 use std::io::Write as _;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::mpsc;
@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tigerchat_core::edge::{Edge, EdgeLimits, EdgeTimeouts};
+use tigerchat_core::edge::{Edge, EdgeTimeouts};
 use tigerchat_core::node::Node;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
@@ -25,13 +25,14 @@ use crate::cli;
 use crate::crypto::entropy;
 use crate::disk::Mode;
 use crate::error::{InFile, InFileExt as _, cannot};
-use crate::gateway::Site;
+use crate::gateway::Listeners;
+use crate::gateway::http::origin::{Origins, Pattern};
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
 use crate::net::peers::PeerOptions;
-use crate::net::sockets;
 use crate::server::admin::SharedReport;
 use crate::server::data_file::{self, DataFileError, Size};
+use crate::server::edge_options::EdgeOptions;
 use crate::server::reactor::{Handle, Reactor};
 use crate::server::replica_address;
 use crate::server::signals::Signals;
@@ -62,7 +63,7 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let temporary = args.ephemeral.then(temporary_folder).transpose()?;
     let folder = temporary.as_ref().map_or(args.dir.as_path(), TempDir::path);
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io)?;
+    let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io, &args.clients)?;
     signals.handle(dev.handles.clone(), None);
     let (ws, line) = (dev.ws, dev.line);
     let replicas: String = dev.lines.iter().map(|line| format!("  {line}\n")).collect();
@@ -103,7 +104,13 @@ pub struct Dev {
 
 impl Dev {
     /// Starts on the data files in `folder`, which are formatted if there are none.
-    pub fn start(folder: &Path, ws: SocketAddr, line: SocketAddr, mode: Mode) -> Result<Self, Failure> {
+    pub fn start(
+        folder: &Path,
+        ws: SocketAddr,
+        line: SocketAddr,
+        mode: Mode,
+        clients: &cli::Clients,
+    ) -> Result<Self, Failure> {
         let (ws_listener, ws) = startup::bind(&Endpoint::Socket(ws), "clients")?;
         let (line_listener, line) = startup::bind(&Endpoint::Socket(line), "the line protocol")?;
         let cluster = find_or_format(folder)?;
@@ -126,7 +133,8 @@ impl Dev {
                 PeerOptions { replica, listener, targets, ..PeerOptions::default() },
             )?;
         }
-        let is_ready = dev.start_edge(cluster, targets, ws_listener, line_listener)?;
+        let listeners = Listeners { http: ws_listener, line: Some(line_listener), line_tls: None };
+        let is_ready = dev.start_edge(cluster, targets, listeners, clients)?;
         is_ready.recv_timeout(READY).map_err(|_| DevError::NotReady)?;
         Ok(dev)
     }
@@ -166,22 +174,22 @@ impl Dev {
         &mut self,
         cluster: ClusterId,
         targets: Vec<Target>,
-        ws: TcpListener,
-        line: TcpListener,
+        listeners: Listeners,
+        clients: &cli::Clients,
     ) -> Result<mpsc::Receiver<()>, Failure> {
         let shard = data_file::shard_config(cluster, ReplicaId(0), Size::Dev);
-        let mut limits = EdgeLimits::for_shard(shard.layout.entry_max(), shard.window);
-        limits.connections = limits.connections.min(sockets::client_capacity(sockets::RESERVED_FOR_EDGE)?);
+        let mut options = EdgeOptions::from_flags(&shard, clients.max_connections)?;
+        options.gateway.origins =
+            Origins(clients.origins.iter().cloned().chain([Pattern::Loopback]).collect());
+        (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);
         let plan = EdgePlan {
             cluster,
             id: startup::random_edge_id(),
             replicas: (0..REPLICAS).map(ReplicaId).collect(),
             tokens: Vec::new(),
             demo: true,
-            ws,
-            line: Some(line),
-            site: Site { page: Some(PAGE), checked_port: Some(self.ws.port()), ..Site::default() },
-            limits,
+            listeners,
+            options,
             timeouts: EdgeTimeouts::default(),
         };
         let mut reactor =

@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use tigerchat_core::edge::{EdgeLimits, EdgeTimeouts};
+use tigerchat_core::edge::EdgeTimeouts;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Timeouts};
 
@@ -11,10 +11,11 @@ use super::token::read_tokens;
 use crate::cli::{self, parse};
 use crate::crypto::keys::MasterKey;
 use crate::error::InFileExt as _;
-use crate::gateway::Site;
+use crate::gateway::Listeners;
+use crate::gateway::http::origin::Origins;
 use crate::net::peers::PeerOptions;
-use crate::net::sockets;
 use crate::server::admin::SharedReport;
+use crate::server::edge_options::EdgeOptions;
 use crate::server::reactor::{LoopError, Reactor, Reload};
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
@@ -72,9 +73,11 @@ pub fn edge(args: cli::Edge) -> Result<(), Failure> {
     let (replicas, targets) = startup::plain_targets(&args.replicas)?.into_iter().unzip();
     let cluster = parse::parse_cluster(&args.cluster)?;
     let shard = data_file::shard_config(cluster, ReplicaId(0), args.size);
-    let mut limits = EdgeLimits::for_shard(shard.layout.entry_max(), shard.window);
-    limits.connections = limits.connections.min(sockets::client_capacity(sockets::RESERVED_FOR_EDGE)?);
-    let (ws, socket) = startup::bind_clients(&args.listen, "clients")?;
+    let mut options = EdgeOptions::from_flags(&shard, args.clients.max_connections)?;
+    if !args.clients.origins.is_empty() {
+        options.gateway.origins = Origins(args.clients.origins);
+    }
+    let (http, socket) = startup::bind_clients(&args.listen, "clients")?;
     let line = args.line.map(|line| startup::bind_clients(&line, "the line protocol")).transpose()?;
     let plan = EdgePlan {
         cluster,
@@ -82,10 +85,8 @@ pub fn edge(args: cli::Edge) -> Result<(), Failure> {
         replicas,
         tokens: read_tokens(&args.tokens)?,
         demo: false,
-        ws,
-        line: line.map(|(listener, _)| listener),
-        site: Site::default(),
-        limits,
+        listeners: Listeners { http, line: line.map(|(listener, _)| listener), line_tls: None },
+        options,
         timeouts: EdgeTimeouts::default(),
     };
     let options = PeerOptions { targets, ..PeerOptions::default() };

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use tigerchat_core::chat::check_new_user_name;
 use tigerchat_core::edge::TokenEntry;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::wire::entry::Digest;
@@ -61,7 +62,8 @@ fn entries(bytes: &[u8]) -> Result<Vec<TokenEntry>, Cause> {
 
 pub fn run(args: &crate::cli::Token) -> Result<(), Failure> {
     let user = &args.user;
-    check_user(user).map_err(|cause| InvalidUser { user: user.clone(), cause })?;
+    let checked = check_user(user).and_then(|()| check_new_user_name(user).map_err(Invalid::NewName));
+    checked.map_err(|cause| InvalidUser { user: user.clone(), cause })?;
     let token = HEXLOWER.encode(&entropy::<24>());
     let line = format!("{user} {}", Digest::of(token.as_bytes()));
     append(&args.append_to, &line)?;

@@ -1,8 +1,10 @@
 //! The configuration of a node or an operator.
 //!
 //! `settings` and `timeouts` define what can be set, `values` layers the file, the environment and flags, and `nodes` reads
-//! the list of nodes. [`Config`] is the result, checked as a whole. `secrets` reads the key files that it names.
+//! the list of nodes. [`Config`] is the result, checked as a whole. `edge` derives the options of its edge, and `secrets` reads
+//! the key files that it names.
 
+mod edge;
 mod error;
 mod file;
 pub mod nodes;
@@ -17,7 +19,6 @@ mod values;
 
 use std::path::{Path, PathBuf};
 
-use tigerchat_core::edge::EdgeLimits;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SECTOR;
@@ -58,6 +59,7 @@ pub struct Listen {
     pub peers: Option<Endpoint>,
     pub clients: Option<Endpoint>,
     pub line: Option<Endpoint>,
+    pub line_tls: Option<Endpoint>,
     pub admin: Option<Endpoint>,
 }
 
@@ -76,6 +78,7 @@ impl Config {
         let cluster = parse_cluster(values.text("cluster.id")).expect("checked against its kind");
         let config = Self { cluster, node, nodes, timeouts: AllTimeouts::from_values(&values)?, values };
         config.founders()?;
+        config.check_edge()?;
         config.check_sizes()?;
         config.check_addresses()?;
         Ok(config)
@@ -91,6 +94,7 @@ impl Config {
             peers: listen("listen.peers", replica.is_some(), address.clone()),
             clients: listen("listen.clients", *edge, own_host(CLIENTS_PORT)),
             line: listen("listen.line", *edge, None),
+            line_tls: listen("listen.line_tls", *edge, None),
             admin: listen("listen.admin", replica.is_some() || *edge, own_host(ADMIN_PORT)),
         }
     }
@@ -141,21 +145,6 @@ impl Config {
         config
     }
 
-    pub fn edge_limits(&self) -> EdgeLimits {
-        let (values, shard) = (&self.values, self.shard(ReplicaId(0)));
-        EdgeLimits {
-            connections: values.parsed("edge.max_connections"),
-            frame: values.parsed("edge.max_frame_bytes"),
-            body: values.parsed("edge.max_body_bytes"),
-            inflight: values.parsed("edge.max_in_flight"),
-            questions: values.parsed("edge.max_queries"),
-            subscriptions: values.parsed("edge.max_subscriptions"),
-            send_queue: values.parsed("edge.send_queue_bytes"),
-            ping: values.parsed::<humantime::Duration>("edge.ping_interval").into(),
-            ..EdgeLimits::for_shard(shard.layout.entry_max(), shard.window)
-        }
-    }
-
     /// Checks that `new` may replace this configuration in a running node. Returns the changed settings that take effect
     /// only after a restart.
     pub fn check_reload(&self, new: &Self) -> Result<Vec<&'static str>, ConfigError> {
@@ -176,12 +165,6 @@ impl Config {
     }
 
     fn check_sizes(&self) -> Result<(), ConfigError> {
-        let EdgeLimits { body, frame, .. } = self.edge_limits();
-        if body >= frame {
-            let cause =
-                format!("edge.max_frame_bytes must exceed edge.max_body_bytes ({body}), found {frame}");
-            return Err(self.values.conflict(&["edge.max_frame_bytes"], cause));
-        }
         data_file::check_sizes(&self.shard(ReplicaId(0))).map_err(|error| {
             let sizes = ["log_entries", "block_kib", "entry_kib", "rooms", "threads", "file_max_gib"];
             let keys = sizes.map(|name| format!("shard.{name}"));
@@ -190,7 +173,7 @@ impl Config {
     }
 
     fn check_addresses(&self) -> Result<(), ConfigError> {
-        let Listen { peers, clients, line, admin } = self.listen();
+        let Listen { peers, clients, line, line_tls, admin } = self.listen();
         if self.values.text("peers.security") == "plain" {
             let addresses = self.nodes.iter().filter_map(|node| node.address.as_ref());
             if let Some(address) = addresses.chain(&peers).find(|address| !address.is_loopback()) {
@@ -203,6 +186,7 @@ impl Config {
             ("listen.peers", peers),
             ("listen.clients", clients),
             ("listen.line", line),
+            ("listen.line_tls", line_tls),
             ("listen.admin", admin),
         ];
         for (at, (key, address)) in all.iter().enumerate() {

@@ -27,7 +27,9 @@ relative to the file's folder. The file may have up to 1 MiB.
 Secrets are never part of the file. `TIGERCHAT_NODE_KEY` (the line of a key file) replaces `node.key_file`.
 `TIGERCHAT_MASTER_KEY` or `TIGERCHAT_MASTER_KEY_FILE` replaces `storage.master_key_file`.
 
-SIGHUP reloads `[nodes]`, the key and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
+In a flag or a variable, the items of a list are separated by commas.
+
+SIGHUP reloads `[nodes]`, the key, certificate and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
 the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes.
 ";
 

@@ -1,13 +1,17 @@
 //! The table of settings. Parsing, environment variables, reloads and the reference page all derive from it.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::LazyLock;
 use std::time::Duration;
+
+use ipnet::IpNet;
 
 use self::Unset::{Derived, Required, Value};
 use super::timeouts::TIMEOUTS;
 use crate::cli::parse::parse_cluster;
 use crate::commands::admin::retention::{Age, Count};
+use crate::gateway::http::origin::Pattern;
 use crate::net::endpoint::Endpoint;
 
 #[derive(Clone, Copy, Debug)]
@@ -42,12 +46,18 @@ pub enum Kind {
     NodeName,
     Count,
     Age,
+    Origins,
+    Networks,
+    PathPrefix,
 }
 
 const BOOLEAN: Kind = Kind::Choice(&["true", "false"]);
 const UNITS_KIB: Kind = Kind::Choice(&["64", "128", "256", "512"]);
 const TABLE_MAX: u32 = 1 << 24;
 const BY_SIZE: Unset = Derived("by `shard.size`");
+const RATE: Kind = Kind::Integer(0, 100_000_000);
+const BURST: Kind = Kind::Integer(1, 1_000_000_000);
+const TEN_SECONDS: Unset = Derived("10 seconds of the rate");
 const LOG_LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
 
 const fn setting(key: &'static str, kind: Kind, default: Unset, help: &'static str) -> Setting {
@@ -62,7 +72,8 @@ const GENERAL: &[Setting] = &[
     setting("listen.peers", Kind::Endpoint, Derived("the node's `address`"), "Where the replica accepts peer links. Set it if peers reach the node through NAT or a proxy."),
     setting("listen.clients", Kind::Endpoint, Derived("the node's host, port 7878"), "Where the edge accepts WebSocket and HTTP clients."),
     setting("listen.admin", Kind::Endpoint, Derived("the node's host, port 7880"), "Where `/livez`, `/readyz` and `/metrics` are served."),
-    setting("listen.line", Kind::Endpoint, Derived("off"), "Where the edge accepts line-protocol clients."),
+    setting("listen.line", Kind::Endpoint, Derived("off"), "Where the edge accepts line-protocol clients, without TLS."),
+    setting("listen.line_tls", Kind::Endpoint, Derived("off"), "The same with TLS."),
     setting("peers.security", Kind::Choice(&["signed", "tls", "plain"]), Value("signed"), "`signed` is mutual TLS with signed frames. `tls` omits the signatures if the peer does too. `plain` has neither and is limited to loopback."),
     setting("storage.data_file", Kind::Path, Derived("`data/replica-ID.tigerchat`"), "The replica's data file. It is formatted on the first start."),
     setting("storage.master_key_file", Kind::Path, Value("master.key"), "The key that encrypts the data file, as `tigerchat key make` writes it."),
@@ -83,14 +94,36 @@ const GENERAL: &[Setting] = &[
     setting("shard.retain_messages", Kind::Count, Value("forever"), "Messages kept per room, unless `tigerchat retention set` overrides it."),
     setting("shard.retain_age", Kind::Age, Value("forever"), "How long messages are kept, unless `tigerchat retention set` overrides it."),
     setting("edge.tokens_file", Kind::Path, Value("tokens"), "Lines of `USER SHA256`, as `tigerchat token` prints them."),
-    setting("edge.max_connections", Kind::Integer(1, 1_000_000), Value("10000"), "Client connections. The limit on open files may lower it."),
+    setting("edge.max_connections", Kind::Integer(1, 1_000_000), Derived("by the limit on open files, at most 100000"), "Client connections. The limit on open files may lower it. Buffer pools are sized for its value at startup."),
     setting("edge.max_frame_bytes", Kind::Integer(1024, 1 << 20), Value("65536"), "The largest client frame or line."),
     setting("edge.max_body_bytes", Kind::Integer(1, 16_384), Value("16384"), "The largest message body."),
     setting("edge.max_in_flight", Kind::Integer(1, 65_536), Value("1024"), "Unanswered commands per connection."),
     setting("edge.max_queries", Kind::Integer(1, 256), Value("16"), "Unanswered history and presence queries per connection."),
     setting("edge.max_subscriptions", Kind::Integer(1, 10_000), Value("200"), "Subscriptions per connection."),
     setting("edge.send_queue_bytes", Kind::Integer(65_536, 16 << 20), Value("262144"), "Unsent bytes after which a subscriber is served from history. At 16 times as many it is disconnected."),
-    setting("edge.ping_interval", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("25s"), "How often a WebSocket client must send something."),
+    setting("edge.ping_interval", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("25s"), "A WebSocket client that is silent for this long is pinged. It is closed after twice as long plus 5 s."),
+    setting("edge.presence_counts_above", Kind::Integer(0, TABLE_MAX), Value("1000"), "The number of present users above which subscribers that ask for it get counts in place of names."),
+    setting("edge.shutdown_over", Kind::Duration(Duration::ZERO, Duration::from_secs(3_600)), Value("10s"), "The time over which a stopping edge disconnects its clients, at 1,000 a second or faster."),
+    setting("edge.loops", Kind::Integer(1, 64), Value("1"), "Event loops. The first runs the edge. Any others share the client sockets, with their TLS and framing."),
+    setting("tls.certificate_file", Kind::Path, Derived("no TLS"), "The certificate chain for clients, in PEM, leaf first."),
+    setting("tls.key_file", Kind::Path, Derived("the certificate file"), "Its private key, in PEM, unencrypted."),
+    setting("tls.plaintext", Kind::Choice(&["local", "always", "never"]), Value("local"), "Who may use `listen.clients` without TLS when there is a certificate. `local` is loopback and trusted proxies."),
+    setting("http.origins", Kind::Origins, Value("*"), "The origins whose pages may connect, by WebSocket or CORS. `*` may also stand for subdomains or the port."),
+    setting("http.trusted_proxies", Kind::Networks, Derived("none"), "Proxies whose `X-Forwarded-For` header is believed."),
+    setting("http.path_prefix", Kind::PathPrefix, Value("/"), "Serve all routes under this path too, for a proxy that does not strip it."),
+    setting("http.keep_alive", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("75s"), "How long a connection may wait for its next request. Keep it above the idle timeout of a proxy."),
+    setting("limits.user_commands_per_second", RATE, Value("200"), "Commands of one user. In this section, 0 turns a limit off, and each edge counts alone."),
+    setting("limits.user_commands_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.tenant_commands_per_second", RATE, Value("0"), "Commands of one tenant."),
+    setting("limits.tenant_commands_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.address_commands_per_second", RATE, Value("5000"), "Commands and failed logins from one IPv4 address or IPv6 /64."),
+    setting("limits.address_commands_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.address_connections_per_second", RATE, Value("500"), "New WebSocket and line connections from one address."),
+    setting("limits.address_connections_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
+    setting("limits.unauthenticated", Kind::Integer(0, 1_000_000), Value("10000"), "WebSocket and line connections that have not logged in yet."),
+    setting("limits.address_unauthenticated", Kind::Integer(0, 1_000_000), Value("1000"), "The same from one address."),
+    setting("limits.idle_http_connections", Kind::Integer(1, 1_000_000), Value("4096"), "Connections in a handshake or between two requests. A further one displaces the oldest of the address that has most."),
+    setting("limits.handshake_timeout", Kind::Duration(Duration::from_millis(100), Duration::from_secs(600)), Value("10s"), "The time for the TLS handshake and the first request head together, and for each request body."),
     setting("log.level", Kind::Choice(LOG_LEVELS), Value("info"), "The least severe level that is logged."),
     setting("log.format", Kind::Choice(&["text", "json"]), Value("text"), "Lines of text, or one JSON object per line."),
     setting("timeouts.preset", Kind::Choice(&["lan", "wan"]), Value("lan"), "The defaults of all [timeouts](timeouts.md). `wan` is for round trips of up to 150 ms."),
@@ -121,7 +154,9 @@ impl Setting {
 
     /// Whether SIGHUP applies a change.
     pub fn reloads(&self) -> bool {
-        self.key.starts_with("edge.") || matches!(self.key, "node.key_file" | "log.level")
+        let is_of_edge =
+            ["edge.", "tls.", "http.", "limits."].iter().any(|section| self.key.starts_with(section));
+        (is_of_edge && self.key != "edge.loops") || matches!(self.key, "node.key_file" | "log.level")
     }
 }
 
@@ -139,8 +174,29 @@ impl Kind {
             Self::NodeName => is_node_name(text),
             Self::Count => text != "default" && text.parse::<Count>().is_ok(),
             Self::Age => text != "default" && text.parse::<Age>().is_ok(),
+            Self::Origins => items(text).all(|item| item.parse::<Pattern>().is_ok()),
+            Self::Networks => items(text).all(|item| parse_network(item).is_some()),
+            Self::PathPrefix => {
+                text.starts_with('/')
+                    && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/-._~".contains(letter))
+            }
         }
     }
+
+    /// Whether the file may give it as an array.
+    pub fn is_list(self) -> bool {
+        matches!(self, Self::Origins | Self::Networks)
+    }
+}
+
+/// The items of a list, which a variable or a flag separates by commas or spaces.
+pub fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split([',', ' ', '\t']).filter(|item| !item.is_empty())
+}
+
+/// A network in CIDR notation, or one address.
+pub fn parse_network(text: &str) -> Option<IpNet> {
+    text.parse().or_else(|_| text.parse::<IpAddr>().map(|address| address.to_canonical().into())).ok()
 }
 
 /// Node names are folder names and bare TOML keys, also on file systems that ignore case.
@@ -164,6 +220,9 @@ impl fmt::Display for Kind {
             Self::NodeName => f.write_str("1 to 63 of a-z, 0-9, - and _"),
             Self::Count => f.write_str("a number above 0, or forever"),
             Self::Age => f.write_str("an age such as 90d, or forever"),
+            Self::Origins => f.write_str("a list of origins such as `https://app.example.com`, or `*`"),
+            Self::Networks => f.write_str("a list of addresses or networks such as `10.0.0.0/8`"),
+            Self::PathPrefix => f.write_str("a path such as `/chat`"),
         }
     }
 }
@@ -172,6 +231,7 @@ impl fmt::Display for Kind {
 pub fn show_duration(duration: Duration) -> String {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     let millis = duration.as_millis();
-    let (unit, size) = units.into_iter().find(|(_, size)| millis.is_multiple_of(*size)).unwrap_or(("ms", 1));
+    let (unit, size) =
+        units.into_iter().find(|(_, size)| millis > 0 && millis.is_multiple_of(*size)).unwrap_or(("ms", 1));
     format!("{}{unit}", millis / size)
 }

@@ -5,6 +5,8 @@ use tigerchat_core::errors::ErrorCode::{
     ConfigConflict, ConfigKeyMissing, ConfigKeyUnknown, ConfigUnreadable, ConfigValueInvalid,
 };
 
+use tigerchat_core::edge::EdgeLimits;
+
 use super::settings::{Setting, Unset};
 use super::timeouts::TIMEOUTS;
 use super::*;
@@ -64,7 +66,10 @@ fn the_defaults_are_those_of_core_and_the_standard_ports_of_the_nodes_host() {
     assert_eq!(config.edge_limits(), EdgeLimits::for_shard(shard.layout.entry_max(), shard.window));
     assert_eq!(config.timeouts, AllTimeouts::default());
     let at = |port| Some(Endpoint::Name { host: "a.example".into(), port });
-    assert_eq!(config.listen(), Listen { peers: at(7877), clients: at(7878), line: None, admin: at(7880) });
+    assert_eq!(
+        config.listen(),
+        Listen { peers: at(7877), clients: at(7878), line: None, line_tls: None, admin: at(7880) }
+    );
     assert_eq!(config.founders().unwrap(), Members::first(3, 2).unwrap());
 }
 
@@ -81,6 +86,21 @@ fn every_default_and_preset_is_within_its_own_range() {
 }
 
 #[test]
+fn lists_are_arrays_in_the_file_and_comma_separated_elsewhere() {
+    let text =
+        base() + "[http]\norigins = [\"https://a.example\", \"https://b.example\"]\npath_prefix = \"/chat/\"";
+    let variables = [("TIGERCHAT_HTTP_TRUSTED_PROXIES", "10.0.0.0/8, 2001:db8::1")];
+    let gateway = load_with(text, &overrides(&variables, &[])).unwrap().edge_options().unwrap().gateway;
+    assert_eq!(
+        gateway.origins.0,
+        ["https://a.example", "https://b.example"].map(|text| text.parse().unwrap())
+    );
+    let trusts = ["10.1.2.3", "2001:db8::1", "2001:db8::2", "127.0.0.1"]
+        .map(|text| gateway.trusts(text.parse().unwrap()));
+    assert_eq!((trusts, gateway.path_prefix.as_str()), ([true, true, false, false], "/chat"));
+}
+
+#[test]
 fn every_timeout_has_a_setting_of_its_own() {
     let mut all = AllTimeouts::default();
     TIMEOUTS.iter().for_each(|timeout| *(timeout.field)(&mut all) = Duration::from_nanos(77));
@@ -91,11 +111,11 @@ fn every_timeout_has_a_setting_of_its_own() {
 #[test]
 fn flags_override_variables_which_override_the_file_and_its_preset() {
     let text = base()
-        + "[edge]\nmax_queries = 1\nmax_in_flight = 1\nmax_connections = 1_000\n[timeouts]\npreset = \"wan\"\nping = \"300ms\"";
+        + "[edge]\nmax_queries = 1\nmax_in_flight = 1\nmax_connections = 5_00\n[timeouts]\npreset = \"wan\"\nping = \"300ms\"";
     let variables = [("TIGERCHAT_EDGE_MAX_QUERIES", "2"), ("TIGERCHAT_EDGE_MAX_IN_FLIGHT", "2")];
     let config = load_with(text, &overrides(&variables, &[("edge.max_queries", "3")])).unwrap();
-    let limits = config.edge_limits();
-    assert_eq!((limits.questions, limits.inflight, limits.connections), (3, 2, 1_000));
+    let limits = config.edge_options().unwrap().limits;
+    assert_eq!((limits.questions, limits.inflight, limits.connections), (3, 2, 500));
     let mut expected = AllTimeouts::wan();
     expected.replica.ping = Duration::from_millis(300);
     assert_eq!(config.timeouts, expected);
@@ -117,6 +137,13 @@ fn a_wrong_setting_is_refused_with_its_line_and_the_valid_range() {
         ("\n[timeout]", ConfigKeyUnknown, "did you mean timeouts?"),
         ("\nadress = \"x\"", ConfigKeyUnknown, "did you mean address?"),
         ("[edge]\nmax_connections = -1", ConfigValueInvalid, "expected 1 to 1000000, found \"-1\""),
+        ("[http]\norigins = [\"app.example.com\"]", ConfigValueInvalid, "such as `https://app.example.com`"),
+        ("[http]\ntrusted_proxies = [\"10.0.0.0/33\"]", ConfigValueInvalid, "found \"10.0.0.0/33\""),
+        (
+            "[listen]\nline_tls = \"a.example:1\"",
+            ConfigConflict,
+            "listen.line_tls needs tls.certificate_file",
+        ),
         ("[edge]\nmax_connections = [1]", ConfigValueInvalid, "found a TOML array"),
         ("[timeouts]\nheartbeat = 20", ConfigValueInvalid, "expected 5ms to 10s with a unit"),
         ("[log]\nlevel = \"loud\"", ConfigValueInvalid, "error, warn, info, debug or trace"),

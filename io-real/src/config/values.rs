@@ -84,7 +84,15 @@ impl Values {
         }
         for Entry { name, value, origin } in file.entries(table) {
             let setting = find(&format!("{}.{name}", section.name), &origin)?;
-            let Some(text) = scalar(value) else {
+            let text = match value {
+                DeValue::Array(items) if setting.kind.is_list() => {
+                    let items: Option<Vec<String>> =
+                        items.iter().map(|item| scalar(item.get_ref())).collect();
+                    items.map(|items| items.join(", "))
+                }
+                _ => scalar(value),
+            };
+            let Some(text) = text else {
                 let cause =
                     format!("{}: expected {}, found a TOML {}", setting.key, setting.kind, value.type_str());
                 return Err(origin.error(ErrorCode::ConfigValueInvalid, cause));

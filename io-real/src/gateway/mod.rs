@@ -1,261 +1,259 @@
-//! The sockets of clients: WebSocket and HTTP on one listener, the line protocol on another.
+//! The sockets of clients.
 //!
-//! Invariant: the edge receives only complete frames and lines, of at most twice the announced limit. Longer ones are
-//! dropped unread and reported. The edge's output is written unchanged, because core encodes the WebSocket frames.
+//! `http` accepts every connection on a side thread, and does TLS handshakes and HTTP there. It hands WebSocket and line
+//! connections over to `sockets`, which runs on the edge's own loop or on threads beside it. [`Gateway`] is the edge loop's
+//! end of both.
+//!
+//! Invariant: the edge receives only complete messages, of at most twice the announced limit, and a connection's `Opened`
+//! event comes before its others.
 
-mod connection;
+pub mod certificate;
+pub mod decode;
 pub mod http;
+pub mod settings;
+mod slots;
+mod sockets;
+#[cfg(test)]
+mod tests;
+pub mod turn;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
-use std::net::TcpListener as StdListener;
+use std::net::{IpAddr, TcpListener};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mio::{Interest, Registry, Token};
-use tigerchat_core::io::{CloseCode, Transport};
+use mio::event::Event;
+use mio::{Events, Poll, Registry, Waker};
+use tigerchat_core::io::{Clients, CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
+use tokio::sync::{mpsc, oneshot, watch};
 
-use self::connection::{Client, ReadStatus};
-use crate::net::sockets::{self, Listener, Readiness};
+use self::settings::Settings;
+use self::slots::Slots;
+use self::sockets::worker::Worker;
+use self::sockets::{Command, Handoff, INPUT_MAX, Sockets};
+use self::turn::{ClientEvent, Turn};
+use crate::server::admin::SharedReport;
 
 /// The first poll token that clients use.
 pub const FIRST_TOKEN: usize = 1 << 20;
-/// Connections accepted beyond the edge's limit, so that the edge can tell them that it is full.
-pub const REFUSED: usize = 8;
-/// The time allowed for a complete HTTP request, and for any pause in reading the response.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+/// Connections and requests that may wait for the edge's loop. The HTTP thread waits when there are more.
+const ARRIVALS_MAX: usize = 1024;
+const STOP_CHECK: Duration = Duration::from_millis(1);
 
-/// An event of a client connection. Frames are ranges of [`Turn::arena`], so they need no allocation.
 #[derive(Debug)]
-pub enum ClientEvent {
-    Opened { connection: ConnectionId, transport: Transport, token: Option<String> },
-    Frame { connection: ConnectionId, start: usize, end: usize },
-    TooLarge { connection: ConnectionId },
-    Drained { connection: ConnectionId, bytes: usize },
-    Closed { connection: ConnectionId },
+pub struct Listeners {
+    pub http: TcpListener,
+    pub line: Option<TcpListener>,
+    pub line_tls: Option<TcpListener>,
 }
 
-/// The client events of one turn of the event loop.
-#[derive(Debug, Default)]
-pub struct Turn {
-    pub events: Vec<ClientEvent>,
-    pub arena: Vec<u8>,
-}
-
-/// What a listener serves besides the client protocol.
-#[derive(Clone, Debug, Default)]
-pub struct Site {
-    /// The page at `/`, if there is one.
-    pub page: Option<&'static str>,
-    /// The port that `Host` and `Origin` must name, if they are checked.
-    pub checked_port: Option<u16>,
-    /// `/metrics` is served on the admin port instead.
-    pub hides_metrics: bool,
+/// A client that the HTTP thread passes to the edge.
+#[derive(Debug)]
+struct Arrival {
+    address: IpAddr,
+    token: Option<Vec<u8>>,
+    kind: ArrivalKind,
 }
 
 #[derive(Debug)]
-pub struct Clients {
-    ws: Option<Listener>,
-    line: Option<Listener>,
-    list: BTreeMap<usize, Client>,
-    next: usize,
-    frame_max: usize,
-    connections_max: usize,
-    site: Site,
-    /// What the probes and `/metrics` report. The event loop updates it periodically.
-    pub ready: bool,
-    pub metrics: String,
-    touched: Vec<usize>,
-    /// Clients with unread input, for which edge-triggered polling will not report readiness again.
-    unread: Vec<usize>,
-    checked_at: Instant,
+enum ArrivalKind {
+    Socket(Box<Handoff>),
+    /// One command. To the edge it is a connection of its own, which the edge closes after the reply.
+    Request {
+        command: Vec<u8>,
+        reply: ReplySender,
+    },
 }
 
-impl Clients {
-    pub fn new(
-        ws: Option<(StdListener, Token)>,
-        line: Option<(StdListener, Token)>,
-        frame_max: usize,
-        connections_max: usize,
-        site: Site,
+type ReplySender = oneshot::Sender<(Vec<u8>, CloseCode)>;
+
+#[derive(Debug)]
+pub struct Gateway {
+    /// The connections on the edge's own loop: all of them, unless there are workers.
+    sockets: Sockets,
+    workers: Vec<Worker>,
+    arrivals: mpsc::Receiver<Arrival>,
+    /// The requests that the edge is working on, each with its reply so far.
+    requests: HashMap<ConnectionId, (Vec<u8>, ReplySender)>,
+    /// Line connections that wait for the edge to accept more input.
+    paused: Vec<ConnectionId>,
+    next_id: u64,
+    slots: Arc<Slots>,
+    settings: watch::Sender<Arc<Settings>>,
+    is_stopping: watch::Sender<bool>,
+    http_thread: std::thread::JoinHandle<()>,
+}
+
+impl Gateway {
+    /// Starts serving. With `loops` above 1, sockets run on `loops - 1` threads beside the edge's loop, which `waker` wakes.
+    pub fn start(
+        listeners: Listeners,
+        settings: Settings,
+        loops: usize,
+        report: SharedReport,
         registry: &Registry,
+        waker: &Arc<Waker>,
     ) -> io::Result<Self> {
-        let listen = |door: Option<(StdListener, Token)>| {
-            door.map(|(listener, token)| Listener::new(listener, token, registry)).transpose()
+        let workers = (1..loops).map(|number| Worker::spawn(number, Arc::clone(waker)));
+        let slots = Arc::new(Slots::default());
+        slots.set_max(settings.sockets_max);
+        let (settings, is_stopping) = (watch::Sender::new(Arc::new(settings)), watch::Sender::new(false));
+        let (sender, arrivals) = mpsc::channel(ARRIVALS_MAX);
+        let shared = http::Shared {
+            arrivals: sender,
+            waker: Arc::clone(waker),
+            settings: settings.subscribe(),
+            is_stopping: is_stopping.subscribe(),
+            slots: Arc::clone(&slots),
+            report,
         };
-        let (ws, line) = (listen(ws)?, listen(line)?);
-        let (list, touched, unread) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let (next, ready, metrics, checked_at) = (FIRST_TOKEN, false, String::new(), Instant::now());
         Ok(Self {
-            ws,
-            line,
-            list,
-            next,
-            frame_max,
-            connections_max,
-            site,
-            ready,
-            metrics,
-            touched,
-            unread,
-            checked_at,
+            sockets: Sockets::new(registry.try_clone()?),
+            workers: workers.collect::<io::Result<_>>()?,
+            arrivals,
+            requests: HashMap::new(),
+            paused: Vec::new(),
+            next_id: FIRST_TOKEN as u64,
+            slots,
+            settings,
+            is_stopping,
+            http_thread: http::spawn(listeners, shared)?,
         })
     }
 
-    /// An open WebSocket keeps the frame limit that it was given.
-    pub fn set_limits(&mut self, frame_max: usize, connections_max: usize) {
-        (self.frame_max, self.connections_max) = (frame_max, connections_max);
+    /// Applies to new connections and requests.
+    pub fn reconfigure(&self, settings: Settings) {
+        self.slots.set_max(settings.sockets_max);
+        self.settings.send_replace(Arc::new(settings));
     }
 
-    pub fn accept(&mut self, line: bool, registry: &Registry, turn: &mut Turn) {
-        loop {
-            let listener = if line { &mut self.line } else { &mut self.ws };
-            let Some((mut stream, _)) = listener.as_mut().and_then(Listener::accept) else { return };
-            if self.list.len() >= self.connections_max + REFUSED {
-                continue;
+    /// Notes a readiness event. One that is not of a client is ignored.
+    pub fn ready(&mut self, event: &Event) {
+        self.sockets.ready(event);
+    }
+
+    /// Collects the input of the next turn.
+    pub fn begin_turn(&mut self, turn: &mut Turn) {
+        for _ in 0..ARRIVALS_MAX {
+            let Ok(arrival) = self.arrivals.try_recv() else { break };
+            self.open(arrival, turn);
+            // Leave most of the turn to the connections that are open.
+            if turn.arena.len() >= INPUT_MAX / 4 {
+                break;
             }
-            let token = self.next;
-            self.next += 1;
-            let _ = stream.set_nodelay(true);
-            if registry.register(&mut stream, Token(token), Interest::READABLE).is_err() {
-                continue;
+        }
+        self.sockets.read(turn);
+        self.workers.iter().for_each(|worker| worker.collect(turn));
+    }
+
+    fn open(&mut self, Arrival { address, token, kind }: Arrival, turn: &mut Turn) {
+        let id = ConnectionId(self.next_id);
+        self.next_id += 1;
+        let transport =
+            if let ArrivalKind::Socket(handoff) = &kind { handoff.transport } else { Transport::Http };
+        turn.events.push((id, ClientEvent::Opened { transport, token, address }));
+        match (kind, self.worker(id)) {
+            (ArrivalKind::Socket(handoff), Some(worker)) => {
+                worker.commands.push((id, Command::Adopt(handoff)))
             }
-            // The edge pings WebSockets, but a line client may be silent for days.
-            if line && sockets::keep_alive(&stream).is_err() {
-                continue;
+            (ArrivalKind::Socket(handoff), None) => self.sockets.adopt(id, *handoff, turn),
+            (ArrivalKind::Request { command, reply }, _) => {
+                let event = ClientEvent::Text(turn.store(&command));
+                turn.events.push((id, event));
+                self.requests.insert(id, (Vec::new(), reply));
             }
-            let client = Client::new(stream, line);
-            if line {
-                let connection = ConnectionId(token as u64);
-                turn.events.push(ClientEvent::Opened { connection, transport: Transport::Line, token: None });
-            }
-            self.list.insert(token, client);
         }
     }
 
-    /// Accepts the connections that had to wait because no file descriptor was free.
-    pub fn accept_late(&mut self, registry: &Registry, turn: &mut Turn) {
-        for line in [false, true] {
-            let listener = if line { &self.line } else { &self.ws };
-            if listener.as_ref().is_some_and(Listener::is_due) {
-                self.accept(line, registry, turn);
+    /// Writes the output of the turn that handled `turn`, and leaves the first events of the next one in it.
+    pub fn end_turn(&mut self, turn: &mut Turn, accepts_input: impl Fn(ConnectionId) -> bool) {
+        turn.arena.clear();
+        for (id, event) in turn.events.drain(..) {
+            match event {
+                ClientEvent::Paused => self.paused.push(id),
+                // The edge sends it nothing more, so its close frame can follow.
+                ClientEvent::Closed => self.close(id, CloseCode::DONE),
+                _ => {}
             }
         }
+        let mut paused = std::mem::take(&mut self.paused);
+        for id in paused.extract_if(.., |id| accepts_input(*id)) {
+            match self.worker(id) {
+                Some(worker) => worker.commands.push((id, Command::Resume)),
+                None => self.sockets.resume(id),
+            }
+        }
+        self.paused = paused;
+        self.workers.iter_mut().for_each(Worker::post);
+        self.sockets.write(turn);
     }
 
-    /// When to call [`Self::accept_late`].
+    /// When the next turn is due without a readiness event.
     pub fn deadline(&self) -> Option<Instant> {
-        [&self.ws, &self.line].into_iter().flatten().filter_map(Listener::deadline).min()
+        if self.sockets.has_input() || !self.arrivals.is_empty() {
+            Some(Instant::now())
+        } else {
+            self.sockets.deadline()
+        }
     }
 
-    pub fn ready(&mut self, token: usize, readiness: Readiness, registry: &Registry, turn: &mut Turn) {
-        let Some(client) = self.list.get_mut(&token) else { return };
-        let mut alive = true;
-        if readiness.readable && !client.has_unread_input {
-            let probes = (self.ready, self.metrics.as_str());
-            let status = client.read(ConnectionId(token as u64), self.frame_max, &self.site, probes, turn);
-            alive = status != ReadStatus::End;
-            if status == ReadStatus::More {
-                client.has_unread_input = true;
-                self.unread.push(token);
+    /// Whether one of its threads has ended, which leaves clients unserved.
+    pub fn has_failed(&self) -> bool {
+        self.http_thread.is_finished() || self.workers.iter().any(Worker::has_failed)
+    }
+
+    /// Stops accepting, and gives clients up to `patience` to read their last output and close.
+    pub fn stop(mut self, poll: &mut Poll, patience: Duration) {
+        self.is_stopping.send_replace(true);
+        let (end, mut events, mut turn) =
+            (Instant::now() + patience, Events::with_capacity(1024), Turn::default());
+        loop {
+            self.begin_turn(&mut turn);
+            // The edge is gone, and will not answer those that have just arrived.
+            for (id, _) in turn.events.iter().filter(|(_, event)| matches!(event, ClientEvent::Opened { .. }))
+            {
+                self.close(*id, CloseCode::GOING_AWAY);
             }
-        }
-        if readiness.writable || !alive || client.has_output() {
-            self.touch(token);
-        }
-        if !alive {
-            self.close_socket(token, registry, turn);
-        }
-    }
-
-    /// Continues reading from the clients that used up their share of the last turn.
-    pub fn resume_reads(&mut self, registry: &Registry, turn: &mut Turn) {
-        for token in std::mem::take(&mut self.unread) {
-            if let Some(client) = self.list.get_mut(&token) {
-                client.has_unread_input = false;
+            self.end_turn(&mut turn, |_| false);
+            // The other threads close their sockets without waking this one.
+            if self.slots.open() == 0
+                || Instant::now() >= end
+                || poll.poll(&mut events, Some(STOP_CHECK)).is_err()
+            {
+                return;
             }
-            self.ready(token, Readiness { readable: true, ..Readiness::default() }, registry, turn);
+            events.iter().for_each(|event| self.ready(event));
         }
     }
 
-    pub fn has_unheard(&self) -> bool {
-        !self.unread.is_empty()
+    fn worker(&mut self, id: ConnectionId) -> Option<&mut Worker> {
+        let index = id.0.checked_rem(self.workers.len() as u64)?;
+        self.workers.get_mut(index as usize)
     }
+}
 
-    fn touch(&mut self, token: usize) {
-        if let Some(client) = self.list.get_mut(&token)
-            && !client.touched
-        {
-            client.touched = true;
-            self.touched.push(token);
+impl Clients for Gateway {
+    fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
+        if let Some((body, _)) = self.requests.get_mut(&to) {
+            return body.extend_from_slice(&bytes);
+        }
+        match self.worker(to) {
+            Some(worker) => worker.commands.push((to, Command::Send(bytes))),
+            None => self.sockets.send(to, bytes),
         }
     }
 
-    pub fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
-        let Ok(token) = usize::try_from(to.0) else { return };
-        self.touch(token);
-        if let Some(client) = self.list.get_mut(&token) {
-            client.send(bytes);
+    fn close(&mut self, to: ConnectionId, why: CloseCode) {
+        if let Some((body, reply)) = self.requests.remove(&to) {
+            // The client may have left.
+            return drop(reply.send((body, why)));
         }
-    }
-
-    pub fn close(&mut self, to: ConnectionId, why: CloseCode) {
-        let Ok(token) = usize::try_from(to.0) else { return };
-        self.touch(token);
-        if let Some(client) = self.list.get_mut(&token) {
-            client.close(why);
+        match self.worker(to) {
+            Some(worker) => worker.commands.push((to, Command::Close(why))),
+            None => self.sockets.close(to, why),
         }
-    }
-
-    /// Writes pending output, with one system call per client. The edge learns the byte counts in the next turn.
-    pub fn flush(&mut self, registry: &Registry, turn: &mut Turn) {
-        let mut touched = std::mem::take(&mut self.touched);
-        for token in touched.drain(..) {
-            let Some(client) = self.list.get_mut(&token) else { continue };
-            client.touched = false;
-            let connection = ConnectionId(token as u64);
-            match client.write() {
-                Ok(0) => {}
-                Ok(bytes) => turn.events.push(ClientEvent::Drained { connection, bytes }),
-                Err(_) => {
-                    self.close_socket(token, registry, turn);
-                    continue;
-                }
-            }
-            if client.is_done() {
-                self.close_socket(token, registry, turn);
-            } else {
-                client.reregister(Token(token), registry);
-            }
-        }
-        self.touched = touched;
-    }
-
-    fn close_socket(&mut self, token: usize, registry: &Registry, turn: &mut Turn) {
-        if let Some(client) = self.list.remove(&token)
-            && client.drop_socket(registry)
-        {
-            turn.events.push(ClientEvent::Closed { connection: ConnectionId(token as u64) });
-        }
-    }
-
-    /// Closes connections whose request or response has stalled, and half-closed ones whose time for replies is over.
-    pub fn close_expired(&mut self, registry: &Registry, turn: &mut Turn) {
-        if self.checked_at.elapsed() < Duration::from_secs(1) {
-            return;
-        }
-        self.checked_at = Instant::now();
-        let late = self.list.iter().filter(|(_, client)| client.is_late(HANDSHAKE)).map(|(token, _)| *token);
-        let late: Vec<usize> = late.collect();
-        late.into_iter().for_each(|token| self.close_socket(token, registry, turn));
-    }
-
-    /// Whether any output is pending. The next [`Self::flush`] tries to write it, even without a readiness event.
-    pub fn has_pending_output(&mut self) -> bool {
-        let waiting = self.list.iter().filter(|(_, client)| client.has_output());
-        let waiting: Vec<usize> = waiting.map(|(token, _)| *token).collect();
-        waiting.iter().for_each(|token| self.touch(*token));
-        !waiting.is_empty()
     }
 }

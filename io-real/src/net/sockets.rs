@@ -4,38 +4,26 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener as StdListener};
+use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
-use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
 use rustix::net::sockopt;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::gateway::REFUSED;
-
+/// Client sockets beyond the connection limit that always fit: for probes, and to tell clients that the edge is full.
+pub const REFUSED: u32 = 8;
 /// Descriptors that the clients of an edge never get: links to replicas, listeners, files (those of a whole `dev` cluster
 /// too), and a few for clients that are being refused.
 pub const RESERVED_FOR_EDGE: u64 = 48 + REFUSED as u64;
 /// The same for a node, which also accepts links from edges, handshakes and admin requests.
 pub const RESERVED_FOR_NODE: u64 = RESERVED_FOR_EDGE + 200;
+/// The same for each further event loop of an edge.
+pub const RESERVED_PER_LOOP: u64 = 3;
 const SILENCE: Duration = Duration::from_secs(60);
 /// The delay before accepting again after file descriptors ran out.
 const AGAIN: Duration = Duration::from_millis(100);
-
-/// What a socket is ready for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Readiness {
-    pub readable: bool,
-    pub writable: bool,
-}
-
-impl From<&Event> for Readiness {
-    fn from(event: &Event) -> Self {
-        let readable = event.is_readable() || event.is_read_closed() || event.is_error();
-        Self { readable, writable: event.is_writable() }
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 #[error("expected a limit of more than {reserved} open files, found {files}: raise `ulimit -n`")]
@@ -57,7 +45,7 @@ pub fn client_capacity(reserved: u64) -> Result<u32, TooFewFiles> {
 }
 
 /// Enables TCP keepalive: probes start after a minute of silence, and three unanswered ones close the connection.
-pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
+pub fn keep_alive(stream: &impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, SILENCE)?;
     sockopt::set_tcp_keepintvl(stream, SILENCE / 6)?;
     sockopt::set_tcp_keepcnt(stream, 3)?;

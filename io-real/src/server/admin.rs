@@ -24,18 +24,28 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Open connections. Beyond this the oldest is closed, so idle ones cannot lock probes out.
 pub const CONNECTIONS_MAX: usize = 16;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+pub const METRICS_TYPE: &str = "text/plain; version=0.0.4";
 
 #[derive(Debug)]
 pub struct Report {
     /// When the loop wrote it. `None` until the loop runs, which may take a while if it formats a data file.
     pub at: Option<Instant>,
     pub not_ready: Option<&'static str>,
+    /// The same for the edge alone, which is what the client port reports.
+    pub edge_not_ready: Option<&'static str>,
     pub metrics: String,
+}
+
+impl Report {
+    pub fn stuck(&self) -> Option<&'static str> {
+        self.at.filter(|at| at.elapsed() > STUCK).map(|_| "the event loop is stuck")
+    }
 }
 
 impl Default for Report {
     fn default() -> Self {
-        Self { at: None, not_ready: Some("the node is starting"), metrics: String::new() }
+        let starting = Some("the node is starting");
+        Self { at: None, not_ready: starting, edge_not_ready: starting, metrics: String::new() }
     }
 }
 
@@ -75,7 +85,7 @@ async fn accept(listener: tokio::net::TcpListener, report: SharedReport) {
 }
 
 fn respond(request: &Request<Incoming>, report: &Report) -> Response<String> {
-    let stuck = report.at.filter(|at| at.elapsed() > STUCK).map(|_| "the event loop is stuck");
+    let stuck = report.stuck();
     let probe = |problem: Option<&str>| match problem {
         Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n")),
         None => (StatusCode::OK, "ok\n".into()),
@@ -90,7 +100,7 @@ fn respond(request: &Request<Incoming>, report: &Report) -> Response<String> {
         "/livez" => probe(stuck),
         "/readyz" => probe(stuck.or(report.not_ready)),
         "/metrics" => {
-            content_type = "text/plain; version=0.0.4";
+            content_type = METRICS_TYPE;
             (StatusCode::OK, report.metrics.clone())
         }
         _ => (StatusCode::NOT_FOUND, "expected /livez, /readyz or /metrics\n".into()),

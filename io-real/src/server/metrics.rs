@@ -1,6 +1,6 @@
 //! What a loop reports about itself: readiness, and metrics in the Prometheus text format.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
 use tigerchat_core::chat::Chat;
@@ -31,9 +31,11 @@ pub fn not_ready(node: &Node, ping: Duration) -> Option<&'static str> {
             (reached < needed).then_some("the replica reaches no quorum")
         }
     };
-    let of_edge =
-        || node.edge().filter(|edge| !edge.is_ready()).map(|_| "the edge has no session with the shard");
-    node.replicas().find_map(of_replica).or_else(of_edge)
+    node.replicas().find_map(of_replica).or_else(|| edge_not_ready(node))
+}
+
+pub fn edge_not_ready(node: &Node) -> Option<&'static str> {
+    node.edge().filter(|edge| !edge.is_ready()).map(|_| "the edge has no session with the shard")
 }
 
 /// Replaces `out` with the current metrics.
@@ -48,7 +50,11 @@ pub fn write(out: &mut String, node: &Node, peers: &Peers) {
         metric("edge_requests_in_flight", "Unanswered requests to the shard.", stats.requests_in_flight);
         metric("edge_commands_total", "Commands that the shard answered.", stats.commands);
         metric("edge_requests_total", "Requests that the shard answered.", stats.requests);
-        metric("edge_request_nanoseconds_total", "Time that those requests took.", stats.request_nanos);
+        metric(
+            "edge_request_nanoseconds_total",
+            "Superseded by edge_request_seconds_total.",
+            stats.request_nanos,
+        );
         metric("edge_deliveries_total", "Messages sent to subscribers.", stats.deliveries);
         metric("edge_lagged_total", "Subscriptions that fell back to history.", stats.lagged);
         metric("edge_ignored_total", "Frames that the edge ignored.", stats.ignored);
@@ -69,6 +75,10 @@ pub fn write(out: &mut String, node: &Node, peers: &Peers) {
         "Log lines lost because standard error blocked.",
         logging::dropped_lines(),
     );
+    if let Some(stats) = node.edge().map(Edge::stats) {
+        let seconds = [(String::new(), Duration::from_nanos(stats.request_nanos).as_secs_f64())];
+        family(out, "edge_request_seconds_total", "Time that answered requests to the shard took.", seconds);
+    }
     let counters = peers.counters();
     let lost = [
         ("unroutable", counters.unroutable),
@@ -82,7 +92,12 @@ pub fn write(out: &mut String, node: &Node, peers: &Peers) {
     family(out, "peer_rejections_total", "Peer links that one side refused.", rejections);
 }
 
-fn family(out: &mut String, name: &str, help: &str, samples: impl IntoIterator<Item = (String, u64)>) {
+fn family(
+    out: &mut String,
+    name: &str,
+    help: &str,
+    samples: impl IntoIterator<Item = (String, impl Display)>,
+) {
     let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
     let _ = writeln!(out, "# HELP tigerchat_{name} {help}\n# TYPE tigerchat_{name} {kind}");
     for (labels, value) in samples {

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod capacity;
 pub mod checkpoint_flag;
 pub mod data_file;
+pub mod edge_options;
 pub mod logging;
 mod metrics;
 pub mod reactor;

@@ -5,39 +5,35 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant as StdInstant, SystemTime, UNIX_EPOCH};
 
 use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::chat::Chat;
-use tigerchat_core::edge::{Edge, EdgeLimits, TokenEntry};
+use tigerchat_core::edge::{Edge, TokenEntry};
 use tigerchat_core::io::{
-    Clients as ClientsTrait, Clock, CloseCode, DiskOp, EdgeEvent, Effects, Event, Fatal, FileId, Io, Network,
-    Storage,
+    Clients, Clock, DiskOp, EdgeEvent, Effects, Event, Fatal, FileId, Io, Network, Storage,
 };
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::types::{Address, ConnectionId, Instant, Now, ShardId, UnixNanos};
+use tigerchat_core::types::{Address, Instant, Now, ShardId, UnixNanos};
 use tigerchat_core::vsr::replica::Replica;
 use tigerchat_core::wire::frame::Frame;
 
 use super::admin::SharedReport;
+use super::edge_options::EdgeOptions;
 use super::metrics;
 use crate::disk::{Completion, Disk};
-use crate::gateway::{self, ClientEvent, Clients, Site, Turn};
+use crate::gateway::turn::{ClientEvent, Turn};
+use crate::gateway::{self, Gateway, Listeners};
 use crate::net::dialer::Target;
 use crate::net::frame_decoder::Receiver;
 use crate::net::peers::{self, Arrived, PeerOptions, Peers};
-use crate::net::sockets::Readiness;
 use crate::net::tls::Credentials;
 
 const WAKE: Token = Token(0);
 const PEERS: Token = Token(1);
-const WS: Token = Token(2);
-const LINE: Token = Token(3);
 /// The greatest age of what `/metrics` shows, and the longest sleep of the loop.
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// How long clients get to read their last frames when the loop ends.
@@ -58,7 +54,7 @@ pub struct Handle {
 pub struct Reload {
     pub peers: Option<(Option<Arc<Credentials>>, Vec<Target>)>,
     pub tokens: Vec<TokenEntry>,
-    pub limits: Option<EdgeLimits>,
+    pub edge: Option<EdgeOptions>,
 }
 
 impl Handle {
@@ -80,6 +76,8 @@ pub enum LoopError {
     Replica(Fatal),
     #[error("cannot poll its sockets: {0}: start it again")]
     Poll(io::Error),
+    #[error("a thread that serves clients has ended: start it again")]
+    Gateway,
 }
 
 #[derive(Debug)]
@@ -94,9 +92,11 @@ pub struct Reactor {
     turn: Turn,
     /// How often replicas ping each other.
     ping: Duration,
+    /// The time over which a stopping edge disconnects its clients.
+    drain: Duration,
     report: SharedReport,
-    /// When the report was written, and the readiness in it.
-    reported: Option<(StdInstant, Option<&'static str>)>,
+    /// When the report was written, and the readiness of the node and of its edge in it.
+    reported: Option<(StdInstant, [Option<&'static str>; 2])>,
 }
 
 /// Everything that is not the node.
@@ -106,7 +106,7 @@ struct Outside {
     now: Now,
     disks: BTreeMap<FileId, Disk>,
     peers: Peers,
-    clients: Clients,
+    gateway: Option<Gateway>,
     stopped: Option<Fatal>,
 }
 
@@ -135,19 +135,9 @@ impl Storage for Outside {
     }
 }
 
-impl ClientsTrait for Clients {
-    fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
-        Self::send(self, to, bytes);
-    }
-
-    fn close(&mut self, to: ConnectionId, why: CloseCode) {
-        Self::close(self, to, why);
-    }
-}
-
 impl Io for Outside {
-    fn clients(&mut self) -> &mut dyn ClientsTrait {
-        &mut self.clients
+    fn clients(&mut self) -> &mut dyn Clients {
+        self.gateway.as_mut().expect("an edge comes with a gateway")
     }
 
     fn members_changed(&mut self, shard: ShardId, members: &Members) {
@@ -172,18 +162,18 @@ impl Reactor {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
         let peers = Peers::new(peers, poll.registry(), PEERS, Arc::clone(&waker))?;
-        let clients = Clients::new(None, None, 0, 0, Site::default(), poll.registry())?;
         let started = StdInstant::now();
         let now = read_clocks(started);
         Ok(Self {
             poll,
             node: Node::new(),
-            outside: Outside { started, now, disks: BTreeMap::new(), peers, clients, stopped: None },
+            outside: Outside { started, now, disks: BTreeMap::new(), peers, gateway: None, stopped: None },
             handle: Handle { stop: Arc::default(), reload: Arc::default(), waker },
             files: BTreeMap::new(),
             arrived: Vec::new(),
             turn: Turn::default(),
             ping: Duration::ZERO,
+            drain: Duration::ZERO,
             report,
             reported: None,
         })
@@ -221,15 +211,15 @@ impl Reactor {
     pub fn add_edge(
         &mut self,
         receiver: Receiver,
-        edge: Edge,
-        ws: TcpListener,
-        line: Option<TcpListener>,
-        site: Site,
+        mut edge: Edge,
+        listeners: Listeners,
+        options: EdgeOptions,
     ) -> io::Result<()> {
-        let EdgeLimits { frame, connections, .. } = edge.config().limits;
-        let (ws, line) = (Some((ws, WS)), line.map(|line| (line, LINE)));
-        self.outside.clients =
-            Clients::new(ws, line, frame as usize, connections as usize, site, self.poll.registry())?;
+        options.apply(&mut edge);
+        let (report, registry, waker) = (Arc::clone(&self.report), self.poll.registry(), &self.handle.waker);
+        self.outside.gateway =
+            Some(Gateway::start(listeners, options.gateway, options.loops, report, registry, waker)?);
+        self.drain = options.drain;
         self.outside.peers.add_receiver(receiver);
         self.node.set_edge(edge);
         Ok(())
@@ -244,13 +234,8 @@ impl Reactor {
 
     fn turns(&mut self, mut events: Events, mut every_turn: impl FnMut(&Node)) -> Result<(), LoopError> {
         let mut leaving: Option<StdInstant> = None;
-        while leaving.is_none_or(|end| self.node.is_handing_over() && StdInstant::now() < end) {
-            let timeout = self.timeout();
-            if let Err(error) = self.poll.poll(&mut events, Some(timeout))
-                && error.kind() != io::ErrorKind::Interrupted
-            {
-                return Err(LoopError::Poll(error));
-            }
+        while leaving.is_none_or(|end| self.is_leaving(end)) {
+            self.poll(&mut events, self.timeout())?;
             self.apply_reload();
             self.gather(&events);
             self.one_turn();
@@ -259,22 +244,42 @@ impl Reactor {
             if let Some(why) = self.outside.stopped {
                 return Err(LoopError::Replica(why));
             }
+            if self.outside.gateway.as_ref().is_some_and(Gateway::has_failed) {
+                return Err(LoopError::Gateway);
+            }
             if leaving.is_none() && self.handle.stop.load(Ordering::SeqCst) {
                 leaving = Some(StdInstant::now() + LEAVING);
                 self.node.give_up_lead(&mut self.outside);
                 self.outside.peers.flush();
+                if let Some(edge) = self.node.edge_mut() {
+                    edge.begin_drain(self.outside.now, self.drain);
+                }
             }
         }
         Ok(())
     }
 
+    /// Whether a stopping node still has a leader transfer or clients to finish with.
+    fn is_leaving(&self, transfer_end: StdInstant) -> bool {
+        (self.node.is_handing_over() && StdInstant::now() < transfer_end)
+            || self.node.edge().is_some_and(|edge| !edge.is_drained())
+    }
+
+    fn poll(&mut self, events: &mut Events, timeout: Duration) -> Result<(), LoopError> {
+        match self.poll.poll(events, Some(timeout)) {
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(LoopError::Poll(error)),
+            _ => Ok(()),
+        }
+    }
+
     fn timeout(&self) -> Duration {
-        if self.outside.clients.has_unheard() || self.reported.is_none() {
+        if self.reported.is_none() {
             return Duration::ZERO;
         }
         let mono = read_clocks(self.outside.started).mono;
         let node = self.node.deadline().map(|at| at.since(mono));
-        let sockets = self.outside.peers.deadline().into_iter().chain(self.outside.clients.deadline()).min();
+        let clients = self.outside.gateway.as_ref().and_then(Gateway::deadline);
+        let sockets = self.outside.peers.deadline().into_iter().chain(clients).min();
         let sockets = sockets.map(|at| at.saturating_duration_since(StdInstant::now()));
         // The edge learns soon what its sockets took, together with whatever else arrives.
         let drained = (!self.turn.events.is_empty()).then_some(Duration::from_millis(1));
@@ -283,41 +288,42 @@ impl Reactor {
 
     fn apply_reload(&mut self) {
         let reload = self.handle.reload.lock().expect("nothing panics with the lock").take();
-        let Some(Reload { peers, tokens, limits }) = reload else { return };
+        let Some(Reload { peers, tokens, edge: options }) = reload else { return };
         if let Some((credentials, targets)) = peers {
             self.outside.peers.reconfigure(credentials, targets);
         }
         let count = self.node.edge().map(|_| tokens.len());
-        if let Some(edge) = self.node.edge_mut() {
+        if let Some((edge, gateway)) = self.node.edge_mut().zip(self.outside.gateway.as_ref()) {
             edge.set_tokens(tokens);
-            if let Some(limits) = limits {
-                edge.set_limits(limits);
-                self.outside.clients.set_limits(limits.frame as usize, limits.connections as usize);
+            if let Some(options) = options {
+                options.apply(edge);
+                gateway.reconfigure(options.gateway);
+                self.drain = options.drain;
             }
         }
         tracing::info!(tokens = count, "configuration reloaded");
     }
 
     fn gather(&mut self, events: &Events) {
-        let registry = self.poll.registry();
-        let Outside { peers, clients, .. } = &mut self.outside;
-        clients.resume_reads(registry, &mut self.turn);
+        let Outside { peers, gateway, .. } = &mut self.outside;
         for event in events {
-            match event.token() {
-                PEERS => peers.incoming(),
-                WS => clients.accept(false, registry, &mut self.turn),
-                LINE => clients.accept(true, registry, &mut self.turn),
-                Token(token @ gateway::FIRST_TOKEN..) => {
-                    clients.ready(token, Readiness::from(event), registry, &mut self.turn);
-                }
-                Token(token @ peers::FIRST_TOKEN..peers::LAST_TOKEN) => peers.ready(token),
-                Token(_) => {}
+            match (event.token(), &mut *gateway) {
+                (PEERS, _) => peers.incoming(),
+                (Token(gateway::FIRST_TOKEN..), Some(gateway)) => gateway.ready(event),
+                (Token(token @ peers::FIRST_TOKEN..peers::LAST_TOKEN), _) => peers.ready(token),
+                _ => {}
             }
         }
-        peers.tick(registry);
+        peers.tick(self.poll.registry());
         peers.take_arrived(&mut self.arrived);
-        clients.accept_late(registry, &mut self.turn);
-        clients.close_expired(registry, &mut self.turn);
+        if let Some((gateway, edge)) = gateway.as_mut().zip(self.node.edge_mut()) {
+            gateway.begin_turn(&mut self.turn);
+            for (connection, event) in &self.turn.events {
+                if let ClientEvent::Opened { address, .. } = event {
+                    edge.set_client_address(*connection, *address);
+                }
+            }
+        }
     }
 
     /// Hands everything that arrived to the node, and carries out its effects.
@@ -331,42 +337,35 @@ impl Reactor {
             .into_iter()
             .map(|(file, (token, result))| NodeEvent::Replica(file, Event::Stored { token, result }));
         let arrived = self.arrived.drain(..).flat_map(|arrived| peer_events(&self.files, arrived)).flatten();
-        let Turn { events, arena } = &mut self.turn;
-        let from_clients = events.iter().map(|event| client_event(event, arena));
+        let from_clients = self.turn.edge_events().map(NodeEvent::Edge);
         self.node.turn(&mut self.outside, stored.chain(arrived).chain(from_clients));
-        self.turn.events.clear();
-        self.turn.arena.clear();
-        self.outside.clients.flush(self.poll.registry(), &mut self.turn);
+        if let Some((gateway, edge)) = self.outside.gateway.as_mut().zip(self.node.edge_mut()) {
+            let ended = self.turn.events.iter().filter(|(_, event)| *event == ClientEvent::InputEnded);
+            ended.for_each(|(connection, _)| edge.input_ended(*connection));
+            gateway.end_turn(&mut self.turn, |connection| edge.accepts_input(connection));
+        }
     }
 
     fn update_report(&mut self, is_stopping: bool) {
-        let not_ready = if is_stopping {
-            Some("the node is stopping")
-        } else {
-            metrics::not_ready(&self.node, self.ping)
-        };
-        self.outside.clients.ready = self.node.edge().is_some_and(Edge::is_ready);
-        if self.reported.is_some_and(|(at, before)| before == not_ready && at.elapsed() < REPORT_EVERY) {
+        let problems = [metrics::not_ready(&self.node, self.ping), metrics::edge_not_ready(&self.node)];
+        let problems = if is_stopping { [Some("the node is stopping"); 2] } else { problems };
+        if self.reported.is_some_and(|(at, before)| before == problems && at.elapsed() < REPORT_EVERY) {
             return;
         }
-        let (now, text) = (StdInstant::now(), &mut self.outside.clients.metrics);
-        self.reported = Some((now, not_ready));
-        metrics::write(text, &self.node, &self.outside.peers);
-        let mut report = self.report.lock().expect("nothing panics with the lock");
-        (report.at, report.not_ready) = (Some(now), not_ready);
-        report.metrics.clone_from(text);
+        let (now, mut report) =
+            (StdInstant::now(), self.report.lock().expect("nothing panics with the lock"));
+        self.reported = Some((now, problems));
+        (report.at, [report.not_ready, report.edge_not_ready]) = (Some(now), problems);
+        metrics::write(&mut report.metrics, &self.node, &self.outside.peers);
     }
 
     /// Sends clients away, and lets the disks finish.
     fn shut_down(&mut self) {
         self.update_report(true);
         self.node.shutdown(&mut self.outside);
-        let end = StdInstant::now() + GOODBYE;
-        while StdInstant::now() < end && self.outside.clients.has_pending_output() {
-            self.outside.clients.flush(self.poll.registry(), &mut self.turn);
-            std::thread::sleep(Duration::from_millis(1));
+        if let Some(gateway) = self.outside.gateway.take() {
+            gateway.stop(&mut self.poll, GOODBYE);
         }
-        self.outside.clients.flush(self.poll.registry(), &mut self.turn);
         self.outside.disks.values_mut().for_each(Disk::stop);
     }
 }
@@ -386,24 +385,6 @@ fn peer_events<'a>(files: &BTreeMap<Address, FileId>, arrived: Arrived) -> [Opti
             [for_replica, Some(NodeEvent::Edge(EdgeEvent::PeerReset(peer)))]
         }
     }
-}
-
-fn client_event<'a>(event: &'a ClientEvent, arena: &'a [u8]) -> NodeEvent<'a> {
-    NodeEvent::Edge(match event {
-        ClientEvent::Opened { connection, transport, token } => EdgeEvent::Opened {
-            connection: *connection,
-            transport: *transport,
-            token: token.as_deref().map(str::as_bytes),
-        },
-        ClientEvent::Frame { connection, start, end } => {
-            EdgeEvent::Frame { connection: *connection, bytes: &arena[*start..*end] }
-        }
-        ClientEvent::TooLarge { connection } => EdgeEvent::TooLarge { connection: *connection },
-        ClientEvent::Drained { connection, bytes } => {
-            EdgeEvent::Drained { connection: *connection, bytes: *bytes }
-        }
-        ClientEvent::Closed { connection } => EdgeEvent::Closed { connection: *connection },
-    })
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use tigerchat_core::chat::Chat;
-use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, EdgeTimeouts, TokenEntry};
+use tigerchat_core::edge::{Edge, EdgeConfig, EdgeTimeouts, TokenEntry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::release::Releases;
@@ -18,6 +18,7 @@ use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId};
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Timeouts, pool_classes};
 
 use super::data_file::{DataFileError, check_length, check_sizes};
+use super::edge_options::EdgeOptions;
 use super::reactor::Reactor;
 use super::{PAYLOAD_MAX, SHARD, replica_address};
 use crate::cli::parse::{At, numbered as with_ids};
@@ -26,7 +27,7 @@ use crate::crypto::entropy;
 use crate::crypto::keys::{self, MasterKey};
 use crate::disk::{self, Disk, Mode};
 use crate::error::{InFile, InFileExt as _, numbered};
-use crate::gateway::Site;
+use crate::gateway::Listeners;
 use crate::net::dialer::Target;
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::frame_decoder::Receiver;
@@ -34,6 +35,8 @@ use crate::net::peers::WAITING_MAX;
 
 /// Buffers of each size for frames on their way in and out.
 const FRAMES: usize = 64 + WAITING_MAX;
+/// Connections that may wait to be accepted, as in a reconnect storm. The kernel lowers it to `net.core.somaxconn`.
+const BACKLOG: i32 = 65_535;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -59,17 +62,20 @@ fn listen_hint(error: &io::Error) -> &'static str {
 /// Listens on the first address of `address` that can be bound.
 pub fn bind(address: &Endpoint, what: &'static str) -> Result<(TcpListener, SocketAddr), StartError> {
     let bound = address.resolve().and_then(|sockets| TcpListener::bind(sockets.as_slice()));
-    let bound = bound.and_then(|listener| listener.local_addr().map(|socket| (listener, socket)));
+    let bound = bound.and_then(|listener| {
+        rustix::net::listen(&listener, BACKLOG)?;
+        listener.local_addr().map(|socket| (listener, socket))
+    });
     bound.map_err(|error| StartError::Listen { what, address: address.clone(), error })
 }
 
-/// The same for clients, who send their tokens in the clear.
+/// The same for a port without TLS, where clients send their tokens in the clear.
 pub fn bind_clients(address: &Endpoint, what: &'static str) -> Result<(TcpListener, SocketAddr), StartError> {
     let (listener, socket) = bind(address, what)?;
     if !is_loopback(socket.ip()) {
         tracing::warn!(
             address = %socket,
-            "the port for {what} has no TLS, so tokens and messages cross the network in the clear: put a TLS proxy in front of it"
+            "the port for {what} has no TLS, so tokens and messages cross the network in the clear: put a TLS proxy in front of it, or use `serve` with a certificate"
         );
     }
     Ok((listener, socket))
@@ -166,10 +172,8 @@ pub struct EdgePlan {
     pub replicas: Vec<ReplicaId>,
     pub tokens: Vec<TokenEntry>,
     pub demo: bool,
-    pub ws: TcpListener,
-    pub line: Option<TcpListener>,
-    pub site: Site,
-    pub limits: EdgeLimits,
+    pub listeners: Listeners,
+    pub options: EdgeOptions,
     pub timeouts: EdgeTimeouts,
 }
 
@@ -179,7 +183,8 @@ pub fn random_edge_id() -> EdgeId {
 }
 
 pub fn add_edge(reactor: &mut Reactor, plan: EdgePlan) -> Result<(), StartError> {
-    let EdgePlan { cluster, id, replicas, tokens, demo, ws, line, site, limits, timeouts } = plan;
+    let EdgePlan { cluster, id, replicas, tokens, demo, listeners, options, timeouts } = plan;
+    let limits = options.limits;
     // The shard's entries may be larger than our requests, and then so are its answers.
     let mut classes = limits.pool_classes(FRAMES);
     classes.push(Class { size: PAYLOAD_MAX, count: FRAMES });
@@ -188,5 +193,5 @@ pub fn add_edge(reactor: &mut Reactor, plan: EdgePlan) -> Result<(), StartError>
     let config =
         EdgeConfig { cluster, edge: id, shard: SHARD, replicas, tokens, demo, limits, hears_once: true };
     let edge = Edge::with_timeouts(config, timeouts, pool, entropy(), reactor.now());
-    Ok(reactor.add_edge(receiver, edge, ws, line, site)?)
+    Ok(reactor.add_edge(receiver, edge, listeners, options)?)
 }

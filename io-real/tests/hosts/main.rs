@@ -78,7 +78,9 @@ fn start_on_hosts(network: &Network) -> Nodes {
 }
 
 fn serve(network: &Network, nodes: &mut Nodes, name: &str) {
-    let command = nodes.command(&format!("serve --config cluster/{name}/tigerchat.toml"));
+    // The test's one user publishes as fast as it can, without TLS.
+    let settings = "--set tls.plaintext=always --set limits.user_commands_per_second=0 --set limits.address_commands_per_second=0";
+    let command = nodes.command(&format!("serve --config cluster/{name}/tigerchat.toml {settings}"));
     nodes.spawn(name, network.on(name, &command));
 }
 

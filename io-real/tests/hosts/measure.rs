@@ -65,6 +65,11 @@ fn bench(security: &str) -> [f64; 2] {
     let mut nodes = Nodes::init(&ABC, "");
     let all = ["a", "b", "c", "operator"];
     nodes.edit(&all, "size = \"dev\"", &format!("size = \"standard\"\n[peers]\nsecurity = \"{security}\""));
+    nodes.edit(
+        &ABC,
+        "[log]",
+        "[limits]\nuser_commands_per_second = 0\naddress_commands_per_second = 0\n[log]",
+    );
     nodes.start_all(&ABC);
     nodes.operate("transfer-leader --to 0").unwrap();
     fs::write(nodes.path("token"), &nodes.token).unwrap();

@@ -28,7 +28,10 @@ fn publishes(client: &mut WebSocket<TcpStream>, number: u64) -> bool {
 fn guest(at: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(at).unwrap();
     // A refused connection may be closed already.
-    let _ = stream.write_all(b"GET /v1/ws HTTP/1.1\r\nUpgrade: websocket\r\nSec-WebSocket-Key: a\r\n\r\n");
+    let _ = stream.write_all(
+        b"GET /v1/ws HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+          Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n",
+    );
     stream
 }
 
@@ -72,7 +75,7 @@ fn a_waiting_client_is_accepted_as_soon_as_a_descriptor_is_free() {
     };
     let before = limit(Some(1));
     let mut client = TcpStream::connect(at).unwrap();
-    client.write_all(b"GET /livez HTTP/1.1\r\n\r\n").unwrap();
+    client.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
     client.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     let mut answer = [0; 12];
     client.read_exact(&mut answer).expect_err("it is not let in");

@@ -46,17 +46,17 @@ fn malformed_requests_are_refused_and_do_not_affect_others() {
     let temporary = Folder::new("guests");
     let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);
-    let host = format!("Host: {}\r\n", dev.web);
+    let host = format!("Host: {}\r\nConnection: close\r\n", dev.web);
     assert!(ask(&dev, b"\x16\x03\x01 nonsense\r\n\r\n").starts_with("HTTP/1.1 400"));
-    let large = format!("GET / HTTP/1.1\r\n{host}A: {}\r\n\r\n", "x".repeat(9 * 1024));
-    assert!(ask(&dev, large.as_bytes()).starts_with("HTTP/1.1 400"), "a head of more than 8 KiB");
-    let other = b"GET / HTTP/1.1\r\nHost: evil.example\r\n\r\n";
+    let large = format!("GET / HTTP/1.1\r\n{host}A: {}\r\n\r\n", "x".repeat(33 * 1024));
+    assert!(ask(&dev, large.as_bytes()).starts_with("HTTP/1.1 431"), "a head of more than 32 KiB");
+    let other = b"GET / HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n";
     assert!(ask(&dev, other).starts_with("HTTP/1.1 403"), "a name that is not ours");
     let large = format!("POST /v1/rpc HTTP/1.1\r\n{host}Content-Length: 99999999\r\n\r\n");
     assert!(ask(&dev, large.as_bytes()).starts_with("HTTP/1.1 413"));
     let chunked = "Authorization: Bearer demo:ada\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n";
     let chunked = ask(&dev, format!("POST /v1/rpc HTTP/1.1\r\n{host}{chunked}").as_bytes());
-    assert!(chunked.starts_with("HTTP/1.1 411"), "a body that does not say how long it is: {chunked}");
+    assert!(chunked.starts_with("HTTP/1.1 200"), "{chunked}");
     // Half a request and then silence: the server closes the connection well before the test's timeout.
     assert_eq!(ask(&dev, b"GET / HTTP/1.1\r\nHo"), "");
 
@@ -86,7 +86,7 @@ fn a_half_closed_line_client_is_answered_and_no_connection_leaks() {
     half.read_to_string(&mut answer).expect("it ends");
     assert!(answer.contains("* sent #1"), "{answer}");
     wait_until("nobody is counted who is gone", || {
-        let request = format!("GET /metrics HTTP/1.1\r\nHost: {}\r\n\r\n", dev.web);
+        let request = format!("GET /metrics HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", dev.web);
         ask(&dev, request.as_bytes()).contains("\ntigerchat_edge_connections 0\n")
     });
     dev.stop();
@@ -99,7 +99,7 @@ fn read(client: &mut WebSocket<TcpStream>) -> Value {
             Message::Text(text) if text.as_str() != "{}" => {
                 return serde_json::from_str(&text).expect("JSON");
             }
-            Message::Text(_) => {}
+            Message::Text(_) | Message::Ping(_) => {}
             other => panic!("expected text, found {other:?}"),
         }
     }

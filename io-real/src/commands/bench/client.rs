@@ -4,6 +4,9 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+/// The first byte of a WebSocket ping.
+const PING: u8 = 0x89;
+
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     #[error("{edge}: cannot connect to an edge: {source}")]
@@ -186,7 +189,10 @@ impl Client {
                 _ => break,
             };
             let Some(frame) = rest.get(header..header + len) else { break };
-            take(frame);
+            // The edge sends `{}` beside each ping frame, and that is what callers look for.
+            if rest[0] != PING {
+                take(frame);
+            }
             start += header + len;
         }
         self.input.copy_within(start..self.filled, 0);

@@ -118,7 +118,7 @@ fn target(args: &Bench, folder: &Path) -> Result<(SocketAddr, String, Option<Dev
         return Ok((edge, token.trim().into(), None));
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto)?;
+    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto, &crate::cli::Clients::default())?;
     Ok((dev.ws, "demo:bench".into(), Some(dev)))
 }
 
@@ -315,7 +315,7 @@ fn metrics(edge: SocketAddr) -> Vec<(String, u64)> {
     // The edge refreshes them twice a second.
     std::thread::sleep(Duration::from_millis(600));
     let Ok(mut stream) = TcpStream::connect(edge) else { return Vec::new() };
-    let request = format!("GET /metrics HTTP/1.1\r\nHost: {edge}\r\n\r\n");
+    let request = format!("GET /metrics HTTP/1.1\r\nHost: {edge}\r\nConnection: close\r\n\r\n");
     let mut answer = String::new();
     if stream.write_all(request.as_bytes()).is_err() || stream.read_to_string(&mut answer).is_err() {
         return Vec::new();

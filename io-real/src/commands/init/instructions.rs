@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::types::ClusterId;
 
+use super::certificates::AUTHORITY;
 use super::{OPERATOR, template};
 use crate::config::FILE_NAME;
 use crate::config::nodes::Node;
@@ -20,6 +21,10 @@ pub fn print_created(dir: &Path, cluster: ClusterId, nodes: &[Node]) {
     print_serve(dir, nodes);
     println!("3. The cluster begins when all its replicas run. Check it:");
     println!("     tigerchat members --config {}", config_of(dir, OPERATOR));
+    let authority = quoted(&dir.join(OPERATOR).join(AUTHORITY));
+    println!(
+        "4. Clients connect with TLS. They must trust {authority}, until you install certificates of your own."
+    );
     println!("\nKeep a copy of each master.key elsewhere: a data file cannot be read without its key.");
 }
 

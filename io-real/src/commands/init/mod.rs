@@ -3,6 +3,7 @@
 //! Invariant: it never overwrites. All names and addresses are checked before anything is written, and after a failure the
 //! folders that it created are removed. With `--add`, it appends the new nodes to the configurations that exist.
 
+mod certificates;
 mod instructions;
 mod template;
 
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ClusterId, ReplicaId};
 
+use self::certificates::Authority;
 use self::template::Shared;
 use crate::cli;
 use crate::config::nodes::Node;
@@ -34,6 +36,10 @@ pub enum InitError {
     Write(PathBuf, io::Error),
     #[error("{}", numbered(ErrorCode::CannotCreate, .0))]
     Secret(FileError),
+    #[error(transparent)]
+    Key(#[from] keys::KeyError),
+    #[error("{}", numbered(ErrorCode::CertificateInvalid, format_args!("cannot issue a certificate with operator/{}: {}", certificates::AUTHORITY_KEY, .0)))]
+    Certificate(#[from] rcgen::Error),
     #[error(transparent)]
     Config(#[from] ConfigError),
 }
@@ -124,8 +130,12 @@ fn write(
             keys::write_secret(&folder.join("tokens"), template::TOKENS).map_err(InitError::Secret)?;
         }
     }
+    let authority = Authority::open(&dir.join(OPERATOR), shared.cluster)?;
     let all: Vec<&Node> = known.iter().chain(&*new).collect();
     for node in &*new {
+        if let Some(address) = &node.address {
+            authority.issue(&dir.join(&node.name), address)?;
+        }
         let path = dir.join(&node.name).join(FILE_NAME);
         keys::write_secret(&path, &shared.render(node, &all)).map_err(InitError::Secret)?;
         Config::load(&path, &Overrides::default())?;

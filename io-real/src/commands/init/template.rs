@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use tigerchat_core::types::ClusterId;
 
+use super::certificates::{CERTIFICATE, KEY};
 use crate::cli;
 use crate::config::nodes::Node;
 use crate::config::{ADMIN_PORT, CLIENTS_PORT, Config, PEERS_PORT};
@@ -65,7 +66,9 @@ impl Shared {
             let _ = writeln!(text, "\n[storage]\n{data_file}\nmaster_key_file = \"master.key\"");
         }
         if node.edge {
-            text += "\n[edge]\ntokens_file = \"tokens\"\n\n[log]\nlevel = \"info\"\nformat = \"text\"\n";
+            text += "\n[edge]\ntokens_file = \"tokens\"\n";
+            let _ = writeln!(text, "\n[tls]\ncertificate_file = \"{CERTIFICATE}\"\nkey_file = \"{KEY}\"");
+            text += "\n[log]\nlevel = \"info\"\nformat = \"text\"\n";
         }
         for (section, comment) in SHARED {
             let lines = self.settings.iter().filter_map(|(key, value)| {

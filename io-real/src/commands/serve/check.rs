@@ -18,14 +18,18 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         config.cluster
     );
     println!("  links      {}", config.values.text("peers.security"));
-    let Listen { peers, clients, line, admin } = config.listen();
-    for (name, address) in [("peers", peers), ("clients", clients), ("line", line), ("admin", admin)] {
+    let Listen { peers, clients, line, line_tls, admin } = config.listen();
+    for (name, address) in
+        [("peers", peers), ("clients", clients), ("line", line), ("line TLS", line_tls), ("admin", admin)]
+    {
         if let Some(address) = address {
             println!("  {name:<10} {address}");
         }
     }
     if config.node.edge {
         println!("  tokens     {}", tokens.len());
+        let certificate = config.certificate_files().map(|(chain, _)| chain.display().to_string());
+        println!("  TLS        {}", certificate.as_deref().unwrap_or("off"));
     }
     if let Some((file, replica)) = file.zip(config.node.replica) {
         let state = if file.superblock.is_some() { "exists" } else { "is formatted on the first start" };

@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 
-use tigerchat_core::edge::{EdgeLimits, TokenEntry};
+use tigerchat_core::edge::TokenEntry;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::EdgeNonce;
 use tracing::{error, info, warn};
@@ -17,12 +17,12 @@ use super::token::read_tokens;
 use crate::cli;
 use crate::config::{Config, Overrides};
 use crate::crypto::entropy;
-use crate::gateway::Site;
+use crate::gateway::{Listeners, certificate};
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::peers::{Identity, PeerOptions};
-use crate::net::sockets;
 use crate::net::tls::Credentials;
 use crate::server::admin::{self, SharedReport};
+use crate::server::edge_options::EdgeOptions;
 use crate::server::logging;
 use crate::server::reactor::{Handle, Reactor, Reload};
 use crate::server::signals::Signals;
@@ -35,6 +35,7 @@ struct Loaded {
     config: Config,
     credentials: Option<Arc<Credentials>>,
     tokens: Vec<TokenEntry>,
+    edge: Option<EdgeOptions>,
 }
 
 impl Loaded {
@@ -42,7 +43,11 @@ impl Loaded {
         let credentials = config.credentials(overrides)?;
         let tokens_file = config.values.path("edge.tokens_file").filter(|_| config.node.edge);
         let tokens = tokens_file.map(|path| read_tokens(&path)).transpose()?.unwrap_or_default();
-        Ok(Self { config, credentials, tokens })
+        let mut edge = config.node.edge.then(|| config.edge_options()).transpose()?;
+        if let Some((edge, (chain, key))) = edge.as_mut().zip(config.certificate_files()) {
+            edge.gateway.tls = Some(certificate::load(&chain, &key)?);
+        }
+        Ok(Self { config, credentials, tokens, edge })
     }
 }
 
@@ -71,10 +76,14 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
 }
 
 /// All ports are bound before the data file is touched, so a node that cannot listen formats nothing.
-fn start(Loaded { config, credentials, tokens }: Loaded) -> Result<Reactor, Failure> {
+fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor, Failure> {
     let (listen, node, timeouts) = (config.listen(), &config.node, &config.timeouts);
     let peers = listen.peers.map(|address| bind_peers(&config, &address)).transpose()?;
-    let clients = listen.clients.map(|address| startup::bind_clients(&address, "clients")).transpose()?;
+    let has_tls = config.certificate_files().is_some();
+    let bind_clients = if has_tls { startup::bind } else { startup::bind_clients };
+    let clients = listen.clients.map(|address| bind_clients(&address, "clients")).transpose()?;
+    let line_tls =
+        listen.line_tls.map(|address| startup::bind(&address, "the line protocol over TLS")).transpose()?;
     let line = listen.line.map(|address| startup::bind_clients(&address, "the line protocol")).transpose()?;
     let (admin, admin_address) =
         startup::bind(&listen.admin.expect("a node has an address"), "admin requests")?;
@@ -84,7 +93,8 @@ fn start(Loaded { config, credentials, tokens }: Loaded) -> Result<Reactor, Fail
 
     let shown =
         |bound: &Option<(TcpListener, _)>| bound.as_ref().map(|(_, socket)| tracing::field::display(*socket));
-    let (peers_address, clients_address, line_address) = (shown(&peers), shown(&clients), shown(&line));
+    let [peers_address, clients_address, line_address, line_tls_address] =
+        [&peers, &clients, &line, &line_tls].map(shown);
     let nonce = EdgeNonce(entropy());
     let options = PeerOptions {
         replica: node.replica,
@@ -104,28 +114,27 @@ fn start(Loaded { config, credentials, tokens }: Loaded) -> Result<Reactor, Fail
         };
         info!("{}", startup::add_replica(&mut reactor, &path, &plan)?);
     }
-    if let Some((ws, _)) = clients {
+    if let Some(((http, _), options)) = clients.zip(edge) {
         if tokens.is_empty() {
             warn!(
                 "the tokens file is empty, so no client can connect: run `tigerchat token USER --append-to FILE` and send SIGHUP"
             );
         }
+        let [line, line_tls] = [line, line_tls].map(|bound| bound.map(|(listener, _)| listener));
         let plan = EdgePlan {
             cluster: config.cluster,
             id: nonce.edge_id(&node.name),
             replicas: config.nodes.iter().filter_map(|node| node.replica).collect(),
             tokens,
             demo: false,
-            ws,
-            line: line.map(|(listener, _)| listener),
-            site: Site { hides_metrics: true, ..Site::default() },
-            limits: edge_limits(&config)?,
+            listeners: Listeners { http, line, line_tls },
+            options,
             timeouts: timeouts.edge,
         };
         startup::add_edge(&mut reactor, plan)?;
     }
     let (cluster, security) = (config.cluster, config.values.text("peers.security"));
-    info!(node = node.name, %cluster, security, peers = peers_address, clients = clients_address, line = line_address, admin = %admin_address, "started");
+    info!(node = node.name, %cluster, security, peers = peers_address, clients = clients_address, line = line_address, line_tls = line_tls_address, admin = %admin_address, "started");
     Ok(reactor)
 }
 
@@ -146,26 +155,15 @@ fn bind_peers(
     Ok((listener, socket))
 }
 
-fn edge_limits(config: &Config) -> Result<EdgeLimits, sockets::TooFewFiles> {
-    let (limits, capacity) = (config.edge_limits(), sockets::client_capacity(sockets::RESERVED_FOR_NODE)?);
-    if capacity < limits.connections {
-        warn!(
-            capacity,
-            "the limit on open files allows fewer clients than edge.max_connections: raise `ulimit -Hn`"
-        );
-    }
-    Ok(EdgeLimits { connections: limits.connections.min(capacity), ..limits })
-}
-
 /// Applies all of the new configuration that can change, or none of it.
 fn reload(path: &Path, overrides: &Overrides, running: &Config, handle: &Handle) -> Result<(), Failure> {
-    let Loaded { config, credentials, tokens } = Loaded::new(Config::load(path, overrides)?, overrides)?;
+    let Loaded { config, credentials, tokens, edge } =
+        Loaded::new(Config::load(path, overrides)?, overrides)?;
     let pending = running.check_reload(&config)?;
-    let limits = config.node.edge.then(|| edge_limits(&config)).transpose()?;
     logging::set_level(config.values.choice("log.level"));
     if !pending.is_empty() {
         warn!("these changes take effect at the next start: {}", pending.join(", "));
     }
-    handle.reload(Reload { peers: Some((credentials, config.targets())), tokens, limits });
+    handle.reload(Reload { peers: Some((credentials, config.targets())), tokens, edge });
     Ok(())
 }

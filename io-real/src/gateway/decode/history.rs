@@ -1,0 +1,66 @@
+//! The `history` command that `GET /v1/rooms/ROOM/history?...` stands for.
+
+use std::fmt::Write as _;
+
+use tigerchat_core::chat::is_room_name;
+
+/// The query parameters whose numbers are JSON strings in the command.
+const NUMBERS: [&str; 7] = ["thread", "from", "before", "around", "since_time", "until_time", "floor"];
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Invalid {
+    Room,
+    Parameter { name: String, expected: &'static str },
+}
+
+/// `room` is already percent-decoded. Unknown parameters are ignored, like unknown members of a command. Conflicting or
+/// repeated positions are left for the edge to refuse.
+pub fn command(room: &str, query: &str) -> Result<String, Invalid> {
+    if !is_room_name(room) {
+        return Err(Invalid::Room);
+    }
+    let mut command = format!(r#"{{"id":1,"history":{{"room":"{room}""#);
+    for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+        let invalid = |expected| Invalid::Parameter { name: name.to_string(), expected };
+        let json = match (&*name, &*value) {
+            ("limit", _) => value.parse::<u32>().map_err(|_| invalid("a number of messages"))?.to_string(),
+            ("consistency", "local" | "linearizable") => format!("\"{value}\""),
+            ("consistency", _) => return Err(invalid("local or linearizable")),
+            (name, _) if NUMBERS.contains(&name) => {
+                format!("\"{}\"", value.parse::<u64>().map_err(|_| invalid("a number from 0 to 2^64 - 1"))?)
+            }
+            _ => continue,
+        };
+        let _ = write!(command, r#","{name}":{json}"#);
+    }
+    Ok(command + "}}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_parameters_become_members_and_others_are_ignored() {
+        let query = "thread=7&_=1&until_time=18446744073709551615&limit=%39&&consistency=linearizable&x";
+        let expected = r#"{"id":1,"history":{"room":"a:b","thread":"7","until_time":"18446744073709551615","limit":9,"consistency":"linearizable"}}"#;
+        assert_eq!(command("a:b", query).as_deref(), Ok(expected));
+        for name in NUMBERS {
+            let expected = format!(r#"{{"id":1,"history":{{"room":"a","{name}":"3"}}}}"#);
+            assert_eq!(command("a", &format!("{name}=3")), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn an_invalid_value_is_refused_by_name() {
+        assert_eq!(command("a\"b", ""), Err(Invalid::Room));
+        for wrong in
+            ["from=x", "from=-1", "limit=99999999999", "consistency=a\"", "from", "before=+", "floor="]
+        {
+            let Err(Invalid::Parameter { name, .. }) = command("a", wrong) else {
+                panic!("{wrong} was taken")
+            };
+            assert_eq!(Some(name.as_str()), wrong.split('=').next());
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The settings of an edge and its gateway that come from flags or the configuration.
+
+use std::time::Duration;
+
+use tigerchat_core::edge::{Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, RateLimits};
+use tigerchat_core::store::superblock::ShardConfig;
+
+use crate::gateway::settings::Settings;
+use crate::net::sockets::{self, TooFewFiles};
+
+/// The connection limit when none is given and the limit on open files is higher.
+const CONNECTIONS_DEFAULT: u32 = 100_000;
+
+#[derive(Clone, Debug)]
+pub struct EdgeOptions {
+    pub limits: EdgeLimits,
+    pub rates: RateLimits,
+    pub presence_counts_above: u32,
+    /// The time over which a stopping edge disconnects its clients.
+    pub drain: Duration,
+    /// Event loops, the edge's own included. A reload does not change it.
+    pub loops: usize,
+    pub gateway: Settings,
+}
+
+impl EdgeOptions {
+    /// Options without rate limits. `reserved` is the number of file descriptors that clients must leave free.
+    pub fn new(mut limits: EdgeLimits, connections: Option<u32>, reserved: u64) -> Result<Self, TooFewFiles> {
+        let capacity = sockets::client_capacity(reserved)?;
+        if connections.is_some_and(|connections| connections > capacity) {
+            tracing::warn!(
+                capacity,
+                "the limit on open files allows fewer clients than configured: raise `ulimit -Hn`"
+            );
+        }
+        limits.connections = connections.unwrap_or(CONNECTIONS_DEFAULT).min(capacity);
+        Ok(Self {
+            limits,
+            rates: RateLimits::default(),
+            presence_counts_above: PRESENCE_COUNTS_ABOVE,
+            drain: Duration::ZERO,
+            loops: 1,
+            gateway: Settings::new(&limits, capacity),
+        })
+    }
+
+    /// The options of `tigerchat edge` and `tigerchat dev`.
+    pub fn from_flags(shard: &ShardConfig, connections: Option<u32>) -> Result<Self, TooFewFiles> {
+        Self::new(
+            EdgeLimits::for_shard(shard.layout.entry_max(), shard.window),
+            connections,
+            sockets::RESERVED_FOR_EDGE,
+        )
+    }
+
+    pub fn apply(&self, edge: &mut Edge) {
+        edge.set_limits(self.limits);
+        edge.set_rate_limits(self.rates);
+        edge.set_presence_counts_above(self.presence_counts_above);
+    }
+}

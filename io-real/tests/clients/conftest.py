@@ -1,0 +1,21 @@
+import contextlib
+import functools
+
+import pytest
+
+import servers
+
+
+def starter(kind):
+    """A fixture that starts processes of this kind, and ends them with the test."""
+
+    @pytest.fixture
+    def fixture(tmp_path):
+        with contextlib.ExitStack() as stack:
+            start = functools.partial(kind, tmp_path)
+            yield lambda *arguments, **options: stack.enter_context(start(*arguments, **options))
+
+    return fixture
+
+
+dev, serve, nginx = starter(servers.Dev), starter(servers.Node), starter(servers.Nginx)

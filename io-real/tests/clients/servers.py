@@ -1,0 +1,132 @@
+"""The processes under test, on loopback: `tigerchat dev`, a one-node cluster, and nginx."""
+
+import contextlib
+import os
+import re
+import resource
+import signal
+import socket
+import ssl
+import subprocess
+import time
+import urllib.request
+from pathlib import Path
+
+BINARY = os.environ.get("TIGERCHAT", str(Path(__file__).parents[3] / "target/release/tigerchat"))
+# Generous: a loaded machine is slow, not wrong.
+PATIENCE = 60
+NO_RATE_LIMITS = {
+    "limits.user_commands_per_second": 0,
+    "limits.address_commands_per_second": 0,
+    "limits.address_connections_per_second": 0,
+    "limits.address_unauthenticated": 0,
+    "limits.unauthenticated": 0,
+}
+
+resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+
+
+def wait_until(what, is_true):
+    deadline = time.monotonic() + PATIENCE
+    while not is_true():
+        assert time.monotonic() < deadline, f"not yet: {what}"
+        time.sleep(0.02)
+
+
+def free_ports(count):
+    """The first of `count` consecutive free ports, below the range that the kernel gives to clients."""
+    for first in range(21000 + os.getpid() % 500 * 10, 32000, 10):
+        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
+            for port in range(first, first + count):
+                stack.enter_context(socket.socket()).bind(("127.0.0.1", port))
+            return first
+    raise AssertionError("no free ports")
+
+
+def get(url):
+    """The body, or None unless the status is 200."""
+    with contextlib.suppress(OSError):
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        return opener.open(url, timeout=PATIENCE).read().decode()
+
+
+class Process(contextlib.AbstractContextManager):
+    def __exit__(self, *error):
+        self.process.kill()
+        self.process.wait()
+
+
+class Dev(Process):
+    def __init__(self, folder, *flags):
+        command = [BINARY, "dev", "--dir", folder / "dev", "--port", "0", "--line-port", "0", *flags]
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        for line in self.process.stdout:
+            if found := re.search(r"open +http://127.0.0.1:(\d+)", line):
+                self.port = int(found[1])
+            if found := re.search(r"nc 127.0.0.1 (\d+)", line):
+                self.line_port = int(found[1])
+                break
+
+
+class Node(Process):
+    """A cluster of one node as `init` makes it, with tokens for ada and bob."""
+
+    def __init__(self, folder, settings=()):
+        first = free_ports(5)
+        self.port, self.line_port, self.admin_port, self.line_tls_port = range(first + 1, first + 5)
+        self.folder, self.ca, self.log = folder / "a", folder / "operator/ca.pem", folder / "node.log"
+        init = [BINARY, "init", folder, "--size", "dev", "--node", f"a=127.0.0.1:{first}"]
+        subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
+        self.tokens = {user: self.add_token(user) for user in ("ada", "bob")}
+        self.settings = {
+            "listen.line": f"127.0.0.1:{self.line_port}",
+            "listen.line_tls": f"127.0.0.1:{self.line_tls_port}",
+            **dict(settings),
+        }
+        self.start()
+
+    def add_token(self, user):
+        printed = subprocess.check_output([BINARY, "token", user, "--append-to", self.folder / "tokens"], text=True)
+        return printed.split()[1]
+
+    def start(self):
+        flags = [f"--set={key}={value}" for key, value in self.settings.items()]
+        with self.log.open("a") as log:
+            command = [BINARY, "serve", "--config", self.folder / "tigerchat.toml", *flags]
+            self.process = subprocess.Popen(command, stderr=log)
+        wait_until("the node is ready", lambda: self.process.poll() is not None or self.admin("/readyz"))
+        assert self.process.poll() is None, self.log.read_text()
+
+    def admin(self, path):
+        return get(f"http://127.0.0.1:{self.admin_port}{path}")
+
+    def reload(self):
+        """Sends SIGHUP, and returns what the node logs about it."""
+        before = len(self.log.read_text())
+        self.process.send_signal(signal.SIGHUP)
+        wait_until("it has reloaded", lambda: re.search("reloaded|reload failed", self.log.read_text()[before:]))
+        return self.log.read_text()[before:]
+
+    def tls(self):
+        context = ssl.create_default_context(cafile=self.ca)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+
+class Nginx(Process):
+    """nginx with the `location` block of the manual, in front of `port`."""
+
+    def __init__(self, folder, port, strips_prefix=True):
+        manual = (Path(__file__).parents[3] / "docs/operating/gateway.md").read_text()
+        location = re.search(r"```nginx\n(.*?)```", manual, re.DOTALL)[1]
+        location = location.replace("127.0.0.1:7878/", f"127.0.0.1:{port}" + "/" * strips_prefix)
+        self.port = free_ports(1)
+        kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+        temporary = "".join(f"{kind}_temp_path {folder}/nginx-{kind};" for kind in kinds)
+        server = f"server {{ listen 127.0.0.1:{self.port}; {location} }}"
+        (folder / "nginx.conf").write_text(
+            f"daemon off; master_process off; pid {folder}/nginx.pid; events {{}}"
+            f"http {{ access_log off; {temporary} {server} }}"
+        )
+        self.process = subprocess.Popen(["nginx", "-e", "stderr", "-c", folder / "nginx.conf"])
+        wait_until("nginx forwards", lambda: get(f"http://127.0.0.1:{self.port}/chat/livez"))
