@@ -37,6 +37,7 @@ use tigerchat_core::types::Instant;
 use tigerchat_core::wire::frame::Command;
 
 use crate::faults::{DiskSpeed, Drawn, Latency, Plan, Shape, Work};
+use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{Observation, What};
 use crate::observe::trace::Tell;
 use crate::operator::upgrade;
@@ -59,6 +60,16 @@ pub fn play_before(
     listener: &mut dyn FnMut(&Observation),
     tell: Option<Tell<'_>>,
 ) -> Result<String, String> {
+    play_with_clients(text, listener, &mut |_, _| {}, tell)
+}
+
+/// Like [`play_before`], and also sends client events to `client_listener`.
+pub fn play_with_clients(
+    text: &str,
+    listener: &mut dyn FnMut(&Observation),
+    client_listener: &mut dyn FnMut(Instant, &ClientEvent),
+    tell: Option<Tell<'_>>,
+) -> Result<String, String> {
     let steps = parse(text);
     let drawn = steps.iter().flat_map(|step| &step.commands).find_map(|command| cluster(command));
     let (drawn, seed) = drawn.ok_or("a scenario must begin with: cluster replicas=N edges=N")??;
@@ -69,7 +80,12 @@ pub fn play_before(
         noted.borrow_mut().push(observation.clone());
         ControlFlow::Continue(())
     };
+    let mut client_observer = |at: Instant, event: &ClientEvent| {
+        client_listener(at, event);
+        ControlFlow::Continue(())
+    };
     let mut stage = Stage { world: World::new(drawn, seed, &mut observer), names: Vec::new() };
+    stage.world.client_observer = Some(&mut client_observer);
     if let Some(tell) = tell {
         stage.world.show(tell);
     }

@@ -1,4 +1,8 @@
 //! The observations of a run, which are the input of every checker. The system under test is unaware of them.
+//!
+//! Room names are qualified by their tenant ([`crate::workload::tenants`]).
+
+pub mod clients;
 
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tigerchat_core::wire::entry::Digest;
 
 use crate::observe::history::{SeenMessage, What};
-use crate::workload::client_codec;
+use crate::workload::{client_codec, tenants};
 use crate::world::World;
 
 /// The interned messages of a run.
@@ -49,17 +49,23 @@ impl Interner {
 
 impl World<'_> {
     pub(crate) fn on_push(&mut self, user: usize, push: client_codec::Push<'_>, payload: &[u8]) {
+        let room = tenants::qualified(self.users.users[user].tenant, push.room);
         if let Some(message) = push.event {
             let op = message.op;
-            let message = self.users.interner.hear(payload, op, message.seen(push.room));
+            let message = self.users.interner.hear(payload, op, message.seen(&room));
             self.on_message(user, op, message);
+        } else if let Some(change) = push.presence {
+            self.on_presence_change(user, room, change);
+        } else if push.live.is_some() {
+            self.on_live(user, room);
         } else if push.resync.is_some() {
-            self.end_subscription(user, push.room.to_owned());
+            self.end_subscription(user, room);
         }
     }
 
     pub(crate) fn on_message(&mut self, user: usize, op: u64, message: Arc<SeenMessage>) {
         self.saw(user, op);
+        self.users.erasers.delivered(&message);
         let one = &mut self.users.users[user];
         if let Some(it) = one.subscriptions.get_mut(&message.room) {
             it.next = message.seq + 1;

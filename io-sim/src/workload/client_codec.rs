@@ -9,6 +9,7 @@ use tigerchat_core::wire::chat::Key;
 use tigerchat_core::wire::entry::Digest;
 
 use crate::observe::history::SeenMessage;
+use crate::workload::crowd::LOBBY;
 use crate::world::random::Random;
 
 /// A frame from an edge: a reply to a command, or a push.
@@ -23,6 +24,7 @@ pub(crate) struct Frame<'a> {
     pub(crate) erase: Option<Published>,
     pub(crate) room_open: Option<Opened>,
     pub(crate) subscribe: Option<Subscribed>,
+    pub(crate) presence: Option<PresenceList>,
     #[serde(borrow)]
     pub(crate) unsubscribe: Option<&'a RawValue>,
     #[serde(borrow)]
@@ -62,7 +64,21 @@ pub(crate) struct Subscribed {
     #[serde(deserialize_with = "big")]
     pub(crate) epoch: u64,
     #[serde(deserialize_with = "big")]
+    pub(crate) head: u64,
+    #[serde(deserialize_with = "big")]
     pub(crate) next: u64,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct PresenceList {
+    pub(crate) users: Vec<String>,
+    pub(crate) more: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct PresenceChange {
+    pub(crate) user: String,
+    pub(crate) present: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -96,6 +112,8 @@ pub(crate) struct Refusal<'a> {
     code: u32,
     name: &'a str,
     temporary: bool,
+    #[serde(default, deserialize_with = "big")]
+    pub(crate) seq: u64,
 }
 
 #[derive(Debug, Deserialize)]
@@ -105,10 +123,9 @@ pub(crate) struct Push<'a> {
     pub(crate) room: &'a str,
     #[serde(borrow)]
     pub(crate) event: Option<Message<'a>>,
-    #[serde(borrow, rename = "presence")]
-    _presence: Option<&'a RawValue>,
-    #[serde(borrow, rename = "live")]
-    _live: Option<&'a RawValue>,
+    pub(crate) presence: Option<PresenceChange>,
+    #[serde(borrow)]
+    pub(crate) live: Option<&'a RawValue>,
     #[serde(borrow)]
     pub(crate) resync: Option<&'a RawValue>,
 }
@@ -199,16 +216,26 @@ pub(crate) fn read(payload: &[u8]) -> Frame<'_> {
     serde_json::from_str(text).unwrap_or_else(|why| panic!("an edge sent an invalid frame: {why}: {}", text))
 }
 
-/// The payload and end offset of the first complete WebSocket frame.
-pub(crate) fn first_frame(bytes: &[u8]) -> Option<(&[u8], usize)> {
+/// Whether a payload is a presence push in the crowd's room. Most visitors skip those without parsing them.
+pub(crate) fn is_lobby_presence(payload: &[u8]) -> bool {
+    let rest =
+        payload.strip_prefix(br#"{"push":{"room":""#).and_then(|rest| rest.strip_prefix(LOBBY.as_bytes()));
+    rest.is_some_and(|rest| rest.starts_with(br#"","presence":"#))
+}
+
+/// The text and end offset of the first complete WebSocket frame. An empty ping frame has no text.
+pub(crate) fn first_frame(bytes: &[u8]) -> Option<(Option<&[u8]>, usize)> {
     let [kind, len, rest @ ..] = bytes else { return None };
-    assert_eq!(*kind, 0x81, "a server's frames are unfragmented text frames");
+    if [*kind, *len] == [0x89, 0] {
+        return Some((None, 2));
+    }
+    assert_eq!(*kind, 0x81, "a server's frames are unfragmented text frames or empty pings");
     let (len, header) = match *len {
         126 => (usize::from(u16::from_be_bytes(*rest.first_chunk()?)), 4),
         127 => (usize::try_from(u64::from_be_bytes(*rest.first_chunk()?)).expect("fits"), 10),
         len => (usize::from(len), 2),
     };
-    Some((bytes.get(header..header + len)?, header + len))
+    Some((Some(bytes.get(header..header + len)?), header + len))
 }
 
 pub(crate) fn key_text(key: Key) -> String {

@@ -7,7 +7,9 @@
 //! Invariant: an erasure is a call like a publish. It keeps one idempotency key, and observers see it as the
 //! publish of its erasure entry.
 
-use std::collections::BTreeMap;
+mod probes;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tigerchat_core::types::Instant;
@@ -15,7 +17,6 @@ use tigerchat_core::wire::chat::Key;
 
 use crate::faults::{Damage, Drawn, Shape};
 use crate::observe::history::{CallId, What};
-use crate::workload::client_codec::key_text;
 use crate::workload::users::{Message, Request, Users};
 use crate::world::World;
 use crate::world::clock::wall;
@@ -23,7 +24,7 @@ use crate::world::random::{Ppm, Random};
 
 /// The share of runs with erasures: among those whose disks an operator can search, and among the rest.
 const WITH_OPERATOR: Ppm = 300_000;
-const WITHOUT: Ppm = 80_000;
+const WITHOUT: Ppm = 200_000;
 /// The share of calls that erase.
 const CALLS: Ppm = 60_000;
 /// Repeats of acknowledged erasures, as a share of erasing calls.
@@ -64,13 +65,6 @@ pub(crate) struct Erasure {
 }
 
 impl Erasure {
-    /// The request as JSON.
-    pub(crate) fn said(&self) -> String {
-        let Self { call, room, key, seq } = self;
-        let (id, key) = (call.0, key_text(*key));
-        format!(r#"{{"id":{id},"erase":{{"room":"{room}","key":"{key}","seq":"{seq}"}}}}"#)
-    }
-
     /// The body of its erasure entry.
     pub(crate) fn body(&self) -> Vec<u8> {
         format!(r#"{{"erased":"{}"}}"#, self.seq).into_bytes()
@@ -92,37 +86,56 @@ pub(crate) struct Known {
 #[derive(Debug)]
 pub(crate) struct Erasers {
     pub(crate) random: Random,
-    enabled: bool,
+    pub(crate) enabled: bool,
     /// The messages that may be erased, in order of acknowledgement.
     pub(crate) known: Vec<Known>,
     /// Acknowledged erasures, with their users.
     done: Vec<(usize, Erasure)>,
+    /// The parent of each known reply, by room and sequence number.
+    parents: BTreeMap<(String, u64), u64>,
+    /// The messages that any user's call has tried to erase, by sequence number and room.
+    targets: BTreeSet<(u64, String)>,
+    /// Erased messages that the user that is receiving will try to read, by room and sequence number.
+    probes: Vec<(String, u64)>,
 }
 
 impl Erasers {
     pub(crate) fn new(drawn: &Drawn, seed: u64) -> Self {
         let random = Random::new(seed, "erasers", 0);
-        Self { random, enabled: drawn.erasures.is_some(), known: Vec::new(), done: Vec::new() }
+        Self {
+            random,
+            enabled: drawn.erasures.is_some(),
+            known: Vec::new(),
+            done: Vec::new(),
+            parents: BTreeMap::new(),
+            targets: BTreeSet::new(),
+            probes: Vec::new(),
+        }
     }
 
     /// A message was acknowledged, perhaps not for the first time.
     pub(crate) fn said(&mut self, user: usize, message: &Message, (epoch, seq): (u64, u64)) {
         if self.enabled && !self.known.iter().rev().any(|known| known.call == message.call) {
-            let Message { call, room, key, .. } = message;
+            let Message { call, room, key, parent, .. } = message;
+            if *parent > 0 {
+                self.parents.insert((room.clone(), seq), *parent);
+            }
             self.known.push(Known { call: *call, user, room: room.clone(), epoch, seq, key: *key });
         }
     }
 
     /// An erasure was acknowledged.
     pub(crate) fn erased(&mut self, user: usize, erasure: Erasure) {
+        self.probes.push((erasure.room.clone(), erasure.seq));
         if self.done.len() < REMEMBERED && !self.done.iter().any(|(_, done)| done.call == erasure.call) {
             self.done.push((user, erasure));
         }
     }
 
-    /// A random known message, by this user or by another.
-    fn some_known(&mut self, user: usize, own: bool) -> Option<(String, u64)> {
-        let fitting: Vec<&Known> = self.known.iter().filter(|known| (known.user == user) == own).collect();
+    /// A random known message in one of `rooms`, by this user or by another.
+    fn some_known(&mut self, user: usize, own: bool, rooms: &[String]) -> Option<(String, u64)> {
+        let fits = |known: &&Known| (known.user == user) == own && rooms.contains(&known.room);
+        let fitting: Vec<&Known> = self.known.iter().filter(fits).collect();
         let Known { room, seq, .. } = *fitting.get(self.random.index(fitting.len().max(1)))?;
         Some((room.clone(), *seq))
     }
@@ -135,8 +148,13 @@ impl Erasers {
         heads: &BTreeMap<String, u64>,
     ) -> Option<(String, u64)> {
         match self.random.below(10) {
-            0..7 => self.some_known(user, true),
-            7 => self.some_known(user, false),
+            // The newest message may still be on its way to subscribers.
+            0..3 => {
+                let newest = self.known.iter().rev().find(|known| known.user == user)?;
+                Some((newest.room.clone(), newest.seq))
+            }
+            3..7 => self.some_known(user, true, rooms),
+            7 => self.some_known(user, false, rooms),
             kind => {
                 let room = self.random.pick(rooms).clone();
                 let head = heads.get(&room).copied().unwrap_or(0);
@@ -150,11 +168,13 @@ impl Erasers {
 impl Users {
     /// Sometimes chooses an erasure as a user's next call.
     pub(crate) fn some_erasure(&mut self, user: usize, now: Instant) -> Option<Request> {
+        let own = self.rooms_of(user);
         let Self { erasers, rooms, heads, next_call, .. } = self;
         if !erasers.enabled || !erasers.random.chance(CALLS) {
             return None;
         }
-        let (room, seq) = erasers.target(user, rooms, heads)?;
+        let (room, seq) = erasers.target(user, &rooms[own], heads)?;
+        erasers.targets.insert((seq, room.clone()));
         let key = Key::new(wall(now).0 / 1_000_000, erasers.random.bytes());
         Some(Request::Erase(Erasure { call: CallId(*next_call), room, key, seq }))
     }

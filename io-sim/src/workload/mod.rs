@@ -2,7 +2,11 @@
 
 pub mod calls;
 pub(crate) mod client_codec;
+pub(crate) mod crowd;
 pub mod erasures;
+pub(crate) mod keys;
+pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod scripted;
+pub mod tenants;
 pub mod users;

@@ -14,6 +14,7 @@ impl World<'_> {
         let user = self.users.users.len();
         let id = u32::try_from(user).expect("few users");
         self.users.users.push(User::new(id, name.to_owned(), Kind::App));
+        self.identify(user);
         self.settle(user, home);
     }
 
@@ -60,10 +61,7 @@ impl World<'_> {
 
     /// Connects to another edge, resumes subscriptions and resends unanswered calls.
     pub(crate) fn user_moves(&mut self, user: usize, home: Place) {
-        if let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) {
-            self.hang_up(connection);
-        }
-        self.on_disconnect(user);
+        self.disconnect(user);
         self.settle(user, home);
     }
 }

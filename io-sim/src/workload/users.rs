@@ -5,21 +5,29 @@
 //! call.
 
 mod replies;
+mod requests;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use tigerchat_core::io::Transport;
-use tigerchat_core::types::{ConnectionId, Instant};
+use tigerchat_core::types::{ConnectionId, Instant, TenantId};
 use tigerchat_core::wire::chat::Key;
 
+use crate::TENANT;
 use crate::faults::{Drawn, Work};
+use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{Asked, CallId, UserId, Way, What};
 use crate::observe::interner::Interner;
 use crate::workload::calls::ByCall;
 use crate::workload::client_codec::{self, key_text};
+use crate::workload::crowd::{Crowd, LOBBY};
 use crate::workload::erasures::{Erasers, Erasure};
+use crate::workload::keys::Keys;
+use crate::workload::presence::Roster;
 use crate::workload::reads::Readers;
+use crate::workload::tenants;
 use crate::world::clock::wall;
 use crate::world::connections::Connections;
 use crate::world::network::Place;
@@ -41,6 +49,7 @@ const LINEARIZABLE: Ppm = 400_000;
 #[derive(Debug)]
 pub struct Users {
     pub(crate) users: Vec<User>,
+    /// The qualified names of the rooms that users publish to, by tenant.
     pub(crate) rooms: Vec<String>,
     calls: ByCall<Call>,
     /// Throttled calls that may now be resent.
@@ -57,6 +66,8 @@ pub struct Users {
     readers: Readers,
     pub(crate) interner: Interner,
     pub(crate) erasers: Erasers,
+    pub(crate) keys: Keys,
+    pub(crate) crowd: Option<Crowd>,
     pub(crate) random: Random,
     pub operations: u64,
 }
@@ -70,19 +81,25 @@ pub(crate) enum Kind {
     Line,
     /// Sends invalid requests.
     Hostile,
+    /// Belongs to a crowd, and only subscribes.
+    Visitor,
 }
 
 #[derive(Debug)]
 pub(crate) struct User {
     pub(crate) id: UserId,
+    pub(crate) tenant: TenantId,
     pub(crate) name: String,
     pub(crate) kind: Kind,
     /// The connection to the edge that serves it.
     pub(crate) home: Option<Home>,
     /// The highest op whose effects it has seen. It sends this when it connects.
-    floor: u64,
+    pub(crate) floor: u64,
     pub(crate) in_flight: Vec<CallId>,
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
+    pub(crate) tracks_presence: bool,
+    /// The users of each room with an active subscription, if it tracks presence.
+    pub(crate) rosters: BTreeMap<String, Roster>,
     pub(crate) remembered: Vec<Message>,
     /// It knows that its rooms are open.
     opened: bool,
@@ -113,7 +130,7 @@ pub(crate) struct Subscription {
     epoch: u64,
     pub(crate) next: u64,
     /// Active on the current connection.
-    live: bool,
+    pub(crate) live: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -156,12 +173,14 @@ pub(crate) enum Request {
     /// Resumes a subscription on a new connection.
     Resume(String),
     Unsubscribe(String),
+    /// Reads the users of a room.
+    Presence(String),
 }
 
 impl Request {
     /// Edges limit reads and commands separately.
     fn is_read(&self) -> bool {
-        matches!(self, Self::History { .. })
+        matches!(self, Self::History { .. } | Self::Presence(_))
     }
 }
 
@@ -177,12 +196,15 @@ impl User {
     pub(crate) fn new(id: u32, name: String, kind: Kind) -> Self {
         Self {
             id: UserId(id),
+            tenant: TENANT,
             name,
             kind,
             home: None,
             floor: 0,
             in_flight: Vec::new(),
             subscriptions: BTreeMap::new(),
+            tracks_presence: false,
+            rosters: BTreeMap::new(),
             remembered: Vec::new(),
             opened: true,
             breaks_at: None,
@@ -202,14 +224,26 @@ impl Users {
         let mut kinds = vec![Kind::App; work.users.into()];
         kinds.extend(work.line.then_some(Kind::Line));
         kinds.extend(work.hostile.then_some(Kind::Hostile));
-        let user = |(id, kind): (u32, Kind)| User {
-            opened: kind != Kind::App,
-            breaks_at: drawn.breaks.map(|mean| Instant(0).after(random.waiting(mean))),
-            ..User::new(id, format!("user{id}"), kind)
+        let tenants = tenants::draw(drawn, seed);
+        let user = |(id, kind): (u32, Kind)| {
+            let (tenant, number) = if kind == Kind::App { (id % tenants, id / tenants) } else { (0, id) };
+            User {
+                tenant: tenants::nth(tenant),
+                opened: kind != Kind::App,
+                tracks_presence: kind == Kind::App,
+                breaks_at: drawn.breaks.map(|mean| Instant(0).after(random.waiting(mean))),
+                ..User::new(id, format!("user{number}"), kind)
+            }
+        };
+        let mut users: Vec<User> = (0..).zip(kinds).map(user).collect();
+        let rooms_of = |tenant| {
+            (0..work.rooms).map(move |room| tenants::qualified(tenants::nth(tenant), &format!("room{room}")))
         };
         Self {
-            users: (0..).zip(kinds).map(user).collect(),
-            rooms: (0..work.rooms).map(|room| format!("room{room}")).collect(),
+            keys: Keys::new(seed, users.len()),
+            crowd: Crowd::draw(drawn, seed, &mut users),
+            users,
+            rooms: (0..tenants).flat_map(rooms_of).collect(),
             calls: ByCall::default(),
             turn: Vec::new(),
             next_call: 1,
@@ -238,7 +272,9 @@ impl Users {
     /// Whether all calls have been made and answered, and all subscriptions have caught up.
     #[must_use]
     pub fn are_done(&self) -> bool {
-        self.left == 0 && self.users.iter().all(|user| self.is_served(user))
+        self.left == 0
+            && self.users.iter().all(|user| self.is_served(user))
+            && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
     }
 
     fn is_served(&self, user: &User) -> bool {
@@ -249,7 +285,7 @@ impl Users {
                 user.is_connected() && user.in_flight.is_empty() && user.subscriptions.iter().all(through)
             }
             Kind::Line => user.home.as_ref().is_some_and(|home| home.joined),
-            Kind::Hostile => true,
+            Kind::Hostile | Kind::Visitor => true,
         }
     }
 
@@ -261,14 +297,37 @@ impl Users {
             |user: &User| user.home.as_ref().is_some_and(|home| connections.edge_holds(home.connection));
         let is_here = |user: &User, room: &String| match user.kind {
             _ if !held(user) => false,
-            Kind::App => user.subscriptions.get(room).is_some_and(|it| it.live),
+            Kind::App | Kind::Visitor => user.subscriptions.get(room).is_some_and(|it| it.live),
             Kind::Line => self.rooms.first() == Some(room) && user.home.as_ref().is_some_and(|it| it.joined),
             Kind::Hostile => false,
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
         };
-        self.rooms.iter().map(|room| (room.clone(), present(room))).collect()
+        let lobby = self.crowd.as_ref().map(|_| LOBBY.to_owned());
+        self.rooms.iter().chain(&lobby).map(|room| (room.clone(), present(room))).collect()
+    }
+
+    /// The positions in `rooms` of the rooms of a user's tenant.
+    pub(crate) fn rooms_of(&self, user: usize) -> Range<usize> {
+        let count = usize::from(self.work.rooms);
+        let first = (self.users[user].tenant.0 - TENANT.0) as usize * count;
+        first..first + count
+    }
+
+    /// Whether a user may name this room: it belongs to the user's tenant.
+    pub(crate) fn has_access(&self, user: usize, room: &str) -> bool {
+        tenants::split(room).0 == self.users[user].tenant
+    }
+
+    /// Whether a user is waiting for its subscription to a room to begin or end.
+    pub(crate) fn is_changing_subscription(&self, user: usize, room: &str) -> bool {
+        self.users[user].in_flight.iter().any(|call| match &self.calls[call].what {
+            Request::Subscribe { room: of, .. } | Request::Resume(of) | Request::Unsubscribe(of) => {
+                of == room
+            }
+            _ => false,
+        })
     }
 
     /// Records that a message was acknowledged at this sequence number.
@@ -299,7 +358,9 @@ impl Users {
             self.calls.get_mut(&next).expect("checked above").waits = false;
             self.turn.push(next);
         }
-        if !answered && !matches!(what, Request::Resume(_)) {
+        let is_incidental = matches!(what, Request::Resume(_) | Request::Presence(_))
+            || self.users[user].kind == Kind::Visitor;
+        if !answered && !is_incidental {
             self.operations += 1;
         }
         Some(what)
@@ -307,14 +368,10 @@ impl Users {
 
     /// Chooses a user's next call.
     fn choose(&mut self, user: usize, now: Instant) -> Request {
-        let room = self.random.pick(&self.rooms).clone();
+        let rooms = self.rooms_of(user);
+        let room = self.random.pick(&self.rooms[rooms]).clone();
         let subscribed = self.users[user].subscriptions.contains_key(&room);
-        let busy = self.users[user].in_flight.iter().any(|call| match &self.calls[call].what {
-            Request::Subscribe { room: of, .. } | Request::Resume(of) | Request::Unsubscribe(of) => {
-                *of == room
-            }
-            _ => false,
-        });
+        let busy = self.is_changing_subscription(user, &room);
         let head = self.heads.get(&room).copied().unwrap_or(0);
         match self.random.below(100) {
             0..70 => Request::Publish(self.message(user, room, now)),
@@ -342,6 +399,7 @@ impl Users {
 
     fn message(&mut self, user: usize, room: String, now: Instant) -> Message {
         let key = Key::new(wall(now).0 / 1_000_000, self.random.bytes());
+        let key = self.key_for(user, &room, key);
         // Most messages are short. Some make an entry span several sectors.
         let most = if self.random.chance(self.work.long) { 600 } else { 40 };
         let filler: String = (b'a'..=b'z').cycle().take(self.random.index(most)).map(char::from).collect();
@@ -352,54 +410,40 @@ impl Users {
         Message { call: CallId(self.next_call), room, key, parent, body: body.into_bytes() }
     }
 
-    /// A call's request as JSON.
-    fn said(&self, call: CallId) -> String {
-        let Call { user, what, .. } = &self.calls[&call];
-        let id = call.0;
-        match what {
-            Request::Open(room) => format!(r#"{{"id":{id},"room_open":{{"room":"{room}"}}}}"#),
-            Request::Publish(Message { room, key, parent, body, .. }) => {
-                let (key, body) = (key_text(*key), String::from_utf8_lossy(body));
-                let of = if *parent > 0 { format!(r#","parent":"{parent}""#) } else { String::new() };
-                format!(r#"{{"id":{id},"publish":{{"room":"{room}","key":"{key}"{of},"body":{body}}}}}"#)
-            }
-            Request::Erase(erasure) => erasure.said(),
-            Request::History { room, asked, linearizable } => {
-                let how = if *linearizable { r#","consistency":"linearizable""# } else { "" };
-                let page = crate::workload::reads::said(asked);
-                format!(r#"{{"id":{id},"history":{{"room":"{room}"{page}{how}}}}}"#)
-            }
-            Request::Subscribe { room, mode } => {
-                let from = match mode {
-                    Mode::Now => String::new(),
-                    Mode::Since(seq) => format!(r#","since":{{"seq":"{seq}"}}"#),
-                    Mode::Last(count) => format!(r#","last":{count}"#),
-                };
-                format!(r#"{{"id":{id},"subscribe":{{"room":"{room}"{from}}}}}"#)
-            }
-            Request::Resume(room) => {
-                let Subscription { epoch, next, .. } = self.users[*user].subscriptions[room];
-                let seq = next - 1;
-                format!(
-                    r#"{{"id":{id},"subscribe":{{"room":"{room}","since":{{"epoch":"{epoch}","seq":"{seq}"}}}}}}"#
-                )
-            }
-            Request::Unsubscribe(room) => format!(r#"{{"id":{id},"unsubscribe":{{"room":"{room}"}}}}"#),
-        }
+    /// The newest publish that a user is waiting for.
+    pub(crate) fn last_publish_in_flight(&self, user: usize) -> Option<&Message> {
+        self.users[user].in_flight.iter().rev().find_map(|call| match &self.calls[call].what {
+            Request::Publish(message) => Some(message),
+            _ => None,
+        })
     }
 }
 
 impl World<'_> {
     /// Schedules each user's first timer.
     pub(crate) fn begin_users(&mut self) {
+        let first_visitor = self.users.crowd.as_ref().map(|crowd| crowd.visitors.start);
         for user in 0..self.users.count() {
+            self.identify(user);
+            // The first visitor's timer drives the whole crowd.
+            if first_visitor.is_some_and(|first| user > first) {
+                continue;
+            }
             let at = self.soon(Duration::from_millis(100));
             self.schedule(at, Event::User(user));
         }
     }
 
+    pub(crate) fn identify(&mut self, user: usize) {
+        let User { id, tenant, name, .. } = &self.users.users[user];
+        self.observe_client(ClientEvent::Identified { user: *id, tenant: *tenant, name: name.clone() });
+    }
+
     /// Handles a user's timer: reconnects, retries and makes new calls.
     pub(crate) fn wake_user(&mut self, user: usize) {
+        if self.users.users[user].kind == Kind::Visitor {
+            return self.wake_crowd();
+        }
         let busy = self.users.left > 0;
         let think = self.users.work.think;
         let think = if self.healed { think / 4 } else { think };
@@ -411,7 +455,7 @@ impl World<'_> {
         }
         match (&self.users.users[user].home, self.users.users[user].kind) {
             (None, _) => self.connect_to_any_edge(user),
-            (Some(Home { open: false, .. }), _) => {}
+            (Some(Home { open: false, .. }), _) | (_, Kind::Visitor) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
             (Some(_), Kind::Hostile) => self.send_garbage(user),
@@ -430,7 +474,7 @@ impl World<'_> {
         }
     }
 
-    fn connect_to_any_edge(&mut self, user: usize) {
+    pub(crate) fn connect_to_any_edge(&mut self, user: usize) {
         let edges = self.replicas()..self.processes.len();
         let up: Vec<Place> = edges.filter(|place| self.processes[*place].is_up()).collect();
         if !up.is_empty() {
@@ -447,9 +491,27 @@ impl World<'_> {
         self.users.users[user].home = Some(home);
     }
 
+    /// Closes a user's connection, if it has one. Its calls and subscriptions resume on the next.
+    pub(crate) fn disconnect(&mut self, user: usize) {
+        if let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) {
+            self.hang_up(connection);
+        }
+        self.on_disconnect(user);
+    }
+
+    /// Closes a user's connection, and abandons its calls and subscriptions.
+    pub(crate) fn quit(&mut self, user: usize) {
+        self.disconnect(user);
+        self.users.users[user].subscriptions.clear();
+        for call in std::mem::take(&mut self.users.users[user].in_flight) {
+            self.users.calls.remove(&call);
+        }
+    }
+
     /// Handles the loss of the connection, which ends all live subscriptions.
     pub(crate) fn on_disconnect(&mut self, user: usize) {
         self.users.users[user].home = None;
+        self.users.users[user].rosters.clear();
         let id = self.users.users[user].id;
         let mut lost = Vec::new();
         for (room, it) in &mut self.users.users[user].subscriptions {
@@ -465,7 +527,7 @@ impl World<'_> {
             let Some(Call { what, owed, .. }) = self.users.calls.get_mut(&call) else { continue };
             *owed = false;
             match what.clone() {
-                Request::Resume(_) => {
+                Request::Resume(_) | Request::Presence(_) => {
                     self.users.finish(user, call);
                 }
                 Request::Unsubscribe(room) => {
@@ -500,22 +562,22 @@ impl World<'_> {
                 if let Some(home) = &mut self.users.users[user].home {
                     home.heard = rest;
                 }
+                self.probe_erased(user);
             }
         }
     }
 
     /// Authenticates, then resumes subscriptions and calls.
     fn greet(&mut self, user: usize, connection: ConnectionId) {
-        let User { name, kind, floor, opened, .. } = &self.users.users[user];
+        let User { tenant, name, kind, floor, opened, .. } = &self.users.users[user];
         match kind {
-            Kind::App => {
-                let id = u32::MAX;
-                let connect =
-                    format!(r#"{{"id":{id},"connect":{{"token":"demo:{name}","floor":"{floor}"}}}}"#);
+            Kind::App | Kind::Visitor => {
+                let (id, token) = (u32::MAX, tenants::token(*tenant, name));
+                let connect = format!(r#"{{"id":{id},"connect":{{"token":"{token}","floor":"{floor}"}}}}"#);
                 let first_time = !opened && self.users.users[user].in_flight.is_empty();
                 self.say(connection, connect.into_bytes());
                 if first_time {
-                    for room in self.users.rooms.clone() {
+                    for room in self.users.rooms[self.users.rooms_of(user)].to_vec() {
                         self.users.begin(user, Request::Open(room), self.now);
                     }
                 }
@@ -538,20 +600,25 @@ impl World<'_> {
     pub(crate) fn ask(&mut self, call: CallId) {
         let Some(user) = self.users.calls.get(&call).map(|call| call.user) else { return };
         let Some(home) = self.users.users[user].home.as_ref().filter(|home| home.open) else { return };
-        let (connection, said) = (home.connection, self.users.said(call));
-        if let Some(Call { what: Request::Subscribe { room, .. } | Request::Resume(room), .. }) =
-            self.users.calls.get(&call)
-        {
-            self.observe_question(user, room.clone());
+        let (connection, request) = (home.connection, self.users.encode(call));
+        match &self.users.calls[&call].what {
+            Request::Subscribe { room, .. } | Request::Resume(room) => {
+                self.observe_question(user, room.clone())
+            }
+            Request::Publish(_) => {
+                let user = self.users.users[user].id;
+                self.observe_client(ClientEvent::PublishSent { user, connection, call });
+            }
+            _ => {}
         }
         if let Some(call) = self.users.calls.get_mut(&call) {
             (call.asked, call.owed, call.waits) = (self.now, true, false);
             call.attempts += 1;
         }
-        self.say(connection, said.into_bytes());
+        self.say(connection, request.into_bytes());
     }
 
-    fn act(&mut self, user: usize) {
+    pub(crate) fn retry_overdue(&mut self, user: usize) {
         let overdue = |call: &&CallId| {
             let Some(Call { what, asked, owed, .. }) = self.users.calls.get(call) else { return false };
             // Never resend a subscription request on the same connection: the duplicate would be rejected.
@@ -561,6 +628,10 @@ impl World<'_> {
         };
         let overdue: Vec<CallId> = self.users.users[user].in_flight.iter().filter(overdue).copied().collect();
         overdue.into_iter().for_each(|call| self.ask(call));
+    }
+
+    fn act(&mut self, user: usize) {
+        self.retry_overdue(user);
         for _ in 0..self.users.work.burst {
             let one = &self.users.users[user];
             if !one.opened || one.in_flight.len() >= IN_FLIGHT_MAX as usize || self.users.left == 0 {
@@ -579,7 +650,7 @@ impl World<'_> {
         if self.erase_again(user) {
             return;
         }
-        let wanted = self.users.some_erasure(user, now);
+        let wanted = self.users.some_erasure(user, now).or_else(|| self.users.some_conflict(user));
         let wanted = wanted.unwrap_or_else(|| self.users.choose(user, now));
         self.make_call(user, wanted);
     }
@@ -634,6 +705,7 @@ impl World<'_> {
         let (id, author) = (self.users.users[user].id, self.users.users[user].name.clone());
         let line = format!("send-key {} {}", key_text(key), String::from_utf8_lossy(&body));
         self.observe(What::Published { user: id, call, room, author, key, parent, body });
+        self.observe_client(ClientEvent::PublishSent { user: id, connection, call });
         self.say(connection, line.into_bytes());
     }
 

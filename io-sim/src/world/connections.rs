@@ -13,6 +13,7 @@ use std::time::Duration;
 use tigerchat_core::io::Transport;
 use tigerchat_core::types::{ConnectionId, Instant};
 
+use crate::observe::history::clients::ClientEvent;
 use crate::workload::users::Heard;
 use crate::world::network::Place;
 use crate::world::process::Inbound;
@@ -48,6 +49,8 @@ struct Connection {
     latency: Duration,
     /// The time that the user takes to read one byte.
     per_byte: Duration,
+    /// The user read slowly when it connected.
+    was_slow: bool,
     user_holds: bool,
     edge_holds: bool,
     /// The connection is broken. Only close notifications arrive.
@@ -130,6 +133,7 @@ impl World<'_> {
             life: self.processes[edge].life,
             latency,
             per_byte,
+            was_slow: !per_byte.is_zero(),
             user_holds: true,
             edge_holds: false,
             broken: false,
@@ -167,6 +171,11 @@ impl World<'_> {
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
         if connection.edge == place {
             connection.edge_holds = false;
+            let healthy = connection.user_holds && !connection.broken && !connection.was_slow;
+            let user = self.users.users[connection.user].id;
+            if let Some(code) = self.processes[place].close_code(id) {
+                self.observe_client(ClientEvent::Closed { user, code, healthy });
+            }
             self.send_to_user(id, Crosses::Closed);
         }
     }

@@ -67,6 +67,8 @@ pub struct Process {
     /// The senders of corrupt frames. Their connections are reset.
     pub refused: Vec<Place>,
     acts: Vec<Act>,
+    /// The code of each [`Act::Close`] of its last turn.
+    close_codes: Vec<(ConnectionId, CloseCode)>,
 }
 
 /// Where a process is going to crash.
@@ -130,6 +132,7 @@ impl Process {
             starved: 0,
             refused: Vec::new(),
             acts: Vec::new(),
+            close_codes: Vec::new(),
         }
     }
 
@@ -165,7 +168,7 @@ impl Process {
     /// [`Process::recycle`].
     pub fn turn(&mut self, now: Instant) -> Vec<Act> {
         let Some(node) = &mut self.node else { return Vec::new() };
-        let mut outside = Outside { now: self.skew.read(now), acts: std::mem::take(&mut self.acts) };
+        let mut outside = Outside::new(self.skew.read(now), std::mem::take(&mut self.acts));
         let mut inbox = std::mem::take(&mut self.inbox);
         let mut gate = Gate {
             address: self.address,
@@ -178,7 +181,13 @@ impl Process {
         node.turn(&mut outside, events);
         inbox.clear();
         self.inbox = inbox;
+        self.close_codes = outside.close_codes;
         outside.acts
+    }
+
+    /// The code with which its last turn closed a connection.
+    pub(crate) fn close_code(&self, connection: ConnectionId) -> Option<CloseCode> {
+        self.close_codes.iter().find(|(closed, _)| *closed == connection).map(|(_, code)| *code)
     }
 
     /// Asks the replica to transfer leadership. Returns its answer, and effects like those of a turn.
@@ -187,7 +196,7 @@ impl Process {
         now: Instant,
         target: Option<ReplicaId>,
     ) -> (Result<(), ErrorCode>, Vec<Act>) {
-        let mut outside = Outside { now: self.skew.read(now), acts: std::mem::take(&mut self.acts) };
+        let mut outside = Outside::new(self.skew.read(now), std::mem::take(&mut self.acts));
         let node = self.node.as_mut().ok_or(ErrorCode::NoLeader);
         let result = node.and_then(|node| node.hand_over(FILE, target, &mut outside));
         (result, outside.acts)
@@ -302,6 +311,13 @@ pub(super) fn checked(bytes: &[u8]) -> Option<(FrameHeader, &[u8])> {
 struct Outside {
     now: Now,
     acts: Vec<Act>,
+    close_codes: Vec<(ConnectionId, CloseCode)>,
+}
+
+impl Outside {
+    fn new(now: Now, acts: Vec<Act>) -> Self {
+        Self { now, acts, close_codes: Vec::new() }
+    }
 }
 
 impl Clock for Outside {
@@ -337,7 +353,8 @@ impl Clients for Outside {
             _ => self.acts.push(Act::Client { to, bytes: bytes.to_vec() }),
         }
     }
-    fn close(&mut self, to: ConnectionId, _: CloseCode) {
+    fn close(&mut self, to: ConnectionId, code: CloseCode) {
+        self.close_codes.push((to, code));
         self.acts.push(Act::Close { to });
     }
 }
@@ -358,7 +375,7 @@ pub fn add_replica(
     effects: tigerchat_core::io::Effects,
     now: Now,
 ) -> Vec<Act> {
-    let mut outside = Outside { now, acts: Vec::new() };
+    let mut outside = Outside::new(now, Vec::new());
     node.add_replica(FILE, replica, effects, &mut outside);
     outside.acts
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::chat::Limits;
-use tigerchat_core::edge::{EdgeConfig, EdgeLimits};
+use tigerchat_core::edge::{EdgeConfig, EdgeLimits, EdgeTimeouts};
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::{Layout, PAYLOAD};
@@ -17,6 +17,7 @@ use tigerchat_core::vsr::replica::{ShardConfig, pool_classes};
 use crate::disk::Disk;
 use crate::faults::{DiskErrors, Drawn, Shape};
 use crate::operator::retention::small_grid;
+use crate::workload::tenants;
 use crate::workload::users::IN_FLIGHT_MAX;
 use crate::world::cipher::{Ledger, StandIn};
 use crate::world::clock::Skew;
@@ -125,11 +126,18 @@ pub(crate) fn edge_config(edge: EdgeId, drawn: &Drawn) -> EdgeConfig {
         edge,
         shard: SHARD,
         replicas: (0..u16::from(shape.replicas)).map(ReplicaId).collect(),
-        tokens: Vec::new(),
+        tokens: tenants::token_entries(),
         demo: true,
         limits,
         hears_once: drawn.hears_once,
     }
+}
+
+/// The defaults, except that a run cannot wait a minute for space in the presence table.
+pub(crate) fn edge_timeouts() -> EdgeTimeouts {
+    let mut timeouts = EdgeTimeouts::default();
+    timeouts.presence_retry = Duration::from_millis(500);
+    timeouts
 }
 
 pub(crate) fn edge_classes() -> Vec<Class> {

@@ -21,10 +21,16 @@ pub use self::replication::{
 #[doc(hidden)]
 pub use self::storage::{capacity as room, checkpoint, durability, erasing, retention};
 
+use std::cell::RefCell;
 use std::fmt;
+use std::ops::ControlFlow;
 
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::types::TenantId;
+
+use self::client::involved::Involved;
+use self::client::{key_reuse, order, presence_view, slow_consumer, tenants};
 
 /// Checks one guarantee over one run.
 pub trait Checker: fmt::Debug {
@@ -34,6 +40,11 @@ pub trait Checker: fmt::Debug {
     /// Checks the next observation.
     fn observe(&mut self, seen: &Observation) -> Result<(), Violation>;
 
+    /// Checks the next client event. Observations and client events arrive in the order in which they happened.
+    fn observe_client(&mut self, _event: &ClientEvent) -> Result<(), Violation> {
+        Ok(())
+    }
+
     /// Checks the final state of the healed replicas, after the run became quiescent or was abandoned.
     fn finish(&mut self, end: &Final) -> Result<(), Violation>;
 }
@@ -41,7 +52,7 @@ pub trait Checker: fmt::Debug {
 /// The run's parameters that checkers need in advance.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// The tenant of all rooms. It is an input to every chain value.
+    /// The tenant of rooms whose names are not qualified. It is an input to their chain values.
     pub tenant: TenantId,
     /// The number of messages retained per room. Zero means no limit.
     pub room_messages: u32,
@@ -53,10 +64,11 @@ pub struct Setup {
     pub small_grid: bool,
 }
 
-/// All checkers, fed together. The first violation ends the run.
+/// All checkers, fed together. The first violation ends the run, and names the client calls involved.
 #[derive(Debug)]
 pub struct Suite {
     checkers: Vec<Box<dyn Checker>>,
+    involved: Involved,
 }
 
 impl Suite {
@@ -67,6 +79,7 @@ impl Suite {
                 Box::new(liveness::Liveness::default()),
                 Box::new(service::Service::default()),
                 Box::new(agreement::Agreement::default()),
+                Box::new(tenants::Tenants::new(setup)),
                 Box::new(chain::Chain::new(setup)),
                 Box::new(view::View::default()),
                 Box::new(claims::Claims),
@@ -77,35 +90,87 @@ impl Suite {
                 Box::new(checkpoint::Checkpoint::default()),
                 Box::new(durability::Durability::default()),
                 Box::new(exactly_once::ExactlyOnce::default()),
+                Box::new(key_reuse::KeyReuse::default()),
                 Box::new(delivery::Delivery::default()),
                 Box::new(linearizability::Linearizability::default()),
+                Box::new(order::Order::default()),
                 Box::new(pages::Pages::default()),
                 Box::new(erasing::Erasing::default()),
                 Box::new(retention::Retention::new(setup)),
                 Box::new(room::Room::new(setup)),
                 Box::new(convergence::Convergence),
                 Box::new(presence::Presence),
+                Box::new(presence_view::PresenceView::default()),
+                Box::new(slow_consumer::SlowConsumer),
                 Box::new(bounds::Bounds),
                 Box::new(storms::Storms::default()),
                 Box::new(storage::Storage::default()),
             ],
+            involved: Involved::default(),
         }
     }
 
     pub fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
-        self.checkers.iter_mut().try_for_each(|checker| checker.observe(seen))
+        self.involved.observe(seen);
+        let verdict = self.checkers.iter_mut().try_for_each(|checker| checker.observe(seen));
+        verdict.map_err(|violation| self.involved.explain_at(violation, seen))
+    }
+
+    pub fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        self.involved.observe_client(event);
+        let verdict = self.checkers.iter_mut().try_for_each(|checker| checker.observe_client(event));
+        verdict.map_err(|violation| self.involved.explain(violation, None))
     }
 
     /// Runs the final checks. `end` is `None` if the run never became quiescent, which `liveness` reports.
     pub fn finish(&mut self, end: Option<&Final>) -> Result<(), Violation> {
         let nothing = Final::default();
         let end = end.unwrap_or(&nothing);
-        self.checkers.iter_mut().try_for_each(|checker| checker.finish(end))
+        let verdict = self.checkers.iter_mut().try_for_each(|checker| checker.finish(end));
+        verdict.map_err(|violation| self.involved.explain_end(violation, end))
     }
 
     /// The names of all checkers, in the order in which they run.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.checkers.iter().map(|checker| checker.name())
+    }
+}
+
+/// A [`Suite`] that both observers of a run can share. It keeps the first violation and then checks no more.
+#[derive(Debug)]
+pub struct Judge(RefCell<Result<Suite, Violation>>);
+
+impl Judge {
+    #[must_use]
+    pub fn new(setup: Setup) -> Self {
+        Self(RefCell::new(Ok(Suite::new(setup))))
+    }
+
+    pub fn observe(&self, seen: &Observation) -> ControlFlow<()> {
+        self.check(|suite| suite.observe(seen))
+    }
+
+    pub fn observe_client(&self, event: &ClientEvent) -> ControlFlow<()> {
+        self.check(|suite| suite.observe_client(event))
+    }
+
+    /// The first violation so far.
+    pub fn verdict(&self) -> Result<(), Violation> {
+        self.0.borrow().as_ref().map(drop).map_err(Clone::clone)
+    }
+
+    /// The first violation, including those of [`Suite::finish`].
+    pub fn finish(&self, end: Option<&Final>) -> Result<(), Violation> {
+        let _ = self.check(|suite| suite.finish(end));
+        self.verdict()
+    }
+
+    fn check(&self, check: impl FnOnce(&mut Suite) -> Result<(), Violation>) -> ControlFlow<()> {
+        let mut state = self.0.borrow_mut();
+        if let Ok(Err(violation)) = state.as_mut().map(check) {
+            *state = Err(violation);
+        }
+        if state.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 }
 

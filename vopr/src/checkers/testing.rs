@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{
     Asked, CallId, Ends, Final, FinalReplica, FinalRoom, Observation, SeenMessage, UserId, Violation, Way,
     What,
@@ -18,9 +19,14 @@ use tigerchat_core::wire::frame::Command;
 
 use super::client::delivery::Delivery;
 use super::client::exactly_once::ExactlyOnce;
+use super::client::key_reuse::KeyReuse;
 use super::client::linearizability::Linearizability;
+use super::client::order::Order;
 use super::client::pages::Pages;
 use super::client::presence::Presence;
+use super::client::presence_view::PresenceView;
+use super::client::slow_consumer::SlowConsumer;
+use super::client::tenants::Tenants;
 use super::replication::agreement::Agreement;
 use super::replication::bounds::Bounds;
 use super::replication::chain::{Chain, link};
@@ -51,6 +57,8 @@ const USERS: [&str; 2] = ["alice", "bob"];
 #[derive(Clone, Debug, Default)]
 pub(super) struct Story {
     seen: Vec<Observation>,
+    /// Client events, each after the observations up to its time.
+    clients: Vec<(Instant, ClientEvent)>,
     pub(super) end: Final,
 }
 
@@ -67,8 +75,15 @@ macro_rules! fresh {
 
 fresh!(Agreement Bounds Checkpoint Claims Convergence Delivery Durability Erasing ExactlyOnce Linearizability Liveness);
 fresh!(Membership Pages Presence Release Service Storage Storms Time View ViewChange);
+fresh!(KeyReuse Order PresenceView SlowConsumer);
 
 impl Fresh for Chain {
+    fn fresh() -> Self {
+        Self::new(SETUP)
+    }
+}
+
+impl Fresh for Tenants {
     fn fresh() -> Self {
         Self::new(SETUP)
     }
@@ -219,6 +234,32 @@ impl Story {
         self.seen.push(Observation { at, what });
     }
 
+    /// Appends a client event.
+    pub(super) fn push_client(&mut self, event: ClientEvent) {
+        self.clients.push((self.seen.last().map_or(Instant(0), |last| last.at), event));
+    }
+
+    pub(super) fn push_client_first(&mut self, event: ClientEvent) {
+        self.clients.insert(0, (Instant(0), event));
+    }
+
+    /// Passes the observations and client events to `target`, in order.
+    fn replay<T>(
+        &self,
+        target: &mut T,
+        observe: fn(&mut T, &Observation) -> Result<(), Violation>,
+        observe_client: fn(&mut T, &ClientEvent) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
+        let mut clients = self.clients.iter().peekable();
+        for seen in &self.seen {
+            while let Some((_, event)) = clients.next_if(|(at, _)| *at < seen.at) {
+                observe_client(target, event)?;
+            }
+            observe(target, seen)?;
+        }
+        clients.try_for_each(|(_, event)| observe_client(target, event))
+    }
+
     /// Inserts an observation at the start.
     pub(super) fn push_first(&mut self, what: What) {
         self.seen.insert(0, Observation { at: Instant(0), what });
@@ -313,7 +354,7 @@ impl Story {
     /// The verdict of one checker.
     pub(super) fn judge<C: Fresh>(&self) -> Result<(), Violation> {
         let mut checker = C::fresh();
-        self.seen.iter().try_for_each(|seen| checker.observe(seen))?;
+        self.replay(&mut checker, C::observe, C::observe_client)?;
         checker.finish(&self.end)
     }
 
@@ -329,9 +370,7 @@ impl Story {
     pub(super) fn violations(&self) -> Vec<String> {
         let mut suite = Suite::new(SETUP);
         let verdict = self
-            .seen
-            .iter()
-            .try_for_each(|seen| suite.observe(seen))
+            .replay(&mut suite, Suite::observe, Suite::observe_client)
             .and_then(|()| suite.finish(Some(&self.end)));
         verdict.err().map(|violation| violation.what).into_iter().collect()
     }

@@ -3,17 +3,22 @@
 use tigerchat_core::errors::ErrorCode;
 
 use super::{Kind, REMEMBERED, Request, Subscription};
+use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{CallId, Ends, What};
 use crate::workload::client_codec::{self, Frame};
+use crate::workload::presence::Roster;
 use crate::world::World;
 
 impl World<'_> {
     /// Handles all complete frames or lines, and returns the remaining bytes.
     pub(super) fn listen(&mut self, user: usize, mut heard: &[u8]) -> Vec<u8> {
         match self.users.users[user].kind {
-            Kind::App => {
-                while let Some((payload, end)) = client_codec::first_frame(heard) {
-                    self.on_frame(user, payload);
+            Kind::App | Kind::Visitor => {
+                while let Some((text, end)) = client_codec::first_frame(heard) {
+                    // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
+                    if let Some(payload) = text {
+                        self.on_frame(user, payload);
+                    }
                     heard = &heard[end..];
                 }
                 std::mem::take(&mut self.users.turn).into_iter().for_each(|call| self.ask(call));
@@ -40,16 +45,30 @@ impl World<'_> {
             }
             return;
         }
+        if !self.users.users[user].tracks_presence && client_codec::is_lobby_presence(payload) {
+            return;
+        }
         if let Some((op, message)) = self.users.interner.heard(payload) {
             return self.on_message(user, op, message);
         }
-        let Frame { id, error, push, publish, erase, subscribe, history, room_open, unsubscribe, connect } =
-            client_codec::read(payload);
+        let Frame {
+            id,
+            error,
+            push,
+            publish,
+            erase,
+            subscribe,
+            history,
+            room_open,
+            unsubscribe,
+            connect,
+            presence,
+        } = client_codec::read(payload);
         let call = CallId(id.into());
         if let Some(push) = push {
             self.on_push(user, *push, payload);
         } else if let Some(error) = error {
-            self.on_error(user, call, error.error());
+            self.on_error(user, call, error.error(), error.seq);
         } else if let Some(published) = publish.or(erase) {
             self.on_published(user, call, &published);
         } else if let Some(subscribed) = subscribe {
@@ -60,6 +79,10 @@ impl World<'_> {
             self.saw(user, op);
             if self.users.finish(user, call).is_some() && self.users.users[user].in_flight.is_empty() {
                 self.users.users[user].opened = true;
+            }
+        } else if let Some(list) = presence {
+            if let Some(Request::Presence(room)) = self.users.finish(user, call) {
+                self.on_presence_list(user, call, room, list);
             }
         } else if unsubscribe.is_some() {
             if let Some(Request::Unsubscribe(room)) = self.users.finish(user, call) {
@@ -72,30 +95,44 @@ impl World<'_> {
 
     pub(crate) fn end_subscription(&mut self, user: usize, room: String) {
         self.users.users[user].subscriptions.remove(&room);
+        self.users.users[user].rosters.remove(&room);
         let user = self.users.users[user].id;
         self.observe(What::Unsubscribed { user, room: room.clone() });
         self.observe(What::Left { user, room });
     }
 
     pub(crate) fn saw(&mut self, user: usize, op: u64) {
-        self.users.users[user].floor = op.max(self.users.users[user].floor);
+        let one = &mut self.users.users[user];
+        if op > one.floor {
+            one.floor = op;
+            if self.users.erasers.enabled {
+                let user = one.id;
+                self.observe_client(ClientEvent::FloorRaised { user, op });
+            }
+        }
     }
 
-    fn on_error(&mut self, user: usize, call: CallId, error: ErrorCode) {
+    fn on_error(&mut self, user: usize, call: CallId, error: ErrorCode, seq: u64) {
+        let id = self.users.users[user].id;
         if error.entry().temporary {
+            self.observe_client(ClientEvent::Deferred { user: id, call, error });
             let asked = self.postpone_call(user, call, error);
             if let Some(call) = self.users.calls.get_mut(&call) {
                 (call.owed, call.asked, call.waits) = (false, asked, error == ErrorCode::TooManyInFlight);
             }
             return;
         }
-        let id = self.users.users[user].id;
         let again = self.users.calls.get(&call).is_some_and(|call| call.attempts > 1);
         let refused = What::Refused { user: id, call, error, again };
         match self.users.finish(user, call) {
             Some(
                 Request::Publish(_) | Request::Erase(_) | Request::History { .. } | Request::Subscribe { .. },
-            ) => self.observe(refused),
+            ) => {
+                self.observe(refused);
+                if error == ErrorCode::KeyConflict {
+                    self.observe_client(ClientEvent::Conflict { user: id, call, seq });
+                }
+            }
             // A scenario may make calls that random users never do, such as with an invalid room name.
             Some(_) if self.users.are_scripted() => self.observe(refused),
             // The subscription had already ended, and the user was notified.
@@ -135,7 +172,7 @@ impl World<'_> {
     }
 
     fn on_subscribed(&mut self, user: usize, call: CallId, subscribed: &client_codec::Subscribed) {
-        let client_codec::Subscribed { op, epoch, next } = *subscribed;
+        let client_codec::Subscribed { op, epoch, head, next } = *subscribed;
         self.saw(user, op);
         let Some(Request::Subscribe { room, .. } | Request::Resume(room)) = self.users.finish(user, call)
         else {
@@ -146,8 +183,13 @@ impl World<'_> {
         // A resumed subscription must continue at the user's position, whatever the edge replies.
         let next = one.subscriptions.get(&room).map_or(next, |before| before.next);
         one.subscriptions.insert(room.clone(), Subscription { epoch, next, live: true });
+        let tracks_presence = one.tracks_presence;
+        if tracks_presence {
+            one.rosters.insert(room.clone(), Roster::default());
+        }
         self.observe(What::Entered { user: id, room: room.clone() });
-        self.observe(What::Subscribed { user: id, room, epoch, next });
+        self.observe(What::Subscribed { user: id, room: room.clone(), epoch, next });
+        self.observe_client(ClientEvent::SubscriptionOpened { user: id, room, head, tracks_presence });
     }
 
     fn on_page(&mut self, user: usize, call: CallId, page: client_codec::Page<'_>) {

@@ -71,7 +71,7 @@ impl Checker for Delivery {
                 return violated(
                     NAME,
                     format!(
-                        "room {name} ended at message {head}, but user {user} is still waiting for {next}"
+                        "room {name} ended at message {head}, but user {user} is still waiting for message {next}"
                     ),
                 );
             }
@@ -97,7 +97,7 @@ impl Delivery {
             return violated(
                 NAME,
                 format!(
-                    "user {user} got message {seq} of room {room} (epoch {came}), but {next} (epoch {epoch}) was next"
+                    "user {user} got message {seq} of room {room} (epoch {came}), but message {next} (epoch {epoch}) was next"
                 ),
             );
         }
@@ -122,16 +122,18 @@ mod tests {
     fn h52_a_gap_is_found() {
         let mut story = Story::good();
         story.remove(second_delivery);
-        story
-            .violates::<Delivery>("user 1 got message 3 of room general (epoch 1), but 2 (epoch 1) was next");
+        story.violates::<Delivery>(
+            "user 1 got message 3 of room general (epoch 1), but message 2 (epoch 1) was next",
+        );
     }
 
     #[test]
     fn a_duplicate_is_found() {
         let mut story = Story::good();
         story.repeat(second_delivery);
-        story
-            .violates::<Delivery>("user 1 got message 2 of room general (epoch 1), but 3 (epoch 1) was next");
+        story.violates::<Delivery>(
+            "user 1 got message 2 of room general (epoch 1), but message 3 (epoch 1) was next",
+        );
     }
 
     #[test]
@@ -185,6 +187,8 @@ mod tests {
     fn h51_a_subscriber_who_never_hears_of_the_last_message_is_found() {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::Delivered { user: UserId(1), message } if message.seq == 3));
-        story.violates::<Delivery>("room general ended at message 3, but user 1 is still waiting for 3");
+        story.violates::<Delivery>(
+            "room general ended at message 3, but user 1 is still waiting for message 3",
+        );
     }
 }

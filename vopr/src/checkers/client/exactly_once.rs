@@ -1,4 +1,4 @@
-//! The `exactly-once` checker (I05). An idempotency key takes effect at most once, however often, wherever
+//! The `exactly-once` checker (I05, I24). An idempotency key takes effect at most once, however often, wherever
 //! and however late it is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +18,12 @@ const NAME: &str = "exactly-once";
 /// An idempotency key with its room and author. The key is first because it decides almost all comparisons.
 type Scope = (Key, String, String);
 
+/// A body and a parent.
+type Content = (Vec<u8>, u64);
+
 #[derive(Debug, Default)]
 pub struct ExactlyOnce {
-    calls: ByCall<(Scope, Vec<u8>)>,
+    calls: ByCall<(Scope, Content)>,
     /// The sequence number at which each key was seen, by any client.
     places: BTreeMap<Scope, u64>,
     /// The first message seen with a body, for each key.
@@ -28,7 +31,8 @@ pub struct ExactlyOnce {
     /// Messages already checked. A later contradiction is detected when it arrives.
     passed: Ledger,
     acknowledged: BTreeMap<Scope, Outcome>,
-    refused: BTreeMap<Scope, (Vec<u8>, ErrorCode)>,
+    /// The rejected calls with each key.
+    refused: BTreeMap<Scope, Vec<(CallId, ErrorCode)>>,
     /// Calls that erase a message.
     erasures: BTreeSet<CallId>,
 }
@@ -50,8 +54,8 @@ impl Checker for ExactlyOnce {
 
     fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
         match &seen.what {
-            What::Published { call, room, author, key, body, .. } => {
-                self.calls.insert(*call, ((*key, room.clone(), author.clone()), body.clone()));
+            What::Published { call, room, author, key, parent, body, .. } => {
+                self.calls.insert(*call, ((*key, room.clone(), author.clone()), (body.clone(), *parent)));
                 Ok(())
             }
             What::Acknowledged { call, seq, op, index, time, chain, epoch, .. } => {
@@ -104,17 +108,17 @@ impl ExactlyOnce {
     /// - The target of an erasure may be absent for one attempt and present for another.
     /// - A temporary error is not final.
     fn refused(&mut self, call: CallId, error: ErrorCode, again: bool) -> Result<(), Violation> {
-        let Some((scope, body)) = self.calls.get(&call) else { return Ok(()) };
+        let Some((scope, content)) = self.calls.get(&call) else { return Ok(()) };
         let of_its_time = [ErrorCode::KeyTooOld, ErrorCode::KeyFromFuture].contains(&error)
             || error == ErrorCode::TooManyThreads && again;
         let of_its_place = [ErrorCode::PositionAhead, ErrorCode::PositionGone].contains(&error);
         if of_its_time || of_its_place && self.erasures.contains(&call) || error.entry().temporary {
             return Ok(());
         }
-        if self.bodies.get(scope).is_some_and(|message| message.body == *body) {
-            return refused_but_there(scope, error);
+        if let Some(message) = self.bodies.get(scope).filter(|message| has_content(message, content)) {
+            return refused_but_there(call, error, message);
         }
-        self.refused.insert(scope.clone(), (body.clone(), error));
+        self.refused.entry(scope.clone()).or_default().push((call, error));
         Ok(())
     }
 
@@ -123,11 +127,9 @@ impl ExactlyOnce {
             return Ok(());
         }
         let scope = (message.key, message.room.clone(), message.author.clone());
-        match self.refused.get(&scope) {
-            Some((body, error)) if message.erased.is_none() && *body == message.body => {
-                return refused_but_there(&scope, *error);
-            }
-            _ => {}
+        let mut refused = self.refused.get(&scope).into_iter().flatten();
+        if let Some((call, error)) = refused.find(|(call, _)| has_content(message, &self.calls[call].1)) {
+            return refused_but_there(*call, *error, message);
         }
         self.stands_at(&scope, message.seq)?;
         if message.erased.is_none() {
@@ -153,10 +155,19 @@ impl ExactlyOnce {
     }
 }
 
-fn refused_but_there(scope: &Scope, error: ErrorCode) -> Result<(), Violation> {
-    let (_, room, author) = scope;
+fn has_content(message: &SeenMessage, (body, parent): &Content) -> bool {
+    message.erased.is_none() && message.body == *body && message.parent == *parent
+}
+
+fn refused_but_there(call: CallId, error: ErrorCode, message: &SeenMessage) -> Result<(), Violation> {
+    let (SeenMessage { room, author, seq, .. }, call) = (message, call.0);
     let name = error.entry().name;
-    violated(NAME, format!("a message of {author} was rejected ({name}), but appears in room {room}"))
+    violated(
+        NAME,
+        format!(
+            "a message of {author} was rejected ({name}), but appears in room {room}: call {call} is message {seq}"
+        ),
+    )
 }
 
 #[cfg(test)]

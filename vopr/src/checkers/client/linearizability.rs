@@ -1,4 +1,4 @@
-//! The `linearizability` checker (I14, I15). One sequential chat room explains all calls and replies.
+//! The `linearizability` checker (I06, I14, I15, I18, I32). One sequential chat room explains all calls and replies.
 //!
 //! The model is independent of the state machine under test: a room is a list, and a publish appends to it.
 //! An acknowledgment names its position, so no search is needed. Three properties remain, each checked in one
@@ -157,7 +157,7 @@ impl Linearizability {
         messages: &[Arc<SeenMessage>],
     ) -> Result<(), Violation> {
         let Some(floor) = self.reads.remove(&call) else {
-            return violated(NAME, format!("read {} was answered, but was never requested", call.0));
+            return violated(NAME, format!("call {} was answered, but was never requested", call.0));
         };
         if head < floor {
             return violated(
@@ -257,14 +257,16 @@ impl Linearizability {
                     return violated(
                         NAME,
                         format!(
-                            "two messages were acknowledged at the same position: op {op}, index {index}"
+                            "two messages were acknowledged at the same position: op {op}, index {index}; one is message {seq} of room {room}"
                         ),
                     );
                 }
                 Some((.., time_before)) if time <= time_before => {
                     return violated(
                         NAME,
-                        format!("the timestamp does not increase at op {op}, index {index}"),
+                        format!(
+                            "the timestamp does not increase at op {op}, index {index}: message {seq} of room {room}"
+                        ),
                     );
                 }
                 _ => {}

@@ -2,6 +2,12 @@
 
 pub mod delivery;
 pub mod exactly_once;
+pub(super) mod involved;
+pub mod key_reuse;
 pub mod linearizability;
+pub mod order;
 pub mod pages;
 pub mod presence;
+pub mod presence_view;
+pub mod slow_consumer;
+pub mod tenants;

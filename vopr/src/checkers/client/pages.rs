@@ -23,12 +23,13 @@ pub struct Pages {
     /// The requested parent of each message, by key, room and author.
     parents: BTreeMap<(Key, String, String), u64>,
     read: Vec<Page>,
-    gone: Vec<(String, Asked)>,
+    gone: Vec<(CallId, String, Asked)>,
 }
 
 /// A page that a client received.
 #[derive(Debug)]
 struct Page {
+    call: CallId,
     room: String,
     asked: Asked,
     first: u64,
@@ -49,7 +50,8 @@ impl Checker for Pages {
     fn observe(&mut self, seen: &Observation) -> Result<(), Violation> {
         match &seen.what {
             What::Published { room, author, key, parent, .. } => {
-                self.parents.insert((*key, room.clone(), author.clone()), *parent);
+                // A key is sent with another parent only once its message is stored.
+                self.parents.entry((*key, room.clone(), author.clone())).or_insert(*parent);
                 Ok(())
             }
             What::HistoryCalled { call, room, asked, .. } => {
@@ -57,7 +59,7 @@ impl Checker for Pages {
                 Ok(())
             }
             What::Refused { call, error, .. } => match self.asked.remove(call) {
-                Some((room, asked)) => self.refused(room, asked, *error),
+                Some((room, asked)) => self.refused(*call, room, asked, *error),
                 None => Ok(()),
             },
             What::HistoryRead { call, first, head, ends, messages, .. } => {
@@ -65,7 +67,7 @@ impl Checker for Pages {
                 let (first, head, ends) = (*first, *head, *ends);
                 let of = |message: &Arc<SeenMessage>| position(&asked, message);
                 let piece = messages.first().map(of).zip(messages.last().map(of));
-                let page = Page { room, asked, first, head, ends, piece };
+                let page = Page { call: *call, room, asked, first, head, ends, piece };
                 page.is_one_piece(messages)?;
                 page.is_where_it_was_asked_for(messages)?;
                 page.tells_its_ends()?;
@@ -103,14 +105,17 @@ impl Checker for Pages {
             page.holds_all_of_its_times(line)?;
             page.begins_and_ends_with_its_thread(line, &history)?;
         }
-        for (room, asked) in &self.gone {
+        for (CallId(call), room, asked) in &self.gone {
             let at = match asked.way {
                 Way::From(at) | Way::Before(at) | Way::Around(at) if asked.thread == 0 => at,
                 Way::From(_) | Way::Before(_) | Way::Around(_) => continue,
                 _ => asked.thread,
             };
             if let Place::Held(_) = history.at(room, at) {
-                return violated(NAME, format!("message {at} of room {room} was reported gone, but exists"));
+                return violated(
+                    NAME,
+                    format!("call {call}: message {at} of room {room} was reported gone, but exists"),
+                );
             }
         }
         Ok(())
@@ -118,7 +123,13 @@ impl Checker for Pages {
 }
 
 impl Pages {
-    fn refused(&mut self, room: String, asked: Asked, error: ErrorCode) -> Result<(), Violation> {
+    fn refused(
+        &mut self,
+        call: CallId,
+        room: String,
+        asked: Asked,
+        error: ErrorCode,
+    ) -> Result<(), Violation> {
         let has_place = matches!(asked.way, Way::From(1..) | Way::Before(_) | Way::Around(_));
         let is_fit = match error {
             ErrorCode::PositionGone => has_place || asked.thread > 0,
@@ -131,7 +142,7 @@ impl Pages {
             return violated(NAME, format!("{asked:?} of room {room} was rejected: {}", error.entry().name));
         }
         if error == ErrorCode::PositionGone {
-            self.gone.push((room, asked));
+            self.gone.push((call, room, asked));
         }
         Ok(())
     }
@@ -164,9 +175,12 @@ impl Page {
     }
 
     fn fault(&self, what: impl std::fmt::Display) -> Result<(), Violation> {
-        let Self { room, asked, piece, .. } = self;
+        let Self { call: CallId(call), room, asked, piece, .. } = self;
         let (low, high) = self.bounds();
-        violated(NAME, format!("{asked:?} of room {room} ({low} to {high}) returned {piece:?}: {what}"))
+        violated(
+            NAME,
+            format!("call {call}: {asked:?} of room {room} ({low} to {high}) returned {piece:?}: {what}"),
+        )
     }
 
     fn is_one_piece(&self, messages: &[Arc<SeenMessage>]) -> Result<(), Violation> {

@@ -1,4 +1,4 @@
-//! The `presence` checker. At quiescence, a room's present users are exactly those who joined it on a live
+//! The `presence` checker (I48). At quiescence, a room's present users are exactly those who joined it on a live
 //! connection. No entry outlives its lease.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The `chain` checker (I09). The log's hash chain and each room's message chain verify from the first link.
+//! The `chain` checker (I06, I09, I10, I46). The log's hash chain and each room's message chain verify from the first link.
 //!
 //! The message chain formula of `docs/reference/chat-format.md` is implemented here a second time,
 //! independently of the code under test.
@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use io_sim::observe::history::{Final, FinalRoom, Observation, SeenMessage, Violation, What};
+use io_sim::workload::tenants::split_qualifier;
 use sha2::{Digest as _, Sha256};
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::entry::Digest;
@@ -151,15 +152,17 @@ fn linked(op: u64, before: &Link, link: &Link) -> Result<(), Violation> {
     Ok(())
 }
 
-/// The chain value of the message that follows `before` (`docs/reference/chat-format.md`).
+/// The chain value of the message that follows `before` (`docs/reference/chat-format.md`). `tenant` applies
+/// unless the room's name is qualified.
 pub(in crate::checkers) fn link(tenant: TenantId, before: Digest, message: &SeenMessage) -> Digest {
+    let (tenant, room) = split_qualifier(&message.room).unwrap_or((tenant, &message.room));
     let content: [u8; 32] = match message.erased {
         Some(digest) => digest.0,
         None => Sha256::new().chain_update(message.salt).chain_update(&message.body).finalize().into(),
     };
     let fields: [&[u8]; 12] = [
         &tenant.0.to_le_bytes(),
-        message.room.as_bytes(),
+        room.as_bytes(),
         &message.epoch.to_le_bytes(),
         &message.seq.to_le_bytes(),
         &before.0,

@@ -1,14 +1,20 @@
-//! The `erasing` checker (I46). An erased message is not served to a client that knows, or must know, of the
+//! The `erasing` checker (I38, I46). An erased message is not served to a client that knows, or must know, of the
 //! erasure. Subscribers are notified, and at the end no replica has the message.
 //!
 //! A reader must know of an erasure if, before its call, it had an acknowledgment of that op or a later one,
 //! or had seen the room that far. A linearizable read must reflect what any client knew. A page that reaches
 //! the erasure's entry must not show the message either. A message shown before the checker learns of its
 //! erasure is checked at that later point.
+//!
+//! A subscription must reflect what its client knew when it subscribed, and the head that the reply named.
+//! Frames that were already on their way to an edge may still hold the message, but a replica that has
+//! executed the erasure sends it to no edge again, however far that edge lags.
 
 use std::collections::BTreeMap;
 
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{CallId, Final, Observation, SeenMessage, UserId, Violation, What};
+use tigerchat_core::types::ReplicaId;
 use tigerchat_core::wire::chat::KIND_ERASURE;
 
 use crate::checkers::{Checker, violated};
@@ -75,6 +81,18 @@ pub struct Erasing {
     /// Each subscriber's floor when it requested the subscription.
     asked: BTreeMap<(UserId, String), Floor>,
     subscribed: BTreeMap<(UserId, String), Floor>,
+    /// The op that each running replica has executed.
+    executed: BTreeMap<ReplicaId, u64>,
+    /// The latest state from which each message's body was sent to an edge.
+    served: BTreeMap<At, Served>,
+}
+
+/// A body that a replica sent to an edge after executing `op`.
+#[derive(Clone, Copy, Debug)]
+struct Served {
+    op: u64,
+    replica: ReplicaId,
+    in_feed: bool,
 }
 
 impl Checker for Erasing {
@@ -121,8 +139,35 @@ impl Checker for Erasing {
                 messages.iter().try_for_each(|message| self.message(message, floor))
             }
             What::Cleared { replica, due, op, holds } => self.cleared(replica.0, *due, *op, holds),
+            What::Position { replica, commit, .. } => {
+                self.executed.insert(*replica, *commit);
+                Ok(())
+            }
+            What::Crashed { replica, .. } => {
+                self.executed.remove(replica);
+                Ok(())
+            }
             _ => Ok(()),
         }
+    }
+
+    fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        match event {
+            ClientEvent::FloorRaised { user, op } => self.saw_op(*user, *op),
+            ClientEvent::SubscriptionOpened { user, room, head, .. } if !self.calls.is_empty() => {
+                self.subscribed.entry((*user, room.clone())).or_default().raise(Floor { op: 0, seq: *head });
+                self.saw(*user, room, *head);
+            }
+            ClientEvent::BodyServed { replica, room, seq, in_feed } => {
+                let (at, op) = ((room.clone(), *seq), self.executed.get(replica).copied().unwrap_or(0));
+                if self.served.get(&at).is_none_or(|served| served.op < op) {
+                    self.served.insert(at.clone(), Served { op, replica: *replica, in_feed: *in_feed });
+                }
+                return self.is_not_served(&at);
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn finish(&mut self, end: &Final) -> Result<(), Violation> {
@@ -191,10 +236,32 @@ impl Erasing {
         self.anybody.saw(room, seq);
     }
 
-    fn acknowledged(&mut self, user: UserId, call: CallId, seq: u64, op: u64) -> Result<(), Violation> {
+    fn saw_op(&mut self, user: UserId, op: u64) {
         let told = self.told.entry(user).or_default();
         told.op = told.op.max(op);
         self.anybody.op = self.anybody.op.max(op);
+    }
+
+    /// Checks that no replica sent a message's body after executing its erasure.
+    fn is_not_served(&self, at: &At) -> Result<(), Violation> {
+        match (self.served.get(at), self.erased.get(at)) {
+            (Some(Served { op, replica, in_feed }), Some(erasure)) if *op >= erasure.op => {
+                let ((room, seq), path) = (at, if *in_feed { "its feed" } else { "a page" });
+                violated(
+                    NAME,
+                    format!(
+                        "replica {} sent message {seq} of room {room} to an edge in {path} at op {op}, but \
+                         op {} had erased it",
+                        replica.0, erasure.op
+                    ),
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn acknowledged(&mut self, user: UserId, call: CallId, seq: u64, op: u64) -> Result<(), Violation> {
+        self.saw_op(user, op);
         let Some((room, target)) = self.calls.get(&call).cloned() else { return Ok(()) };
         self.saw(user, &room, seq);
         self.entries.insert((room.clone(), seq), target);
@@ -209,7 +276,7 @@ impl Erasing {
         let known = *known;
         match self.shown.get(&at) {
             Some(shown) if shown.knows(&known) => shown_after_erasure(&at, &known),
-            _ => Ok(()),
+            _ => self.is_not_served(&at),
         }
     }
 
@@ -279,7 +346,6 @@ fn shown_after_erasure((room, target): &At, erasure: &Floor) -> Result<(), Viola
 mod tests {
     use std::sync::Arc;
 
-    use tigerchat_core::types::ReplicaId;
     use tigerchat_core::wire::chat::Key;
     use tigerchat_core::wire::entry::Digest;
 
@@ -491,5 +557,46 @@ mod tests {
             }
         });
         assert!(story.violations()[0].contains("its content gives"), "the chain knows its content");
+    }
+
+    #[test]
+    fn a_replica_that_feeds_the_body_to_a_lagging_edge_is_found() {
+        let served =
+            ClientEvent::BodyServed { replica: ReplicaId(1), room: "general".into(), seq: 2, in_feed: true };
+        let sentence =
+            "replica 1 sent message 2 of room general to an edge in its feed at op 6, but op 5 had";
+        let mut story = erasing();
+        story.push_client(served.clone());
+        story.violates::<Erasing>(sentence);
+
+        let mut unacknowledged = erasing();
+        let late = unacknowledged.take(|what| matches!(what, What::Acknowledged { call: CallId(3), .. }));
+        unacknowledged.push_client(served.clone());
+        unacknowledged.extend(late);
+        unacknowledged.violates::<Erasing>(sentence);
+
+        let mut replaying = erasing();
+        replaying.push(What::Crashed { replica: ReplicaId(1), power: false });
+        replaying.push_client(served);
+        assert_eq!(replaying.judge::<Erasing>(), Ok(()), "it has yet to execute the erasure again");
+    }
+
+    #[test]
+    fn a_catch_up_must_reflect_the_head_and_any_op_that_the_subscriber_knew() {
+        let catch_up = |op, head| {
+            let (mut story, user, room) = (erasing(), UserId(9), String::from("general"));
+            let delivery =
+                story.copy(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
+            let What::Delivered { message, .. } = delivery else { unreachable!("it was looked for") };
+            story.push_client(ClientEvent::FloorRaised { user, op });
+            story.push(What::Subscribes { user, room: room.clone() });
+            story.push(What::Subscribed { user, room: room.clone(), epoch: 1, next: 2 });
+            story.push_client(ClientEvent::SubscriptionOpened { user, room, head, tracks_presence: false });
+            story.push(What::Delivered { user, message });
+            story
+        };
+        assert_eq!(catch_up(4, 2).judge::<Erasing>(), Ok(()));
+        catch_up(5, 2).violates::<Erasing>("message 2 of room general was shown to a client that knew");
+        catch_up(4, 3).violates::<Erasing>("message 2 of room general was shown to a client that knew");
     }
 }

@@ -1,6 +1,6 @@
-//! The `retention` checker (`docs/internals/storage/retention.md`). A message is removed only when a rule in
+//! The `retention` checker (I47). A message is removed only when a rule in
 //! force at the time allows it, and is not served for longer than the current rule and the documented slack
-//! allow.
+//! allow (`docs/internals/storage/retention.md`).
 //!
 //! The shard's time is not observable, but it is bounded: no later than the latest executed entry, and no
 //! earlier than the newest message of the room that a page describes. A rule change takes effect at some
@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use io_sim::observe::history::{Final, Observation, SeenMessage, Violation, What};
+use io_sim::workload::tenants;
 
 use crate::checkers::{Checker, Setup, violated};
 
@@ -52,7 +53,8 @@ impl Rule {
 /// The rules between two changes. Times are log timestamps.
 #[derive(Clone, Debug, Default)]
 struct Period {
-    tenant: Rule,
+    /// By the qualifier of the tenant's rooms, which is empty for the first tenant.
+    tenants: BTreeMap<String, Rule>,
     rooms: BTreeMap<String, Rule>,
     /// The time from which they are certainly in force. `None` while the change is unconfirmed.
     since: Option<Duration>,
@@ -99,15 +101,16 @@ impl Retention {
     }
 
     fn rule(&self, period: &Period, room: &str) -> Rule {
-        period.rooms.get(room).copied().unwrap_or_default().or(period.tenant).or(self.shard)
+        let tenant = period.tenants.get(qualifier(room)).copied().unwrap_or_default();
+        period.rooms.get(room).copied().unwrap_or_default().or(tenant).or(self.shard)
     }
 
     /// Records a requested rule change, which may be in force from now on.
     fn asked(&mut self, room: &str, messages: Option<u32>, age_s: Option<u32>) {
         let mut next = self.periods.last().cloned().unwrap_or_default();
         (next.since, next.until) = (None, None);
-        let rule =
-            if room.is_empty() { &mut next.tenant } else { next.rooms.entry(room.into()).or_default() };
+        let rules = if qualifier(room) == room { &mut next.tenants } else { &mut next.rooms };
+        let rule = rules.entry(room.into()).or_default();
         rule.messages = messages.unwrap_or(rule.messages);
         rule.age_s = age_s.unwrap_or(rule.age_s);
         self.periods.push(next);
@@ -180,6 +183,11 @@ impl Retention {
         }
         Ok(())
     }
+}
+
+/// The part of a room's name that names its tenant.
+fn qualifier(room: &str) -> &str {
+    &room[..room.len() - tenants::split(room).1.len()]
 }
 
 /// Rounds up to whole seconds.

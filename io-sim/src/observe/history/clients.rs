@@ -1,0 +1,96 @@
+//! Observations of what clients send and are sent, beyond those in [`What`](super::What).
+//!
+//! They go to an observer of their own, in order with the other observations.
+
+use std::fmt;
+use std::ops::ControlFlow;
+
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::io::CloseCode;
+use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, TenantId};
+
+use super::{CallId, UserId};
+use crate::world::World;
+
+/// Receives each [`ClientEvent`] with its virtual time. Returning `Break` stops the run.
+pub type ClientObserver<'a> = dyn FnMut(Instant, &ClientEvent) -> ControlFlow<()> + 'a;
+
+/// Something that happened on the way to or from a client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClientEvent {
+    /// A user's identity, reported before its first call.
+    Identified { user: UserId, tenant: TenantId, name: String },
+    /// One attempt of a publish was written to a connection.
+    PublishSent { user: UserId, connection: ConnectionId, call: CallId },
+    /// One attempt of a call got a temporary error.
+    Deferred { user: UserId, call: CallId, error: ErrorCode },
+    /// A `key_conflict` error named `seq` as the key's first use. It follows the call's `Refused`.
+    Conflict { user: UserId, call: CallId, seq: u64 },
+    /// The highest op that a user has seen rose. Reported only in runs with erasures.
+    FloorRaised { user: UserId, op: u64 },
+    /// The room's head in the reply to a `subscribe`. It follows `Subscribed`. If `tracks_presence`, the user
+    /// maintains a list of the room's users for as long as the subscription lasts.
+    SubscriptionOpened { user: UserId, room: String, head: u64, tracks_presence: bool },
+    /// A subscriber requested a room's users, because its subscription became live.
+    PresenceRequested { user: UserId, call: CallId, room: String },
+    /// The reply to that request. With `more`, the list is incomplete.
+    PresenceListed { user: UserId, call: CallId, room: String, names: Vec<String>, more: bool },
+    /// A presence push reached a user that tracks presence.
+    PresencePushed { user: UserId, room: String, name: String, present: bool },
+    /// An edge closed a connection. A `healthy` one was intact, and its user always read at full speed.
+    Closed { user: UserId, code: CloseCode, healthy: bool },
+    /// A replica sent an edge the body of a message that some call tries to erase, in its feed or else in a
+    /// page. It precedes the other observations of the replica's turn.
+    BodyServed { replica: ReplicaId, room: String, seq: u64, in_feed: bool },
+}
+
+impl fmt::Display for ClientEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Identified { user, tenant, name } => {
+                write!(f, "user {} is {name} of tenant {}", user.0, tenant.0)
+            }
+            Self::PublishSent { user, connection, call } => {
+                write!(f, "user {} sends call {} on connection {}", user.0, call.0, connection.0)
+            }
+            Self::Deferred { user, call, error } => {
+                write!(f, "user {}: call {} must be retried: {}", user.0, call.0, error.entry().name)
+            }
+            Self::Conflict { user, call, seq } => {
+                write!(f, "user {}: the key of call {} belongs to message {seq}", user.0, call.0)
+            }
+            Self::FloorRaised { user, op } => write!(f, "user {} has seen op {op}", user.0),
+            Self::SubscriptionOpened { user, room, head, .. } => {
+                write!(f, "user {} is told that {room} has head {head}", user.0)
+            }
+            Self::PresenceRequested { user, call, room } => {
+                write!(f, "user {} requests the users of {room}: call {}", user.0, call.0)
+            }
+            Self::PresenceListed { user, call, room, names, more } => {
+                let more = if *more { " and more" } else { "" };
+                write!(f, "user {}: call {} lists {names:?}{more} in {room}", user.0, call.0)
+            }
+            Self::PresencePushed { user, room, name, present } => {
+                let verb = if *present { "entered" } else { "left" };
+                write!(f, "user {} is notified that {name} {verb} {room}", user.0)
+            }
+            Self::Closed { user, code, .. } => {
+                write!(f, "an edge closes the connection of user {} with code {}", user.0, code.0)
+            }
+            Self::BodyServed { replica, room, seq, in_feed } => {
+                let path = if *in_feed { "its feed" } else { "a page" };
+                write!(f, "replica {} sends the body of message {seq} of {room} in {path}", replica.0)
+            }
+        }
+    }
+}
+
+impl World<'_> {
+    /// Passes an event to the client observer, if there is one.
+    pub(crate) fn observe_client(&mut self, event: ClientEvent) {
+        if let Some(observer) = self.client_observer.as_mut().filter(|_| !self.stopped) {
+            self.stopped = observer(self.now, &event).is_break();
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The JSON encoding of users' requests.
+
+use super::{Call, Message, Mode, Request, Subscription, Users};
+use crate::observe::history::CallId;
+use crate::workload::client_codec::key_text;
+use crate::workload::{reads, tenants};
+
+impl Request {
+    /// The qualified name of its room.
+    pub(super) fn room(&self) -> &str {
+        match self {
+            Self::Open(room)
+            | Self::Publish(Message { room, .. })
+            | Self::History { room, .. }
+            | Self::Subscribe { room, .. }
+            | Self::Resume(room)
+            | Self::Unsubscribe(room)
+            | Self::Presence(room) => room,
+            Self::Erase(erasure) => &erasure.room,
+        }
+    }
+}
+
+impl Users {
+    /// A call's request as JSON.
+    pub(super) fn encode(&self, call: CallId) -> String {
+        let Call { user, what, .. } = &self.calls[&call];
+        let user = &self.users[*user];
+        let (method, members) = match what {
+            Request::Open(_) => ("room_open", String::new()),
+            Request::Publish(Message { key, parent, body, .. }) => {
+                let (key, body) = (key_text(*key), String::from_utf8_lossy(body));
+                let of = if *parent > 0 { format!(r#","parent":"{parent}""#) } else { String::new() };
+                ("publish", format!(r#","key":"{key}"{of},"body":{body}"#))
+            }
+            Request::Erase(erasure) => {
+                ("erase", format!(r#","key":"{}","seq":"{}""#, key_text(erasure.key), erasure.seq))
+            }
+            Request::History { asked, linearizable, .. } => {
+                let how = if *linearizable { r#","consistency":"linearizable""# } else { "" };
+                ("history", reads::said(asked) + how)
+            }
+            Request::Subscribe { mode: Mode::Now, .. } => ("subscribe", String::new()),
+            Request::Subscribe { mode: Mode::Since(seq), .. } => {
+                ("subscribe", format!(r#","since":{{"seq":"{seq}"}}"#))
+            }
+            Request::Subscribe { mode: Mode::Last(count), .. } => {
+                ("subscribe", format!(r#","last":{count}"#))
+            }
+            Request::Resume(room) => {
+                let Subscription { epoch, next, .. } = user.subscriptions[room];
+                ("subscribe", format!(r#","since":{{"epoch":"{epoch}","seq":"{}"}}"#, next - 1))
+            }
+            Request::Unsubscribe(_) => ("unsubscribe", String::new()),
+            Request::Presence(_) => ("presence", String::new()),
+        };
+        let (id, room) = (call.0, tenants::local(user.tenant, what.room()));
+        format!(r#"{{"id":{id},"{method}":{{"room":"{room}"{members}}}}}"#)
+    }
+}

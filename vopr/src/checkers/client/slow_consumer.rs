@@ -1,0 +1,55 @@
+//! The `slow-consumer` checker (I48). A client that reads at full speed on an intact connection is never
+//! closed as a slow consumer, however many users enter or leave its rooms at once.
+
+use io_sim::observe::history::clients::ClientEvent;
+use io_sim::observe::history::{Final, Observation, Violation};
+use tigerchat_core::io::CloseCode;
+
+use crate::checkers::{Checker, violated};
+
+const NAME: &str = "slow-consumer";
+
+#[derive(Debug, Default)]
+pub struct SlowConsumer;
+
+impl Checker for SlowConsumer {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        match event {
+            ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: true } => violated(
+                NAME,
+                format!("user {} reads at full speed, but was closed as a slow consumer", user.0),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use io_sim::observe::history::UserId;
+
+    use super::*;
+    use crate::checkers::testing::Story;
+
+    #[test]
+    fn h55_only_a_slow_or_broken_connection_may_be_closed_as_slow() {
+        let (mut story, user) = (Story::good(), UserId(1));
+        story.push_client(ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: false });
+        story.push_client(ClientEvent::Closed { user, code: CloseCode::GOING_AWAY, healthy: true });
+        assert_eq!(story.violations(), [""; 0]);
+        story.push_client(ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: true });
+        story.violates::<SlowConsumer>("user 1 reads at full speed, but was closed as a slow consumer");
+    }
+}
