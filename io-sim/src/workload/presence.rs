@@ -9,12 +9,17 @@ use std::time::Duration;
 use crate::observe::history::CallId;
 use crate::observe::history::clients::ClientEvent;
 use crate::workload::client_codec::{PresenceChange, PresenceList};
-use crate::workload::users::Request;
+use crate::workload::users::{Mode, Request, Users};
 use crate::world::World;
+use crate::world::random::Ppm;
 
 /// How long the lists may take to become correct once everything else is at rest. An edge needs a few seconds
 /// to leave a replica that lags.
 const CONVERGENCE: Duration = Duration::from_secs(10);
+/// Lists are judged at the end, and a wrong one is repaired by the next read. The last calls of a run therefore
+/// mostly enter and leave rooms, so that pushes race with reads.
+const LAST_CALLS: u32 = 20;
+const CHURN: Ppm = 700_000;
 const POLL: Duration = Duration::from_millis(50);
 
 /// One subscription's list of users.
@@ -45,6 +50,25 @@ impl Roster {
         self.state == State::Listed
             && self.names.iter().all(|name| present.contains(name))
             && (self.partial || self.names.len() == present.len())
+    }
+}
+
+impl Users {
+    /// Near the end of a run, mostly chooses to enter or leave a room as a user's next call.
+    pub(crate) fn some_churn(&mut self, user: usize) -> Option<Request> {
+        if self.left >= LAST_CALLS || !self.random.chance(CHURN) {
+            return None;
+        }
+        let rooms = self.rooms_of(user);
+        let room = self.random.pick(&self.rooms[rooms]).clone();
+        if self.is_changing_subscription(user, &room) {
+            None
+        } else if self.users[user].subscriptions.contains_key(&room) {
+            // Most subscriptions stay, with any error that they have gathered.
+            self.random.chance(CHURN / 3).then_some(Request::Unsubscribe(room))
+        } else {
+            Some(Request::Subscribe { room, mode: Mode::Now })
+        }
     }
 }
 

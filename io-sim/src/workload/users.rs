@@ -651,6 +651,7 @@ impl World<'_> {
             return;
         }
         let wanted = self.users.some_erasure(user, now).or_else(|| self.users.some_conflict(user));
+        let wanted = wanted.or_else(|| self.users.some_churn(user));
         let wanted = wanted.unwrap_or_else(|| self.users.choose(user, now));
         self.make_call(user, wanted);
     }
