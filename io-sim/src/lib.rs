@@ -46,8 +46,8 @@ use tigerchat_core::types::TenantId;
 
 pub use faults::Plan;
 pub use faults::recipe::Recipe;
-pub use report::{Fate, FrameCounts, RunReport};
-pub use run::{run, run_recipe};
+pub use report::{Fate, Findings, FrameCounts, RunReport};
+pub use run::{examine, run, run_recipe};
 
 /// The tenant of all rooms in simulation runs.
 pub const TENANT: TenantId = TenantId(1);

@@ -1,5 +1,6 @@
 //! The counters and results of a run. Its observations are in [`crate::observe::history`].
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tigerchat_core::vsr::diagnostics::marks::Marks;
@@ -10,6 +11,7 @@ use crate::disk::DiskCounts;
 use crate::nemesis::crash_points::Struck;
 use crate::nemesis::link_attacks::Attack;
 use crate::observe::history::Final;
+use crate::observe::situations::Situation;
 use crate::world::cipher::Rotated;
 
 /// What may happen to a frame in transit.
@@ -81,6 +83,15 @@ impl FrameCounts {
     pub fn of(&self, command: Command) -> [u64; Fate::ALL.len()] {
         self.fates[command as usize - 1]
     }
+}
+
+/// What the simulator found in a run, in addition to its [`RunReport`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Findings {
+    pub situations: BTreeSet<Situation>,
+    /// For a run that did not reach its final state: the committed ops that no healed replica has on disk.
+    pub lost_ops: Vec<u64>,
 }
 
 /// The result of one run.

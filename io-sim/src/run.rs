@@ -5,9 +5,11 @@ use std::time::Duration;
 use tigerchat_core::types::Instant;
 
 use crate::faults::Plan;
-use crate::observe::history::What;
+use crate::nemesis::sequences::Sequences;
+use crate::nemesis::torn_writes::TornWrites;
+use crate::observe::history::{Final, What};
 use crate::observe::trace::Tell;
-use crate::report::RunReport;
+use crate::report::{Findings, RunReport};
 use crate::world::{World, links};
 use crate::{Observer, Recipe};
 
@@ -36,6 +38,15 @@ pub fn run(plan: &Plan, seed: u64, observer: &mut Observer<'_>) -> RunReport {
 
 /// Runs a recipe, and sends trace events to `tell` if it is given.
 pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Option<Tell<'a>>) -> RunReport {
+    examine(recipe, observer, tell).0
+}
+
+/// Like [`run_recipe`], and also returns the simulator's own findings.
+pub fn examine<'a>(
+    recipe: &Recipe,
+    observer: &'a mut Observer<'a>,
+    tell: Option<Tell<'a>>,
+) -> (RunReport, Findings) {
     let drawn = recipe.drawn();
     let lease = drawn.shape.session_lease;
     // A replayed ping renews the lease of a dead edge, so the grace period must outlast the last replay.
@@ -48,9 +59,12 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
     if let Some(tell) = tell {
         world.show(tell);
     }
+    let mut sequences = Sequences::draw(&world.drawn, recipe.seed, recipe.dice);
     world.begin_users();
+    sequences.play_due(&mut world);
     world.begin_faults_when_ready();
-    world.run_fault_phase();
+    world.torn_writes = TornWrites::draw(&world.drawn, recipe.seed);
+    world.run_fault_phase(&mut sequences);
     if !world.healed {
         world.heal();
     }
@@ -74,6 +88,12 @@ pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Opt
         }
     }
     let end = (quiet && !world.stopped).then(|| world.end(&world.core_members()));
+    let lost_ops = if end.is_none() { world.lost_ops() } else { Vec::new() };
+    let findings = Findings { situations: std::mem::take(&mut world.situations.reached), lost_ops };
+    (close(world, end), findings)
+}
+
+fn close(mut world: World<'_>, end: Option<Final>) -> RunReport {
     let virtual_time = world.now.since(Instant(0));
     world.close();
     RunReport {
@@ -117,7 +137,7 @@ impl World<'_> {
 
     /// Runs the fault phase until its time is up or users are done, and beyond that until the log has wrapped
     /// enough.
-    fn run_fault_phase(&mut self) {
+    fn run_fault_phase(&mut self, sequences: &mut Sequences) {
         let faulty_for = self.drawn.faulty_for;
         let (end, latest) = (self.now.after(faulty_for), self.now.after(faulty_for * OVERTIME));
         let (mut executed, mut executed_at) = (0, self.now);
@@ -138,6 +158,7 @@ impl World<'_> {
             } else {
                 break;
             }
+            sequences.play_due(self);
         }
     }
 

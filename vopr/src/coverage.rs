@@ -7,6 +7,7 @@ use serde::Serialize;
 use tigerchat_core::wire::frame::Command;
 
 use crate::attacks::Attacks;
+use crate::situations::Situations;
 
 /// The possible outcomes for a message, in column order.
 pub const FATES: [&str; 8] =
@@ -30,7 +31,7 @@ pub const SELDOM_SENT: &[(Command, usize)] = &[
 /// The swarm size from which an empty cell is a failure.
 pub const JUDGED_FROM: usize = 1_000;
 
-/// Counts by message type and outcome, and the attacks on signed links.
+/// Counts by message type and outcome, the attacks on signed links, and the situations reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Coverage {
@@ -38,6 +39,8 @@ pub struct Coverage {
     /// The JSON report has these under a key of their own.
     #[serde(skip)]
     pub(crate) attacks: Attacks,
+    #[serde(skip)]
+    pub(crate) situations: Situations,
 }
 
 impl Coverage {
@@ -53,6 +56,7 @@ impl Coverage {
     pub fn merge(&mut self, other: &Self) {
         other.counts.iter().for_each(|(message, fates)| self.add(message, *fates));
         self.attacks.merge(&other.attacks);
+        self.situations.merge(&other.situations);
     }
 
     /// The coverage failures of a swarm of `seeds` seeds: faults that never hit a message type, and messages

@@ -13,6 +13,7 @@ use crate::boundaries::Boundaries;
 use crate::coverage::{self, Coverage};
 use crate::distribution::Distribution;
 use crate::marks::Reached;
+use crate::situations::Situations;
 use crate::stats::{Floors, Stats, Work};
 use crate::stories::Stories;
 use crate::swarm::{Failure, Harvest};
@@ -118,8 +119,10 @@ impl Report {
             #[serde(flatten)]
             report: &'a Report,
             attacks: &'a Attacks,
+            situations: &'a Situations,
         }
-        let json = Json { report: self, attacks: &self.coverage.attacks };
+        let Coverage { attacks, situations, .. } = &self.coverage;
+        let json = Json { report: self, attacks, situations };
         serde_json::to_string(&json).expect("a report always serializes")
     }
 }
@@ -129,6 +132,7 @@ fn missed(harvest: &Harvest) -> Vec<String> {
     let seeds = harvest.runs.len();
     let mut missed = harvest.coverage.missing(seeds);
     missed.extend(harvest.coverage.attacks.missing().filter(|_| seeds >= coverage::JUDGED_FROM));
+    missed.extend(harvest.coverage.situations.rare(seeds));
     missed.extend(harvest.boundaries.missing(seeds));
     missed.extend(harvest.marks.missing(seeds));
     missed.extend(harvest.marks.rare(seeds));
@@ -222,6 +226,9 @@ impl Report {
         if !self.marks.is_empty() {
             write!(f, "\n{}", self.marks)?;
         }
+        if !self.coverage.situations.is_empty() {
+            write!(f, "\n{}", self.coverage.situations)?;
+        }
         if !self.stories.is_empty() {
             write!(f, "\n{}", self.stories)?;
         }
@@ -288,6 +295,7 @@ impl fmt::Display for Told {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use io_sim::observe::situations::Situation;
     use tigerchat_core::vsr::diagnostics::marks::{Mark, Marks};
     use tigerchat_core::wire::frame::Command;
 
@@ -416,6 +424,8 @@ mod tests {
             harvest.coverage.add(&coverage::name_of(command), [1; coverage::FATES.len()]);
         }
         harvest.coverage.attacks = Attacks::each_once();
+        let all = Situations::of_run(Situation::ALL.iter().copied());
+        (0..1_000).for_each(|_| harvest.coverage.situations.merge(&all));
         harvest.boundaries = Boundaries::new(
             io_sim::nemesis::crash_points::pairs().into_iter().map(|pair| (pair, 1)).collect(),
         );

@@ -2,6 +2,14 @@
 //!
 //! A failing seed is run a second time to collect its last events. Passing seeds therefore pay nothing for
 //! that, and a failure that does not reproduce is reported as nondeterminism.
+//!
+//! Four checks are built into the simulator instead of reading observations:
+//!
+//! - The `panic` checker (I11, I24, I31) reports a failed assertion, in `core` or in the simulator's own checks of
+//!   replicas that exit, of nonces and of plaintext writes.
+//! - The `outsider` checker (I25) reports an injected frame that had an effect.
+//! - The `leak` checker (I21) reports a buffer that was not returned to its pool.
+//! - The `determinism` checker (I27) reports two runs of one seed that differ.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -12,7 +20,7 @@ use std::time::Duration;
 use io_sim::faults::Drawn;
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
-use io_sim::{Plan, Recipe, RunReport, TENANT};
+use io_sim::{Findings, Plan, Recipe, RunReport, TENANT};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::Command;
 
@@ -23,7 +31,9 @@ use crate::checkers::replication::storms::Effort;
 use crate::checkers::replication::view_change::Changes;
 use crate::checkers::{Setup, Suite};
 use crate::coverage::{Coverage, name_of};
+use crate::loss::Losses;
 use crate::marks::Reached;
+use crate::situations::Situations;
 use crate::stats::Stats;
 use crate::stories::Stories;
 use crate::swarm::{Failure, SeedResult};
@@ -39,6 +49,7 @@ type Listener<'a> = dyn FnMut(&Observation) + 'a;
 #[derive(Debug)]
 struct Attempt {
     report: RunReport,
+    findings: Findings,
     view_changes: Vec<Duration>,
     back: Option<Duration>,
     effort: Effort,
@@ -126,19 +137,22 @@ fn attempt(recipe: &Recipe, listener: &mut Listener<'_>, watch: Option<Tell<'_>>
         let mut suite = Suite::new(setup);
         let mut verdict = Ok(());
         let (mut changes, mut back, mut effort) = (Changes::default(), Back::default(), Effort::default());
+        let mut losses = Losses::default();
         let mut observer = |seen: &Observation| {
             listener(seen);
+            losses.observe(seen);
             changes.observe(seen);
             back.observe(seen);
             effort.observe(seen);
             verdict = suite.observe(seen);
             if verdict.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        let report = io_sim::run_recipe(recipe, &mut observer, watch);
+        let (report, findings) = io_sim::examine(recipe, &mut observer, watch);
         if verdict.is_ok() {
             verdict = suite.finish(report.end.as_ref()).and_then(|()| simulator_checks(&report));
         }
-        Attempt { report, view_changes: changes.took, back: back.took, effort, slots, verdict }
+        let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
+        Attempt { report, findings, view_changes: changes.took, back: back.took, effort, slots, verdict }
     }))
 }
 
@@ -224,6 +238,7 @@ fn fill(result: &mut SeedResult, attempt: &Attempt) {
     result.stats = stats(attempt);
     result.coverage = coverage(&attempt.report);
     result.coverage.attacks = Attacks::of_run(&attempt.report.frames);
+    result.coverage.situations = Situations::of_run(attempt.findings.situations.iter().copied());
     result.boundaries = Boundaries::new(attempt.report.struck.clone());
     result.marks = Reached::by_one(attempt.report.marks);
     result.stories = Stories::of_one(attempt.report.story);

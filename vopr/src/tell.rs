@@ -172,7 +172,7 @@ fn told_message(message: &SeenMessage) -> String {
     format!("message {seq} of {room} by {author}, key {key}")
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

@@ -191,9 +191,8 @@ impl Record {
                 let (number, leads) = view.map_or((0, false), |view| (view.view, view.is_primary));
                 self.stands.push((at, place, u8::from(up), status, number, u8::from(leads)));
                 if place >= self.replicas {
-                    let (kind, what) =
-                        if up { ("start", "an edge started") } else { ("crash", "an edge crashed") };
-                    self.mark(at, place, kind, what.to_owned());
+                    let (kind, what) = if up { ("start", "started") } else { ("crash", "crashed") };
+                    self.mark(at, place, kind, format!("edge {} {what}", place - self.replicas));
                 }
             }
             Sight::Paused { place, until } => self.spans.push((at, until.0, place, "pause")),
@@ -236,8 +235,10 @@ impl Record {
                 (replica.0.into(), "disk")
             }
             What::Fuller { at: Address::Replica { replica, .. }, .. } => (replica.0.into(), "load"),
-            // The observation names an edge by its session, not by its lane.
-            What::Fuller { .. } => (self.users, "edge load"),
+            What::Fuller { at: Address::Edge(edge), .. } => {
+                (self.replicas + usize::try_from(edge.0).expect("an edge's number"), "load")
+            }
+            What::Retains { .. } | What::Retained { .. } => (self.users + 1, "operator"),
             What::Healed { .. } | What::Worked { .. } | What::Step { .. } | What::Quiet => {
                 (self.users + 1, "phase")
             }
@@ -279,9 +280,13 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use io_sim::{Plan, Recipe};
     use tigerchat_core::types::ReplicaId;
 
     use super::*;
+    use crate::run::tell_recipe;
 
     fn sent(number: u64) -> Sight {
         let (command, fate) = (Command::Prepare, Fate::Sent);
@@ -319,6 +324,30 @@ mod tests {
         recorder.hear(&Observation { at: Instant(1), what: What::Replaced { replica: ReplicaId(1) } });
         let run = data(&recorder.page(&heading(None)));
         assert_eq!((&run["marks"][0][1], &run["marks"][0][2]), (&1.into(), &"disk".into()));
+    }
+
+    #[test]
+    fn every_event_of_an_edge_is_in_its_lane_under_its_number() {
+        let recipe =
+            (0..).map(|seed| Recipe::of(&Plan::EDGE, seed)).find(|it| it.drawn().shape.edges == 3).unwrap();
+        let replicas = recipe.drawn().replicas();
+        let recorder = Recorder::new(replicas, 3);
+        let (result, _) = tell_recipe(&recipe, &mut |seen| recorder.hear(seen), Some(recorder.watch()));
+        assert_eq!(result.failure, None);
+        let mut seen = BTreeSet::new();
+        for (_, lane, kind, text) in &recorder.0.borrow().marks.kept {
+            match lane.checked_sub(replicas).filter(|edge| *edge < 3) {
+                Some(edge) => {
+                    assert!(text.split([' ', ':']).take(2).eq(["edge", &edge.to_string()]), "{text}");
+                    seen.insert((edge, *kind));
+                }
+                None => assert!(!text.starts_with("edge"), "lane {lane}: {text}"),
+            }
+        }
+        assert!(
+            (0..3).all(|edge| seen.contains(&(edge, "load")) && seen.contains(&(edge, "start"))),
+            "{seen:?}"
+        );
     }
 
     #[test]

@@ -25,6 +25,7 @@ mod power_loss;
 pub(crate) mod sector;
 mod sector_map;
 mod snapshot;
+mod tearing;
 mod write_overlap;
 pub use corruption::Once;
 pub use durable_view::Left;

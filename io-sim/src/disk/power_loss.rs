@@ -26,7 +26,7 @@ impl Disk {
         let mode = self.random.below(5);
         let latest = if mode == 2 { self.some_write_not_durable() } else { 0 };
         for at in std::mem::take(&mut self.dirty) {
-            let cell = &mut self.cells[at];
+            let cell = &self.cells[at];
             let versions = cell.cached.len();
             let kept = match mode {
                 0 => 0,
@@ -35,11 +35,17 @@ impl Disk {
                 2 => cell.cached.last().map_or(0, |(write, _)| if *write >= latest { versions } else { 0 }),
                 _ => self.random.index(versions + 1),
             };
-            if let Some((write, sector)) = cell.cached.drain(..).take(kept).next_back() {
-                cell.durable = Some(sector);
-                self.replaced.remove(&at);
-                self.counts.repaired += u64::from(mend(&mut self.damaged, at, write, cell.durable.as_ref()));
-            }
+            self.keep_version(at, kept);
+        }
+    }
+
+    /// Makes the last of a sector's first `kept` cached versions durable, and drops the cache.
+    pub(super) fn keep_version(&mut self, at: usize, kept: usize) {
+        let cell = &mut self.cells[at];
+        if let Some((write, sector)) = cell.cached.drain(..).take(kept).next_back() {
+            cell.durable = Some(sector);
+            self.replaced.remove(&at);
+            self.counts.repaired += u64::from(mend(&mut self.damaged, at, write, cell.durable.as_ref()));
         }
     }
 

@@ -8,13 +8,16 @@ pub(crate) mod disk_rollback;
 pub mod edge_partition;
 pub mod fault_atlas;
 pub(crate) mod frame_injection;
+pub(crate) mod held_frames;
 pub mod link_attacks;
 pub(crate) mod lost_disks;
 pub(crate) mod partition;
 pub mod rare_branches;
 pub(crate) mod reformat;
 pub(crate) mod scheduler;
+pub(crate) mod sequences;
 pub(crate) mod staged;
+pub(crate) mod torn_writes;
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -210,12 +213,18 @@ impl World<'_> {
     /// Numbers a recurring fault. If the recipe leaves it out, schedules the next one of its kind.
     fn is_left_out(&mut self, trouble: &Trouble) -> bool {
         let Some(mean) = self.mean_interval(trouble) else { return false };
-        let Some(number) = self.scheduler.admit() else {
+        let is_admitted = self.admit_fault(trouble.label());
+        if !is_admitted {
             self.schedule_fault(mean, trouble.clone());
-            return true;
-        };
-        self.see(|| Sight::Trouble { number, kind: trouble.label().to_owned() });
-        false
+        }
+        !is_admitted
+    }
+
+    /// Numbers and traces a fault. Returns false if the recipe leaves it out.
+    fn admit_fault(&mut self, label: &str) -> bool {
+        let Some(number) = self.scheduler.admit() else { return false };
+        self.see(|| Sight::Trouble { number, kind: label.to_owned() });
+        true
     }
 
     /// Postpones a recurring fault, in paced runs, until ops have been committed since the last one.
@@ -445,6 +454,7 @@ impl World<'_> {
     /// Permanently heals a quorum of replicas and all edges. In some runs the other replicas stay broken.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
+        self.release_frames();
         let replicas = self.replicas();
         let quorum = usize::from(self.drawn.shape.replicas - self.drawn.shape.quorums().tolerated());
         let is_gone = |place: &Place| self.lost.contains(*place) || self.drill.keeps_away(*place);

@@ -153,6 +153,22 @@ impl World<'_> {
         self.evidence.executed.len()
     }
 
+    /// The executed ops that no disk holds intact. After healing, only the healed replicas count.
+    pub(crate) fn lost_ops(&self) -> Vec<u64> {
+        let covered = vec![Covered::new(); self.replicas()];
+        let is_held = |trace: &Trace| {
+            let mut places = (0..self.replicas()).filter(|place| !self.healed || self.core.contains(place));
+            places.any(|place| self.left_of(place, trace, &covered[place]) == Left::Whole)
+        };
+        self.evidence
+            .executed
+            .iter()
+            .flatten()
+            .filter(|trace| !is_held(trace))
+            .map(|trace| trace.op)
+            .collect()
+    }
+
     fn report_holders(&mut self, op: u64, newest: u64, covered: &[Covered]) {
         let at = usize::try_from(op - 1).expect("few ops");
         let Some(trace) = self.evidence.executed[at] else { return };

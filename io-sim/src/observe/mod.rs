@@ -6,4 +6,5 @@ pub mod history;
 pub(crate) mod interner;
 pub(crate) mod leak_check;
 pub mod observer;
+pub mod situations;
 pub mod trace;

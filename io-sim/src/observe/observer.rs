@@ -90,6 +90,11 @@ impl Watch {
         self.last.map(|last| (last.status, last.is_primary))
     }
 
+    /// Its state after its latest turn, once it has recovered.
+    pub(crate) fn last(&self) -> Option<ReplicaInfo> {
+        self.last
+    }
+
     /// The op of its newest checkpoint when it was last observed.
     #[must_use]
     pub fn checkpoint(&self) -> u64 {

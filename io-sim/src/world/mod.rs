@@ -38,15 +38,18 @@ use crate::nemesis::Trouble;
 use crate::nemesis::crash_points::{CrashPoints, Point, Struck, Zone};
 use crate::nemesis::disk_rollback::Snapshot;
 use crate::nemesis::frame_injection::Outsider;
+use crate::nemesis::held_frames::HeldFrames;
 use crate::nemesis::lost_disks::LostDisks;
 use crate::nemesis::scheduler::FaultScheduler;
 use crate::nemesis::staged::abandoned_view::AbandonedView;
 use crate::nemesis::staged::quorum_crash::NewViews;
 use crate::nemesis::staged::stale_ack::StaleAck;
 use crate::nemesis::staged::stale_primary::StalePrimary;
+use crate::nemesis::torn_writes::TornWrites;
 use crate::observe::durability::Evidence;
 use crate::observe::history::{Final, Observation, What};
 use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
+use crate::observe::situations::Situations;
 use crate::observe::trace::{Sight, Tell, Tracer};
 use crate::operator::erase::EraseOperator;
 use crate::operator::retention::RetentionOperator;
@@ -155,6 +158,9 @@ pub struct World<'a> {
     pub marks: Marks,
     pub(crate) stale_primary: Option<StalePrimary>,
     pub(crate) stale_ack: Option<StaleAck>,
+    pub(crate) held_frames: HeldFrames,
+    pub(crate) torn_writes: Option<TornWrites>,
+    pub(crate) situations: Situations,
     pub(crate) drill: Drill,
     pub(crate) abandoned_view: Option<AbandonedView>,
     pub(crate) outsider: Outsider,
@@ -226,6 +232,9 @@ impl<'a> World<'a> {
             marks: Marks::default(),
             stale_primary: None,
             stale_ack: None,
+            held_frames: HeldFrames::default(),
+            torn_writes: None,
+            situations: Situations::new(replicas),
             drill: Drill::default(),
             abandoned_view: None,
             outsider: Outsider::default(),
@@ -263,9 +272,16 @@ impl<'a> World<'a> {
 
     /// Handles events up to `end`, or until the observer stops the run.
     pub fn run_until(&mut self, end: Instant) {
-        while !self.stopped
-            && let Some((at, event)) = self.queue.next_until(end)
-        {
+        self.run_while(end, |_| true);
+    }
+
+    /// Like [`Self::run_until`], but returns as soon as `continues` is false.
+    pub(crate) fn run_while(&mut self, end: Instant, continues: impl Fn(&Self) -> bool) {
+        while !self.stopped {
+            if !continues(self) {
+                return;
+            }
+            let Some((at, event)) = self.queue.next_until(end) else { break };
             self.now = at;
             self.happen(event);
             self.trace_changes();
@@ -288,6 +304,7 @@ impl<'a> World<'a> {
         if self.stopped {
             return;
         }
+        self.situations.observe(&what);
         let seen = Observation { at: self.now, what };
         self.stopped = (self.observer)(&seen) == ControlFlow::Break(());
     }
@@ -451,7 +468,12 @@ impl<'a> World<'a> {
     fn deliver(&mut self, (from, to): (Place, Place), command: Command, frame: Option<Bytes>, number: u64) {
         match frame {
             Some(bytes) if !self.arrives_at(to, Point::Receive(command)) => {
-                self.inform(to, Inbound::Frame { from, bytes });
+                if command == Command::Query {
+                    self.watch_query(to, &bytes);
+                }
+                if let Some(bytes) = self.hold_frame(from, to, command, bytes) {
+                    self.inform(to, Inbound::Frame { from, bytes });
+                }
             }
             _ => {
                 self.network.lost(command);
@@ -473,6 +495,9 @@ impl<'a> World<'a> {
             || disk.is_some_and(|disk| disk.is_being_written(zone_range(&self.config.layout, write)));
         if self.drill.holds(place, write, is_cached) {
             return self.schedule(self.now.after(HELD), Event::Disk { place, ticket, write });
+        }
+        if write.is_some_and(|zone| self.tear_write(place, ticket, zone)) {
+            return;
         }
         let disk = self.processes[place].disk.as_mut().expect("only replicas have disks");
         match disk.step(self.now, ticket) {

@@ -3,13 +3,14 @@
 //! Invariant: effects are carried out one at a time, so a crash can fall between any two of them.
 
 use tigerchat_core::io::DiskOp;
-use tigerchat_core::types::{Address, Instant};
+use tigerchat_core::types::{Address, EdgeId, Instant};
 use tigerchat_core::vsr::diagnostics::marks::Marks;
 use tigerchat_core::vsr::replica::Status;
 use tigerchat_core::wire::frame::Command;
 
 use crate::disk::Disk;
 use crate::nemesis::crash_points::{Point, Side};
+use crate::observe::history::What;
 use crate::world::links::SignedFrame;
 use crate::world::network::Place;
 use crate::world::process::{self, Act, Inbound, Role, TrapAt};
@@ -83,6 +84,7 @@ impl World<'_> {
             }
         }
         seen.into_iter().for_each(|what| self.observe(what));
+        self.watch_role(place);
         self.record_head(place);
         self.look_for_executed(place);
         self.target_new_view();
@@ -98,7 +100,13 @@ impl World<'_> {
         let mut seen = Vec::new();
         let at = place - self.watches.len();
         self.edge_watches[at].look(id, edge, |what| seen.push(what));
-        seen.into_iter().for_each(|what| self.observe(what));
+        for mut what in seen {
+            if let What::Fuller { at: address, .. } = &mut what {
+                // An edge's id changes at each start. Observations use its number, as scenarios and traces do.
+                *address = Address::Edge(EdgeId(at as u64));
+            }
+            self.observe(what);
+        }
     }
 
     /// Carries out a turn's effects, stopping if the process crashes.

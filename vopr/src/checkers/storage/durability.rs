@@ -1,6 +1,6 @@
-//! The `durability` checker (I03, I32). Nothing acknowledged is ever lost. From its first execution on, an op
-//! would survive a power loss on a quorum of disks, and at the end each message is at its acknowledged
-//! position.
+//! The `durability` checker (I02, I03, I08, I29, I32). Nothing acknowledged is ever lost. From its first
+//! execution on, an op would survive a power loss on a quorum of disks and is in the log of every new view. At
+//! the end each message is at its acknowledged position.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use tigerchat_core::wire::entry::Digest;
 
 use crate::checkers::ledger::{FinalHistory, Place, furthest};
 use crate::checkers::{Checker, violated};
+use crate::tell::hex;
 
 const NAME: &str = "durability";
 
@@ -32,10 +33,14 @@ pub struct Durability {
     found: u64,
     /// The highest op that any replica executed, and that is therefore committed.
     executed: u64,
+    /// The newest view that has a log.
+    log_view: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Promise {
+    call: CallId,
+    op: u64,
     key: Key,
     chain: Digest,
 }
@@ -63,6 +68,10 @@ impl Checker for Durability {
                 self.executed = self.executed.max(*op);
                 Ok(())
             }
+            What::Position { replica, log_view, op, .. } if *log_view > self.log_view => {
+                self.log_view = *log_view;
+                self.starts_view(*replica, *op)
+            }
             What::OnDisks { op, newest, whole, harmed } => {
                 self.found = self.found.max(*op);
                 self.on_disks(*op, *newest, whole, harmed)?;
@@ -84,30 +93,32 @@ impl Checker for Durability {
         }
         let history = FinalHistory::of(end);
         for ((room, seq), promise) in &self.acknowledged {
-            match history.at(room, *seq) {
-                Place::Retired => {}
-                Place::Held(message) if message.key == promise.key && message.chain == promise.chain => {}
-                Place::Held(_) => {
-                    return violated(
-                        NAME,
-                        format!(
-                            "message {seq} of room {room} was acknowledged, but another message replaced it"
-                        ),
-                    );
-                }
-                Place::Missing => {
-                    return violated(
-                        NAME,
-                        format!("message {seq} of room {room} was acknowledged and is gone"),
-                    );
-                }
-            }
+            let Promise { call, op, key, chain } = promise;
+            let fate = match history.at(room, *seq) {
+                Place::Retired => continue,
+                Place::Held(message) if message.key == *key && message.chain == *chain => continue,
+                Place::Held(_) => ", but another message replaced it",
+                Place::Missing => " and is gone",
+            };
+            let origin = format!("op {op}, call {}, key {}", call.0, hex(&key.0));
+            return violated(NAME, format!("message {seq} of room {room} was acknowledged{fate} ({origin})"));
         }
         Ok(())
     }
 }
 
 impl Durability {
+    /// Checks that the log of the newest view, which ends at `head`, is not shorter than the committed log. The
+    /// `agreement` checker compares their entries.
+    fn starts_view(&self, replica: ReplicaId, head: u64) -> Result<(), Violation> {
+        let Self { executed, log_view, .. } = self;
+        if head >= *executed {
+            return Ok(());
+        }
+        let what = format!("replica {} starts view {log_view} with a log that ends at op {head}", replica.0);
+        violated(NAME, format!("op {executed} was committed, but {what}"))
+    }
+
     /// Checks that an op is on a quorum of the voters of `newest`'s configuration; a replica that has an op
     /// has all earlier ones. Only voters that have adopted the configuration count (H57), because the others
     /// may not know that their old quorum is obsolete. A copy that the simulator corrupted counts as present,
@@ -163,7 +174,7 @@ impl Durability {
             return violated(NAME, format!("op {op} was acknowledged before any replica had executed it"));
         }
         if let Some((room, key)) = self.calls.get(&call) {
-            self.acknowledged.entry((room.clone(), seq)).or_insert(Promise { key: *key, chain });
+            self.acknowledged.entry((room.clone(), seq)).or_insert(Promise { call, op, key: *key, chain });
         }
         Ok(())
     }
@@ -174,6 +185,7 @@ mod tests {
     use std::sync::Arc;
 
     use tigerchat_core::shard::membership::{Change, Members};
+    use tigerchat_core::types::Instant;
 
     use super::*;
     use crate::checkers::testing::Story;
@@ -195,6 +207,27 @@ mod tests {
             Arc::make_mut(&mut replica.rooms[0].messages[1]).key = Key([9; 16]);
         }
         story.violates::<Durability>("message 2 of room general was acknowledged, but another message");
+    }
+
+    #[test]
+    fn h01_a_view_that_starts_without_a_committed_op_is_found_at_once() {
+        let starts = |head| {
+            let mut durability = Durability { executed: 5, ..Durability::default() };
+            let (replica, view, log_view) = (ReplicaId(1), 1, 1);
+            let what = What::Position {
+                replica,
+                incarnation: 1,
+                view,
+                log_view,
+                op: head,
+                commit: 3,
+                checkpoint: 0,
+            };
+            durability.observe(&Observation { at: Instant(1), what }).map_err(|violation| violation.what)
+        };
+        assert_eq!(starts(5), Ok(()));
+        let expected = "op 5 was committed, but replica 1 starts view 1 with a log that ends at op 4";
+        assert_eq!(starts(4), Err(expected.into()));
     }
 
     /// The valid history, with op `wanted` intact only on `sound` and corrupted on `broken`.

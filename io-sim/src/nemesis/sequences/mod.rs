@@ -1,0 +1,94 @@
+//! Sequences that interleave faults with users' calls, so that a call meets a particular state of the shard.
+//!
+//! Each is a function that runs the simulation from one step to the next. Meanwhile users make no calls of their
+//! own. A sequence is played either before the random faults begin, where it usually completes, or among them,
+//! where it meets more varied states.
+//!
+//! Invariant: a sequence leaves no fault behind, even if a step times out.
+
+mod returning_primary;
+mod stage;
+mod stale_reads;
+
+use std::time::Duration;
+
+use tigerchat_core::types::Instant;
+
+use self::stage::Stage;
+use crate::faults::Drawn;
+use crate::world::World;
+use crate::world::random::{Ppm, Random};
+
+#[derive(Clone, Copy, Debug)]
+struct Sequence {
+    /// The name in traces.
+    label: &'static str,
+    /// The share of runs that play it, among those that depose primaries and have three or more replicas.
+    runs: Ppm,
+    edges_min: u8,
+    /// Returns `None` if a step timed out.
+    play: fn(&mut Stage<'_, '_>) -> Option<()>,
+}
+
+const SEQUENCES: [Sequence; 3] = [
+    Sequence {
+        label: "reads at a deposed primary",
+        runs: 600_000,
+        edges_min: 2,
+        play: stale_reads::at_deposed_primary,
+    },
+    Sequence {
+        label: "reads at a new primary",
+        runs: 400_000,
+        edges_min: 1,
+        play: stale_reads::at_new_primary,
+    },
+    Sequence { label: "returning primary", runs: 500_000, edges_min: 1, play: returning_primary::play },
+];
+
+/// The share of sequences that are played before the random faults, unless those are to hit bootstrap.
+const BEFORE_FAULTS: Ppm = 700_000;
+
+/// The sequences that a run has yet to play, each with its earliest time.
+#[derive(Debug)]
+pub(crate) struct Sequences {
+    pending: Vec<(Instant, Sequence)>,
+    random: Random,
+}
+
+impl Sequences {
+    /// `seed` chooses the sequences, and `sub_seed` their steps.
+    pub(crate) fn draw(drawn: &Drawn, seed: u64, sub_seed: u64) -> Self {
+        let mut random = Random::new(seed, "sequences", 0);
+        let mut pending = Vec::new();
+        for sequence in SEQUENCES {
+            let is_early = random.chance(BEFORE_FAULTS) && !drawn.timing.troubled_birth;
+            let later = Instant(0).after(random.duration(&(Duration::from_millis(1)..=drawn.faulty_for / 2)));
+            let is_possible = drawn.depositions.is_some()
+                && drawn.shape.replicas >= 3
+                && drawn.shape.edges >= sequence.edges_min;
+            if random.chance(sequence.runs) && is_possible {
+                let at = random.index(pending.len() + 1);
+                pending.insert(at, (if is_early { Instant(0) } else { later }, sequence));
+            }
+        }
+        Self { pending, random: Random::new(sub_seed, "sequences", 1) }
+    }
+
+    /// Plays the sequences whose time has come.
+    pub(crate) fn play_due(&mut self, world: &mut World<'_>) {
+        let now = world.now;
+        for (_, sequence) in self.pending.extract_if(.., |(at, _)| *at <= now) {
+            if world.healed || !world.admit_fault(sequence.label) {
+                continue;
+            }
+            let calls_left = std::mem::take(&mut world.users.left);
+            if let Some(mut stage) = Stage::set(world, &mut self.random) {
+                (sequence.play)(&mut stage);
+                stage.restore_links(|_| true);
+            }
+            world.release_frames();
+            world.users.left = calls_left;
+        }
+    }
+}

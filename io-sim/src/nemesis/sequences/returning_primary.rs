@@ -1,0 +1,94 @@
+//! A primary that loses leadership with calls in flight, follows its successor, and leads again. No process
+//! restarts, so whatever a replica fails to reset at a view change is still in its memory (H06, H08).
+//!
+//! 1. The primary's last entries reach random backups, so that logs differ and some backups buffer an entry behind
+//!    a gap. Only a minority acknowledges them. A read and further requests wait at the primary.
+//! 2. The majority starts a view, which may truncate those entries. In half of the runs it commits others.
+//! 3. The old primary and its followers join that view.
+//! 4. Leadership returns to the old primary. One disk stalls and its former followers are cut off, so that an
+//!    acknowledgement left from the earlier view would complete a quorum that does not exist.
+
+use std::time::Duration;
+
+use tigerchat_core::vsr::replica::Status;
+
+use super::stage::{STEP_TIMEOUT, Stage, VIEW_CHANGE_TIMEOUT};
+use crate::world::World;
+use crate::world::network::Place;
+use crate::world::random::Ppm;
+
+/// The chance that one of the last entries reaches a backup of the majority.
+const REACHES: Ppm = 350_000;
+/// The chance that edges reach the successor. Otherwise the log is shorter when the old primary leads again.
+const SUCCESSOR_SERVES: Ppm = 500_000;
+/// How long to wait for a request to become an entry. It does not if the pipeline is full.
+const ENTRY_TIMEOUT: Duration = Duration::from_millis(15);
+/// The interval between attempts at a leader transfer.
+const TRANSFER_RETRY: Duration = Duration::from_millis(4);
+const TRANSFER_ATTEMPTS: u32 = 40;
+/// The length of the disk stall, less than a primary tolerates.
+const STALL: Duration = Duration::from_millis(40);
+
+pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {
+    let (minority, majority) = stage.split()?;
+    scatter_entries(stage, &minority, &majority)?;
+    depose(stage, &minority, &majority)?;
+    lead_again(stage, &minority)
+}
+
+fn scatter_entries(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Place]) -> Option<()> {
+    let primary = stage.primary;
+    stage.separate(minority, majority);
+    stage.separate(majority, majority);
+    for _ in 0..stage.random.within(2..=3) {
+        let head = stage.world.view_of(primary)?.op;
+        let reached: Vec<Place> = majority.iter().copied().filter(|_| stage.random.chance(REACHES)).collect();
+        stage.restore_links(|(from, to)| from == primary && reached.contains(&to));
+        stage.publish();
+        stage.wait_at_most(ENTRY_TIMEOUT, |world| world.view_of(primary).is_none_or(|now| now.op > head))?;
+        stage.wait_hops(1)?;
+        reached.into_iter().for_each(|backup| stage.cut(primary, backup));
+    }
+    stage.read();
+    stage.wait_hops(2)
+}
+
+fn depose(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Place]) -> Option<()> {
+    let (edges, serves) = (stage.edges(), stage.random.chance(SUCCESSOR_SERVES));
+    stage.restore_links(|(from, to)| majority.contains(&from) && majority.contains(&to));
+    stage.separate(&edges, if serves { minority } else { majority });
+    stage.reset_connections(&[majority, if serves { &edges } else { &[] }].concat());
+    stage.wait_for_successor()?;
+    if serves {
+        stage.wait_for_answers(stage.writer, VIEW_CHANGE_TIMEOUT)?;
+    }
+    let (replicas, view) = (stage.world.replicas(), stage.view);
+    stage.restore_links(|(from, to)| from < replicas && to < replicas);
+    let follows = |world: &World<'_>, place: &Place| {
+        world.view_of(*place).is_some_and(|now| now.view > view && now.status == Status::Normal)
+    };
+    stage.wait(VIEW_CHANGE_TIMEOUT, |world| minority.iter().all(|place| follows(world, place)))
+}
+
+fn lead_again(stage: &mut Stage<'_, '_>, minority: &[Place]) -> Option<()> {
+    let primary = stage.primary;
+    let leads = |world: &World<'_>| world.view_of(primary).is_some_and(|now| now.is_primary);
+    for _ in 0..TRANSFER_ATTEMPTS {
+        if leads(stage.world) {
+            break;
+        }
+        // The successor rejects this until it has executed its log and the target has caught up.
+        let _ = stage.world.hand_over(Some(primary));
+        stage.wait_at_most(TRANSFER_RETRY, leads)?;
+    }
+    stage.wait(STEP_TIMEOUT, leads)?;
+    stage.restore_links(|_| true);
+    stage.separate(&[primary], minority);
+    let any = stage.random.index(stage.world.replicas());
+    let stalled = *stage.random.pick(&[primary, any]);
+    if stage.world.processes[stalled].disk.as_ref()?.stalled_until < stage.world.now {
+        stage.world.stall(stalled, STALL);
+    }
+    stage.publish();
+    stage.wait_for_answers(stage.writer, 2 * STEP_TIMEOUT)
+}
