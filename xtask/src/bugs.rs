@@ -27,7 +27,7 @@ const HELP: &str = "\
 cargo xtask bugs [--only NAME] [--seeds N] [--deep] [--unasserted | --tests] [--list]
 
 Checks that the simulator finds each planted bug in vopr/bugs. Prints the checker and seed that found each
-one, and fails if a bug survives.
+one. Fails if a bug survives, or is found by a checker that its `Expected:` header does not list.
 
 The patches are compiled as run-time switches into one build of a copy of the tracked files. A patch that
 changes more than function bodies gets its own build. A `Plan:` header selects the simulator plan (see
@@ -80,6 +80,12 @@ struct Bug {
     plan: String,
     /// For a bug that a normal swarm may miss, how often it is triggered.
     deep: Option<String>,
+}
+
+impl Bug {
+    fn expects(&self, checker: &str) -> bool {
+        self.expected.split(',').any(|expected| expected.trim() == checker)
+    }
 }
 
 /// The outcome of the search for one bug.
@@ -235,15 +241,23 @@ impl<'a> Report<'a> {
         }
         self.table.add(bug, seeds, hunt)?;
         println!("{:<34} {:<10} {hunt}  {seconds:>7}{}", bug.name, bug.hazard, surprise(bug, hunt));
-        self.all_found &= matches!(hunt, Hunt::Found { .. } | Hunt::Tested(_));
+        self.all_found &= is_as_expected(bug, hunt);
         Ok(())
+    }
+}
+
+fn is_as_expected(bug: &Bug, hunt: &Hunt) -> bool {
+    match hunt {
+        Hunt::Found { checker, .. } => bug.expects(checker),
+        Hunt::Tested(_) => true,
+        Hunt::Survived | Hunt::Broken(_) => false,
     }
 }
 
 fn surprise(bug: &Bug, hunt: &Hunt) -> String {
     match hunt {
-        Hunt::Found { checker, .. } if !bug.expected.contains(checker) => {
-            format!("  (expected: {})", bug.expected)
+        Hunt::Found { checker, .. } if !bug.expects(checker) => {
+            format!("  UNEXPECTED CHECKER (expected: {})", bug.expected)
         }
         Hunt::Tested(tests) => tests.iter().map(|test| format!("\n    {test}")).collect(),
         Hunt::Broken(why) => format!("\n    {}", why.trim_end().replace('\n', "\n    ")),
@@ -337,6 +351,14 @@ mod tests {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../vopr/bugs");
         let bugs = read_bugs(&folder).unwrap();
         assert!(bugs.iter().all(|bug| bug.hazard.starts_with('H') && bug.what.ends_with('.')));
+    }
+
+    #[test]
+    fn a_bug_counts_as_found_only_by_an_expected_checker() {
+        let bug = Bug { expected: "liveness, view_change".into(), ..bug("stall", "") };
+        let by = |checker: &str| is_as_expected(&bug, &Hunt::Found { seed: 1, checker: checker.into() });
+        assert!(by("liveness") && by("view_change"));
+        assert!(!by("view") && !by("panic") && !is_as_expected(&bug, &Hunt::Survived));
     }
 
     #[test]

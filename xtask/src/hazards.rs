@@ -68,7 +68,7 @@ fn hazard_of(test: &str) -> Option<String> {
 
 /// The names of the functions marked `#[test]`, including those in `proptest!`. Other attributes and comments
 /// may come between the attribute and the function.
-fn tests(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn tests(text: &str) -> impl Iterator<Item = &str> {
     let mut is_test = false;
     text.lines().map(str::trim).filter_map(move |line| {
         if line == "#[test]" {

@@ -5,6 +5,7 @@ mod bugs;
 mod built;
 mod errors;
 mod hazards;
+mod invariants;
 mod layers;
 mod links;
 mod mutants;
@@ -23,18 +24,19 @@ use repository::{Outcome, root};
 const HELP: &str = "\
 cargo xtask COMMAND
 
-  bugs     Check that the simulator finds each planted bug in vopr/bugs
-  ci       Run .ci/run, the checks for every change; `ci fast` runs the quick subset
-  errors   Generate docs/reference/errors.md from the error registry; --check only compares
-  faults   Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)
-  growth   Publish millions of messages to a real shard and measure how costs grow (see `growth --help`)
-  hazards  Check docs/internals/hazards.md against the tests and the planted bugs
-  hosts    Run a cluster in network namespaces (as root); measure failover and the cost of TLS and signatures
-  links    Check the links of all pages, and the pages that source code cites
-  mutants  Run mutation tests on replication and storage
-  purity   Check that core cannot reach a clock, a socket, a thread or the operating system
-  tidy     Check size limits, leftover markers, silenced lints and machine-specific paths
-  tutorial Run the commands of docs/getting-started.md with the given binary (as root)";
+  bugs       Check that the simulator finds each planted bug in vopr/bugs
+  ci         Run .ci/run, the checks for every change; `ci fast` runs the quick subset
+  errors     Generate docs/reference/errors.md from the error registry; --check only compares
+  faults     Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)
+  growth     Publish millions of messages to a real shard and measure how costs grow (see `growth --help`)
+  hazards    Check docs/internals/hazards.md against the tests and the planted bugs
+  hosts      Run a cluster in network namespaces (as root); measure failover and the cost of TLS and signatures
+  invariants Check docs/internals/invariants.md against the checkers, the tests and the planted bugs
+  links      Check the links of all pages, and the pages that source code cites
+  mutants    Run mutation tests on replication and storage
+  purity     Check that core cannot reach a clock, a socket, a thread or the operating system
+  tidy       Check size limits, leftover markers, silenced lints and machine-specific paths
+  tutorial   Run the commands of docs/getting-started.md with the given binary (as root)";
 
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
@@ -50,6 +52,7 @@ fn main() -> ExitCode {
         Some("errors") => errors::run(&arguments),
         Some(test @ ("faults" | "growth" | "hosts")) => processes::run(test, &arguments),
         Some("hazards") => hazards::run(&arguments),
+        Some("invariants") => invariants::run(&arguments),
         Some("links") => links::run(&arguments),
         Some("tutorial") => tutorial::run(&arguments),
         Some("purity") => purity::run(&arguments),

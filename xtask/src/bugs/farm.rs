@@ -210,7 +210,7 @@ impl<'a> Farm<'a> {
         let mut start = 0;
         while start < seeds {
             let (from, many) = (start.to_string(), (seeds - start).to_string());
-            let arguments = [
+            let mut arguments = vec![
                 "--plan",
                 &bug.plan,
                 "--stop-at-first",
@@ -222,10 +222,14 @@ impl<'a> Farm<'a> {
                 "--seeds",
                 &many,
             ];
+            // This doubles the cost, so only a bug that needs it gets it.
+            let twice = bug.expects("determinism").then_some("--check-determinism");
+            arguments.extend(twice);
             let Some((seed, checker)) = first_failure(buggy, switch, &arguments)? else { break };
-            if first_failure(sound, None, &["--plan", &bug.plan, "--json", "--seed", &seed.to_string()])?
-                .is_none()
-            {
+            let failing = seed.to_string();
+            let control: Vec<&str> =
+                ["--plan", &bug.plan, "--json", "--seed", &failing].into_iter().chain(twice).collect();
+            if first_failure(sound, None, &control)?.is_none() {
                 return Ok(Hunt::Found { seed, checker });
             }
             eprintln!("{}: seed {seed} also fails without this bug; ignored", bug.name);
