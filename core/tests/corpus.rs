@@ -9,6 +9,8 @@ mod corpora;
 #[expect(unreachable_pub, reason = "the crate of the fuzz targets exports these functions")]
 #[path = "../../fuzz/src/disks.rs"]
 mod disks;
+#[path = "../../fuzz/src/input.rs"]
+mod input;
 #[expect(unreachable_pub, reason = "the crate of the fuzz targets exports these functions")]
 #[path = "../../fuzz/src/replica.rs"]
 mod replica;

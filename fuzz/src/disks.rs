@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use arbitrary::Unstructured;
 use tigerchat_core::chat::{Chat, LIMITS};
 use tigerchat_core::machine::{At, Machine as _};
 use tigerchat_core::offline::{Stopped, verify};
@@ -18,6 +19,7 @@ use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::EntryHeader;
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::input::{below, list};
 use crate::targets::{self, Target};
 
 /// This module's targets, by corpus name.
@@ -68,16 +70,15 @@ pub fn members(bytes: &[u8]) {
     }
 }
 
-/// Fuzzes superblock fields after the magic number, under valid tags. Every four input bytes give an offset
-/// and a change.
+/// Fuzzes superblock fields after the magic number, under valid tags. The input is a list of edits, each an
+/// offset, a change and an unused byte.
 pub fn superblock_inside(bytes: &[u8]) {
     let sound = Superblock::born(config(), Members::first(3, 2).expect("a majority"));
     let zone = sound.zone();
     let mut payload = sector::payloads(&zone[..Superblock::COPY]).collect::<Vec<_>>().concat();
-    for edit in bytes.chunks_exact(4) {
-        let at = usize::from(edit[0]) | usize::from(edit[1]) << 8;
-        if let Some(byte) = payload.get_mut(at) {
-            *byte ^= edit[2];
+    for (offset, change, _) in list::<(u16, u8, u8)>(bytes) {
+        if let Some(byte) = payload.get_mut(usize::from(offset)) {
+            *byte ^= change;
         }
     }
     let mut again = vec![0; zone.len()];
@@ -111,10 +112,10 @@ fn seal_copy(copy: usize, payload: &[u8], image: &mut [u8]) {
 /// corruption must be detected. A root block is also opened. The raw input is also parsed as a block.
 pub fn block(bytes: &[u8]) {
     const KINDS: [Kind; 4] = [Kind::Root, Kind::Manifest, Kind::FreeSet, Kind::Records];
-    let Some((kind, body)) = bytes.split_first() else { return };
+    let mut input = Unstructured::new(bytes);
+    let (kind, body) = (KINDS[below(&mut input, KINDS.len())], input.take_rest());
     let (config, address) = (config(), 3);
     let (place, grid) = (config.place(Zone::Grid), config.layout.grid());
-    let kind = KINDS[usize::from(*kind) % KINDS.len()];
     let mut payload = Vec::new();
     block::begin(kind, address, 1, &mut payload);
     payload.extend_from_slice(&body[..body.len().min(grid.body_max())]);
@@ -134,7 +135,7 @@ pub fn block(bytes: &[u8]) {
     assert!(taken.is_err() || kind == Kind::Root, "only a root block opens as a root");
 }
 
-/// Fuzzes a data file's checkpoint. Every four input bytes give a block, a two-byte offset and a change; all
+/// Fuzzes a data file's checkpoint. The input is a list of edits, each a block, an offset and a change; all
 /// digests are then recomputed. The replica must load the checkpoint or treat its state as lost, and never
 /// exit.
 pub fn checkpoint(bytes: &[u8]) {
@@ -198,13 +199,13 @@ fn edited(
     };
     let mut blocks: Vec<(BlockRef, Vec<u8>)> = blocks.into_iter().collect();
     blocks.sort_by_key(|(reference, payload)| rank(reference, payload));
-    for edit in bytes.chunks_exact(4) {
+    for (block, offset, change) in list::<(u8, u16, u8)>(bytes) {
         let count = blocks.len();
-        let payload = &mut blocks[usize::from(edit[0]) % count].1;
+        let payload = &mut blocks[usize::from(block) % count].1;
         let body = payload.len() - BLOCK_HEADER;
-        let place = (usize::from(edit[1]) | usize::from(edit[2]) << 8) % body.max(1);
+        let place = usize::from(offset) % body.max(1);
         if let Some(byte) = payload.get_mut(BLOCK_HEADER + place) {
-            *byte ^= edit[3];
+            *byte ^= change;
         }
     }
     let mut newest = root;

@@ -8,6 +8,7 @@ mod frame_decoder;
 #[allow(dead_code, reason = "io-real uses the rest")]
 #[path = "../../io-real/src/gateway/http.rs"]
 mod http;
+mod input;
 #[allow(dead_code, reason = "io-real uses the rest")]
 #[path = "../../io-real/src/commands/backup/manifest.rs"]
 mod manifest;

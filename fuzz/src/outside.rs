@@ -3,7 +3,8 @@
 
 use std::collections::VecDeque;
 
-use tigerchat_core::link::{Channel, EdgeNonce, Grant, Hello, Peer, Signature, Verifier};
+use arbitrary::{Arbitrary, Unstructured};
+use tigerchat_core::link::{Channel, EdgeNonce, Grant, HELLO, Hello, Peer, Signature, Verifier};
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId};
 use tigerchat_core::wire::entry::Digest;
@@ -94,10 +95,13 @@ pub fn key_file(bytes: &[u8]) {
 /// Fuzzes a peer's stream, split into pieces whose length is the first byte. Digests are recomputed so that
 /// the fuzzer gets past them, unless the second byte is odd.
 pub fn peer_stream(bytes: &[u8]) {
-    let Some(([piece, damaged], said)) = bytes.split_first_chunk::<2>() else { return };
-    let stream = if damaged % 2 == 1 { said.to_vec() } else { mended(said) };
+    let Ok((piece, damaged, sent)) = <(u8, bool, &[u8])>::arbitrary_take_rest(Unstructured::new(bytes))
+    else {
+        return;
+    };
+    let stream = if damaged { sent.to_vec() } else { mended(sent) };
     let whole = decode_all(&stream, stream.len().max(1), Guard::Plain(Vec::new()));
-    let in_pieces = decode_all(&stream, usize::from(*piece) + 1, Guard::Plain(Vec::new()));
+    let in_pieces = decode_all(&stream, usize::from(piece) + 1, Guard::Plain(Vec::new()));
     assert!(whole == in_pieces, "the result depends on how the stream is split");
     assert!(stream.starts_with(&whole.0.concat()), "frames equal the received bytes");
     let mut senders: Vec<Address> = whole.0.iter().map(|frame| sender(frame)).collect();
@@ -109,12 +113,9 @@ pub fn peer_stream(bytes: &[u8]) {
 /// The stream of replica 1 on an authenticated link: its hello, then batches. The first byte is the length of the pieces. Every
 /// signature passes if the second byte is odd, so that a fuzzer gets past them, and none does otherwise.
 pub fn link_stream(bytes: &[u8]) {
-    let Some(([piece, passes], rest)) = bytes.split_first_chunk::<2>() else { return };
-    let Some((Ok(theirs), stream)) =
-        rest.split_first_chunk().map(|(hello, rest)| (Hello::decode(hello), rest))
-    else {
-        return;
-    };
+    let input = <(u8, bool, [u8; HELLO], &[u8])>::arbitrary_take_rest(Unstructured::new(bytes));
+    let Ok((piece, passes, hello, stream)) = input else { return };
+    let Ok(theirs) = Hello::decode(&hello) else { return };
     let guard = || {
         let ours = Hello {
             cluster: ClusterId(7),
@@ -124,15 +125,15 @@ pub fn link_stream(bytes: &[u8]) {
         };
         let grant = Grant { replicas: vec![(ShardId(1), ReplicaId(1))], ..Grant::default() };
         let channel = Channel::new(&[0; 32], &ours, Peer { name: "b".into(), key: [1; 32], grant }, &theirs);
-        channel.ok().map(|channel| Guard::Secure(Box::new(channel), Verdict(passes % 2 == 1)))
+        channel.ok().map(|channel| Guard::Secure(Box::new(channel), Verdict(passes)))
     };
     let Some((first, second)) = guard().zip(guard()) else { return };
     let whole = decode_all(stream, stream.len().max(1), first);
     assert!(
-        whole == decode_all(stream, usize::from(*piece) + 1, second),
+        whole == decode_all(stream, usize::from(piece) + 1, second),
         "the result depends on how the stream is split"
     );
-    assert!(whole.0.is_empty() || !theirs.wants_signatures || passes % 2 == 1, "a frame without a signature");
+    assert!(whole.0.is_empty() || !theirs.wants_signatures || passes, "a frame without a signature");
     let peer = Address::Replica { shard: ShardId(1), replica: ReplicaId(1) };
     assert!(whole.0.iter().all(|frame| sender(frame) == peer), "a frame of another sender");
 }

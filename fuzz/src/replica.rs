@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use arbitrary::{Arbitrary, Unstructured};
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::io::{DiskError, DiskOp, Effect, Event};
 use tigerchat_core::pool::Pool;
@@ -26,6 +27,7 @@ use tigerchat_core::wire::entry::{
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 use zerocopy::IntoBytes;
 
+use super::input::{below, near, take};
 use crate::targets::Target;
 
 /// This module's targets, by corpus name.
@@ -41,38 +43,48 @@ const SUFFIX: usize = 6;
 
 /// Fuzzes a replica. Each event consumes a few input bytes.
 pub fn replica(bytes: &[u8]) {
-    let mut bytes = Bytes(bytes);
-    let mut world = World::new(ReplicaId(u16::from(bytes.next() % REPLICAS)));
+    let input = &mut Unstructured::new(bytes);
+    let mut world = World::new(ReplicaId(u16::from(take::<u8>(input) % REPLICAS)));
     for _ in 0..EVENTS_MAX {
-        if bytes.0.is_empty() {
+        if input.is_empty() {
             break;
         }
-        world.step(&mut bytes);
+        world.step(input);
     }
 }
 
-/// The remaining input. Reads past the end return zero.
-struct Bytes<'a>(&'a [u8]);
+/// The kind of an event. Its details follow in the input, and depend on the replica's state.
+enum Step {
+    CompleteOne,
+    CompleteMany,
+    PeerFrame,
+    Prepare,
+    Suffix,
+    MakeEntry,
+    EdgeFrame,
+    Echo,
+    Elapse,
+    PeerReset,
+    Restart,
+    StartIfStopped,
+}
 
-impl Bytes<'_> {
-    fn next(&mut self) -> u8 {
-        let Some((first, rest)) = self.0.split_first() else { return 0 };
-        self.0 = rest;
-        *first
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        usize::from(self.next()) % bound.max(1)
-    }
-
-    /// A value near `number`, or occasionally far from it.
-    fn near(&mut self, number: u64) -> u64 {
-        match self.next() {
-            0..=180 => number,
-            by @ 181..=240 => number.saturating_add(u64::from(by % 9)).saturating_sub(4),
-            241..=253 => 0,
-            _ => u64::MAX,
-        }
+impl Arbitrary<'_> for Step {
+    fn arbitrary(input: &mut Unstructured<'_>) -> arbitrary::Result<Self> {
+        Ok(match below(input, 64) {
+            0..=7 => Self::CompleteOne,
+            8..=23 => Self::CompleteMany,
+            24..=27 => Self::PeerFrame,
+            28..=39 => Self::Prepare,
+            40..=43 => Self::Suffix,
+            44..=51 => Self::MakeEntry,
+            52..=55 => Self::EdgeFrame,
+            56..=58 => Self::Echo,
+            59 | 60 => Self::Elapse,
+            61 => Self::PeerReset,
+            62 => Self::Restart,
+            _ => Self::StartIfStopped,
+        })
     }
 }
 
@@ -135,28 +147,28 @@ impl World {
         world
     }
 
-    fn step(&mut self, bytes: &mut Bytes<'_>) {
-        match bytes.next() % 64 {
-            0..=7 => self.complete(bytes),
-            8..=23 => (0..8).for_each(|_| self.complete(&mut Bytes(&[]))),
-            24..=27 => self.peer_frame(bytes),
-            28..=39 => self.prepare(bytes),
-            40..=43 => self.suffix(bytes),
-            44..=51 => self.make(bytes),
-            52..=55 => self.edge_frame(bytes),
-            56..=58 => self.echo(bytes),
-            59 | 60 => {
-                let by = Duration::from_millis(1 << bytes.below(13));
+    fn step(&mut self, input: &mut Unstructured<'_>) {
+        match take(input) {
+            Step::CompleteOne => self.complete(input),
+            Step::CompleteMany => (0..8).for_each(|_| self.complete(&mut Unstructured::new(&[]))),
+            Step::PeerFrame => self.peer_frame(input),
+            Step::Prepare => self.prepare(input),
+            Step::Suffix => self.suffix(input),
+            Step::MakeEntry => self.make(input),
+            Step::EdgeFrame => self.edge_frame(input),
+            Step::Echo => self.echo(input),
+            Step::Elapse => {
+                let by = Duration::from_millis(1 << below(input, 13));
                 self.now.mono = self.now.mono.after(by);
                 self.now.wall.0 += u64::try_from(by.as_nanos()).expect("seconds");
                 self.turn(Event::Elapsed);
             }
-            61 => {
-                let peer = self.peer(bytes);
+            Step::PeerReset => {
+                let peer = self.peer(input);
                 self.turn(Event::PeerReset(peer));
             }
-            62 => self.start(),
-            _ => self.restart_if_stopped(),
+            Step::Restart => self.start(),
+            Step::StartIfStopped => self.restart_if_stopped(),
         }
     }
 
@@ -233,12 +245,12 @@ impl World {
     }
 
     /// Completes one disk operation, occasionally with an error.
-    fn complete(&mut self, bytes: &mut Bytes<'_>) {
+    fn complete(&mut self, input: &mut Unstructured<'_>) {
         if self.waiting.is_empty() {
             return;
         }
-        let op = self.waiting.remove(bytes.below(self.waiting.len()));
-        let failed = bytes.next();
+        let op = self.waiting.remove(below(input, self.waiting.len()));
+        let failed = take::<u8>(input);
         let (token, result) = match op {
             DiskOp::Read { token, .. } if failed >= 250 => (token, Err(DiskError::Read)),
             DiskOp::Write { token, .. } if failed >= 253 => (token, Err(DiskError::Write)),
@@ -266,8 +278,8 @@ impl World {
         self.turn(Event::Stored { token, result });
     }
 
-    fn peer(&self, bytes: &mut Bytes<'_>) -> Address {
-        let by = 1 + bytes.next() % (REPLICAS - 1);
+    fn peer(&self, input: &mut Unstructured<'_>) -> Address {
+        let by = 1 + take::<u8>(input) % (REPLICAS - 1);
         let replica = ReplicaId((self.me.0 + u16::from(by)) % u16::from(REPLICAS));
         Address::Replica { shard: SHARD, replica }
     }
@@ -294,18 +306,18 @@ impl World {
     }
 
     /// Sets header fields to values near the replica's own.
-    fn numbers(&self, frame: &mut Frame, bytes: &mut Bytes<'_>) {
+    fn numbers(&self, frame: &mut Frame, input: &mut Unstructured<'_>) {
         let view = self.replica.as_ref().map(Replica::observe);
         let (view, op, commit) = view.map_or((0, 0, 0), |view| (view.view, view.op, view.commit_max));
-        frame.header.view = bytes.near(view).into();
-        frame.header.op = bytes.near(op).into();
+        frame.header.view = near(input, view).into();
+        frame.header.op = near(input, op).into();
         // No peer claims a commit number beyond the log.
-        frame.header.commit = bytes.near(commit).min(frame.header.op.get()).min(op).into();
-        frame.header.a = bytes.near(op).into();
-        frame.header.b = bytes.near(commit).into();
-        frame.header.flags = u16::from(bytes.next() % 4).into();
+        frame.header.commit = near(input, commit).min(frame.header.op.get()).min(op).into();
+        frame.header.a = near(input, op).into();
+        frame.header.b = near(input, commit).into();
+        frame.header.flags = u16::from(take::<u8>(input) % 4).into();
         let asked = self.sent.iter().rev().map(|frame| frame.header.nonce).find(|nonce| nonce.get() != 0);
-        if !bytes.next().is_multiple_of(4) {
+        if below(input, 4) != 0 {
             frame.header.nonce = asked.unwrap_or_default();
         }
     }
@@ -314,23 +326,23 @@ impl World {
 /// Frames from peers.
 impl World {
     /// Sends any command, with plausible or implausible numbers and any payload.
-    fn peer_frame(&mut self, bytes: &mut Bytes<'_>) {
-        let from = self.peer(bytes);
-        let command = Command::ALL[bytes.below(Command::ALL.len())];
+    fn peer_frame(&mut self, input: &mut Unstructured<'_>) {
+        let from = self.peer(input);
+        let command = Command::ALL[below(input, Command::ALL.len())];
         // Commands that carry log entries are generated separately.
         if matches!(command, Command::Prepare | Command::StartView | Command::DoViewChange) {
-            return self.suffix(bytes);
+            return self.suffix(input);
         }
-        let payload: Vec<u8> = match bytes.next() % 4 {
-            0 => (0..bytes.below(40)).map(|_| bytes.next()).collect(),
-            1 => self.headers(bytes.below(self.made.len())),
+        let payload: Vec<u8> = match below(input, 4) {
+            0 => (0..below(input, 40)).map(|_| take::<u8>(input)).collect(),
+            1 => self.headers(below(input, self.made.len())),
             _ => Vec::new(),
         };
         let Some(mut frame) = self.frame(command, &payload) else { return };
-        self.numbers(&mut frame, bytes);
-        if bytes.next().is_multiple_of(2) {
+        self.numbers(&mut frame, input);
+        if !take::<bool>(input) {
             // An op with its digest, as prepare_ok and request_prepare have it.
-            let one = &self.made[bytes.below(self.made.len())].header;
+            let one = &self.made[below(input, self.made.len())].header;
             let half = one.digest().half();
             frame.header.op = one.op;
             frame.header.a = u64::try_from(half & u128::from(u64::MAX)).expect("masked").into();
@@ -346,20 +358,21 @@ impl World {
     }
 
     /// Creates an entry as the primary of some view. No two entries have the same view and op.
-    fn make(&mut self, bytes: &mut Bytes<'_>) {
-        let back = [0, 0, 0, 1, 2, 4][bytes.below(6)];
+    fn make(&mut self, input: &mut Unstructured<'_>) {
+        let back = [0, 0, 0, 1, 2, 4][below(input, 6)];
         let at = self.made.len().saturating_sub(1 + back);
         let parent = self.made[at].header;
-        let view = parent.view.get() + [0, 0, 0, 0, 0, 1, 2, 3][bytes.below(8)];
+        let view = parent.view.get() + [0, 0, 0, 0, 0, 1, 2, 3][below(input, 8)];
         let op = parent.op.get() + 1;
         let primary = view % u64::from(REPLICAS);
         let taken = self.made.iter().any(|made| made.header.view.get() == view && made.header.op.get() >= op);
         if primary == u64::from(self.me.0) || taken || op > 40 {
             return;
         }
-        let commands = command(bytes.next());
-        let kind = if bytes.next().is_multiple_of(3) { RequestKind::Register } else { RequestKind::Commands };
-        let body = request(1 + u64::from(bytes.next() % 2), u64::from(bytes.next() % 3), kind, &commands);
+        let commands = command(take::<u8>(input));
+        let kind = if below(input, 3) == 0 { RequestKind::Register } else { RequestKind::Commands };
+        let body =
+            request(1 + u64::from(take::<u8>(input) % 2), u64::from(take::<u8>(input) % 3), kind, &commands);
         let mut header = parent;
         header.parent = parent.digest();
         header.body = Digest::of(&body);
@@ -372,40 +385,40 @@ impl World {
         self.made.push(Made { header, entry, parent: Some(at) });
     }
 
-    fn prepare(&mut self, bytes: &mut Bytes<'_>) {
-        let from = self.peer(bytes);
+    fn prepare(&mut self, input: &mut Unstructured<'_>) {
+        let from = self.peer(input);
         // Usually the next entry, otherwise any recent one.
         let head = self.replica.as_ref().map_or(0, |replica| replica.observe().op);
         let next = self.made.iter().rposition(|made| made.header.op.get() == head + 1);
-        let newest = self.made.len() - 1 - bytes.below(self.made.len().min(6));
-        let at = next.filter(|_| !bytes.next().is_multiple_of(4)).unwrap_or(newest);
+        let newest = self.made.len() - 1 - below(input, self.made.len().min(6));
+        let at = next.filter(|_| below(input, 4) != 0).unwrap_or(newest);
         let Made { header, entry, .. } = self.made[at].clone();
         if entry.is_empty() {
             return;
         }
         let Some(mut frame) = self.frame(Command::Prepare, &entry) else { return };
-        self.numbers(&mut frame, bytes);
+        self.numbers(&mut frame, input);
         frame.header.op = header.op;
         frame.header.view = header.view.get().max(frame.header.view.get()).into();
         self.receive(from, frame);
     }
 
     /// Sends a start_view or do_view_change with a correctly chained log.
-    fn suffix(&mut self, bytes: &mut Bytes<'_>) {
-        let at = self.made.len() - 1 - bytes.below(self.made.len().min(6));
+    fn suffix(&mut self, input: &mut Unstructured<'_>) {
+        let at = self.made.len() - 1 - below(input, self.made.len().min(6));
         let head = self.made[at].header;
         let bits = |bits: u8| u128::from(bits).to_le_bytes();
-        let (present, nack) = (bits(bytes.next()), bits(bytes.next() & 0x11));
+        let (present, nack) = (bits(take::<u8>(input)), bits(take::<u8>(input) & 0x11));
         let payload = [&present, &nack, self.headers(at).as_slice()].concat();
-        let start = bytes.next().is_multiple_of(2);
+        let start = !take::<bool>(input);
         let command = if start { Command::StartView } else { Command::DoViewChange };
         let Some(mut frame) = self.frame(command, &payload) else { return };
-        self.numbers(&mut frame, bytes);
+        self.numbers(&mut frame, input);
         frame.header.op = head.op;
         frame.header.commit = frame.header.commit.get().min(head.op.get()).into();
         let view = frame.header.view.get().max(head.view.get());
         frame.header.view = view.into();
-        let mut from = self.peer(bytes);
+        let mut from = self.peer(input);
         if start {
             let primary = u16::try_from(view % u64::from(REPLICAS)).expect("below 3");
             from = Address::Replica { shard: SHARD, replica: ReplicaId(primary) };
@@ -417,36 +430,36 @@ impl World {
         }
     }
 
-    fn edge_frame(&mut self, bytes: &mut Bytes<'_>) {
-        let edge = EdgeId(1 + u64::from(bytes.next() % 3));
+    fn edge_frame(&mut self, input: &mut Unstructured<'_>) {
+        let edge = EdgeId(1 + u64::from(take::<u8>(input) % 3));
         let commands = [Command::PingClient, Command::Follow, Command::Query, Command::Request];
-        let mut command = commands[bytes.below(commands.len())];
-        let payload = match bytes.next() % 4 {
-            0 => (0..bytes.below(60)).map(|_| bytes.next()).collect(),
+        let mut command = commands[below(input, commands.len())];
+        let payload = match below(input, 4) {
+            0 => (0..below(input, 60)).map(|_| take::<u8>(input)).collect(),
             1 => {
                 command = Command::Request;
                 request(edge.0, 0, RequestKind::Register, &[])
             }
             2 => {
                 command = Command::Request;
-                let commands = self::command(bytes.next());
-                request(edge.0, u64::from(bytes.next() % 4), RequestKind::Commands, &commands)
+                let commands = self::command(take::<u8>(input));
+                request(edge.0, u64::from(take::<u8>(input) % 4), RequestKind::Commands, &commands)
             }
             _ => Vec::new(),
         };
         let Some(mut frame) = self.frame(command, &payload) else { return };
-        self.numbers(&mut frame, bytes);
+        self.numbers(&mut frame, input);
         self.receive(Address::Edge(edge), frame);
     }
 
     /// Sends one of the replica's own frames back to it, as if from a peer.
-    fn echo(&mut self, bytes: &mut Bytes<'_>) {
+    fn echo(&mut self, input: &mut Unstructured<'_>) {
         if self.sent.is_empty() {
             return;
         }
-        let from = self.peer(bytes);
-        let mut frame = self.sent[bytes.below(self.sent.len())].clone();
-        frame.header.view = bytes.near(frame.header.view.get()).into();
+        let from = self.peer(input);
+        let mut frame = self.sent[below(input, self.sent.len())].clone();
+        frame.header.view = near(input, frame.header.view.get()).into();
         self.receive(from, frame);
     }
 }

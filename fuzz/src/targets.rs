@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::mem::offset_of;
 
+use arbitrary::Unstructured;
 use tigerchat_core::chat::export::{Verified, Verifier, Wrong};
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::machine::{At, Machine};
@@ -25,6 +26,8 @@ use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader, REQUEST_HEADER, RequestKind, Requests};
 use tigerchat_core::wire::frame::{self, FRAME_HEADER, Frame, FrameHeader};
 use zerocopy::IntoBytes;
+
+use super::input::{Chunk, list, take};
 
 /// A fuzz target. It panics if the input violates an invariant.
 pub type Target = fn(&[u8]);
@@ -135,18 +138,17 @@ pub fn chat_apply(bytes: &[u8]) {
     let mut chat = new_chat();
     let (mut reply, mut feed) = (Vec::new(), Vec::new());
     let mut at = At { op: 1, index: 0, time: 1_700_000_000_000_000_000 };
-    let mut rest = bytes;
-    while let Some((len, behind)) = rest.split_first() {
-        let (commands, behind) = behind.split_at(behind.len().min(usize::from(*len)));
+    let mut input = Unstructured::new(bytes);
+    while !input.is_empty() {
+        let Chunk { len, bytes: commands } = take(&mut input);
         reply.clear();
         feed.clear();
-        let session = 1 + u64::from(*len) % 3;
+        let session = 1 + u64::from(len) % 3;
         let count = chat.apply(at, session, commands, &mut reply, &mut feed);
         assert_eq!(reply.len(), count as usize * 80, "an outcome for each command");
         at = At { op: at.op + 1, index: 0, time: at.time + 1_000_000 };
         let mut answer = Vec::new();
         assert_eq!(chat.query(commands, &mut NoBlocks, &mut answer), Ok(()), "all data is in memory");
-        rest = behind;
     }
     let mut state = Vec::new();
     chat.encode(&mut state);
@@ -160,7 +162,7 @@ pub fn chat_apply(bytes: &[u8]) {
     assert!(state == again, "equal states give equal bytes");
 }
 
-/// Fuzzes the table rows of a checkpoint. Every six input bytes give a table, a two-byte slot, a two-byte
+/// Fuzzes the table rows of a checkpoint. The input is a list of edits, each a table, a slot, an
 /// offset and a change. An accepted state must keep working.
 pub fn chat_state(bytes: &[u8]) {
     let mut chat = new_chat();
@@ -171,14 +173,14 @@ pub fn chat_state(bytes: &[u8]) {
     let mut blocks = BTreeMap::new();
     let checkpoint = checkpoint_of(&mut chat, 2, &[], &mut blocks);
     let mut forest = opened(&chat, checkpoint, &blocks).expect("an unmodified checkpoint opens");
-    for edit in bytes.chunks_exact(6) {
+    for (table, slot, offset, change) in list::<(u8, u16, u16, u8)>(bytes) {
         let tables = &forest.shape().tables;
-        let table = usize::from(edit[0]) % tables.len();
+        let table = usize::from(table) % tables.len();
         // Mostly slots that are in use.
-        let slot = (u32::from(edit[1]) | u32::from(edit[2]) << 8) % tables[table].slots;
+        let slot = u32::from(slot) % tables[table].slots;
         let slot = forest.slot_mut(table, slot);
-        let place = (usize::from(edit[3]) | usize::from(edit[4]) << 8) % slot.len();
-        slot[place] ^= edit[5];
+        let place = usize::from(offset) % slot.len();
+        slot[place] ^= change;
     }
     let mut other = new_chat();
     let is_sound = other.restore(forest).is_ok();
@@ -257,7 +259,7 @@ pub(crate) fn opened(
     opening.done()
 }
 
-/// Fuzzes a corrupted superblock zone. Every four input bytes give an offset and a change. The raw input is
+/// Fuzzes a corrupted superblock zone. The input is a list of edits for `damage`. The raw input is
 /// also parsed as a zone.
 pub fn superblock(bytes: &[u8]) {
     let _ = Superblock::open(bytes);
@@ -359,10 +361,10 @@ pub(crate) fn config() -> ShardConfig {
 /// Applies edits of a three-byte offset and one byte to XOR. An offset beyond the end zeroes a whole sector
 /// instead.
 fn damage(image: &mut [u8], bytes: &[u8]) {
-    for edit in bytes.chunks_exact(4) {
-        let at = usize::from(edit[0]) | usize::from(edit[1]) << 8 | usize::from(edit[2]) << 16;
+    for (low, high, change) in list::<(u16, u8, u8)>(bytes) {
+        let at = usize::from(low) | usize::from(high) << 16;
         if let Some(byte) = image.get_mut(at) {
-            *byte ^= edit[3];
+            *byte ^= change;
         } else {
             let sectors = image.len() / SECTOR;
             image[at % sectors * SECTOR..][..SECTOR].fill(0);
