@@ -61,7 +61,7 @@ pub fn examine<'a>(
     }
     let mut sequences = Sequences::draw(&world.drawn, recipe.seed, recipe.dice);
     world.begin_users();
-    sequences.play_due(&mut world);
+    sequences.play_early(&mut world);
     world.begin_faults_when_ready();
     world.torn_writes = TornWrites::draw(&world.drawn, recipe.seed);
     world.run_fault_phase(&mut sequences);

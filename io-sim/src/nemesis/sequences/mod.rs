@@ -48,6 +48,10 @@ const SEQUENCES: [Sequence; 3] = [
 
 /// The share of sequences that are played before the random faults, unless those are to hit bootstrap.
 const BEFORE_FAULTS: Ppm = 700_000;
+/// How long such a sequence waits for the shard to serve. Lost frames may delay bootstrap this much.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a later one waits for the users' own calls to be answered.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The sequences that a run has yet to play, each with its earliest time.
 #[derive(Debug)]
@@ -75,20 +79,33 @@ impl Sequences {
         Self { pending, random: Random::new(sub_seed, "sequences", 1) }
     }
 
-    /// Plays the sequences whose time has come.
-    pub(crate) fn play_due(&mut self, world: &mut World<'_>) {
-        let now = world.now;
-        for (_, sequence) in self.pending.extract_if(.., |(at, _)| *at <= now) {
-            if world.healed || !world.admit_fault(sequence.label) {
-                continue;
-            }
-            let calls_left = std::mem::take(&mut world.users.left);
-            if let Some(mut stage) = Stage::set(world, &mut self.random) {
-                (sequence.play)(&mut stage);
-                stage.restore_links(|_| true);
-            }
-            world.release_frames();
-            world.users.left = calls_left;
+    /// Plays the sequences that come before the random faults.
+    pub(crate) fn play_early(&mut self, world: &mut World<'_>) {
+        for (_, sequence) in self.pending.extract_if(.., |(at, _)| *at == Instant(0)) {
+            sequence.run(world, &mut self.random, BOOTSTRAP_TIMEOUT);
         }
+    }
+
+    /// Plays a sequence whose time has come, if the shard is in a state for it.
+    pub(crate) fn play_due(&mut self, world: &mut World<'_>) {
+        let due = self.pending.iter().position(|(at, _)| *at <= world.now);
+        if let Some(due) = due.filter(|_| stage::is_ready(world, usize::MAX)) {
+            self.pending.remove(due).1.run(world, &mut self.random, DRAIN_TIMEOUT);
+        }
+    }
+}
+
+impl Sequence {
+    fn run(self, world: &mut World<'_>, random: &mut Random, patience: Duration) {
+        if world.healed || !world.admit_fault(self.label) {
+            return;
+        }
+        let calls_left = std::mem::take(&mut world.users.left);
+        if let Some(mut stage) = Stage::set(world, random, patience) {
+            (self.play)(&mut stage);
+            stage.restore_links(|_| true);
+        }
+        world.release_frames();
+        world.users.left = calls_left;
     }
 }

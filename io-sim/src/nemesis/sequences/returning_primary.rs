@@ -60,7 +60,8 @@ fn depose(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Place]) -> 
     stage.reset_connections(&[majority, if serves { &edges } else { &[] }].concat());
     stage.wait_for_successor()?;
     if serves {
-        stage.wait_for_answers(stage.writer, VIEW_CHANGE_TIMEOUT)?;
+        let publish = stage.publish();
+        stage.wait_for_answer(publish, VIEW_CHANGE_TIMEOUT)?;
     }
     let (replicas, view) = (stage.world.replicas(), stage.view);
     stage.restore_links(|(from, to)| from < replicas && to < replicas);
@@ -89,6 +90,6 @@ fn lead_again(stage: &mut Stage<'_, '_>, minority: &[Place]) -> Option<()> {
     if stage.world.processes[stalled].disk.as_ref()?.stalled_until < stage.world.now {
         stage.world.stall(stalled, STALL);
     }
-    stage.publish();
-    stage.wait_for_answers(stage.writer, 2 * STEP_TIMEOUT)
+    let publish = stage.publish();
+    stage.wait_for_answer(publish, STEP_TIMEOUT)
 }

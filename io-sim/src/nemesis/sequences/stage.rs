@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use crate::observe::history::{Asked, Way};
-use crate::workload::users::{Kind, PAGE, Request};
+use crate::observe::history::{Asked, CallId, Way};
+use crate::workload::users::{Kind, PAGE, Request, User};
 use crate::world::World;
 use crate::world::network::Place;
 use crate::world::process::Inbound;
 use crate::world::random::{Ppm, Random};
 
-/// How long to wait for a serving shard and two idle users. It allows for bootstrap.
-const READY_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long to wait for a step that may include a view change.
 pub(super) const VIEW_CHANGE_TIMEOUT: Duration = Duration::from_millis(600);
-/// How long to wait for any other step.
-pub(super) const STEP_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long to wait for any other step. It allows for a lost frame.
+pub(super) const STEP_TIMEOUT: Duration = Duration::from_millis(250);
+/// A read that has reached no primary after this long is followed by another, which is sooner than its edge would
+/// retry.
+const READ_AGAIN: Duration = Duration::from_millis(35);
+const READ_ATTEMPTS: u32 = 5;
 /// The chance that a process loses its connection to an isolated primary at once, rather than by timeout.
 const RESETS: Ppm = 850_000;
 
@@ -31,23 +33,29 @@ pub(super) struct Stage<'a, 'w> {
     cuts: Vec<(Place, Place)>,
 }
 
-/// Whether a user is connected and has no unanswered call, which also means that its rooms are open.
-fn is_idle(world: &World<'_>, user: usize) -> bool {
-    let user = &world.users.users[user];
-    user.kind == Kind::App && user.in_flight.is_empty() && user.home.as_ref().is_some_and(|home| home.open)
+/// The connected users whose rooms are open and that have at most this many unanswered calls.
+fn available<'a>(world: &'a World<'_>, calls_max: usize) -> impl Iterator<Item = usize> + 'a {
+    let is_available = move |user: &User| {
+        let has_rooms = user.in_flight.is_empty() || !user.remembered.is_empty();
+        let is_connected = user.home.as_ref().is_some_and(|home| home.open);
+        user.kind == Kind::App && is_connected && has_rooms && user.in_flight.len() <= calls_max
+    };
+    (0..world.users.count()).filter(move |user| is_available(&world.users.users[*user]))
 }
 
-fn idle_users(world: &World<'_>) -> Option<(usize, usize)> {
-    let mut idle = (0..world.users.count()).filter(|user| is_idle(world, *user));
-    idle.next().zip(idle.next())
+/// Whether there is a primary and two available users.
+pub(super) fn is_ready(world: &World<'_>, calls_max: usize) -> bool {
+    available(world, calls_max).nth(1).is_some() && world.primary().is_some()
 }
 
 impl<'a, 'w> Stage<'a, 'w> {
-    /// Waits for a primary and two idle users.
-    pub(super) fn set(world: &'a mut World<'w>, random: &'a mut Random) -> Option<Self> {
+    /// Chooses the two least busy users, after waiting up to `patience` for them to become idle.
+    pub(super) fn set(world: &'a mut World<'w>, random: &'a mut Random, patience: Duration) -> Option<Self> {
         let mut stage = Self { world, random, primary: 0, view: 0, writer: 0, reader: 0, cuts: Vec::new() };
-        stage.wait(READY_TIMEOUT, |world| idle_users(world).is_some() && world.primary().is_some())?;
-        (stage.writer, stage.reader) = idle_users(stage.world)?;
+        stage.wait_at_most(patience, |world| is_ready(world, 0))?;
+        let mut users: Vec<usize> = available(stage.world, usize::MAX).collect();
+        users.sort_by_key(|user| stage.world.users.users[*user].in_flight.len());
+        [stage.writer, stage.reader] = *users.first_chunk()?;
         stage.primary = stage.world.primary()?;
         stage.view = stage.world.view_of(stage.primary)?.view;
         Some(stage)
@@ -55,9 +63,8 @@ impl<'a, 'w> Stage<'a, 'w> {
 
     /// Runs the simulation until a condition holds. Returns `None` after `timeout`, or if the fault phase ends.
     pub(super) fn wait(&mut self, timeout: Duration, holds: impl Fn(&World<'_>) -> bool) -> Option<()> {
-        let end = self.world.now.after(timeout);
-        self.world.run_while(end, |world| !world.healed && !holds(world));
-        (!self.world.healed && !self.world.stopped && holds(self.world)).then_some(())
+        self.wait_at_most(timeout, &holds)?;
+        holds(self.world).then_some(())
     }
 
     /// Like [`Self::wait`], but a timeout does not end the sequence.
@@ -74,8 +81,11 @@ impl<'a, 'w> Stage<'a, 'w> {
         self.wait_at_most(hop * hops, |_| false)
     }
 
-    pub(super) fn wait_for_answers(&mut self, user: usize, timeout: Duration) -> Option<()> {
-        self.wait(timeout, |world| is_idle(world, user))
+    pub(super) fn wait_for_answer(&mut self, call: CallId, timeout: Duration) -> Option<()> {
+        let users = [self.writer, self.reader];
+        self.wait(timeout, |world| {
+            users.iter().all(|user| !world.users.users[*user].in_flight.contains(&call))
+        })
     }
 
     /// Waits for the primary of a later view, and returns it.
@@ -85,25 +95,35 @@ impl<'a, 'w> Stage<'a, 'w> {
         self.world.primary().filter(|primary| *primary != self.primary)
     }
 
-    pub(super) fn publish(&mut self) {
+    pub(super) fn publish(&mut self) -> CallId {
         let users = &self.world.users;
+        let call = CallId(users.next_call);
         let text = format!("{}/{}/", users.users[self.writer].name, users.next_call);
         self.world.user_publishes(self.writer, &users.rooms[0].clone(), 0, &text);
+        call
     }
 
     /// Requests the newest messages, linearizably.
-    pub(super) fn read(&mut self) {
+    pub(super) fn read(&mut self) -> CallId {
+        let call = CallId(self.world.users.next_call);
         let (room, asked) =
             (self.world.users.rooms[0].clone(), Asked { thread: 0, way: Way::Newest, limit: PAGE });
         self.world.make_call(self.reader, Request::History { room, asked, linearizable: true });
+        call
     }
 
     /// Reads, and waits until a primary has had the time to answer.
-    pub(super) fn read_at_primary(&mut self, timeout: Duration) -> Option<()> {
+    pub(super) fn read_at_primary(&mut self) -> Option<()> {
         let before = self.world.situations.reads_at_primaries;
-        self.read();
-        self.wait(timeout, |world| world.situations.reads_at_primaries > before)?;
-        self.wait_hops(3)
+        let has_arrived = |world: &World<'_>| world.situations.reads_at_primaries > before;
+        for _ in 0..READ_ATTEMPTS {
+            self.read();
+            self.wait_at_most(READ_AGAIN, has_arrived)?;
+            if has_arrived(self.world) {
+                return self.wait_hops(3);
+            }
+        }
+        None
     }
 
     pub(super) fn edge_of(&self, user: usize) -> Option<Place> {

@@ -1,8 +1,6 @@
 //! Linearizable reads that reach a primary while it lacks an acknowledged message, so that any answer from its own
 //! state would be stale (H48).
 
-use std::time::Duration;
-
 use tigerchat_core::wire::frame::Command;
 
 use super::stage::{STEP_TIMEOUT, Stage, VIEW_CHANGE_TIMEOUT};
@@ -10,8 +8,6 @@ use crate::world::random::Ppm;
 
 /// The chance that a round of confirmation is in flight when the primary is deposed.
 const ROUND_IN_FLIGHT: Ppm = 500_000;
-/// Time for an edge to find the new primary. Before that, it would send a read to the old one.
-const EDGE_SEARCH: Duration = Duration::from_millis(25);
 
 /// Reads at a primary whose successor has acknowledged a message. In turn, the primary has:
 ///
@@ -25,22 +21,22 @@ pub(super) fn at_deposed_primary(stage: &mut Stage<'_, '_>) -> Option<()> {
         let other = stage.edges().into_iter().find(is_other)?;
         stage.world.user_moves(stage.reader, other);
     }
-    stage.read();
-    stage.wait_for_answers(stage.reader, VIEW_CHANGE_TIMEOUT)?;
+    let read = stage.read();
+    stage.wait_for_answer(read, VIEW_CHANGE_TIMEOUT)?;
     let reader_edge = stage.edge_of(stage.reader)?;
     let (minority, majority) = stage.split()?;
     if stage.random.chance(ROUND_IN_FLIGHT) {
         stage.world.held_frames.hold(Command::Pong, vec![stage.primary]);
-        stage.read_at_primary(STEP_TIMEOUT)?;
+        stage.read_at_primary()?;
     }
     stage.separate(&minority, &majority);
     stage.separate(&[reader_edge], &majority);
     stage.separate(&[writer_edge], &minority);
     stage.reset_connections(&[&majority[..], &[writer_edge]].concat());
     let successor = stage.wait_for_successor()?;
-    stage.publish();
-    stage.wait_for_answers(stage.writer, VIEW_CHANGE_TIMEOUT)?;
-    stage.read_at_primary(STEP_TIMEOUT)?;
+    let publish = stage.publish();
+    stage.wait_for_answer(publish, VIEW_CHANGE_TIMEOUT)?;
+    stage.read_at_primary()?;
 
     stage.world.release_frames();
     stage.wait_hops(2)?;
@@ -48,24 +44,26 @@ pub(super) fn at_deposed_primary(stage: &mut Stage<'_, '_>) -> Option<()> {
     let primary = stage.primary;
     let is_backup = |place| place != successor && majority.contains(&place);
     stage.restore_links(|(from, to)| from == primary && is_backup(to) || to == primary && is_backup(from));
-    stage.read_at_primary(STEP_TIMEOUT)
+    stage.read_at_primary()
 }
 
 /// Reads at a new primary that has an acknowledged message in its log, and does not know that it is committed.
 pub(super) fn at_new_primary(stage: &mut Stage<'_, '_>) -> Option<()> {
     let primary = stage.primary;
+    // With the log committed, the next op is usually the writer's.
+    stage
+        .wait_at_most(STEP_TIMEOUT, |world| world.view_of(primary).is_none_or(|now| now.commit == now.op))?;
     let head = stage.world.view_of(primary)?.op;
     let backups: Vec<_> = (0..stage.world.replicas()).filter(|place| *place != primary).collect();
-    stage.publish();
+    let publish = stage.publish();
     stage.wait(STEP_TIMEOUT, |world| world.view_of(primary).is_some_and(|now| now.commit > head))?;
     // The reply is on its way to the edge, but the commit number reaches no backup.
     stage.separate(&[primary], &backups);
     stage.world.held_frames.hold(Command::PrepareOk, backups.clone());
-    stage.wait_for_answers(stage.writer, STEP_TIMEOUT)?;
+    stage.wait_for_answer(publish, STEP_TIMEOUT)?;
     let edges = stage.edges();
     stage.separate(&[primary], &edges);
     stage.reset_connections(&[backups, edges].concat());
     stage.wait_for_successor()?;
-    stage.wait_at_most(EDGE_SEARCH, |_| false)?;
-    stage.read_at_primary(VIEW_CHANGE_TIMEOUT / 2)
+    stage.read_at_primary()
 }
