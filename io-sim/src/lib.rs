@@ -49,7 +49,7 @@ pub use faults::recipe::Recipe;
 pub use report::{Fate, Findings, FrameCounts, RunReport};
 pub use run::{examine, run, run_recipe};
 
-/// The tenant of all rooms in simulation runs.
+/// The first tenant of a simulation run, and in most runs the only one.
 pub const TENANT: TenantId = TenantId(1);
 
 /// Receives each observation as it is made. Returning `Break` stops the run.

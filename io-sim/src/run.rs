@@ -7,6 +7,7 @@ use tigerchat_core::types::Instant;
 use crate::faults::Plan;
 use crate::nemesis::sequences::Sequences;
 use crate::nemesis::torn_writes::TornWrites;
+use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, What};
 use crate::observe::trace::Tell;
 use crate::report::{Findings, RunReport};
@@ -38,13 +39,14 @@ pub fn run(plan: &Plan, seed: u64, observer: &mut Observer<'_>) -> RunReport {
 
 /// Runs a recipe, and sends trace events to `tell` if it is given.
 pub fn run_recipe<'a>(recipe: &Recipe, observer: &'a mut Observer<'a>, tell: Option<Tell<'a>>) -> RunReport {
-    examine(recipe, observer, tell).0
+    examine(recipe, observer, None, tell).0
 }
 
-/// Like [`run_recipe`], and also returns the simulator's own findings.
+/// Like [`run_recipe`], and also sends client events to `clients` and returns the simulator's own findings.
 pub fn examine<'a>(
     recipe: &Recipe,
     observer: &'a mut Observer<'a>,
+    clients: Option<&'a mut ClientObserver<'a>>,
     tell: Option<Tell<'a>>,
 ) -> (RunReport, Findings) {
     let drawn = recipe.drawn();
@@ -52,6 +54,7 @@ pub fn examine<'a>(
     // A replayed ping renews the lease of a dead edge, so the grace period must outlast the last replay.
     let echo = drawn.frames.as_ref().map_or(Duration::ZERO, |frames| *frames.replay_after.end());
     let mut world = World::new(drawn, recipe.dice, observer);
+    world.client_observer = clients;
     if links::draw(&world.drawn, recipe.seed) {
         world.sign_links(recipe.dice);
     }
@@ -86,6 +89,7 @@ pub fn examine<'a>(
             let begun = world.now;
             settle(&mut world, begun, grace);
         }
+        world.await_presence();
     }
     let end = (quiet && !world.stopped).then(|| world.end(&world.core_members()));
     let lost_ops = if end.is_none() { world.lost_ops() } else { Vec::new() };

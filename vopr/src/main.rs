@@ -13,11 +13,11 @@ use vopr::args::Args;
 use vopr::junit;
 use vopr::progress::Progress;
 use vopr::report::Report;
-use vopr::run::{asked_for, catch_panics, play_scenario, run_recipe, run_seed, tell_recipe};
+use vopr::run::{asked_for, catch_panics, follow_recipe, follow_scenario, run_recipe, run_seed};
 use vopr::shrink::{Limits, judge, shrink};
 use vopr::stats::Floors;
 use vopr::swarm::{self, Failure, Harvest, Orders};
-use vopr::tell::tell;
+use vopr::tell::Event;
 use vopr::trace::{Heading, Recorder};
 
 /// Runs make many small allocations and access tens of megabytes at random. mimalloc is fast at the former
@@ -118,15 +118,15 @@ fn one(cli: &Cli, recipe: &Recipe) -> bool {
     if telling {
         print(&format!("{drawn:#?}\n\n"));
     }
-    let mut listener = |seen: &_| {
+    let mut listener = |event: Event<'_>| {
         if telling {
-            print(&format!("{}\n", tell(seen)));
+            print(&format!("{}\n", event.describe()));
         }
         if let Some(recorder) = &recorder {
-            recorder.hear(seen);
+            recorder.record(event);
         }
     };
-    let (mut result, digest) = tell_recipe(recipe, &mut listener, recorder.as_ref().map(Recorder::watch));
+    let (mut result, digest) = follow_recipe(recipe, &mut listener, recorder.as_ref().map(Recorder::watch));
     let (title, command) = (title_of(args, seed), args.replay(seed));
     let heading =
         Heading { title: &title, command: &command, replicas, edges, failure: result.failure.as_ref() };
@@ -249,12 +249,12 @@ fn from_file(cli: &Cli, file: &Path) -> bool {
 fn scripted(args: &Args, text: &str) -> Result<bool, String> {
     let (replicas, edges) = (asked_for(text, "replicas=", 3), asked_for(text, "edges=", 1));
     let recorder = args.trace.is_some().then(|| Recorder::new(replicas, edges));
-    let mut listener = |seen: &_| {
+    let mut listener = |event: Event<'_>| {
         if let Some(recorder) = &recorder {
-            recorder.hear(seen);
+            recorder.record(event);
         }
     };
-    let played = play_scenario(text, &mut listener, recorder.as_ref().map(Recorder::watch))?;
+    let played = follow_scenario(text, &mut listener, recorder.as_ref().map(Recorder::watch))?;
     let failure = played.verdict.as_ref().err().map(|violation| Failure {
         checker: violation.checker.into(),
         what: violation.what.clone(),

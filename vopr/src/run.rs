@@ -13,11 +13,11 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
 use io_sim::faults::Drawn;
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, Violation};
 use io_sim::observe::trace::Tell;
 use io_sim::{Findings, Plan, Recipe, RunReport, TENANT};
@@ -29,7 +29,7 @@ use crate::boundaries::Boundaries;
 use crate::checkers::replication::service::Back;
 use crate::checkers::replication::storms::Effort;
 use crate::checkers::replication::view_change::Changes;
-use crate::checkers::{Setup, Suite};
+use crate::checkers::{Judge, Setup};
 use crate::coverage::{Coverage, name_of};
 use crate::loss::Losses;
 use crate::marks::Reached;
@@ -37,13 +37,23 @@ use crate::situations::Situations;
 use crate::stats::Stats;
 use crate::stories::Stories;
 use crate::swarm::{Failure, SeedResult};
-use crate::tell::tell;
+use crate::tell::Event;
 
 /// The number of events printed with a failure.
 const EVENTS: usize = 24;
 
 /// A callback that receives every observation, in addition to the checkers.
 type Listener<'a> = dyn FnMut(&Observation) + 'a;
+/// Like [`Listener`], and also receives client events.
+type Follower<'a> = dyn FnMut(Event<'_>) + 'a;
+
+fn observations_to<'a>(listener: &'a mut Listener<'_>) -> impl FnMut(Event<'_>) + 'a {
+    move |event| {
+        if let Event::Observation(seen) = event {
+            listener(seen);
+        }
+    }
+}
 
 /// How one run ended.
 #[derive(Debug)]
@@ -103,9 +113,19 @@ pub fn tell_recipe(
     listener: &mut Listener<'_>,
     watch: Option<Tell<'_>>,
 ) -> (SeedResult, Option<Digest>) {
+    follow_recipe(recipe, &mut observations_to(listener), watch)
+}
+
+/// Like [`tell_recipe`], and also passes on client events.
+#[must_use]
+pub fn follow_recipe(
+    recipe: &Recipe,
+    follower: &mut Follower<'_>,
+    watch: Option<Tell<'_>>,
+) -> (SeedResult, Option<Digest>) {
     let mut result = SeedResult { seed: recipe.seed, ..SeedResult::default() };
     let failure = |checker: &str, what| Failure { checker: checker.into(), what, events: Vec::new() };
-    let attempt = match attempt(recipe, listener, watch) {
+    let attempt = match attempt(recipe, follower, watch) {
         Ok(attempt) => attempt,
         Err(panic) => {
             result.failure = Some(failure("panic", panic));
@@ -129,28 +149,28 @@ fn setup_of(drawn: &Drawn) -> Setup {
 }
 
 /// One run under all checkers. The error is a panic message.
-fn attempt(recipe: &Recipe, listener: &mut Listener<'_>, watch: Option<Tell<'_>>) -> Result<Attempt, String> {
+fn attempt(recipe: &Recipe, follower: &mut Follower<'_>, watch: Option<Tell<'_>>) -> Result<Attempt, String> {
     let drawn = recipe.drawn();
     let (setup, slots) = (setup_of(&drawn), drawn.shape.wal_slots.into());
-    // After a panic, only the listener's records are read, and they cannot be left inconsistent.
+    // After a panic, only the follower's records are read, and they cannot be left inconsistent.
     catch(AssertUnwindSafe(|| {
-        let mut suite = Suite::new(setup);
-        let mut verdict = Ok(());
+        let (judge, follower) = (Judge::new(setup), RefCell::new(follower));
         let (mut changes, mut back, mut effort) = (Changes::default(), Back::default(), Effort::default());
         let mut losses = Losses::default();
         let mut observer = |seen: &Observation| {
-            listener(seen);
+            follower.borrow_mut()(Event::Observation(seen));
             losses.observe(seen);
             changes.observe(seen);
             back.observe(seen);
             effort.observe(seen);
-            verdict = suite.observe(seen);
-            if verdict.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            judge.observe(seen)
         };
-        let (report, findings) = io_sim::examine(recipe, &mut observer, watch);
-        if verdict.is_ok() {
-            verdict = suite.finish(report.end.as_ref()).and_then(|()| simulator_checks(&report));
-        }
+        let mut clients = |at, event: &ClientEvent| {
+            follower.borrow_mut()(Event::Client(at, event));
+            judge.observe_client(event)
+        };
+        let (report, findings) = io_sim::examine(recipe, &mut observer, Some(&mut clients), watch);
+        let verdict = judge.finish(report.end.as_ref()).and_then(|()| simulator_checks(&report));
         let verdict = verdict.map_err(|violation| losses.explain(violation, &findings.lost_ops));
         Attempt { report, findings, view_changes: changes.took, back: back.took, effort, slots, verdict }
     }))
@@ -171,20 +191,30 @@ pub fn play_scenario(
     listener: &mut Listener<'_>,
     watch: Option<Tell<'_>>,
 ) -> Result<Played, String> {
+    follow_scenario(text, &mut observations_to(listener), watch)
+}
+
+/// Like [`play_scenario`], and also passes on client events.
+pub fn follow_scenario(
+    text: &str,
+    follower: &mut Follower<'_>,
+    watch: Option<Tell<'_>>,
+) -> Result<Played, String> {
     let setup =
         Setup { tenant: TENANT, room_messages: 0, room_age_s: 0, rules_change: false, small_grid: false };
     catch(AssertUnwindSafe(|| {
-        let mut suite = Suite::new(setup);
-        let mut verdict = Ok(());
+        let (judge, follower) = (Judge::new(setup), RefCell::new(follower));
         // A script may stop at any point, so the final checks do not apply.
         let mut observer = |seen: &Observation| {
-            listener(seen);
-            if verdict.is_ok() {
-                verdict = suite.observe(seen);
-            }
+            follower.borrow_mut()(Event::Observation(seen));
+            let _ = judge.observe(seen);
         };
-        let transcript = io_sim::scenario::play_before(text, &mut observer, watch)?;
-        Ok(Played { transcript, verdict })
+        let mut clients = |at, event: &ClientEvent| {
+            follower.borrow_mut()(Event::Client(at, event));
+            let _ = judge.observe_client(event);
+        };
+        let transcript = io_sim::scenario::play_with_clients(text, &mut observer, &mut clients, watch)?;
+        Ok(Played { transcript, verdict: judge.verdict() })
     }))?
 }
 
@@ -207,9 +237,9 @@ fn simulator_checks(report: &RunReport) -> Result<(), Violation> {
 
 /// Runs the recipe again to collect the events before its failure.
 fn tell_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
-    let mut last: VecDeque<Observation> = VecDeque::with_capacity(EVENTS + 1);
-    let mut remember = |seen: &Observation| {
-        last.push_back(seen.clone());
+    let mut last: VecDeque<String> = VecDeque::with_capacity(EVENTS + 1);
+    let mut remember = |event: Event<'_>| {
+        last.push_back(event.describe());
         if last.len() > EVENTS {
             last.pop_front();
         }
@@ -219,7 +249,7 @@ fn tell_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
         Err(panic) => panic,
         Ok(again) => again.verdict.err().map_or("no failure".into(), |violation| violation.what),
     };
-    let events = last.iter().map(tell).collect();
+    let events = last.into();
     let (checker, what) = blame(checker, what, &what_again);
     Failure { checker, what, events }
 }

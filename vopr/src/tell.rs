@@ -1,18 +1,38 @@
 //! One-line descriptions of observations.
 
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, SeenMessage, What};
 use tigerchat_core::metrics::Load;
-use tigerchat_core::types::{Address, ReplicaId};
+use tigerchat_core::types::{Address, Instant, ReplicaId};
+
+/// Something that the checkers see.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Event<'a> {
+    Observation(&'a Observation),
+    Client(Instant, &'a ClientEvent),
+}
+
+impl Event<'_> {
+    /// Describes the event, prefixed with its virtual time.
+    #[must_use]
+    pub fn describe(self) -> String {
+        match self {
+            Self::Observation(seen) => tell(seen),
+            Self::Client(at, event) => format!("{:>12.6} s  {event}", seconds(at)),
+        }
+    }
+}
 
 /// Describes an observation, prefixed with its virtual time.
 #[must_use]
 pub fn tell(seen: &Observation) -> String {
-    format!("{:>12.6} s  {}", seconds(seen), told(&seen.what))
+    format!("{:>12.6} s  {}", seconds(seen.at), told(&seen.what))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "for display only")]
-fn seconds(seen: &Observation) -> f64 {
-    seen.at.0 as f64 / 1e9
+fn seconds(at: Instant) -> f64 {
+    at.0 as f64 / 1e9
 }
 
 /// Describes an observation without its time.

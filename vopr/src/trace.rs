@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use io_sim::Fate;
 use io_sim::disk::DiskCounts;
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, What};
 use io_sim::observe::trace::{Sight, Tell};
 use io_sim::world::network::Place;
@@ -18,7 +19,7 @@ use tigerchat_core::wire::frame::Command;
 
 use crate::coverage::{name_of, snake};
 use crate::swarm::Failure;
-use crate::tell::told;
+use crate::tell::{Event, told};
 
 /// The maximum number of frames, and separately of each kind of other record, in a trace.
 const KEPT: usize = 60_000;
@@ -151,6 +152,14 @@ impl Recorder {
         self.0.borrow_mut().hear(seen);
     }
 
+    /// Like [`Self::hear`], and also for client events.
+    pub fn record(&self, event: Event<'_>) {
+        match event {
+            Event::Observation(seen) => self.hear(seen),
+            Event::Client(at, event) => self.0.borrow_mut().hear_client(at.0, event),
+        }
+    }
+
     /// Renders the HTML page.
     #[must_use]
     pub fn page(&self, heading: &Heading<'_>) -> String {
@@ -247,6 +256,15 @@ impl Record {
         self.mark(seen.at.0, place, kind, told(&seen.what));
     }
 
+    fn hear_client(&mut self, at: u64, event: &ClientEvent) {
+        self.end = self.end.max(at);
+        let (place, kind) = match event {
+            ClientEvent::BodyServed { replica, .. } => (replica.0.into(), "served"),
+            _ => (self.users, "user"),
+        };
+        self.mark(at, place, kind, event.to_string());
+    }
+
     fn mark(&mut self, at: u64, place: Place, kind: &'static str, what: String) {
         self.marks.push((at, place, kind, what));
     }
@@ -286,7 +304,7 @@ mod tests {
     use tigerchat_core::types::ReplicaId;
 
     use super::*;
-    use crate::run::tell_recipe;
+    use crate::run::follow_recipe;
 
     fn sent(number: u64) -> Sight {
         let (command, fate) = (Command::Prepare, Fate::Sent);
@@ -332,7 +350,7 @@ mod tests {
             (0..).map(|seed| Recipe::of(&Plan::EDGE, seed)).find(|it| it.drawn().shape.edges == 3).unwrap();
         let replicas = recipe.drawn().replicas();
         let recorder = Recorder::new(replicas, 3);
-        let (result, _) = tell_recipe(&recipe, &mut |seen| recorder.hear(seen), Some(recorder.watch()));
+        let (result, _) = follow_recipe(&recipe, &mut |event| recorder.record(event), Some(recorder.watch()));
         assert_eq!(result.failure, None);
         let mut seen = BTreeSet::new();
         for (_, lane, kind, text) in &recorder.0.borrow().marks.kept {

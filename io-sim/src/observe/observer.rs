@@ -21,10 +21,10 @@ use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, Status};
 use tigerchat_core::wire::chat::MessageEvent;
 use tigerchat_core::wire::entry::Digest;
 
-use crate::TENANT;
 use crate::disk::Disk;
 use crate::observe::history::{FinalReplica, FinalRoom, SeenMessage, What};
 use crate::observe::interner::Interner;
+use crate::workload::tenants;
 use crate::world::{CLUSTER, SHARD};
 
 /// What was last seen of one replica.
@@ -251,15 +251,15 @@ pub(crate) fn final_of(
     let rooms = chat.rooms().map(|room| {
         let mut messages = Vec::new();
         let mut see = |message: MessageEvent<'_>| messages.push(interner.share(seen(message)));
-        let read = chat.messages(TENANT, room.name, &mut blocks, &mut see);
+        let read = chat.messages(room.tenant, room.name, &mut blocks, &mut see);
         assert_eq!(read, Ok(()), "history of {} on replica {} must be intact on some disk", room.name, id.0);
         FinalRoom {
-            room: room.name.to_owned(),
+            room: tenants::qualified(room.tenant, room.name),
             epoch: room.epoch,
             first: room.first,
             head: room.head,
             messages,
-            present: chat.present(TENANT, room.name).into_iter().map(str::to_owned).collect(),
+            present: chat.present(room.tenant, room.name).into_iter().map(str::to_owned).collect(),
         }
     });
     FinalReplica {
@@ -273,7 +273,7 @@ pub(crate) fn final_of(
 /// A message as a client saw it.
 fn seen(message: MessageEvent<'_>) -> SeenMessage {
     SeenMessage {
-        room: message.room.to_owned(),
+        room: tenants::qualified(message.tenant, message.room),
         epoch: message.epoch,
         seq: message.seq,
         time: message.time,

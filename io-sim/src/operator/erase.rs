@@ -12,11 +12,11 @@ use tigerchat_core::wire::codec::Reader;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::TENANT;
 use crate::observe::history::{CallId, UserId, What};
 use crate::operator::membership::id_of;
 use crate::operator::session::{Next, OperatorSession};
 use crate::workload::erasures::{Erasure, Known};
+use crate::workload::tenants;
 use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
@@ -79,7 +79,8 @@ impl World<'_> {
     /// Whether retention has removed a message on the primary. Its author is then no longer reported.
     fn is_gone(&self, room: &str, seq: u64) -> bool {
         let replica = self.primary().and_then(|primary| self.replica(primary));
-        let view = replica.and_then(|replica| replica.machine().room(TENANT, room));
+        let (tenant, room) = tenants::split(room);
+        let view = replica.and_then(|replica| replica.machine().room(tenant, room));
         view.is_some_and(|view| seq < view.first)
     }
 
@@ -98,9 +99,9 @@ impl World<'_> {
         let call = CallId(self.users.next_call);
         self.users.next_call += 1;
         let author = if is_gone { String::new() } else { self.users.users[user].name.clone() };
-        let (tenant, now) = (TENANT, true);
+        let ((tenant, local), now) = (tenants::split(&room), true);
         let erase =
-            Erase { tenant, room: &room, user: NAME, key, epoch, seq, author: &author, of, salt, now };
+            Erase { tenant, room: local, user: NAME, key, epoch, seq, author: &author, of, salt, now };
         let mut command = Vec::new();
         ChatCommand::Erase(erase).encode(&mut command).expect("a Vec is never full");
         let erasure = Erasure { call, room: room.clone(), key, seq };

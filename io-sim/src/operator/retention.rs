@@ -20,12 +20,12 @@ use tigerchat_core::wire::chat::{Command as ChatCommand, Outcome};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::retention::{FOREVER, INHERITED, Retain};
 
-use crate::TENANT;
 use crate::faults::Shape;
 use crate::nemesis::Trouble;
 use crate::observe::history::{CallId, What};
 use crate::operator::session::{Next, OperatorSession};
 use crate::workload::erasures::Erasures;
+use crate::workload::tenants;
 use crate::workload::users::TIMEOUT;
 use crate::world::World;
 use crate::world::random::{Ppm, Random};
@@ -154,7 +154,8 @@ impl World<'_> {
     }
 
     fn want_rule(&mut self, room: &str, messages: Option<u32>, age_s: Option<u32>) {
-        let retain = Retain { tenant: TENANT, room, user: "operator", messages, age_s };
+        let (tenant, local) = tenants::split(room);
+        let retain = Retain { tenant, room: local, user: "operator", messages, age_s };
         let mut command = Vec::new();
         ChatCommand::Retain(retain).encode(&mut command).expect("a Vec is never full");
         self.retention_operator.wanted = Some(command);

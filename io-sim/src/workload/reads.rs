@@ -163,9 +163,12 @@ impl World<'_> {
             home.and_then(|home| self.connections.edge_of(home.connection)) == Some(edge)
         };
         let users = &self.users;
+        let Some(user) = users.users.iter().position(served) else { return };
         // Only rooms with an acknowledged message are sure to exist.
-        let rooms: Vec<&String> = users.heads.keys().collect();
-        let Some(user) = users.users.iter().position(served).filter(|_| !rooms.is_empty()) else { return };
+        let rooms: Vec<&String> = users.heads.keys().filter(|room| users.has_access(user, room)).collect();
+        if rooms.is_empty() {
+            return;
+        }
         let room = (*self.random.pick(&rooms)).clone();
         let asked = Asked { thread: 0, way: Way::Newest, limit: PAGE };
         self.make_call(user, Request::History { room, asked, linearizable: true });

@@ -14,7 +14,7 @@ use crate::disk::Disk;
 use crate::observe::history::What;
 use crate::world::network::Place;
 use crate::world::process::{self, Role, Trap, TrapAt};
-use crate::world::setup::edge_config;
+use crate::world::setup::{edge_config, edge_timeouts};
 use crate::world::{Event, SHARD, World};
 
 /// The restart delay after a disk failure.
@@ -43,7 +43,7 @@ impl World<'_> {
             Role::Edge(_) => {
                 let process = &mut self.processes[place];
                 let config = edge_config(edge, &self.drawn);
-                node.set_edge(Edge::new(config, process.pool.clone(), seed, now));
+                node.set_edge(Edge::with_timeouts(config, edge_timeouts(), process.pool.clone(), seed, now));
                 process.address = Some(Address::Edge(edge));
                 Vec::new()
             }

@@ -47,6 +47,7 @@ use crate::nemesis::staged::stale_ack::StaleAck;
 use crate::nemesis::staged::stale_primary::StalePrimary;
 use crate::nemesis::torn_writes::TornWrites;
 use crate::observe::durability::Evidence;
+use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, Observation, What};
 use crate::observe::observer::{DiskBlocks, EdgeWatch, Watch, final_of};
 use crate::observe::situations::Situations;
@@ -184,6 +185,7 @@ pub struct World<'a> {
     arrivals: Vec<Arriving>,
     pub(crate) tracer: Option<Tracer<'a>>,
     observer: &'a mut Observer<'a>,
+    pub(crate) client_observer: Option<&'a mut ClientObserver<'a>>,
 }
 
 impl std::fmt::Debug for World<'_> {
@@ -255,6 +257,7 @@ impl<'a> World<'a> {
             arrivals: Vec::new(),
             tracer: None,
             observer,
+            client_observer: None,
         };
         let binary = Self::first_binary(world.drawn.rolling.as_ref());
         world.processes[..replicas].iter_mut().for_each(|process| process.binary = binary);

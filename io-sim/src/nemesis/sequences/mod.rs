@@ -97,7 +97,7 @@ impl Sequences {
 
 impl Sequence {
     fn run(self, world: &mut World<'_>, random: &mut Random, patience: Duration) {
-        if world.healed || !world.admit_fault(self.label) {
+        if world.healed || stage::members(world).count() < 2 || !world.admit_fault(self.label) {
             return;
         }
         let calls_left = std::mem::take(&mut world.users.left);

@@ -1,7 +1,7 @@
 //! A primary that loses leadership with calls in flight, follows its successor, and leads again. No process
 //! restarts, so whatever a replica fails to reset at a view change is still in its memory (H06, H08).
 //!
-//! 1. The primary's last entries reach random backups, so that logs differ and some backups buffer an entry behind
+//! 1. The primary's last entries reach some backups, so that logs differ and some backups buffer an entry behind
 //!    a gap. Only a minority acknowledges them. A read and further requests wait at the primary.
 //! 2. The majority starts a view, which may truncate those entries. In half of the runs it commits others.
 //! 3. The old primary and its followers join that view.
@@ -17,8 +17,6 @@ use crate::world::World;
 use crate::world::network::Place;
 use crate::world::random::Ppm;
 
-/// The chance that one of the last entries reaches a backup of the majority.
-const REACHES: Ppm = 350_000;
 /// The chance that edges reach the successor. Otherwise the log is shorter when the old primary leads again.
 const SUCCESSOR_SERVES: Ppm = 500_000;
 /// How long to wait for a request to become an entry. It does not if the pipeline is full.
@@ -28,6 +26,16 @@ const TRANSFER_RETRY: Duration = Duration::from_millis(4);
 const TRANSFER_ATTEMPTS: u32 = 40;
 /// The length of the disk stall, less than a primary tolerates.
 const STALL: Duration = Duration::from_millis(40);
+
+/// Which backups of the majority receive the primary's last entries.
+#[derive(Clone, Copy, Debug)]
+enum Spread {
+    /// None, so the entries are truncated.
+    Nobody,
+    /// The next primary gets only the first entry, and the others get only the later ones.
+    Gap,
+    Random,
+}
 
 pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {
     let (minority, majority) = stage.split()?;
@@ -40,9 +48,16 @@ fn scatter_entries(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Pl
     let primary = stage.primary;
     stage.separate(minority, majority);
     stage.separate(majority, majority);
-    for _ in 0..stage.random.within(2..=3) {
+    let next = usize::from(stage.world.replica(primary)?.members().primary_of(stage.view + 1).0);
+    let spread = *stage.random.pick(&[Spread::Nobody, Spread::Gap, Spread::Random]);
+    for entry in 0..stage.random.within(2..=3) {
         let head = stage.world.view_of(primary)?.op;
-        let reached: Vec<Place> = majority.iter().copied().filter(|_| stage.random.chance(REACHES)).collect();
+        let reaches = |backup: &Place| match spread {
+            Spread::Nobody => false,
+            Spread::Gap => (*backup == next) == (entry == 0),
+            Spread::Random => stage.random.below(3) == 0,
+        };
+        let reached: Vec<Place> = majority.iter().copied().filter(reaches).collect();
         stage.restore_links(|(from, to)| from == primary && reached.contains(&to));
         stage.publish();
         stage.wait_at_most(ENTRY_TIMEOUT, |world| world.view_of(primary).is_none_or(|now| now.op > head))?;
@@ -56,12 +71,15 @@ fn scatter_entries(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Pl
 fn depose(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Place]) -> Option<()> {
     let (edges, serves) = (stage.edges(), stage.random.chance(SUCCESSOR_SERVES));
     stage.restore_links(|(from, to)| majority.contains(&from) && majority.contains(&to));
-    stage.separate(&edges, if serves { minority } else { majority });
+    stage.separate(&edges, minority);
+    if !serves {
+        stage.separate(&edges, majority);
+    }
     stage.reset_connections(&[majority, if serves { &edges } else { &[] }].concat());
     stage.wait_for_successor()?;
     if serves {
         let publish = stage.publish();
-        stage.wait_for_answer(publish, VIEW_CHANGE_TIMEOUT)?;
+        stage.wait_for_acknowledgement(publish, VIEW_CHANGE_TIMEOUT)?;
     }
     let (replicas, view) = (stage.world.replicas(), stage.view);
     stage.restore_links(|(from, to)| from < replicas && to < replicas);
@@ -91,5 +109,5 @@ fn lead_again(stage: &mut Stage<'_, '_>, minority: &[Place]) -> Option<()> {
         stage.world.stall(stalled, STALL);
     }
     let publish = stage.publish();
-    stage.wait_for_answer(publish, STEP_TIMEOUT)
+    stage.wait_for_acknowledgement(publish, STEP_TIMEOUT)
 }

@@ -33,14 +33,21 @@ pub(super) struct Stage<'a, 'w> {
     cuts: Vec<(Place, Place)>,
 }
 
-/// The connected users whose rooms are open and that have at most this many unanswered calls.
+/// The users that can publish to and read the room of the sequences, which is the first.
+pub(super) fn members<'a>(world: &'a World<'_>) -> impl Iterator<Item = usize> + 'a {
+    let users = &world.users;
+    let apps = (0..users.count()).take_while(|user| users.users[*user].kind == Kind::App);
+    apps.filter(|user| users.has_access(*user, &users.rooms[0]))
+}
+
+/// Those of them that are connected, whose rooms are open and that have at most this many unanswered calls.
 fn available<'a>(world: &'a World<'_>, calls_max: usize) -> impl Iterator<Item = usize> + 'a {
     let is_available = move |user: &User| {
         let has_rooms = user.in_flight.is_empty() || !user.remembered.is_empty();
         let is_connected = user.home.as_ref().is_some_and(|home| home.open);
-        user.kind == Kind::App && is_connected && has_rooms && user.in_flight.len() <= calls_max
+        is_connected && has_rooms && user.in_flight.len() <= calls_max
     };
-    (0..world.users.count()).filter(move |user| is_available(&world.users.users[*user]))
+    members(world).filter(move |user| is_available(&world.users.users[*user]))
 }
 
 /// Whether there is a primary and two available users.
@@ -56,6 +63,15 @@ impl<'a, 'w> Stage<'a, 'w> {
         let mut users: Vec<usize> = available(stage.world, usize::MAX).collect();
         users.sort_by_key(|user| stage.world.users.users[*user].in_flight.len());
         [stage.writer, stage.reader] = *users.first_chunk()?;
+        // A writer that reads slowly would delay every step. The reads also show that the shard serves.
+        let reads = [stage.writer, stage.reader].map(|user| (user, stage.read_as(user)));
+        let is_answered = |world: &World<'_>, (user, call): (usize, CallId)| {
+            !world.users.users[user].in_flight.contains(&call)
+        };
+        stage.wait(VIEW_CHANGE_TIMEOUT, |world| reads.iter().any(|read| is_answered(world, *read)))?;
+        if !is_answered(stage.world, reads[0]) {
+            std::mem::swap(&mut stage.writer, &mut stage.reader);
+        }
         stage.primary = stage.world.primary()?;
         stage.view = stage.world.view_of(stage.primary)?.view;
         Some(stage)
@@ -81,11 +97,9 @@ impl<'a, 'w> Stage<'a, 'w> {
         self.wait_at_most(hop * hops, |_| false)
     }
 
-    pub(super) fn wait_for_answer(&mut self, call: CallId, timeout: Duration) -> Option<()> {
-        let users = [self.writer, self.reader];
-        self.wait(timeout, |world| {
-            users.iter().all(|user| !world.users.users[*user].in_flight.contains(&call))
-        })
+    pub(super) fn wait_for_acknowledgement(&mut self, call: CallId, timeout: Duration) -> Option<()> {
+        let writer = self.writer;
+        self.wait(timeout, |world| !world.users.users[writer].in_flight.contains(&call))
     }
 
     /// Waits for the primary of a later view, and returns it.
@@ -104,11 +118,15 @@ impl<'a, 'w> Stage<'a, 'w> {
     }
 
     /// Requests the newest messages, linearizably.
-    pub(super) fn read(&mut self) -> CallId {
+    pub(super) fn read(&mut self) {
+        self.read_as(self.reader);
+    }
+
+    fn read_as(&mut self, user: usize) -> CallId {
         let call = CallId(self.world.users.next_call);
         let (room, asked) =
             (self.world.users.rooms[0].clone(), Asked { thread: 0, way: Way::Newest, limit: PAGE });
-        self.world.make_call(self.reader, Request::History { room, asked, linearizable: true });
+        self.world.make_call(user, Request::History { room, asked, linearizable: true });
         call
     }
 

@@ -21,21 +21,19 @@ pub(super) fn at_deposed_primary(stage: &mut Stage<'_, '_>) -> Option<()> {
         let other = stage.edges().into_iter().find(is_other)?;
         stage.world.user_moves(stage.reader, other);
     }
-    let read = stage.read();
-    stage.wait_for_answer(read, VIEW_CHANGE_TIMEOUT)?;
     let reader_edge = stage.edge_of(stage.reader)?;
     let (minority, majority) = stage.split()?;
     if stage.random.chance(ROUND_IN_FLIGHT) {
         stage.world.held_frames.hold(Command::Pong, vec![stage.primary]);
-        stage.read_at_primary()?;
     }
+    stage.read_at_primary()?;
     stage.separate(&minority, &majority);
     stage.separate(&[reader_edge], &majority);
     stage.separate(&[writer_edge], &minority);
     stage.reset_connections(&[&majority[..], &[writer_edge]].concat());
     let successor = stage.wait_for_successor()?;
     let publish = stage.publish();
-    stage.wait_for_answer(publish, VIEW_CHANGE_TIMEOUT)?;
+    stage.wait_for_acknowledgement(publish, VIEW_CHANGE_TIMEOUT)?;
     stage.read_at_primary()?;
 
     stage.world.release_frames();
@@ -60,7 +58,7 @@ pub(super) fn at_new_primary(stage: &mut Stage<'_, '_>) -> Option<()> {
     // The reply is on its way to the edge, but the commit number reaches no backup.
     stage.separate(&[primary], &backups);
     stage.world.held_frames.hold(Command::PrepareOk, backups.clone());
-    stage.wait_for_answer(publish, STEP_TIMEOUT)?;
+    stage.wait_for_acknowledgement(publish, STEP_TIMEOUT)?;
     let edges = stage.edges();
     stage.separate(&[primary], &edges);
     stage.reset_connections(&[backups, edges].concat());

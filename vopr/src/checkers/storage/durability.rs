@@ -12,7 +12,6 @@ use tigerchat_core::wire::entry::Digest;
 
 use crate::checkers::ledger::{FinalHistory, Place, furthest};
 use crate::checkers::{Checker, violated};
-use crate::tell::hex;
 
 const NAME: &str = "durability";
 
@@ -39,8 +38,6 @@ pub struct Durability {
 
 #[derive(Clone, Copy, Debug)]
 struct Promise {
-    call: CallId,
-    op: u64,
     key: Key,
     chain: Digest,
 }
@@ -93,15 +90,14 @@ impl Checker for Durability {
         }
         let history = FinalHistory::of(end);
         for ((room, seq), promise) in &self.acknowledged {
-            let Promise { call, op, key, chain } = promise;
+            let Promise { key, chain } = promise;
             let fate = match history.at(room, *seq) {
                 Place::Retired => continue,
                 Place::Held(message) if message.key == *key && message.chain == *chain => continue,
                 Place::Held(_) => ", but another message replaced it",
                 Place::Missing => " and is gone",
             };
-            let origin = format!("op {op}, call {}, key {}", call.0, hex(&key.0));
-            return violated(NAME, format!("message {seq} of room {room} was acknowledged{fate} ({origin})"));
+            return violated(NAME, format!("message {seq} of room {room} was acknowledged{fate}"));
         }
         Ok(())
     }
@@ -174,7 +170,7 @@ impl Durability {
             return violated(NAME, format!("op {op} was acknowledged before any replica had executed it"));
         }
         if let Some((room, key)) = self.calls.get(&call) {
-            self.acknowledged.entry((room.clone(), seq)).or_insert(Promise { call, op, key: *key, chain });
+            self.acknowledged.entry((room.clone(), seq)).or_insert(Promise { key: *key, chain });
         }
         Ok(())
     }
