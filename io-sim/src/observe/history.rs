@@ -150,7 +150,8 @@ pub enum What {
     Started {
         replica: ReplicaId,
     },
-    /// A queue or table of a replica or an edge reached a new high-water mark for this process.
+    /// A queue or table of a replica or an edge reached a new high-water mark for this process. An edge's
+    /// address holds its number in the run, from 0, not its id.
     Fuller {
         at: Address,
         load: Load,

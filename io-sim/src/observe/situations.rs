@@ -31,6 +31,14 @@ pub enum Situation {
     TornDuringRecovery,
     /// One of the first writes after such a recovery is torn.
     TornAfterRecovery,
+    /// A publish takes its idempotency key from the same user name and room name in another tenant.
+    SameKeyInTwoTenants,
+    /// A publish is refused because its key was used for other content.
+    KeyConflict,
+    /// A push changes a subscriber's list of users after it was read.
+    PresencePushAfterRead,
+    /// A user that has just learned of an erasure asks for the erased message.
+    ReadOfErased,
 }
 
 impl Situation {
@@ -41,6 +49,10 @@ impl Situation {
         Self::BackupAcrossTruncation,
         Self::TornDuringRecovery,
         Self::TornAfterRecovery,
+        Self::SameKeyInTwoTenants,
+        Self::KeyConflict,
+        Self::PresencePushAfterRead,
+        Self::ReadOfErased,
     ];
 }
 

@@ -26,25 +26,28 @@ pub(crate) struct Keys {
     conflicts: Ppm,
     /// Each user's last new key with its room, until it is borrowed.
     last: Vec<Option<(String, Key)>>,
+    /// Some key was borrowed from another tenant.
+    pub(crate) crossed_tenants: bool,
 }
 
 impl Keys {
     pub(crate) fn new(seed: u64, users: usize) -> Self {
         let mut random = Random::new(seed, "keys", 0);
         let conflicts = if random.chance(WITH_CONFLICTS) { CONFLICTS } else { 0 };
-        Self { random, conflicts, last: vec![None; users] }
+        Self { random, conflicts, last: vec![None; users], crossed_tenants: false }
     }
 }
 
 impl Users {
     /// The key of a user's next publish: `new`, or sometimes a borrowed one.
     pub(crate) fn key_for(&mut self, user: usize, room: &str, new: Key) -> Key {
-        let Self { keys: Keys { random, last, .. }, users, .. } = self;
+        let Self { keys: Keys { random, last, crossed_tenants, .. }, users, .. } = self;
         let is_twin = |other: &usize| {
             let is_same_room = |(of, _): &(String, Key)| tenants::split(of).1 == tenants::split(room).1;
             *other != user && users[*other].name == users[user].name && last[*other].iter().any(is_same_room)
         };
         let twin = (0..last.len()).find(is_twin).filter(|_| random.chance(FROM_TWIN));
+        *crossed_tenants |= twin.is_some();
         let lender = twin.or_else(|| random.chance(FROM_ANY).then(|| random.index(last.len())));
         let borrowed = lender.and_then(|lender| last[lender].take_if(|(of, _)| lender != user || of != room));
         if let Some((_, key)) = borrowed {

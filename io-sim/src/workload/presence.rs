@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::observe::history::CallId;
 use crate::observe::history::clients::ClientEvent;
+use crate::observe::situations::Situation;
 use crate::workload::client_codec::{PresenceChange, PresenceList};
 use crate::workload::users::{Mode, Request, Users};
 use crate::world::World;
@@ -111,10 +112,11 @@ impl World<'_> {
         if !one.tracks_presence {
             return;
         }
-        match one.rosters.get_mut(&room) {
-            Some(roster) if present => drop(roster.names.insert(name.clone())),
-            Some(roster) => drop(roster.names.remove(&name)),
-            None => {}
+        if let Some(Roster { names, state, .. }) = one.rosters.get_mut(&room) {
+            let changed = if present { names.insert(name.clone()) } else { names.remove(&name) };
+            if changed && *state == State::Listed {
+                self.situations.reach(Situation::PresencePushAfterRead);
+            }
         }
         let user = one.id;
         self.observe_client(ClientEvent::PresencePushed { user, room, name, present });

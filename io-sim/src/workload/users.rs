@@ -20,6 +20,7 @@ use crate::faults::{Drawn, Work};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{Asked, CallId, UserId, Way, What};
 use crate::observe::interner::Interner;
+use crate::observe::situations::Situation;
 use crate::workload::calls::ByCall;
 use crate::workload::client_codec::{self, key_text};
 use crate::workload::crowd::{Crowd, LOBBY};
@@ -653,6 +654,9 @@ impl World<'_> {
         let wanted = self.users.some_erasure(user, now).or_else(|| self.users.some_conflict(user));
         let wanted = wanted.or_else(|| self.users.some_churn(user));
         let wanted = wanted.unwrap_or_else(|| self.users.choose(user, now));
+        if std::mem::take(&mut self.users.keys.crossed_tenants) {
+            self.situations.reach(Situation::SameKeyInTwoTenants);
+        }
         self.make_call(user, wanted);
     }
 

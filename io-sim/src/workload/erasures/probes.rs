@@ -13,6 +13,7 @@ use tigerchat_core::wire::frame::{Command, FRAME_HEADER};
 use super::Erasers;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{Asked, SeenMessage, Way};
+use crate::observe::situations::Situation;
 use crate::workload::tenants;
 use crate::workload::users::{Mode, PAGE, Request};
 use crate::world::World;
@@ -47,6 +48,7 @@ impl World<'_> {
                 self.connect_to_any_edge(user);
             }
             let probe = self.choose_probe(user, room, seq);
+            self.situations.reach(Situation::ReadOfErased);
             self.make_call(user, probe);
         }
     }

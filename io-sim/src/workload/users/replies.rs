@@ -5,6 +5,7 @@ use tigerchat_core::errors::ErrorCode;
 use super::{Kind, REMEMBERED, Request, Subscription};
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::history::{CallId, Ends, What};
+use crate::observe::situations::Situation;
 use crate::workload::client_codec::{self, Frame};
 use crate::workload::presence::Roster;
 use crate::world::World;
@@ -130,6 +131,7 @@ impl World<'_> {
             ) => {
                 self.observe(refused);
                 if error == ErrorCode::KeyConflict {
+                    self.situations.reach(Situation::KeyConflict);
                     self.observe_client(ClientEvent::Conflict { user: id, call, seq });
                 }
             }
