@@ -17,6 +17,7 @@ use crate::store::history::reader::{self, Blocks, Direction, Ended};
 use crate::types::TenantId;
 use crate::wire::chat::{ANSWER_HEAD, AnswerHead, Query, RoomEvent};
 use crate::wire::codec::Malformed;
+use crate::wire::presence::PresenceQuery;
 use crate::wire::retention::RETAINED;
 
 /// Maximum number of blocks read for one answer, because all of them must be in memory at once. An answer that
@@ -109,7 +110,13 @@ pub(super) fn query(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     match Query::decode(query) {
-        Err(_) => refuse(chat, ErrorCode::Malformed, None, answer),
+        Err(_) => match PresenceQuery::decode(query) {
+            Err(_) => refuse(chat, ErrorCode::Malformed, None, answer),
+            Ok(page) => match chat.rooms.find(&chat.forest, page.tenant, page.room) {
+                None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
+                Some(id) => presence(chat, id, Some(&page), answer),
+            },
+        },
         Ok(Query::History { tenant, room, from, limit }) => match chat.rooms.find(&chat.forest, tenant, room)
         {
             None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
@@ -121,7 +128,7 @@ pub(super) fn query(
         },
         Ok(Query::Presence { tenant, room }) => match chat.rooms.find(&chat.forest, tenant, room) {
             None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
-            Some(id) => presence(chat, id, answer),
+            Some(id) => presence(chat, id, None, answer),
         },
         Ok(Query::Retention { tenant, room: "" }) => retention(chat, tenant, None, answer),
         Ok(Query::Retention { tenant, room }) => match chat.rooms.find(&chat.forest, tenant, room) {
@@ -178,10 +185,15 @@ fn history(
 }
 
 /// Allocates in order to sort, which is acceptable because reads are not on the commit path.
-fn presence(chat: &Chat, id: RoomId, answer: &mut dyn PutAnswer) {
+fn presence(chat: &Chat, id: RoomId, query: Option<&PresenceQuery<'_>>, answer: &mut dyn PutAnswer) {
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return };
-    let names = sorted(chat, id);
-    let written = names.iter().take_while(|name| {
+    let all = sorted(chat, id);
+    let (mut names, mut limit) = (&all[..], usize::MAX);
+    if let Some(query) = query {
+        page.of_thread([all.len() as u64, 0]);
+        (names, limit) = (&all[all.partition_point(|name| *name <= query.after)..], query.limit as usize);
+    }
+    let written = names.iter().take(limit).take_while(|name| {
         let len = u8::try_from(name.len()).expect("names are short");
         page.put([&[len], name.as_bytes()])
     });

@@ -164,7 +164,7 @@ impl Edge {
         }
         let Some(mut client) = self.connections.remove(&connection) else { return };
         if client.questions > 0 {
-            self.reads.forget(connection);
+            self.reads.forget(|reader, _| reader == Some(connection));
         }
         self.admission.release(&mut client);
         self.checks.set(connection, &mut client.check_at, None);

@@ -9,7 +9,7 @@ use super::page;
 use super::refusal::Refusal;
 use crate::errors::ErrorCode;
 use crate::types::ClusterId;
-use crate::wire::chat::Key;
+use crate::wire::chat::{Key, USER_NAME_MAX};
 use crate::wire::page::Span;
 
 /// A command of any transport.
@@ -155,6 +155,9 @@ fn room_method<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
         "history" => page::parse_json(members)?,
         "presence" => {
             let (after, limit) = (members.text("after")?, members.count("limit", u32::MAX)?);
+            if after.as_ref().is_some_and(|name| name.len() > USER_NAME_MAX) {
+                return Err(Refusal::of_member("after", "must be a user name"));
+            }
             let is_paged = after.is_some() || limit.is_some();
             let page = is_paged.then(|| (after.unwrap_or_default(), limit.unwrap_or(u32::MAX)));
             RoomMethod::Presence { page, read: Reading::parse(members)? }

@@ -10,6 +10,7 @@ use core::time::Duration;
 use super::EdgeLimits;
 use super::auth::User;
 use super::line::LineState;
+use super::presence::PresenceCursor;
 use super::rate::{Payer, Source};
 use crate::io::{EdgeEffect, EdgeEffects, Transport};
 use crate::pool::{Draft, Pool, SharedBuffer};
@@ -72,6 +73,10 @@ pub(super) struct Connection {
     pub(super) reads_next: usize,
     /// The connection is queued for a free read slot.
     pub(super) waits: bool,
+    /// A subscription's presence cursor may be behind its room.
+    pub(super) lags_presence: bool,
+    /// Presence buffers queued since the socket last accepted bytes.
+    pub(super) unread_batches: u8,
 }
 
 /// A client's cursor in a room.
@@ -86,6 +91,7 @@ pub(super) struct Subscription {
     pub(super) state: SubscriptionState,
     /// A read of its next page is in flight.
     pub(super) asked: bool,
+    pub(super) presence: PresenceCursor,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,6 +146,8 @@ impl Connection {
             broken: false,
             reads_next: 0,
             waits: false,
+            lags_presence: false,
+            unread_batches: 0,
         }
     }
 
@@ -239,7 +247,7 @@ impl Connection {
     /// Records that the socket accepted `bytes` bytes.
     pub(super) fn drained(&mut self, bytes: usize, now: Instant) {
         self.queued = self.queued.saturating_sub(bytes);
-        self.drained = now;
+        (self.drained, self.unread_batches) = (now, 0);
         if self.queued == 0 {
             self.handed = 0;
         }

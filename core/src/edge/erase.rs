@@ -9,7 +9,7 @@ use rand_chacha::rand_core::Rng as _;
 use super::Edge;
 use super::auth::User;
 use super::command::Reading;
-use super::reads::Purpose;
+use super::reads::{Purpose, Question};
 use super::refusal::Refusal;
 use super::session::Waiting;
 use crate::errors::ErrorCode;
@@ -37,7 +37,7 @@ impl Edge {
         let query = Query::History { tenant: user.tenant, room, from: seq, limit: 1 };
         // Read linearizably: each HTTP command has its own connection, which does not know the client's floor.
         let newest = Reading { linearizable: true, ..Reading::default() };
-        Ok(self.read(connection, Purpose::Erase { id, seq, key }, &query, newest, effects)?)
+        Ok(self.read(connection, Purpose::Erase { id, seq, key }, Question::Chat(query), newest, effects)?)
     }
 
     /// Continues an erasure with the result of reading the message.

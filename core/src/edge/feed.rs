@@ -85,6 +85,11 @@ impl Feed {
         if self.cursor == 0 || self.followings >= FOLLOW_REQUESTS_MAX { 0 } else { self.cursor + 1 }
     }
 
+    /// The last op of which any event has been received.
+    pub(super) fn last_seen(&self) -> u64 {
+        self.cursor + u64::from(self.parts > 0)
+    }
+
     pub(super) fn on_committed(&mut self, frame: &Frame, now: Instant) -> Step {
         let header = &frame.header;
         if header.follow_id() != self.nonce {

@@ -7,7 +7,8 @@
 //! | modules | job |
 //! |---|---|
 //! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
-//! | `rooms` | subscriptions, fan-out, presence |
+//! | `rooms` | subscriptions and fan-out |
+//! | `presence` | rosters, presence pushes, reports to the shard |
 //! | `serve`, `page`, `erase` | handling of client commands |
 //! | `envelope`, `command`, `body` | parsing of JSON commands |
 //! | `text`, `refusal` | encoding of replies and errors |
@@ -29,6 +30,7 @@ mod line;
 mod liveness;
 pub mod loads;
 mod page;
+mod presence;
 mod rate;
 mod reads;
 mod refusal;
@@ -39,7 +41,7 @@ mod text;
 mod timeouts;
 mod timers;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -53,6 +55,8 @@ use self::connection::Connection;
 use self::drain::Drain;
 use self::feed::{Feed, Step};
 use self::liveness::Busy;
+pub use self::presence::PRESENCE_COUNTS_ABOVE;
+use self::presence::{Batches, Presence};
 use self::rate::RateLimiter;
 pub use self::rate::{Rate, RateLimits};
 use self::reads::Reads;
@@ -81,8 +85,6 @@ const PLAIN: &str = "text/plain";
 const POOL_CONNECTIONS: u32 = 10_000;
 /// The number of connections beyond which the pool does not grow. Its free lists are allocated up front.
 const POOL_CONNECTIONS_MAX: u32 = 2_000_000;
-/// The default for [`Edge::set_presence_counts_above`].
-pub const PRESENCE_COUNTS_ABOVE: u32 = 1_000;
 
 /// An edge's startup configuration.
 #[derive(Clone, Debug)]
@@ -248,7 +250,7 @@ pub struct Edge {
     admission: Admission,
     rates: RateLimiter,
     drain: Option<Drain>,
-    presence_counts_above: u32,
+    presence: Presence,
     /// Connections that need attention at the end of the turn.
     touched: Vec<ConnectionId>,
     /// Reusable encoding buffers.
@@ -257,10 +259,6 @@ pub struct Edge {
     guests: u64,
     /// Something could not get a buffer during this turn.
     is_short: bool,
-    /// Presence changes that could not be queued for the shard yet.
-    unreported: BTreeSet<(TenantId, String, String)>,
-    /// When the shard first rejected a presence report because its table was full.
-    presence_refused_at: Option<Instant>,
     stats: EdgeStats,
 }
 
@@ -305,14 +303,12 @@ impl Edge {
             admission: Admission::default(),
             rates: RateLimiter::default(),
             drain: None,
-            presence_counts_above: PRESENCE_COUNTS_ABOVE,
+            presence: Presence::default(),
             touched: Vec::new(),
             scratch: Vec::new(),
             shared: Vec::new(),
             guests: 0,
             is_short: false,
-            unreported: BTreeSet::new(),
-            presence_refused_at: None,
             stats: EdgeStats::default(),
         }
     }
@@ -322,11 +318,6 @@ impl Edge {
     pub fn set_tokens(&mut self, tokens: Vec<TokenEntry>) {
         self.token_index = TokenIndex::new(&tokens);
         self.config.tokens = tokens;
-    }
-
-    /// Sets the number of users above which a room's presence is sent as counts to the clients that ask for it.
-    pub fn set_presence_counts_above(&mut self, users: u32) {
-        self.presence_counts_above = users;
     }
 
     /// Replaces the limits without closing any connection.
@@ -377,17 +368,23 @@ impl Edge {
             self.follow(effects);
         }
         self.admission.arriving.clear();
+        self.push_changed_rooms(effects);
         for at in 0..self.touched.len() {
             self.run_lines(self.touched[at], effects);
         }
+        self.report_rest();
         self.session.turn_ended(now.mono, &self.pool, effects);
         self.resume_waiting_reads(effects);
         let mut touched = core::mem::take(&mut self.touched);
+        let mut batches = Batches::default();
         for connection in touched.drain(..) {
+            if let Some(client) = self.connections.get_mut(&connection) {
+                client.touched = false;
+            }
+            self.resume_presence(connection, &mut batches, effects);
             self.read_on(connection, effects);
             let Some(client) = self.connections.get_mut(&connection) else { continue };
             client.flush(connection, effects);
-            client.touched = false;
             if client.broken || client.queued > client.unread_max {
                 self.close(connection, CloseCode::SLOW_CONSUMER, effects);
             }
@@ -468,6 +465,7 @@ impl Edge {
             self.stats.ignored += 1;
             return;
         }
+        let cursor = self.feed.cursor;
         match header.command() {
             Command::Reply => match self.session.on_reply(frame, self.now.mono) {
                 Answered::Nothing => self.stats.ignored += 1,
@@ -490,7 +488,10 @@ impl Edge {
             }
             Command::Committed => match self.feed.on_committed(frame, self.now.mono) {
                 Step::Take => self.on_events(frame.body(), header.op.get(), effects),
-                Step::Reset => self.feed_was_reset(),
+                Step::Reset => {
+                    self.reload_rosters(cursor);
+                    self.feed_was_reset();
+                }
                 Step::Gap => self.feed.follow_due = true,
                 Step::Old => {}
             },
@@ -530,7 +531,7 @@ impl Edge {
             self.close(connection, CloseCode::GOING_AWAY, effects);
         }
         // No clients remain. They retry their unanswered commands elsewhere, with the same keys.
-        self.unreported.clear();
+        self.presence.unreported.clear();
         self.session.forget_requests();
     }
 
@@ -582,10 +583,9 @@ impl Edge {
     fn sweep(&mut self, effects: &mut EdgeEffects) {
         let (now, retry) = (self.now.mono, self.timeouts.presence_retry);
         self.sweep_at = now.after(SWEEP_EVERY);
-        if self.presence_refused_at.take_if(|since| now.since(*since) >= retry).is_some() {
+        if self.presence.refused_at.take_if(|since| now.since(*since) >= retry).is_some() {
             self.report_presence();
         }
-        self.report_rest();
         for waiter in self.session.overdue(now) {
             self.give_up(waiter, ErrorCode::OutcomeUnknown, effects);
         }
@@ -629,28 +629,6 @@ impl Edge {
         write(&mut self.scratch, client.transport);
         let bytes = text::end(&mut self.scratch, client.transport);
         client.say(connection, bytes, &self.pool, effects);
-    }
-
-    /// Sends one client a frame that goes to many. It is encoded once per encoding, and copied only for a
-    /// client that is behind.
-    fn frame_for_many(
-        &mut self,
-        connection: ConnectionId,
-        encoded: &mut Encoded,
-        write: impl Fn(&mut Vec<u8>, Transport),
-        effects: &mut EdgeEffects,
-    ) {
-        let Some(client) = self.connections.get_mut(&connection) else { return };
-        self.busy.note(connection, client, self.now.mono);
-        let transport = client.transport;
-        let slot = &mut encoded[usize::from(transport == Transport::Line)];
-        if slot.is_none() {
-            *slot = encode(&mut self.shared, transport, &self.pool, |out| write(out, transport));
-        }
-        match slot {
-            Some(bytes) if !client.is_behind() => client.share(connection, bytes, effects),
-            _ => self.frame_for(connection, write, effects),
-        }
     }
 
     fn send_error(

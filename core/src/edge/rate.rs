@@ -102,7 +102,9 @@ impl Buckets {
         hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         let first = (hash >> 32) as usize % (BUCKETS / WAYS) * WAYS;
-        let rank = |at: &usize| (self.cells[*at].0 != key, self.cells[*at].1);
+        // An unused cell is all zeros, and is not the bucket of key zero.
+        let rank =
+            |at: &usize| (self.cells[*at].0 != key || self.cells[*at].1 == Instant(0), self.cells[*at].1);
         (first..first + WAYS).min_by_key(rank).expect("a set is not empty")
     }
 

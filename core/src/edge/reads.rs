@@ -2,6 +2,10 @@
 //! than the client's floor.
 //!
 //! Invariant: a read is retried until it is answered or fails with an error, and only one answer is used.
+//!
+//! Invariant: a client is told that something does not exist only from state that includes all that was
+//! committed before its command. A read with a negative answer is suspended, one linearizable read gives all
+//! suspended reads a new floor, and they are repeated.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -14,19 +18,25 @@ use super::connection::GATHER;
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::SharedBuffer;
-use crate::types::{ConnectionId, Instant, ReplicaId};
+use crate::types::{ConnectionId, Instant, ReplicaId, TenantId};
 use crate::wire::chat::{AnswerHead, Key, Query};
 use crate::wire::codec::Reader;
 use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
+use crate::wire::presence::PresenceQuery;
 
 /// Maximum bytes of an encoded query.
 const QUERY: usize = 256;
-/// Maximum reads in flight.
+/// Maximum reads in flight. The last slot is reserved for a barrier.
 pub(super) const READS_MAX: usize = 1024;
 /// Read slots reserved for subscriptions, so that history requests cannot starve subscribers that are catching
 /// up.
 const FOR_SUBSCRIPTIONS: usize = 256;
+/// Maximum reads of subscriptions and rosters that await their first answer. Thousands at once would overflow
+/// the link's queue and the replica's, so the others wait at the edge, where they cannot time out.
+const WINDOW: usize = 64;
+/// Time after which an unanswered read no longer counts against the window.
+const WINDOW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What an answer is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,16 +59,51 @@ pub(super) enum Purpose {
         seq: u64,
         key: Key,
     },
+    /// The next page of a room's roster.
+    Roster {
+        room: usize,
+    },
+    /// Learns the shard's commit number for the suspended reads.
+    Barrier,
+}
+
+impl Purpose {
+    /// The id of the command that the read answers, if it counts against its client's `questions`.
+    fn command(self) -> Option<u64> {
+        match self {
+            Self::History { id, .. } | Self::Presence { id } | Self::Erase { id, .. } => Some(id),
+            Self::Subscription { .. } | Self::Roster { .. } | Self::Barrier => None,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Question<'a> {
+    Chat(Query<'a>),
+    Presence(PresenceQuery<'a>),
+}
+
+/// Whether a negative answer to a read can be passed on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Confirmation {
+    Missing,
+    /// Suspended after a negative answer, until a barrier starts.
+    Wanted,
+    /// Suspended until the barrier in flight is answered.
+    Pending,
+    Given,
 }
 
 #[derive(Debug)]
 struct Read {
     nonce: u128,
-    connection: ConnectionId,
+    connection: Option<ConnectionId>,
     purpose: Purpose,
     floor: u64,
     /// The answer must include everything committed when the read started, not only the replica's local state.
     linearizable: bool,
+    confirmation: Confirmation,
+    is_in_window: bool,
     query: SharedBuffer,
     replica: ReplicaId,
     asked: Instant,
@@ -74,6 +119,9 @@ pub(super) struct Reads {
     list: Vec<Read>,
     /// No read needs a retry before this time.
     due: Instant,
+    in_window: usize,
+    /// Some read may be waiting for a barrier to start.
+    wants_barrier: bool,
     /// Connections whose subscriptions are waiting for a read slot, served in FIFO order.
     waiting: VecDeque<ConnectionId>,
 }
@@ -85,44 +133,68 @@ impl Reads {
 
     fn push(&mut self, read: Read) {
         self.due = if self.list.is_empty() { read.again } else { self.due.min(read.again) };
+        self.in_window += usize::from(read.is_in_window);
         self.list.push(read);
+    }
+
+    fn leave_window(&mut self, at: usize) {
+        self.in_window -= usize::from(core::mem::take(&mut self.list[at].is_in_window));
     }
 
     pub(super) fn holds(&self) -> usize {
         self.list.len()
     }
 
-    /// Whether there is a slot for a read that is not a subscription's.
-    pub(super) fn has_space(&self) -> bool {
-        self.list.len() < READS_MAX - FOR_SUBSCRIPTIONS
+    fn has_slot(&self, purpose: Purpose) -> bool {
+        match purpose {
+            Purpose::Barrier => self.list.len() < READS_MAX,
+            Purpose::Subscription { .. } | Purpose::Roster { .. } => self.has_window(),
+            _ => self.list.len() < READS_MAX - FOR_SUBSCRIPTIONS,
+        }
     }
 
-    pub(super) fn forget(&mut self, connection: ConnectionId) {
-        self.list.retain(|read| read.connection != connection);
+    fn has_window(&self) -> bool {
+        self.list.len() < READS_MAX - 1 && self.in_window < WINDOW
     }
 
-    pub(super) fn forget_room(&mut self, connection: ConnectionId, room: usize) {
-        self.list
-            .retain(|read| (read.connection, read.purpose) != (connection, Purpose::Subscription { room }));
+    /// Drops the reads that match.
+    pub(super) fn forget(&mut self, matches: impl Fn(Option<ConnectionId>, Purpose) -> bool) {
+        for read in self.list.extract_if(.., |read| matches(read.connection, read.purpose)) {
+            self.in_window -= usize::from(read.is_in_window);
+        }
     }
+}
+
+/// Whether a replica that is behind can give this error where the primary would not.
+fn is_negative(error: ErrorCode) -> bool {
+    matches!(error, ErrorCode::RoomUnknown | ErrorCode::PositionAhead | ErrorCode::ParentUnknown)
 }
 
 impl Edge {
     /// Starts a read. Fails with `Overloaded` if there is no free slot or buffer.
     pub(super) fn ask(
         &mut self,
-        connection: ConnectionId,
+        connection: Option<ConnectionId>,
         purpose: Purpose,
-        query: &Query<'_>,
+        question: Question<'_>,
         (floor, linearizable): (u64, bool),
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
-        if self.reads.list.len() >= READS_MAX {
+        if !self.reads.has_slot(purpose) {
             return Err(ErrorCode::Overloaded);
         }
         let mut draft = self.pool.draft(QUERY).ok_or(ErrorCode::Overloaded)?;
+        let encoded = match question {
+            Question::Chat(query) => query.encode(&mut draft),
+            Question::Presence(query) => query.encode(&mut draft),
+        };
         // Only the room name can make a query too long.
-        query.encode(&mut draft).map_err(|_| ErrorCode::RoomNameInvalid)?;
+        encoded.map_err(|_| ErrorCode::RoomNameInvalid)?;
+        let client = connection.and_then(|connection| self.connections.get_mut(&connection));
+        let is_confirmed = linearizable && client.as_ref().is_none_or(|client| client.opening_rooms == 0);
+        if let Some(client) = client {
+            client.questions += u32::from(purpose.command().is_some());
+        }
         let now = self.now.mono;
         let read = Read {
             nonce: u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64()),
@@ -130,6 +202,8 @@ impl Edge {
             purpose,
             floor,
             linearizable,
+            confirmation: if is_confirmed { Confirmation::Given } else { Confirmation::Missing },
+            is_in_window: matches!(purpose, Purpose::Subscription { .. } | Purpose::Roster { .. }),
             query: draft.seal(),
             replica: if linearizable { self.session.primary } else { self.feed.replica },
             asked: now,
@@ -143,20 +217,23 @@ impl Edge {
     }
 
     fn end_read(&mut self, at: usize) -> Read {
+        self.reads.leave_window(at);
         let read = self.reads.list.swap_remove(at);
-        if let Some(client) = self.connections.get_mut(&read.connection)
-            && !matches!(read.purpose, Purpose::Subscription { .. })
-        {
-            client.questions -= 1;
+        if let Some(client) = read.connection.and_then(|connection| self.connections.get_mut(&connection)) {
+            client.questions -= u32::from(read.purpose.command().is_some());
         }
         read
     }
 
-    /// Gives free read slots to the connections that are waiting for one.
+    /// Gives free read slots in turn to the rosters and the connections that are waiting for one.
     pub(super) fn resume_waiting_reads(&mut self, effects: &mut EdgeEffects) {
-        while self.reads.list.len() < READS_MAX
-            && let Some(connection) = self.reads.waiting.pop_front()
-        {
+        self.start_barrier(effects);
+        while self.reads.has_window() {
+            let has_loaded = self.load_next_roster(effects);
+            let Some(connection) = self.reads.has_window().then(|| self.reads.waiting.pop_front()).flatten()
+            else {
+                if has_loaded { continue } else { return }
+            };
             let Some(client) = self.connections.get_mut(&connection) else { continue };
             client.waits = false;
             if !self.read_on(connection, effects) {
@@ -178,6 +255,41 @@ impl Edge {
         }
     }
 
+    /// Starts a barrier for the suspended reads, unless one is in flight. A read stays out of it until its
+    /// client's `room_open` commands are answered, so that it sees those rooms.
+    fn start_barrier(&mut self, effects: &mut EdgeEffects) {
+        if !self.reads.wants_barrier || self.reads.list.iter().any(|read| read.purpose == Purpose::Barrier) {
+            return;
+        }
+        let is_ready = |edge: &Self, at: usize| {
+            let read = &edge.reads.list[at];
+            let client = read.connection.and_then(|connection| edge.connections.get(&connection));
+            read.confirmation == Confirmation::Wanted && client.is_none_or(|client| client.opening_rooms == 0)
+        };
+        let ready: Vec<usize> = (0..self.reads.list.len()).filter(|at| is_ready(self, *at)).collect();
+        // No room has this name. Only the answer's commit number matters.
+        let question = Question::Chat(Query::History { tenant: TenantId(0), room: "", from: 0, limit: 0 });
+        if !ready.is_empty() && self.ask(None, Purpose::Barrier, question, (0, true), effects).is_ok() {
+            ready.into_iter().for_each(|at| self.reads.list[at].confirmation = Confirmation::Pending);
+        }
+        self.reads.wants_barrier =
+            self.reads.list.iter().any(|read| read.confirmation == Confirmation::Wanted);
+    }
+
+    /// Repeats the reads that waited for the barrier, with its commit number as their floor.
+    fn pass_barrier(&mut self, commit: u64, effects: &mut EdgeEffects) {
+        let (now, again) = (self.now.mono, self.now.mono.after(self.timeouts.read_retry));
+        for at in 0..self.reads.list.len() {
+            let read = &mut self.reads.list[at];
+            if read.confirmation == Confirmation::Pending {
+                (read.confirmation, read.floor) = (Confirmation::Given, read.floor.max(commit));
+                (read.asked, read.again, read.patience) = (now, again, self.timeouts.read_behind);
+                effects.push(self.question(&self.reads.list[at]));
+            }
+        }
+        self.reads.due = self.reads.due.min(again);
+    }
+
     fn question(&self, read: &Read) -> EdgeEffect {
         let mut frame = self.session.frame(Command::Query);
         frame.header.set_question_id(read.nonce);
@@ -195,12 +307,18 @@ impl Edge {
         let now = self.now.mono;
         let mut at = 0;
         while at < self.reads.list.len() {
-            let read = &mut self.reads.list[at];
-            if now.since(read.since) >= self.timeouts.read {
+            let age = now.since(self.reads.list[at].since);
+            if age >= self.timeouts.read {
                 let read = self.end_read(at);
                 self.gave_up(read.connection, read.purpose, effects);
+                // That may have removed other reads too.
+                at = 0;
                 continue;
             }
+            if age >= WINDOW_TIMEOUT {
+                self.reads.leave_window(at);
+            }
+            let read = &mut self.reads.list[at];
             if read.again <= now {
                 if read.linearizable {
                     read.replica = self.session.primary;
@@ -219,13 +337,35 @@ impl Edge {
         self.reads.due = self.reads.list.iter().map(|read| read.again).min().unwrap_or_default();
     }
 
-    fn gave_up(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
-        match purpose {
-            Purpose::History { id, .. } | Purpose::Presence { id } | Purpose::Erase { id, .. } => {
-                self.send_error(connection, id, ErrorCode::Behind, effects);
-                self.close_if_http(connection, effects);
+    fn gave_up(&mut self, connection: Option<ConnectionId>, purpose: Purpose, effects: &mut EdgeEffects) {
+        match (connection, purpose) {
+            (Some(connection), Purpose::Subscription { room }) => {
+                self.subscription_unanswered(connection, room, effects);
             }
-            Purpose::Subscription { room } => self.subscription_unanswered(connection, room, effects),
+            (Some(connection), _) => self.fail_read(connection, purpose, ErrorCode::Behind, effects),
+            (None, Purpose::Roster { room }) => {
+                self.presence.to_load.insert(room);
+            }
+            (None, _) => {
+                for read in
+                    self.reads.list.iter_mut().filter(|read| read.confirmation == Confirmation::Pending)
+                {
+                    (read.confirmation, self.reads.wants_barrier) = (Confirmation::Wanted, true);
+                }
+            }
+        }
+    }
+
+    fn fail_read(
+        &mut self,
+        connection: ConnectionId,
+        purpose: Purpose,
+        error: ErrorCode,
+        effects: &mut EdgeEffects,
+    ) {
+        if let Some(id) = purpose.command() {
+            self.send_error(connection, id, error, effects);
+            self.close_if_http(connection, effects);
         }
     }
 
@@ -238,69 +378,90 @@ impl Edge {
 
     /// Whether a client already holds buffers or has another read in flight.
     fn has_fair_share(&self, connection: ConnectionId) -> bool {
-        let questions = self.reads.list.iter().filter(|read| read.connection == connection).count();
-        questions > 1 || self.connections.get(&connection).is_some_and(|client| client.queued > 0)
+        self.connections.get(&connection).is_some_and(|client| {
+            let pages = client.subscriptions.iter().filter(|one| one.asked).count();
+            client.questions as usize + pages > 1 || client.queued > 0
+        })
     }
 
     /// Drops an answer because buffers are scarce and this client already has its share. Its subscriptions
     /// resume when it drains its output or its other read completes.
     fn shed_answer(&mut self, connection: ConnectionId, purpose: Purpose, effects: &mut EdgeEffects) {
-        match purpose {
-            Purpose::History { id, .. } | Purpose::Presence { id } | Purpose::Erase { id, .. } => {
-                self.send_error(connection, id, ErrorCode::Overloaded, effects);
-                self.close_if_http(connection, effects);
-            }
-            Purpose::Subscription { room } => {
-                let client = self.connections.get_mut(&connection);
-                if let Some(subscription) = client.and_then(|client| client.subscription(room)) {
-                    subscription.asked = false;
-                }
-            }
+        if let Purpose::Subscription { room } = purpose
+            && let Some(subscription) =
+                self.connections.get_mut(&connection).and_then(|one| one.subscription(room))
+        {
+            subscription.asked = false;
         }
+        self.fail_read(connection, purpose, ErrorCode::Overloaded, effects);
     }
 
     pub(super) fn on_answer(&mut self, frame: &Frame, effects: &mut EdgeEffects) {
-        let nonce = frame.header.question_id();
-        let now = self.now.mono;
-        let Some(at) = self.reads.list.iter().position(|read| read.nonce == nonce) else {
-            self.stats.ignored += 1;
-            return;
+        let (nonce, commit, now) = (frame.header.question_id(), frame.header.commit.get(), self.now.mono);
+        let is_awaited = |read: &Read| {
+            read.nonce == nonce && matches!(read.confirmation, Confirmation::Missing | Confirmation::Given)
         };
         let mut reader = Reader::new(frame.body());
-        let Ok(head) = AnswerHead::decode(&mut reader) else {
+        let (Some(at), Ok(head)) =
+            (self.reads.list.iter().position(is_awaited), AnswerHead::decode(&mut reader))
+        else {
             self.stats.ignored += 1;
             return;
         };
-        let is_short = self.is_short_for(frame.body().len());
-        if is_short && self.has_fair_share(self.reads.list[at].connection) {
-            let Read { connection, purpose, .. } = self.end_read(at);
+        self.reads.leave_window(at);
+        let Read { connection, purpose, .. } = self.reads.list[at];
+        let is_short = connection.is_some() && self.is_short_for(frame.body().len());
+        if let Some(connection) = connection.filter(|connection| is_short && self.has_fair_share(*connection))
+        {
+            self.end_read(at);
             return self.shed_answer(connection, purpose, effects);
         }
-        let is_behind =
-            head.error == Some(ErrorCode::Behind) || frame.header.commit.get() < self.reads.list[at].floor;
+        let floor = self.presence_floor(&self.reads.list[at].query);
+        let read = &mut self.reads.list[at];
+        read.floor = read.floor.max(floor);
+        let is_behind = head.error == Some(ErrorCode::Behind) || commit < read.floor;
         if is_behind || is_short {
-            let read = &mut self.reads.list[at];
             let soon = now.after(read.patience);
             (read.again, read.patience) = (soon, (read.patience * 2).min(self.timeouts.read_retry));
             self.reads.due = self.reads.due.min(soon);
             return;
         }
-        let Read { connection, purpose, query, .. } = self.end_read(at);
-        let commit = frame.header.commit.get();
-        if let Some(client) = self.connections.get_mut(&connection) {
+        if read.confirmation == Confirmation::Missing && head.error.is_some_and(is_negative) {
+            (read.confirmation, read.again) = (Confirmation::Wanted, read.since.after(self.timeouts.read));
+            self.reads.wants_barrier = true;
+            return;
+        }
+        let read = self.end_read(at);
+        self.use_answer(&read, &head, commit, reader, effects);
+    }
+
+    fn use_answer(
+        &mut self,
+        read: &Read,
+        head: &AnswerHead,
+        commit: u64,
+        reader: Reader<'_>,
+        effects: &mut EdgeEffects,
+    ) {
+        if let Some(client) = read.connection.and_then(|connection| self.connections.get_mut(&connection)) {
             client.floor = client.floor.max(commit);
         }
-        match purpose {
-            Purpose::History { id, thread } => {
-                self.history_page(connection, (id, thread), &head, reader, effects);
+        match (read.connection, read.purpose) {
+            (_, Purpose::Barrier) => self.pass_barrier(commit, effects),
+            (_, Purpose::Roster { room }) => self.roster_page(room, head, commit, reader),
+            (Some(connection), Purpose::History { id, thread }) => {
+                self.history_page(connection, (id, thread), head, reader, effects);
             }
-            Purpose::Presence { id } => self.present(connection, id, &head, reader, effects),
-            Purpose::Erase { id, seq, key } => {
-                self.erase_what_was_read(connection, (id, seq, key), &query, &head, reader, effects);
+            (Some(connection), Purpose::Presence { id }) => {
+                self.list_presence((connection, id), &read.query, head, commit, reader, effects);
             }
-            Purpose::Subscription { room } => {
-                self.subscription_page(connection, room, &head, commit, reader, effects);
+            (Some(connection), Purpose::Erase { id, seq, key }) => {
+                self.erase_what_was_read(connection, (id, seq, key), &read.query, head, reader, effects);
             }
+            (Some(connection), Purpose::Subscription { room }) => {
+                self.subscription_page(connection, room, head, commit, reader, effects);
+            }
+            (None, _) => unreachable!("a client's read has its connection"),
         }
     }
 }

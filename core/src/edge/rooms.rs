@@ -1,24 +1,23 @@
-//! The rooms that this edge's clients subscribe to: subscriptions, fan-out and presence.
+//! The rooms that this edge's clients subscribe to: subscriptions and fan-out.
 //!
 //! Invariant: a cursor advances only by its next event, taken from the live stream if possible and otherwise
 //! from history. Events that are lost, duplicated or reordered on the way to the edge cannot affect what a
 //! client receives (H52, H53).
 
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::command::Since;
 use super::connection::{Connection, Subscription, SubscriptionState};
-use super::reads::Purpose;
+use super::presence::{PresenceCursor, RoomPresence};
+use super::reads::{Purpose, Question};
 use super::refusal::Refusal;
-use super::session::{Waiter, Waiting};
 use super::{Edge, Encoded, encode, line, text};
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
 use crate::types::{ConnectionId, TenantId};
-use crate::wire::chat::{AnswerHead, Command as ChatCommand, MessageEvent, Query, RoomEvent};
+use crate::wire::chat::{AnswerHead, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
 
 /// Messages per page while catching up.
@@ -30,20 +29,19 @@ const PAGES: usize = 4;
 #[derive(Debug)]
 pub(super) struct Room {
     pub(super) tenant: TenantId,
-    pub(super) name: String,
+    pub(super) name: Arc<str>,
     /// Zero until learned from a page or an event.
     epoch: u64,
     /// The highest sequence seen on the feed.
     seen: u64,
-    subscribers: Vec<ConnectionId>,
-    /// This edge's users in the room, each with their number of subscribed connections.
-    users: BTreeMap<Arc<str>, u32>,
+    pub(super) subscribers: Vec<ConnectionId>,
+    pub(super) presence: RoomPresence,
 }
 
 /// All rooms with subscribers. A room keeps its index as long as it has any.
 #[derive(Debug, Default)]
 pub(super) struct Rooms {
-    index: BTreeMap<TenantId, BTreeMap<String, usize>>,
+    index: BTreeMap<TenantId, BTreeMap<Arc<str>, usize>>,
     list: Vec<Option<Room>>,
     free: Vec<usize>,
     pub(super) subscriptions: u64,
@@ -60,22 +58,27 @@ impl Rooms {
         self.list.get(room)?.as_ref()
     }
 
-    fn get_mut(&mut self, room: usize) -> Option<&mut Room> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (usize, &mut Room)> {
+        self.list.iter_mut().enumerate().filter_map(|(at, room)| Some((at, room.as_mut()?)))
+    }
+
+    pub(super) fn get_mut(&mut self, room: usize) -> Option<&mut Room> {
         self.list.get_mut(room)?.as_mut()
     }
 
-    fn find_or_make(&mut self, tenant: TenantId, name: &str) -> usize {
+    /// `op` is the last op of which the feed has delivered any event.
+    fn find_or_make(&mut self, tenant: TenantId, name: &str, op: u64) -> usize {
         if let Some(room) = self.find(tenant, name) {
             return room;
         }
-        let (subscribers, users) = (Vec::new(), BTreeMap::new());
-        let room = Room { tenant, name: name.to_string(), epoch: 0, seen: 0, subscribers, users };
+        let (name, presence) = (Arc::<str>::from(name), RoomPresence::new(op));
+        let room = Room { tenant, name: name.clone(), epoch: 0, seen: 0, subscribers: Vec::new(), presence };
         let at = self.free.pop().unwrap_or(self.list.len());
         if at == self.list.len() {
             self.list.push(None);
         }
         self.list[at] = Some(room);
-        self.index.entry(tenant).or_default().insert(name.to_string(), at);
+        self.index.entry(tenant).or_default().insert(name, at);
         at
     }
 
@@ -116,13 +119,6 @@ impl Rooms {
     }
 }
 
-/// The waiter for presence commands, whose outcome no client awaits.
-const NOBODY: Waiter = Waiter { connection: ConnectionId(0), id: 0, what: Waiting::Nobody };
-
-fn presence_of<'a>(tenant: TenantId, room: &'a str, user: &'a str, enters: bool) -> ChatCommand<'a> {
-    if enters { ChatCommand::Enter { tenant, room, user } } else { ChatCommand::Leave { tenant, room, user } }
-}
-
 impl Edge {
     /// Adds a subscription. Its first page is requested at the end of the turn, and the command is answered
     /// when that page arrives.
@@ -132,6 +128,7 @@ impl Edge {
         id: u64,
         name: &str,
         since: Since,
+        wants_counts: bool,
         effects: &mut EdgeEffects,
     ) {
         let Some(client) = self.connections.get(&connection) else { return };
@@ -152,7 +149,7 @@ impl Edge {
             Since::Last(last) => (0, last),
             Since::Position { seq, .. } => (seq.saturating_add(1), CATCH_UP),
         };
-        let at = self.rooms.find_or_make(user.tenant, name);
+        let at = self.rooms.find_or_make(user.tenant, name, self.feed.last_seen());
         let slot = self.rooms.enter(at, connection, client.subscriptions.len());
         let epoch = if let Since::Position { epoch: Some(epoch), .. } = since { epoch } else { 0 };
         let state = SubscriptionState::Opening { id, epoch, limit };
@@ -161,7 +158,8 @@ impl Edge {
             // Most connections have one subscription, and `push` would allocate space for four.
             client.subscriptions.reserve_exact(1);
         }
-        client.subscriptions.push(Subscription { room: at, slot, next, state, asked: false });
+        let presence = PresenceCursor::new(wants_counts);
+        client.subscriptions.push(Subscription { room: at, slot, next, state, asked: false, presence });
         self.touch(connection);
     }
 
@@ -177,7 +175,14 @@ impl Edge {
         let Some(index) = client.subscriptions.iter().position(|one| one.room == room) else { return };
         let Subscription { slot, asked, .. } = client.subscriptions.remove(index);
         if asked {
-            self.reads.forget_room(connection, room);
+            self.reads.forget(|reader, purpose| {
+                (reader, purpose) == (Some(connection), Purpose::Subscription { room })
+            });
+        }
+        if self.rooms.get(room).is_some_and(|room| room.subscribers.len() == 1 && room.presence.is_loading())
+            && !self.presence.to_load.remove(&room)
+        {
+            self.reads.forget(|_, purpose| purpose == Purpose::Roster { room });
         }
         if let Some(moved) = self.rooms.leave(room, slot, client.subscriptions.len()) {
             let moved = self.connections.get_mut(&moved).and_then(|client| client.subscription(room));
@@ -195,59 +200,6 @@ impl Edge {
         self.drop_subscription(connection, room);
     }
 
-    /// Counts a user's connection into or out of a room. Only the first and the last are reported to the shard.
-    pub(super) fn count_user(&mut self, connection: ConnectionId, at: usize, name: &Arc<str>, enters: bool) {
-        let Some(room) = self.rooms.get_mut(at) else { return };
-        let before = room.users.get(name).copied().unwrap_or(0);
-        let after = if enters { before + 1 } else { before.saturating_sub(1) };
-        if after == 0 {
-            room.users.remove(name);
-        } else if before == 0 {
-            room.users.insert(name.clone(), after);
-        } else if let Some(count) = room.users.get_mut(name) {
-            *count = after;
-        }
-        if (before == 0) != (after == 0) {
-            self.report(connection, at, name, enters);
-        }
-    }
-
-    /// Reports to the shard that a user entered or left. A report that cannot be queued is retried later.
-    fn report(&mut self, connection: ConnectionId, at: usize, name: &str, enters: bool) {
-        let Some(room) = self.rooms.get(at) else { return };
-        let command = presence_of(room.tenant, &room.name, name, enters);
-        let client = self.connections.get_mut(&connection).filter(|client| enters && client.line.is_some());
-        let waiter =
-            if client.is_some() { Waiter { connection, id: 0, what: Waiting::Enter } } else { NOBODY };
-        if !self.session.push(&command, waiter, self.now.mono, &self.pool) {
-            self.unreported.insert((room.tenant, room.name.clone(), name.to_string()));
-        } else if let Some(client) = client {
-            client.in_flight += 1;
-        }
-    }
-
-    /// Reports all present users, for example to a new session.
-    pub(super) fn report_presence(&mut self) {
-        for room in self.rooms.list.iter().flatten() {
-            let names = room.users.keys();
-            self.unreported.extend(names.map(|name| (room.tenant, room.name.clone(), name.to_string())));
-        }
-        self.report_rest();
-    }
-
-    /// Retries deferred reports using the current state, so that a user who has left does not stay present.
-    pub(super) fn report_rest(&mut self) {
-        while let Some((tenant, name, user)) = self.unreported.pop_first() {
-            let room = self.rooms.find(tenant, &name).and_then(|at| self.rooms.get(at));
-            let is_here = room.is_some_and(|room| room.users.contains_key(&*user));
-            let command = presence_of(tenant, &name, &user, is_here);
-            if !self.session.push(&command, NOBODY, self.now.mono, &self.pool) {
-                self.unreported.insert((tenant, name, user));
-                return;
-            }
-        }
-    }
-
     /// Delivers the events of an op, in order.
     pub(super) fn on_events(&mut self, events: &[u8], op: u64, effects: &mut EdgeEffects) {
         let mut reader = Reader::new(events);
@@ -255,7 +207,9 @@ impl Edge {
             match RoomEvent::decode(&mut reader) {
                 Ok(RoomEvent::Message(message)) => self.deliver(&message, op, effects),
                 Ok(RoomEvent::Presence { tenant, room, user, present }) => {
-                    self.presence_changed(tenant, room, user, (present, op), effects);
+                    if let Some(at) = self.rooms.find(tenant, room) {
+                        self.presence_changed(at, user, present, op);
+                    }
                 }
                 Ok(RoomEvent::Opened { .. }) => {}
                 Err(_) => {
@@ -307,31 +261,6 @@ impl Edge {
         }
     }
 
-    fn presence_changed(
-        &mut self,
-        tenant: TenantId,
-        name: &str,
-        user: &str,
-        (present, op): (bool, u64),
-        effects: &mut EdgeEffects,
-    ) {
-        let Some(at) = self.rooms.find(tenant, name) else { return };
-        let subscribers = self.rooms.get(at).expect("found").subscribers.len();
-        let mut encoded = Encoded::default();
-        for index in 0..subscribers {
-            let connection = self.rooms.get(at).expect("found").subscribers[index];
-            let Some(client) = self.connections.get_mut(&connection) else { continue };
-            let subscription = client.subscription(at);
-            if subscription.is_some_and(|one| !matches!(one.state, SubscriptionState::Opening { .. })) {
-                // Raise the floor, so that a later presence read includes this change.
-                client.floor = client.floor.max(op);
-                let write =
-                    |out: &mut Vec<u8>, transport| write_presence(out, transport, name, user, present);
-                self.frame_for_many(connection, &mut encoded, write, effects);
-            }
-        }
-    }
-
     /// After a feed jump, makes every live subscription catch up from history.
     pub(super) fn feed_was_reset(&mut self) {
         for (connection, client) in &mut self.connections {
@@ -367,7 +296,7 @@ impl Edge {
             let (tenant, name) = (room.tenant, room.name.clone());
             let query = Query::History { tenant, room: &name, from, limit };
             let purpose = Purpose::Subscription { room: at };
-            if self.ask(connection, purpose, &query, (floor, false), effects).is_err() {
+            if self.ask(Some(connection), purpose, Question::Chat(query), (floor, false), effects).is_err() {
                 self.wait_to_read(connection);
                 return false;
             }
@@ -456,7 +385,7 @@ impl Edge {
         // now would miss messages 85 to 100, which were in the skipped ops.
         if next > seen && commit >= self.feed.jumped_to {
             subscription.state = SubscriptionState::Live;
-            let name = self.rooms.get(at).map_or(String::new(), |room| room.name.clone());
+            let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
             self.frame_for(connection, |out, transport| write_live(out, transport, &name, next - 1), effects);
         } else {
             subscription.state = SubscriptionState::CatchingUp;
@@ -473,15 +402,12 @@ impl Edge {
         head: &AnswerHead,
         effects: &mut EdgeEffects,
     ) {
-        let Some(user) = self.connections.get(&connection).and_then(|client| client.user.clone()) else {
-            return;
-        };
         if let Some(subscription) =
             self.connections.get_mut(&connection).and_then(|client| client.subscription(at))
         {
             subscription.state = SubscriptionState::CatchingUp;
         }
-        let name = self.rooms.get(at).map_or(String::new(), |room| room.name.clone());
+        let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
         let Some(client) = self.connections.get(&connection) else { return };
         let op = client.floor;
         self.frame_for(
@@ -489,7 +415,7 @@ impl Edge {
             |out, transport| write_subscribed(out, transport, id, &name, (next, op), head),
             effects,
         );
-        self.count_user(connection, at, &user.name, true);
+        self.begin_presence(connection, at);
     }
 
     fn lost_subscription(
@@ -500,7 +426,7 @@ impl Edge {
         head: &AnswerHead,
         effects: &mut EdgeEffects,
     ) {
-        let name = self.rooms.get(at).map_or(String::new(), |room| room.name.clone());
+        let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
         self.unsubscribe(connection, at);
         let first = head.first;
         self.frame_for(connection, |out, transport| write_lost(out, transport, &name, error, first), effects);
@@ -518,21 +444,7 @@ fn write_event(out: &mut Vec<u8>, transport: Transport, message: &MessageEvent<'
     text::text(out, "}}");
 }
 
-fn write_presence(out: &mut Vec<u8>, transport: Transport, room: &str, user: &str, present: bool) {
-    if transport == Transport::Line {
-        text::text(out, "* ");
-        text::text(out, user);
-        text::text(out, if present { " came into " } else { " left " });
-        return text::text(out, room);
-    }
-    text::text(out, "{\"push\":{\"room\":");
-    text::string(out, room);
-    text::text(out, ",\"presence\":{\"user\":");
-    text::string(out, user);
-    text::text(out, if present { ",\"present\":true}}}" } else { ",\"present\":false}}}" });
-}
-
-fn write_live(out: &mut Vec<u8>, transport: Transport, room: &str, seq: u64) {
+pub(super) fn write_live(out: &mut Vec<u8>, transport: Transport, room: &str, seq: u64) {
     if transport == Transport::Line {
         text::text(out, "* live in ");
         text::text(out, room);

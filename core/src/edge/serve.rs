@@ -10,7 +10,7 @@ use rand_chacha::rand_core::Rng;
 use super::auth::User;
 use super::command::{self, Method, NewMessage, Reading, RoomMethod, Since};
 use super::connection::SubscriptionState;
-use super::reads::Purpose;
+use super::reads::{Purpose, Question};
 use super::refusal::Refusal;
 use super::session::{Waiter, Waiting};
 use super::{Edge, JSON, PLAIN, text};
@@ -18,11 +18,12 @@ use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
 use crate::types::{ConnectionId, Instant};
 use crate::wire::chat::{
-    AnswerHead, COMMANDS_MAX, Command as ChatCommand, Erase, KIND_MESSAGE, Key, Outcome, Publish, Query,
+    COMMANDS_MAX, Command as ChatCommand, Erase, KIND_MESSAGE, Key, Outcome, Publish, Query,
 };
 use crate::wire::codec::Reader;
 use crate::wire::frame::Frame;
 use crate::wire::page::PageQuery;
+use crate::wire::presence::PresenceQuery;
 
 const _: () = assert!(COMMANDS_MAX > 0);
 
@@ -155,17 +156,22 @@ impl Edge {
             {
                 return Err(ErrorCode::Unsupported.into());
             }
-            RoomMethod::Subscribe { since, counts: _ } => {
-                self.subscribe(connection, id, room, since, effects);
+            RoomMethod::Subscribe { since, counts } => {
+                self.subscribe(connection, id, room, since, counts, effects)
             }
             RoomMethod::Unsubscribe => self.leave(connection, id, room, effects)?,
             RoomMethod::History { thread, span, limit, read } => {
                 let query = Query::Page(PageQuery { tenant, room, thread, span, limit: limit.max(1) });
-                self.read(connection, Purpose::History { id, thread }, &query, read, effects)?;
+                self.read(connection, Purpose::History { id, thread }, Question::Chat(query), read, effects)?;
             }
-            RoomMethod::Presence { page: _, read } => {
-                let query = Query::Presence { tenant, room };
-                self.read(connection, Purpose::Presence { id }, &query, read, effects)?;
+            RoomMethod::Presence { page, read } => {
+                let question = match &page {
+                    Some((after, limit)) => {
+                        Question::Presence(PresenceQuery { tenant, room, after, limit: *limit })
+                    }
+                    None => Question::Chat(Query::Presence { tenant, room }),
+                };
+                self.read(connection, Purpose::Presence { id }, question, read, effects)?;
             }
         }
         Ok(())
@@ -226,7 +232,7 @@ impl Edge {
         &mut self,
         connection: ConnectionId,
         purpose: Purpose,
-        query: &Query<'_>,
+        question: Question<'_>,
         read: Reading,
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
@@ -240,12 +246,7 @@ impl Edge {
         if client.questions >= self.config.limits.questions {
             return Err(ErrorCode::TooManyInFlight);
         }
-        if !self.reads.has_space() {
-            return Err(ErrorCode::Overloaded);
-        }
-        self.ask(connection, purpose, query, sees, effects)?;
-        self.connections.get_mut(&connection).expect("looked at").questions += 1;
-        Ok(())
+        self.ask(Some(connection), purpose, question, sees, effects)
     }
 
     fn status(&mut self, connection: ConnectionId, id: u64, effects: &mut EdgeEffects) {
@@ -431,7 +432,7 @@ impl Edge {
     fn tell(&mut self, waiter: Waiter, outcome: &Outcome, effects: &mut EdgeEffects) {
         let Waiter { connection, id, what } = waiter;
         if outcome.error == Some(ErrorCode::TooManyPresent) {
-            self.presence_refused_at.get_or_insert(self.now.mono);
+            self.presence.refused_at.get_or_insert(self.now.mono);
         }
         if what == Waiting::Nobody {
             return;
@@ -473,30 +474,10 @@ impl Edge {
             }
             Waiting::Join => {
                 if let Some(room) = self.line_state(connection).and_then(|line| line.room.clone()) {
-                    self.subscribe(connection, id, &room, Since::Now, effects);
+                    self.subscribe(connection, id, &room, Since::Now, false, effects);
                 }
             }
             Waiting::Enter | Waiting::Nobody => self.touch(connection),
-        }
-        self.close_if_http(connection, effects);
-    }
-
-    pub(super) fn present(
-        &mut self,
-        connection: ConnectionId,
-        id: u64,
-        head: &AnswerHead,
-        reader: Reader<'_>,
-        effects: &mut EdgeEffects,
-    ) {
-        if let Some(error) = head.error {
-            self.send_error(connection, id, error, effects);
-        } else {
-            self.frame_for(
-                connection,
-                |out, transport| write_present(out, transport, id, head, reader),
-                effects,
-            );
         }
         self.close_if_http(connection, effects);
     }
@@ -546,32 +527,4 @@ fn write_room_open(out: &mut Vec<u8>, id: u64, outcome: &Outcome) {
     text::text(out, ",\"chain\":\"");
     text::hex(out, &outcome.chain.0);
     text::text(out, "\"}}");
-}
-
-fn write_present(
-    out: &mut Vec<u8>,
-    transport: Transport,
-    id: u64,
-    head: &AnswerHead,
-    mut reader: Reader<'_>,
-) {
-    if transport == Transport::Line {
-        text::text(out, "* here:");
-        while let Ok(name) = reader.short_str() {
-            out.push(b' ');
-            text::text(out, name);
-        }
-        return;
-    }
-    out.push(b'{');
-    text::id(out, id);
-    text::text(out, "\"presence\":{\"users\":[");
-    let mut first = true;
-    while let Ok(name) = reader.short_str() {
-        if !core::mem::take(&mut first) {
-            out.push(b',');
-        }
-        text::string(out, name);
-    }
-    text::text(out, if head.more { "],\"more\":true}}" } else { "],\"more\":false}}" });
 }

@@ -223,6 +223,11 @@ impl Session {
         self.full.is_some_and(|at| now.since(at) < self.timeouts.disk_full_lifetime)
     }
 
+    /// Whether half of the queue behind the window is in use.
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.waiting.len() >= self.window
+    }
+
     /// Number of requests that were sent and not answered.
     pub(super) fn in_flight(&self) -> usize {
         self.sent.len()

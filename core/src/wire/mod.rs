@@ -10,4 +10,5 @@ pub mod fields;
 pub mod flags;
 pub mod frame;
 pub mod page;
+pub mod presence;
 pub mod retention;
