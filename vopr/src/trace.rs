@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use io_sim::Fate;
 use io_sim::disk::DiskCounts;
+use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::{Observation, What};
 use io_sim::observe::trace::{Sight, Tell};
 use io_sim::world::network::Place;
@@ -18,7 +19,7 @@ use tigerchat_core::wire::frame::Command;
 
 use crate::coverage::{name_of, snake};
 use crate::swarm::Failure;
-use crate::tell::told;
+use crate::tell::{Event, told};
 
 /// The maximum number of frames, and separately of each kind of other record, in a trace.
 const KEPT: usize = 60_000;
@@ -151,6 +152,14 @@ impl Recorder {
         self.0.borrow_mut().hear(seen);
     }
 
+    /// Like [`Self::hear`], and also for client events.
+    pub fn record(&self, event: Event<'_>) {
+        match event {
+            Event::Observation(seen) => self.hear(seen),
+            Event::Client(at, event) => self.0.borrow_mut().hear_client(at.0, event),
+        }
+    }
+
     /// Renders the HTML page.
     #[must_use]
     pub fn page(&self, heading: &Heading<'_>) -> String {
@@ -191,9 +200,8 @@ impl Record {
                 let (number, leads) = view.map_or((0, false), |view| (view.view, view.is_primary));
                 self.stands.push((at, place, u8::from(up), status, number, u8::from(leads)));
                 if place >= self.replicas {
-                    let (kind, what) =
-                        if up { ("start", "an edge started") } else { ("crash", "an edge crashed") };
-                    self.mark(at, place, kind, what.to_owned());
+                    let (kind, what) = if up { ("start", "started") } else { ("crash", "crashed") };
+                    self.mark(at, place, kind, format!("edge {} {what}", place - self.replicas));
                 }
             }
             Sight::Paused { place, until } => self.spans.push((at, until.0, place, "pause")),
@@ -236,14 +244,25 @@ impl Record {
                 (replica.0.into(), "disk")
             }
             What::Fuller { at: Address::Replica { replica, .. }, .. } => (replica.0.into(), "load"),
-            // The observation names an edge by its session, not by its lane.
-            What::Fuller { .. } => (self.users, "edge load"),
+            What::Fuller { at: Address::Edge(edge), .. } => {
+                (self.replicas + usize::try_from(edge.0).expect("an edge's number"), "load")
+            }
+            What::Retains { .. } | What::Retained { .. } => (self.users + 1, "operator"),
             What::Healed { .. } | What::Worked { .. } | What::Step { .. } | What::Quiet => {
                 (self.users + 1, "phase")
             }
             _ => (self.users, "user"),
         };
         self.mark(seen.at.0, place, kind, told(&seen.what));
+    }
+
+    fn hear_client(&mut self, at: u64, event: &ClientEvent) {
+        self.end = self.end.max(at);
+        let (place, kind) = match event {
+            ClientEvent::BodyServed { replica, .. } => (replica.0.into(), "served"),
+            _ => (self.users, "user"),
+        };
+        self.mark(at, place, kind, event.to_string());
     }
 
     fn mark(&mut self, at: u64, place: Place, kind: &'static str, what: String) {
@@ -279,9 +298,13 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use io_sim::{Plan, Recipe};
     use tigerchat_core::types::ReplicaId;
 
     use super::*;
+    use crate::run::follow_recipe;
 
     fn sent(number: u64) -> Sight {
         let (command, fate) = (Command::Prepare, Fate::Sent);
@@ -319,6 +342,30 @@ mod tests {
         recorder.hear(&Observation { at: Instant(1), what: What::Replaced { replica: ReplicaId(1) } });
         let run = data(&recorder.page(&heading(None)));
         assert_eq!((&run["marks"][0][1], &run["marks"][0][2]), (&1.into(), &"disk".into()));
+    }
+
+    #[test]
+    fn every_event_of_an_edge_is_in_its_lane_under_its_number() {
+        let recipe =
+            (0..).map(|seed| Recipe::of(&Plan::EDGE, seed)).find(|it| it.drawn().shape.edges == 3).unwrap();
+        let replicas = recipe.drawn().replicas();
+        let recorder = Recorder::new(replicas, 3);
+        let (result, _) = follow_recipe(&recipe, &mut |event| recorder.record(event), Some(recorder.watch()));
+        assert_eq!(result.failure, None);
+        let mut seen = BTreeSet::new();
+        for (_, lane, kind, text) in &recorder.0.borrow().marks.kept {
+            match lane.checked_sub(replicas).filter(|edge| *edge < 3) {
+                Some(edge) => {
+                    assert!(text.split([' ', ':']).take(2).eq(["edge", &edge.to_string()]), "{text}");
+                    seen.insert((edge, *kind));
+                }
+                None => assert!(!text.starts_with("edge"), "lane {lane}: {text}"),
+            }
+        }
+        assert!(
+            (0..3).all(|edge| seen.contains(&(edge, "load")) && seen.contains(&(edge, "start"))),
+            "{seen:?}"
+        );
     }
 
     #[test]
