@@ -1,23 +1,23 @@
-//! The rooms that this edge's clients subscribe to: subscriptions, fan-out and presence.
+//! The rooms that this edge's clients subscribe to: subscriptions and fan-out.
 //!
 //! Invariant: a cursor advances only by its next event, taken from the live stream if possible and otherwise
 //! from history. Events that are lost, duplicated or reordered on the way to the edge cannot affect what a
 //! client receives (H52, H53).
 
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::command::PAGE_MAX;
-use super::connection::{Subscription, SubscriptionState};
-use super::reads::Purpose;
-use super::session::{Waiter, Waiting};
-use super::text;
-use super::{Edge, Encoded, encode};
+use super::command::Since;
+use super::connection::{Connection, Subscription, SubscriptionState};
+use super::presence::{PresenceCursor, RoomPresence};
+use super::reads::{Purpose, Question};
+use super::refusal::Refusal;
+use super::{Edge, Encoded, encode, line, text};
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
 use crate::types::{ConnectionId, TenantId};
-use crate::wire::chat::{AnswerHead, Command as ChatCommand, MessageEvent, Query, RoomEvent};
+use crate::wire::chat::{AnswerHead, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
 
 /// Messages per page while catching up.
@@ -29,22 +29,24 @@ const PAGES: usize = 4;
 #[derive(Debug)]
 pub(super) struct Room {
     pub(super) tenant: TenantId,
-    pub(super) name: String,
+    pub(super) name: Arc<str>,
     /// Zero until learned from a page or an event.
     epoch: u64,
     /// The highest sequence seen on the feed.
     seen: u64,
-    subscribers: Vec<ConnectionId>,
-    /// This edge's users in the room, each with their number of subscribed connections.
-    users: BTreeMap<String, u32>,
+    pub(super) subscribers: Vec<ConnectionId>,
+    pub(super) presence: RoomPresence,
 }
 
 /// All rooms with subscribers. A room keeps its index as long as it has any.
 #[derive(Debug, Default)]
 pub(super) struct Rooms {
-    index: BTreeMap<TenantId, BTreeMap<String, usize>>,
+    index: BTreeMap<TenantId, BTreeMap<Arc<str>, usize>>,
     list: Vec<Option<Room>>,
     free: Vec<usize>,
+    pub(super) subscriptions: u64,
+    /// At index `n`, the number of connections that have more than `n` subscriptions. Has no trailing zero.
+    with_more_than: Vec<u32>,
 }
 
 impl Rooms {
@@ -56,29 +58,56 @@ impl Rooms {
         self.list.get(room)?.as_ref()
     }
 
-    fn get_mut(&mut self, room: usize) -> Option<&mut Room> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (usize, &mut Room)> {
+        self.list.iter_mut().enumerate().filter_map(|(at, room)| Some((at, room.as_mut()?)))
+    }
+
+    pub(super) fn get_mut(&mut self, room: usize) -> Option<&mut Room> {
         self.list.get_mut(room)?.as_mut()
     }
 
-    fn find_or_make(&mut self, tenant: TenantId, name: &str) -> usize {
+    /// `op` is the last op of which the feed has delivered any event.
+    fn find_or_make(&mut self, tenant: TenantId, name: &str, op: u64) -> usize {
         if let Some(room) = self.find(tenant, name) {
             return room;
         }
-        let (subscribers, users) = (Vec::new(), BTreeMap::new());
-        let room = Room { tenant, name: name.to_string(), epoch: 0, seen: 0, subscribers, users };
+        let (name, presence) = (Arc::<str>::from(name), RoomPresence::new(op));
+        let room = Room { tenant, name: name.clone(), epoch: 0, seen: 0, subscribers: Vec::new(), presence };
         let at = self.free.pop().unwrap_or(self.list.len());
         if at == self.list.len() {
             self.list.push(None);
         }
         self.list[at] = Some(room);
-        self.index.entry(tenant).or_default().insert(name.to_string(), at);
+        self.index.entry(tenant).or_default().insert(name, at);
         at
     }
 
-    /// Removes a subscriber, and the room with its last one. Does not report presence.
-    fn leave(&mut self, at: usize, connection: ConnectionId) {
-        let Some(room) = self.get_mut(at) else { return };
-        room.subscribers.retain(|one| *one != connection);
+    /// The number of subscriptions of the connection that has the most.
+    pub(super) fn most_subscriptions(&self) -> usize {
+        self.with_more_than.len()
+    }
+
+    /// Adds a subscriber that has `others` subscriptions already, and returns its slot.
+    fn enter(&mut self, at: usize, connection: ConnectionId, others: usize) -> usize {
+        if others == self.with_more_than.len() {
+            self.with_more_than.push(0);
+        }
+        self.with_more_than[others] += 1;
+        self.subscriptions += 1;
+        let subscribers = &mut self.get_mut(at).expect("the room exists").subscribers;
+        subscribers.push(connection);
+        subscribers.len() - 1
+    }
+
+    /// Removes a subscriber, and the room with its last one. Returns the subscriber that now has the slot. Does
+    /// not report presence.
+    fn leave(&mut self, at: usize, slot: usize, others: usize) -> Option<ConnectionId> {
+        self.with_more_than[others] -= 1;
+        self.with_more_than.pop_if(|count| *count == 0);
+        self.subscriptions -= 1;
+        let room = self.get_mut(at).expect("it has a subscriber");
+        room.subscribers.swap_remove(slot);
+        let moved = room.subscribers.get(slot).copied();
         if room.subscribers.is_empty() {
             let room = self.list[at].take().expect("looked at");
             if let Some(names) = self.index.get_mut(&room.tenant) {
@@ -86,14 +115,8 @@ impl Rooms {
             }
             self.free.push(at);
         }
+        moved
     }
-}
-
-/// The waiter for presence commands, whose outcome no client awaits.
-const NOBODY: Waiter = Waiter { connection: ConnectionId(0), id: 0, what: Waiting::Nobody };
-
-fn presence_of<'a>(tenant: TenantId, room: &'a str, user: &'a str, enters: bool) -> ChatCommand<'a> {
-    if enters { ChatCommand::Enter { tenant, room, user } } else { ChatCommand::Leave { tenant, room, user } }
 }
 
 impl Edge {
@@ -102,107 +125,79 @@ impl Edge {
     pub(super) fn subscribe(
         &mut self,
         connection: ConnectionId,
-        id: u32,
+        id: u64,
         name: &str,
-        since: super::command::Since,
+        since: Since,
+        wants_counts: bool,
         effects: &mut EdgeEffects,
     ) {
-        use super::command::Since;
         let Some(client) = self.connections.get(&connection) else { return };
         let Some(user) = client.user.clone() else { return };
         if !crate::chat::is_room_name(name) {
-            return self.send_error(connection, id, ErrorCode::RoomNameInvalid, 0, effects);
+            return self.send_error(connection, id, ErrorCode::RoomNameInvalid, effects);
         }
         let full = client.subscriptions.len() >= self.config.limits.subscriptions as usize;
         let known = self.rooms.find(user.tenant, name);
         if known.is_some_and(|room| client.subscriptions.iter().any(|one| one.room == room)) {
-            return self.send_error(connection, id, ErrorCode::AlreadySubscribed, 0, effects);
+            return self.send_error(connection, id, ErrorCode::AlreadySubscribed, effects);
         }
         if full {
-            return self.send_error(connection, id, ErrorCode::TooManySubscriptions, 0, effects);
+            return self.send_error(connection, id, ErrorCode::TooManySubscriptions, effects);
         }
         let (next, limit) = match since {
             Since::Now => (0, 0),
             Since::Last(last) => (0, last),
             Since::Position { seq, .. } => (seq.saturating_add(1), CATCH_UP),
         };
-        let at = self.rooms.find_or_make(user.tenant, name);
-        let room = self.rooms.get_mut(at).expect("just made");
-        room.subscribers.push(connection);
+        let at = self.rooms.find_or_make(user.tenant, name, self.feed.last_seen());
+        let slot = self.rooms.enter(at, connection, client.subscriptions.len());
         let epoch = if let Since::Position { epoch: Some(epoch), .. } = since { epoch } else { 0 };
         let state = SubscriptionState::Opening { id, epoch, limit };
         let client = self.connections.get_mut(&connection).expect("looked at");
-        client.subscriptions.push(Subscription { room: at, next, state, asked: false });
+        if client.subscriptions.is_empty() {
+            // Most connections have one subscription, and `push` would allocate space for four.
+            client.subscriptions.reserve_exact(1);
+        }
+        let presence = PresenceCursor::new(wants_counts);
+        client.subscriptions.push(Subscription { room: at, slot, next, state, asked: false, presence });
         self.touch(connection);
     }
 
+    /// The index of a room, if the connection is subscribed to it.
+    pub(super) fn subscribed_room(&self, connection: ConnectionId, name: &str) -> Option<usize> {
+        let client = self.connections.get(&connection)?;
+        let at = self.rooms.find(client.user.as_ref()?.tenant, name)?;
+        client.subscriptions.iter().any(|one| one.room == at).then_some(at)
+    }
+
     fn drop_subscription(&mut self, connection: ConnectionId, room: usize) {
-        if let Some(client) = self.connections.get_mut(&connection) {
-            client.subscriptions.retain(|one| one.room != room);
+        let Some(client) = self.connections.get_mut(&connection) else { return };
+        let Some(index) = client.subscriptions.iter().position(|one| one.room == room) else { return };
+        let Subscription { slot, asked, .. } = client.subscriptions.remove(index);
+        if asked {
+            self.reads.forget(|reader, purpose| {
+                (reader, purpose) == (Some(connection), Purpose::Subscription { room })
+            });
         }
-        self.reads.forget_room(connection, room);
-        self.rooms.leave(room, connection);
+        if self.rooms.get(room).is_some_and(|room| room.subscribers.len() == 1 && room.presence.is_loading())
+            && !self.presence.to_load.remove(&room)
+        {
+            self.reads.forget(|_, purpose| purpose == Purpose::Roster { room });
+        }
+        if let Some(moved) = self.rooms.leave(room, slot, client.subscriptions.len()) {
+            let moved = self.connections.get_mut(&moved).and_then(|client| client.subscription(room));
+            moved.expect("a subscriber has a subscription").slot = slot;
+        }
     }
 
     /// Ends a subscription. The user's presence ends with their last one.
     pub(super) fn unsubscribe(&mut self, connection: ConnectionId, room: usize) {
         let Some(client) = self.connections.get(&connection) else { return };
-        let opened = client
-            .subscriptions
-            .iter()
-            .any(|one| one.room == room && !matches!(one.state, SubscriptionState::Opening { .. }));
+        let opened = client.subscriptions.iter().any(|one| one.room == room && one.is_open());
         if opened && let Some(user) = client.user.clone() {
-            self.count_user(room, &user.name, false);
+            self.count_user(connection, room, &user.name, false);
         }
         self.drop_subscription(connection, room);
-    }
-
-    /// Counts a user's connection into or out of a room. Only the first and the last are reported to the shard.
-    fn count_user(&mut self, at: usize, name: &str, enters: bool) {
-        let Some(room) = self.rooms.get_mut(at) else { return };
-        let before = room.users.get(name).copied().unwrap_or(0);
-        let after = if enters { before + 1 } else { before.saturating_sub(1) };
-        if after == 0 {
-            room.users.remove(name);
-        } else if before == 0 {
-            room.users.insert(name.to_string(), after);
-        } else if let Some(count) = room.users.get_mut(name) {
-            *count = after;
-        }
-        if (before == 0) != (after == 0) {
-            self.report(at, name, enters);
-        }
-    }
-
-    /// Reports to the shard that a user entered or left. A report that cannot be queued is retried later.
-    fn report(&mut self, at: usize, name: &str, enters: bool) {
-        let Some(room) = self.rooms.get(at) else { return };
-        let command = presence_of(room.tenant, &room.name, name, enters);
-        if !self.session.push(&command, NOBODY, self.now.mono, &self.pool) {
-            self.unreported.insert((room.tenant, room.name.clone(), name.to_string()));
-        }
-    }
-
-    /// Reports all present users, for example to a new session.
-    pub(super) fn report_presence(&mut self) {
-        for room in self.rooms.list.iter().flatten() {
-            let names = room.users.keys();
-            self.unreported.extend(names.map(|name| (room.tenant, room.name.clone(), name.clone())));
-        }
-        self.report_rest();
-    }
-
-    /// Retries deferred reports using the current state, so that a user who has left does not stay present.
-    pub(super) fn report_rest(&mut self) {
-        while let Some((tenant, name, user)) = self.unreported.pop_first() {
-            let room = self.rooms.find(tenant, &name).and_then(|at| self.rooms.get(at));
-            let is_here = room.is_some_and(|room| room.users.contains_key(&user));
-            let command = presence_of(tenant, &name, &user, is_here);
-            if !self.session.push(&command, NOBODY, self.now.mono, &self.pool) {
-                self.unreported.insert((tenant, name, user));
-                return;
-            }
-        }
     }
 
     /// Delivers the events of an op, in order.
@@ -212,7 +207,9 @@ impl Edge {
             match RoomEvent::decode(&mut reader) {
                 Ok(RoomEvent::Message(message)) => self.deliver(&message, op, effects),
                 Ok(RoomEvent::Presence { tenant, room, user, present }) => {
-                    self.presence_changed(tenant, room, user, (present, op), effects);
+                    if let Some(at) = self.rooms.find(tenant, room) {
+                        self.presence_changed(at, user, present, op);
+                    }
                 }
                 Ok(RoomEvent::Opened { .. }) => {}
                 Err(_) => {
@@ -229,18 +226,18 @@ impl Edge {
         let room = self.rooms.get_mut(at).expect("found");
         room.seen = room.seen.max(message.seq);
         room.epoch = message.epoch;
-        let mut encoded: Encoded = [None, None];
+        let mut encoded = Encoded::default();
         let budget = self.config.limits.send_queue as usize;
         for connection in &room.subscribers {
             let Some(client) = self.connections.get_mut(connection) else { continue };
-            let (transport, queued) = (client.transport, client.queued);
+            let (transport, queued, is_timed) = (client.transport, client.queued, client.is_timed());
             let Some(subscription) = client.subscription(at) else { continue };
             if subscription.state != SubscriptionState::Live || message.seq < subscription.next {
                 continue;
             }
-            let slot = &mut encoded[usize::from(transport == Transport::Line)];
+            let slot = &mut encoded[usize::from(transport == Transport::Line) + usize::from(is_timed)];
             if slot.is_none() {
-                let write = |out: &mut Vec<u8>| write_event(out, transport, message);
+                let write = |out: &mut Vec<u8>| write_event(out, transport, message, is_timed);
                 *slot = encode(&mut self.shared, transport, &self.pool, write);
                 self.is_short |= slot.is_none();
             }
@@ -258,33 +255,9 @@ impl Edge {
             };
             subscription.next += 1;
             client.floor = client.floor.max(op);
+            self.busy.note(*connection, client, self.now.mono);
             client.share(*connection, bytes, effects);
             self.stats.deliveries += 1;
-        }
-    }
-
-    fn presence_changed(
-        &mut self,
-        tenant: TenantId,
-        name: &str,
-        user: &str,
-        (present, op): (bool, u64),
-        effects: &mut EdgeEffects,
-    ) {
-        let Some(at) = self.rooms.find(tenant, name) else { return };
-        let subscribers = self.rooms.get(at).expect("found").subscribers.len();
-        let mut encoded: Encoded = [None, None];
-        for index in 0..subscribers {
-            let connection = self.rooms.get(at).expect("found").subscribers[index];
-            let Some(client) = self.connections.get_mut(&connection) else { continue };
-            let subscription = client.subscription(at);
-            if subscription.is_some_and(|one| !matches!(one.state, SubscriptionState::Opening { .. })) {
-                // Raise the floor, so that a later presence read includes this change.
-                client.floor = client.floor.max(op);
-                let write =
-                    |out: &mut Vec<u8>, transport| write_presence(out, transport, name, user, present);
-                self.frame_for_many(connection, &mut encoded, write, effects);
-            }
         }
     }
 
@@ -323,7 +296,7 @@ impl Edge {
             let (tenant, name) = (room.tenant, room.name.clone());
             let query = Query::History { tenant, room: &name, from, limit };
             let purpose = Purpose::Subscription { room: at };
-            if self.ask(connection, purpose, &query, (floor, false), effects).is_err() {
+            if self.ask(Some(connection), purpose, Question::Chat(query), (floor, false), effects).is_err() {
                 self.wait_to_read(connection);
                 return false;
             }
@@ -345,7 +318,7 @@ impl Edge {
         subscription.asked = false;
         if let SubscriptionState::Opening { id, .. } = subscription.state {
             self.drop_subscription(connection, at);
-            return self.send_error(connection, id, ErrorCode::Behind, 0, effects);
+            return self.send_error(connection, id, ErrorCode::Behind, effects);
         }
         self.touch(connection);
     }
@@ -374,7 +347,7 @@ impl Edge {
             if let Some(error) = error {
                 self.drop_subscription(connection, at);
                 let named = if error == ErrorCode::PositionGone { head.first } else { head.head };
-                return self.send_error(connection, id, error, named, effects);
+                return self.send_error(connection, id, Refusal::at(error, named), effects);
             }
             let first_message = RoomEvent::decode(&mut reader.clone());
             next = match (next, first_message) {
@@ -388,9 +361,14 @@ impl Edge {
             // silently.
             return self.lost_subscription(connection, at, error, head, effects);
         }
+        let is_timed = self.connections.get(&connection).is_some_and(Connection::is_timed);
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
             if message.seq == next {
-                self.frame_for(connection, |out, transport| write_event(out, transport, &message), effects);
+                self.frame_for(
+                    connection,
+                    |out, transport| write_event(out, transport, &message, is_timed),
+                    effects,
+                );
                 self.stats.deliveries += 1;
                 next += 1;
             }
@@ -407,7 +385,7 @@ impl Edge {
         // now would miss messages 85 to 100, which were in the skipped ops.
         if next > seen && commit >= self.feed.jumped_to {
             subscription.state = SubscriptionState::Live;
-            let name = self.rooms.get(at).map_or(String::new(), |room| room.name.clone());
+            let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
             self.frame_for(connection, |out, transport| write_live(out, transport, &name, next - 1), effects);
         } else {
             subscription.state = SubscriptionState::CatchingUp;
@@ -419,20 +397,17 @@ impl Edge {
         &mut self,
         connection: ConnectionId,
         at: usize,
-        id: u32,
+        id: u64,
         next: u64,
         head: &AnswerHead,
         effects: &mut EdgeEffects,
     ) {
-        let Some(user) = self.connections.get(&connection).and_then(|client| client.user.clone()) else {
-            return;
-        };
         if let Some(subscription) =
             self.connections.get_mut(&connection).and_then(|client| client.subscription(at))
         {
             subscription.state = SubscriptionState::CatchingUp;
         }
-        let name = self.rooms.get(at).map_or(String::new(), |room| room.name.clone());
+        let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
         let Some(client) = self.connections.get(&connection) else { return };
         let op = client.floor;
         self.frame_for(
@@ -440,7 +415,7 @@ impl Edge {
             |out, transport| write_subscribed(out, transport, id, &name, (next, op), head),
             effects,
         );
-        self.count_user(at, &user.name, true);
+        self.begin_presence(connection, at);
     }
 
     fn lost_subscription(
@@ -451,20 +426,16 @@ impl Edge {
         head: &AnswerHead,
         effects: &mut EdgeEffects,
     ) {
-        let name = self.rooms.get(at).map_or(String::new(), |room| room.name.clone());
+        let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
         self.unsubscribe(connection, at);
         let first = head.first;
         self.frame_for(connection, |out, transport| write_lost(out, transport, &name, error, first), effects);
     }
-
-    pub(super) fn limit_of(limit: u32) -> u32 {
-        limit.clamp(1, PAGE_MAX)
-    }
 }
 
-fn write_event(out: &mut Vec<u8>, transport: Transport, message: &MessageEvent<'_>) {
+fn write_event(out: &mut Vec<u8>, transport: Transport, message: &MessageEvent<'_>, is_timed: bool) {
     if transport == Transport::Line {
-        return text::line(out, message);
+        return line::output::message(out, message, is_timed);
     }
     text::text(out, "{\"push\":{\"room\":");
     text::string(out, message.room);
@@ -473,21 +444,7 @@ fn write_event(out: &mut Vec<u8>, transport: Transport, message: &MessageEvent<'
     text::text(out, "}}");
 }
 
-fn write_presence(out: &mut Vec<u8>, transport: Transport, room: &str, user: &str, present: bool) {
-    if transport == Transport::Line {
-        text::text(out, "* ");
-        text::text(out, user);
-        text::text(out, if present { " came into " } else { " left " });
-        return text::text(out, room);
-    }
-    text::text(out, "{\"push\":{\"room\":");
-    text::string(out, room);
-    text::text(out, ",\"presence\":{\"user\":");
-    text::string(out, user);
-    text::text(out, if present { ",\"present\":true}}}" } else { ",\"present\":false}}}" });
-}
-
-fn write_live(out: &mut Vec<u8>, transport: Transport, room: &str, seq: u64) {
+pub(super) fn write_live(out: &mut Vec<u8>, transport: Transport, room: &str, seq: u64) {
     if transport == Transport::Line {
         text::text(out, "* live in ");
         text::text(out, room);
@@ -504,7 +461,7 @@ fn write_live(out: &mut Vec<u8>, transport: Transport, room: &str, seq: u64) {
 fn write_subscribed(
     out: &mut Vec<u8>,
     transport: Transport,
-    id: u32,
+    id: u64,
     room: &str,
     (next, op): (u64, u64),
     head: &AnswerHead,
@@ -530,7 +487,7 @@ fn write_subscribed(
 
 fn write_lost(out: &mut Vec<u8>, transport: Transport, room: &str, error: ErrorCode, first: u64) {
     if transport == Transport::Line {
-        return text::error(out, transport, 0, error, first);
+        return Refusal::at(error, first).write(out, transport, 0);
     }
     text::text(out, "{\"push\":{\"room\":");
     text::string(out, room);
