@@ -10,7 +10,9 @@
 //! | command | meaning |
 //! |---|---|
 //! | `cluster replicas=3 edges=2` | comes first; `seed=7` changes the random choices |
-//! | `user alice edge=0` | adds a user connected to that edge |
+//! | `user alice edge=0` | adds a user connected to that edge; with `presence`, it keeps a list of each subscribed room's users |
+//! | `visitors general count=100 edge=0` | adds users that only subscribe to the room, and print nothing |
+//! | `alice presence general`, `alice users general` | reads that list again; prints it |
 //! | `alice open general`, `history`, `subscribe ROOM now\|since=3\|last=2`, `unsubscribe` | makes a call |
 //! | `alice publish general some text` | publishes a message |
 //! | `alice retry` | resends unanswered calls |
@@ -120,6 +122,9 @@ pub fn play_with_clients(
 
 /// The longest `run` command, in virtual milliseconds: one hour.
 const RUN_MAX_MS: u64 = 3_600_000;
+
+/// The most users after a `visitors` command: the size of the presence table.
+const VISITORS_MAX: u64 = 256;
 
 /// The longest command in bytes, so that any call fits a client frame.
 const COMMAND_MAX: usize = 500;
@@ -246,8 +251,8 @@ fn text_of(body: &[u8]) -> String {
 
 struct Stage<'a> {
     world: World<'a>,
-    /// User names, in order of creation.
-    names: Vec<String>,
+    /// User names, in order of creation. Visitors have none.
+    names: Vec<Option<String>>,
 }
 
 impl Stage<'_> {
@@ -266,6 +271,7 @@ impl Stage<'_> {
                 Ok(String::new())
             }
             ["user", name, rest @ ..] => self.user(name, rest),
+            ["visitors", room, rest @ ..] if value(rest, "count").is_some() => self.visitors(room, rest),
             ["run", time] => self.run(time),
             ["crash", who, point @ ..] => self.crash(who, false, point),
             ["power-cut", who, point @ ..] => self.crash(who, true, point),
@@ -322,8 +328,33 @@ impl Stage<'_> {
     fn user(&mut self, name: &str, rest: &[&str]) -> Result<String, String> {
         let edge = self.edge(rest)?;
         self.world.add_user(name, edge);
-        self.names.push(name.to_owned());
+        self.world.users.users[self.names.len()].tracks_presence = rest.contains(&"presence");
+        self.names.push(Some(name.to_owned()));
         Ok(String::new())
+    }
+
+    fn visitors(&mut self, room: &str, rest: &[&str]) -> Result<String, String> {
+        let (edge, count) = (self.edge(rest)?, number(rest, "count", 0)?);
+        if count.saturating_add(self.names.len() as u64) > VISITORS_MAX {
+            return Err(format!("a scenario with visitors may have at most {VISITORS_MAX} users"));
+        }
+        for _ in 0..count {
+            // The longest names allowed, so that few visitors fill an edge's buffers.
+            self.world.add_visitor(&format!("{:-<64}", format!("visitor{}", self.names.len())), edge, room);
+            self.names.push(None);
+        }
+        Ok(String::new())
+    }
+
+    /// Prints a subscriber's list of users, with the visitors as a number.
+    fn roster(&self, user: usize, name: &str, room: &str) -> Result<String, String> {
+        let all =
+            self.world.roster(user, room).ok_or("expected a subscriber that was added with `presence`")?;
+        let is_named = |one: &&str| self.names.iter().any(|known| known.as_deref() == Some(one));
+        let (named, visitors): (Vec<&str>, Vec<&str>) = all.into_iter().partition(is_named);
+        let others =
+            if visitors.is_empty() { String::new() } else { format!(" and {} visitors", visitors.len()) };
+        Ok(format!("{name} sees in {room}: {}{others}\n", named.join(" ")))
     }
 
     fn edge(&self, words: &[&str]) -> Result<Place, String> {
@@ -447,7 +478,11 @@ impl Stage<'_> {
     }
 
     fn call(&mut self, name: &str, call: &[&str]) -> Result<String, String> {
-        let user = self.names.iter().position(|known| known == name).ok_or("unknown user or command")?;
+        let user = self
+            .names
+            .iter()
+            .position(|known| known.as_deref() == Some(name))
+            .ok_or("unknown user or command")?;
         match call {
             ["publish", room, text @ ..] => {
                 self.world.user_publishes(user, room, 0, &text.join(" "));
@@ -469,6 +504,8 @@ impl Stage<'_> {
                 self.world.user_subscribes(user, room, since, last);
             }
             ["unsubscribe", room] => self.world.user_unsubscribes(user, room),
+            ["presence", room] => self.world.list_presence(user, (*room).to_owned()),
+            ["users", room] => return self.roster(user, name, room),
             ["retry"] => self.world.user_retries(user),
             ["again"] => self.world.user_sends_again(user),
             ["move", rest @ ..] => {
@@ -482,24 +519,24 @@ impl Stage<'_> {
 
     /// The transcript line for an observation, if it has one.
     fn tell(&self, what: &What) -> Option<String> {
-        let name = |user: &crate::observe::history::UserId| &self.names[user.0 as usize];
+        let name = |user: &crate::observe::history::UserId| self.names[user.0 as usize].as_ref();
         let line = match what {
             What::Acknowledged { user, seq, duplicate, .. } => {
                 let again = if *duplicate { " (duplicate)" } else { "" };
-                format!("{}: acknowledged as {seq}{again}", name(user))
+                format!("{}: acknowledged as {seq}{again}", name(user)?)
             }
-            What::Refused { user, error, .. } => format!("{}: refused: {}", name(user), error.entry().name),
+            What::Refused { user, error, .. } => format!("{}: refused: {}", name(user)?, error.entry().name),
             What::Subscribed { user, room, next, .. } => {
-                format!("{}: subscribed to {room}, {next} is next", name(user))
+                format!("{}: subscribed to {room}, {next} is next", name(user)?)
             }
-            What::Unsubscribed { user, room } => format!("{}: no longer in {room}", name(user)),
+            What::Unsubscribed { user, room } => format!("{}: no longer in {room}", name(user)?),
             What::Delivered { user, message } => {
                 let body = text_of(&message.body);
-                format!("{}: got {} from {}: {body}", name(user), message.seq, message.author)
+                format!("{}: got {} from {}: {body}", name(user)?, message.seq, message.author)
             }
             What::HistoryRead { user, room, head, ends, messages, .. } => {
                 let mut line =
-                    format!("{}: read {} messages of {room}, head {head}", name(user), messages.len());
+                    format!("{}: read {} messages of {room}, head {head}", name(user)?, messages.len());
                 line.push_str(&reads::told(ends, messages));
                 line
             }

@@ -56,8 +56,10 @@ impl World<'_> {
             self.on_message(user, op, message);
         } else if let Some(change) = push.presence {
             self.on_presence_change(user, room, change);
+        } else if let Some(count) = push.presence_count {
+            self.on_presence_count(user, room, count);
         } else if push.live.is_some() {
-            self.on_live(user, room);
+            self.list_presence(user, room);
         } else if push.resync.is_some() {
             self.end_subscription(user, room);
         }

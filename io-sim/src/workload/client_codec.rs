@@ -76,6 +76,12 @@ pub(crate) struct PresenceList {
 }
 
 #[derive(Debug, Deserialize)]
+pub(crate) struct PresenceCount {
+    pub(crate) users: usize,
+    pub(crate) counts_only: bool,
+}
+
+#[derive(Debug, Deserialize)]
 pub(crate) struct PresenceChange {
     pub(crate) user: String,
     pub(crate) present: bool,
@@ -124,6 +130,7 @@ pub(crate) struct Push<'a> {
     #[serde(borrow)]
     pub(crate) event: Option<Message<'a>>,
     pub(crate) presence: Option<PresenceChange>,
+    pub(crate) presence_count: Option<PresenceCount>,
     #[serde(borrow)]
     pub(crate) live: Option<&'a RawValue>,
     #[serde(borrow)]

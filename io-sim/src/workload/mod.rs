@@ -3,6 +3,7 @@
 pub mod calls;
 pub(crate) mod client_codec;
 pub(crate) mod crowd;
+pub(crate) mod edge_options;
 pub mod erasures;
 pub(crate) mod keys;
 pub(crate) mod presence;

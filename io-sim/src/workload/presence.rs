@@ -1,6 +1,6 @@
 //! The list of a room's users that a subscriber maintains, as `docs/clients/retries.md` prescribes.
 //!
-//! After each `live` push the subscriber reads `presence` and replaces its list with the reply. It applies
+//! After each `live` push the subscriber reads `presence`, page by page, and replaces its list. It applies
 //! every presence push on arrival. A `vopr` checker rebuilds the lists from the observations and judges them.
 
 use std::collections::BTreeSet;
@@ -9,10 +9,11 @@ use std::time::Duration;
 use crate::observe::history::CallId;
 use crate::observe::history::clients::ClientEvent;
 use crate::observe::situations::Situation;
-use crate::workload::client_codec::{PresenceChange, PresenceList};
-use crate::workload::users::{Mode, Request, Users};
+use crate::workload::client_codec::{PresenceChange, PresenceCount, PresenceList};
+use crate::workload::edge_options::EdgeOptions;
+use crate::workload::users::{Kind, Mode, Request, User, Users};
 use crate::world::World;
-use crate::world::random::Ppm;
+use crate::world::random::{Ppm, Random};
 
 /// How long the lists may take to become correct once everything else is at rest. An edge needs a few seconds
 /// to leave a replica that lags.
@@ -23,12 +24,36 @@ const LAST_CALLS: u32 = 20;
 const CHURN: Ppm = 700_000;
 const POLL: Duration = Duration::from_millis(50);
 
+/// The share of users that list presence in small pages.
+const SMALL_PAGES: Ppm = 200_000;
+
+/// How a user tracks presence.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Style {
+    /// It asks for counts in place of changes in large rooms.
+    pub(crate) counts: bool,
+    /// The number of users that it requests per page, if it sets a limit.
+    pub(crate) page: Option<u64>,
+}
+
+impl Style {
+    pub(crate) fn draw_all(seed: u64, options: EdgeOptions, users: &mut [User]) {
+        let mut random = Random::new(seed, "presence", 0);
+        for user in users.iter_mut().filter(|user| user.tracks_presence) {
+            let sizes = if user.kind == Kind::Visitor { 30..=100 } else { 1..=3 };
+            let page = random.chance(SMALL_PAGES).then(|| random.within(sizes));
+            let counts = options.counts_above.is_some() && random.chance(500_000);
+            user.presence_style = Self { counts, page };
+        }
+    }
+}
+
 /// One subscription's list of users.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     pub(crate) names: BTreeSet<String>,
-    /// The last reply was incomplete.
-    partial: bool,
+    /// The number of users, while the edge sends only that.
+    count: Option<usize>,
     state: State,
 }
 
@@ -37,7 +62,7 @@ enum State {
     /// The subscription has not been live yet.
     #[default]
     Unlisted,
-    /// A read is in flight. With `again`, the subscription became live once more meanwhile.
+    /// A read is in flight. With `again`, the listing must then start over.
     Reading {
         call: CallId,
         again: bool,
@@ -49,8 +74,9 @@ impl Roster {
     fn matches(&self, present: &[String]) -> bool {
         let present: BTreeSet<&String> = present.iter().collect();
         self.state == State::Listed
-            && self.names.iter().all(|name| present.contains(name))
-            && (self.partial || self.names.len() == present.len())
+            && self
+                .count
+                .map_or_else(|| self.names.iter().eq(present.iter().copied()), |count| count == present.len())
     }
 }
 
@@ -74,22 +100,31 @@ impl Users {
 }
 
 impl World<'_> {
-    /// Handles a `live` push.
-    pub(crate) fn on_live(&mut self, user: usize, room: String) {
-        let Some(roster) = self.users.users[user].rosters.get_mut(&room) else { return };
-        if let State::Reading { again, .. } = &mut roster.state {
-            *again = true;
-            return;
+    /// Lists a room's users from the start, if the user tracks them.
+    pub(crate) fn list_presence(&mut self, user: usize, room: String) {
+        match self.users.users[user].rosters.get_mut(&room) {
+            Some(Roster { state: State::Reading { again, .. }, .. }) => *again = true,
+            _ => self.request_presence(user, room, String::new()),
         }
+    }
+
+    fn request_presence(&mut self, user: usize, room: String, after: String) {
+        let Some(roster) = self.users.users[user].rosters.get_mut(&room) else { return };
         let call = CallId(self.users.next_call);
         roster.state = State::Reading { call, again: false };
         let id = self.users.users[user].id;
         self.observe_client(ClientEvent::PresenceRequested { user: id, call, room: room.clone() });
-        self.make_call(user, Request::Presence(room));
+        self.make_call(user, Request::Presence { room, after });
     }
 
-    /// Handles the reply to a `presence` read.
-    pub(crate) fn on_presence_list(&mut self, user: usize, call: CallId, room: String, list: PresenceList) {
+    /// Handles the reply to a `presence` read, which replaces its range of the list.
+    pub(crate) fn on_presence_list(
+        &mut self,
+        user: usize,
+        call: CallId,
+        (room, after): (String, String),
+        list: PresenceList,
+    ) {
         let PresenceList { users: names, more } = list;
         let Some(roster) = self.users.users[user].rosters.get_mut(&room) else { return };
         // The read may belong to an earlier subscription.
@@ -97,11 +132,41 @@ impl World<'_> {
         if awaited != call {
             return;
         }
-        *roster = Roster { names: names.iter().cloned().collect(), partial: more, state: State::Listed };
+        let end = more.then(|| names.last().expect("a page that has more is not empty").clone());
+        roster.names.retain(|name| *name <= after || end.as_ref().is_some_and(|end| name > end));
+        roster.names.extend(names.iter().cloned());
+        roster.state = State::Listed;
         let id = self.users.users[user].id;
-        self.observe_client(ClientEvent::PresenceListed { user: id, call, room: room.clone(), names, more });
-        if again {
-            self.on_live(user, room);
+        self.observe_client(ClientEvent::PresenceListed {
+            user: id,
+            call,
+            room: room.clone(),
+            after,
+            names,
+            more,
+        });
+        if let Some(after) = again.then(String::new).or(end) {
+            self.request_presence(user, room, after);
+        }
+    }
+
+    /// Handles a `presence_count` push. When single changes resume, the list is read again.
+    pub(crate) fn on_presence_count(&mut self, user: usize, room: String, count: PresenceCount) {
+        let PresenceCount { users, counts_only } = count;
+        let one = &mut self.users.users[user];
+        assert!(one.presence_style.counts, "user {} got a count that it did not ask for", one.id.0);
+        if let Some(roster) = one.rosters.get_mut(&room) {
+            roster.count = counts_only.then_some(users);
+        }
+        let id = one.id;
+        self.observe_client(ClientEvent::PresenceCounted {
+            user: id,
+            room: room.clone(),
+            users,
+            counts_only,
+        });
+        if !counts_only {
+            self.list_presence(user, room);
         }
     }
 

@@ -18,6 +18,18 @@ impl World<'_> {
         self.settle(user, home);
     }
 
+    /// Adds a user that subscribes to a room and does nothing else.
+    pub(crate) fn add_visitor(&mut self, name: &str, home: Place, room: &str) {
+        let user = self.users.users.len();
+        self.add_user(name, home);
+        self.user_subscribes(user, room, None, None);
+    }
+
+    /// The users in a subscriber's list for a room, if it has one.
+    pub(crate) fn roster(&self, user: usize, room: &str) -> Option<Vec<&str>> {
+        Some(self.users.users[user].rosters.get(room)?.names.iter().map(String::as_str).collect())
+    }
+
     pub(crate) fn user_opens(&mut self, user: usize, room: &str) {
         self.make_call(user, Request::Open(room.to_owned()));
     }

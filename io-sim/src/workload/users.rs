@@ -24,9 +24,10 @@ use crate::observe::situations::Situation;
 use crate::workload::calls::ByCall;
 use crate::workload::client_codec::{self, key_text};
 use crate::workload::crowd::{Crowd, LOBBY};
+use crate::workload::edge_options::EdgeOptions;
 use crate::workload::erasures::{Erasers, Erasure};
 use crate::workload::keys::Keys;
-use crate::workload::presence::Roster;
+use crate::workload::presence::{Roster, Style};
 use crate::workload::reads::Readers;
 use crate::workload::tenants;
 use crate::world::clock::wall;
@@ -69,6 +70,7 @@ pub struct Users {
     pub(crate) erasers: Erasers,
     pub(crate) keys: Keys,
     pub(crate) crowd: Option<Crowd>,
+    pub(crate) edge_options: EdgeOptions,
     pub(crate) random: Random,
     pub operations: u64,
 }
@@ -99,6 +101,7 @@ pub(crate) struct User {
     pub(crate) in_flight: Vec<CallId>,
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
     pub(crate) tracks_presence: bool,
+    pub(crate) presence_style: Style,
     /// The users of each room with an active subscription, if it tracks presence.
     pub(crate) rosters: BTreeMap<String, Roster>,
     pub(crate) remembered: Vec<Message>,
@@ -174,14 +177,17 @@ pub(crate) enum Request {
     /// Resumes a subscription on a new connection.
     Resume(String),
     Unsubscribe(String),
-    /// Reads the users of a room.
-    Presence(String),
+    /// Reads the users of a room whose names follow `after`.
+    Presence {
+        room: String,
+        after: String,
+    },
 }
 
 impl Request {
     /// Edges limit reads and commands separately.
     fn is_read(&self) -> bool {
-        matches!(self, Self::History { .. } | Self::Presence(_))
+        matches!(self, Self::History { .. } | Self::Presence { .. })
     }
 }
 
@@ -205,6 +211,7 @@ impl User {
             in_flight: Vec::new(),
             subscriptions: BTreeMap::new(),
             tracks_presence: false,
+            presence_style: Style::default(),
             rosters: BTreeMap::new(),
             remembered: Vec::new(),
             opened: true,
@@ -240,9 +247,14 @@ impl Users {
         let rooms_of = |tenant| {
             (0..work.rooms).map(move |room| tenants::qualified(tenants::nth(tenant), &format!("room{room}")))
         };
+        let keys = Keys::new(seed, users.len());
+        let crowd = Crowd::draw(drawn, seed, &mut users);
+        let edge_options = EdgeOptions::draw(drawn, seed, crowd.is_some());
+        Style::draw_all(seed, edge_options, &mut users);
         Self {
-            keys: Keys::new(seed, users.len()),
-            crowd: Crowd::draw(drawn, seed, &mut users),
+            keys,
+            crowd,
+            edge_options,
             users,
             rooms: (0..tenants).flat_map(rooms_of).collect(),
             calls: ByCall::default(),
@@ -359,7 +371,7 @@ impl Users {
             self.calls.get_mut(&next).expect("checked above").waits = false;
             self.turn.push(next);
         }
-        let is_incidental = matches!(what, Request::Resume(_) | Request::Presence(_))
+        let is_incidental = matches!(what, Request::Resume(_) | Request::Presence { .. })
             || self.users[user].kind == Kind::Visitor;
         if !answered && !is_incidental {
             self.operations += 1;
@@ -528,7 +540,7 @@ impl World<'_> {
             let Some(Call { what, owed, .. }) = self.users.calls.get_mut(&call) else { continue };
             *owed = false;
             match what.clone() {
-                Request::Resume(_) | Request::Presence(_) => {
+                Request::Resume(_) | Request::Presence { .. } => {
                     self.users.finish(user, call);
                 }
                 Request::Unsubscribe(room) => {

@@ -65,7 +65,8 @@ struct Connection {
 #[derive(Debug)]
 pub struct Connections {
     open: BTreeMap<ConnectionId, Connection>,
-    next: u64,
+    /// The user of every connection so far. Their ids count from 1.
+    dialed_by: Vec<usize>,
     /// `None` gives fixed latencies.
     random: Option<Random>,
 }
@@ -74,7 +75,7 @@ impl Connections {
     /// Without `random`, all connections behave alike.
     #[must_use]
     pub fn new(random: Option<Random>) -> Self {
-        Self { open: BTreeMap::new(), next: 1, random }
+        Self { open: BTreeMap::new(), dialed_by: Vec::new(), random }
     }
 
     /// Whether the edge has accepted the connection and not closed it.
@@ -87,6 +88,11 @@ impl Connections {
     #[must_use]
     pub(crate) fn edge_of(&self, id: ConnectionId) -> Option<Place> {
         self.open.get(&id).map(|connection| connection.edge)
+    }
+
+    /// The user that opened a connection, even one that has ended.
+    pub(crate) fn user_of(&self, id: ConnectionId) -> Option<usize> {
+        self.dialed_by.get(usize::try_from(id.0.checked_sub(1)?).ok()?).copied()
     }
 
     /// Whether an edge has yet to learn that a client is gone.
@@ -118,8 +124,8 @@ impl Connections {
 impl World<'_> {
     /// A user dials an edge.
     pub(crate) fn dial(&mut self, user: usize, edge: Place, transport: Transport) -> ConnectionId {
-        let id = ConnectionId(self.connections.next);
-        self.connections.next += 1;
+        self.connections.dialed_by.push(user);
+        let id = ConnectionId(self.connections.dialed_by.len() as u64);
         let latency = self.connections.micros(100, 2_000);
         let per_byte = if !self.healed && self.connections.chance(self.drawn.slow_readers) {
             self.connections.micros(5, 50)

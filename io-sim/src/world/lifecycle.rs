@@ -45,6 +45,7 @@ impl World<'_> {
                 let config = edge_config(edge, &self.drawn);
                 node.set_edge(Edge::with_timeouts(config, edge_timeouts(), process.pool.clone(), seed, now));
                 process.address = Some(Address::Edge(edge));
+                self.users.edge_options.apply(node.edge_mut().expect("just set"));
                 Vec::new()
             }
         };

@@ -21,6 +21,8 @@ use zerocopy::IntoBytes;
 
 use crate::disk::Disk;
 use crate::nemesis::crash_points::{Point, Zone};
+use crate::observe::history::CallId;
+use crate::workload::edge_options::call_of;
 use crate::world::cipher::StandIn;
 use crate::world::clock::Skew;
 use crate::world::network::Place;
@@ -69,6 +71,8 @@ pub struct Process {
     acts: Vec<Act>,
     /// The code of each [`Act::Close`] of its last turn.
     close_codes: Vec<(ConnectionId, CloseCode)>,
+    /// The calls among the inputs of its last turn.
+    pub(crate) calls_read: Vec<(ConnectionId, CallId)>,
 }
 
 /// Where a process is going to crash.
@@ -133,6 +137,7 @@ impl Process {
             refused: Vec::new(),
             acts: Vec::new(),
             close_codes: Vec::new(),
+            calls_read: Vec::new(),
         }
     }
 
@@ -170,6 +175,11 @@ impl Process {
         let Some(node) = &mut self.node else { return Vec::new() };
         let mut outside = Outside::new(self.skew.read(now), std::mem::take(&mut self.acts));
         let mut inbox = std::mem::take(&mut self.inbox);
+        self.calls_read.clear();
+        self.calls_read.extend(inbox.iter().filter_map(|inbound| match inbound {
+            Inbound::Said { connection, bytes } => Some((*connection, call_of(bytes)?)),
+            _ => None,
+        }));
         let mut gate = Gate {
             address: self.address,
             pool: &self.pool,

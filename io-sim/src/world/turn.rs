@@ -52,7 +52,7 @@ impl World<'_> {
     }
 
     pub(crate) fn after_turn(&mut self, place: Place, acts: Vec<Act>) {
-        self.observe_served_bodies(place, &acts);
+        self.observe_turn_for_clients(place, &acts);
         let became = self.watch(place);
         became.iter().for_each(|point| self.pass_point(place, *point, Side::Before));
         self.carry_out(place, acts);

@@ -30,7 +30,7 @@ use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::types::TenantId;
 
 use self::client::involved::Involved;
-use self::client::{key_reuse, order, presence_view, slow_consumer, tenants};
+use self::client::{key_reuse, order, presence_view, rate_limit, slow_consumer, tenants};
 
 /// Checks one guarantee over one run.
 pub trait Checker: fmt::Debug {
@@ -102,6 +102,7 @@ impl Suite {
                 Box::new(presence::Presence),
                 Box::new(presence_view::PresenceView::default()),
                 Box::new(slow_consumer::SlowConsumer),
+                Box::new(rate_limit::RateLimit::default()),
                 Box::new(bounds::Bounds),
                 Box::new(storms::Storms::default()),
                 Box::new(storage::Storage::default()),

@@ -25,6 +25,7 @@ use super::client::order::Order;
 use super::client::pages::Pages;
 use super::client::presence::Presence;
 use super::client::presence_view::PresenceView;
+use super::client::rate_limit::RateLimit;
 use super::client::slow_consumer::SlowConsumer;
 use super::client::tenants::Tenants;
 use super::replication::agreement::Agreement;
@@ -75,7 +76,7 @@ macro_rules! fresh {
 
 fresh!(Agreement Bounds Checkpoint Claims Convergence Delivery Durability Erasing ExactlyOnce Linearizability Liveness);
 fresh!(Membership Pages Presence Release Service Storage Storms Time View ViewChange);
-fresh!(KeyReuse Order PresenceView SlowConsumer);
+fresh!(KeyReuse Order PresenceView RateLimit SlowConsumer);
 
 impl Fresh for Chain {
     fn fresh() -> Self {

@@ -32,12 +32,27 @@ pub enum ClientEvent {
     /// The room's head in the reply to a `subscribe`. It follows `Subscribed`. If `tracks_presence`, the user
     /// maintains a list of the room's users for as long as the subscription lasts.
     SubscriptionOpened { user: UserId, room: String, head: u64, tracks_presence: bool },
-    /// A subscriber requested a room's users, because its subscription became live.
+    /// A subscriber requested a page of a room's users.
     PresenceRequested { user: UserId, call: CallId, room: String },
-    /// The reply to that request. With `more`, the list is incomplete.
-    PresenceListed { user: UserId, call: CallId, room: String, names: Vec<String>, more: bool },
+    /// The reply to that request: the users whose names follow `after`. With `more`, it ends at its last name.
+    PresenceListed { user: UserId, call: CallId, room: String, after: String, names: Vec<String>, more: bool },
+    /// A subscriber was sent the number of a room's users. While `counts_only`, it gets no other presence.
+    PresenceCounted { user: UserId, room: String, users: usize, counts_only: bool },
     /// A presence push reached a user that tracks presence.
     PresencePushed { user: UserId, room: String, name: String, present: bool },
+    /// An edge with a limit on each user's commands read one attempt of a call. `edge` is its place and life,
+    /// and `at` is on its monotonic clock.
+    CommandRead {
+        user: UserId,
+        connection: ConnectionId,
+        call: CallId,
+        edge: (usize, u64),
+        at: Instant,
+        per_second: u32,
+        burst: u32,
+    },
+    /// An answer to such an attempt reached the user.
+    CommandAnswered { user: UserId, connection: ConnectionId, call: CallId, rate_limited: bool },
     /// An edge closed a connection. A `healthy` one was intact, and its user always read at full speed.
     Closed { user: UserId, code: CloseCode, healthy: bool },
     /// A replica sent an edge the body of a message that some call tries to erase, in its feed or else in a
@@ -67,13 +82,24 @@ impl fmt::Display for ClientEvent {
             Self::PresenceRequested { user, call, room } => {
                 write!(f, "user {} requests the users of {room}: call {}", user.0, call.0)
             }
-            Self::PresenceListed { user, call, room, names, more } => {
+            Self::PresenceListed { user, call, room, names, more, .. } => {
                 let more = if *more { " and more" } else { "" };
                 write!(f, "user {}: call {} lists {names:?}{more} in {room}", user.0, call.0)
             }
             Self::PresencePushed { user, room, name, present } => {
                 let verb = if *present { "entered" } else { "left" };
                 write!(f, "user {} is notified that {name} {verb} {room}", user.0)
+            }
+            Self::PresenceCounted { user, room, users, counts_only } => {
+                let next = if *counts_only { "counts" } else { "changes" };
+                write!(f, "user {} is notified that {room} has {users} users; {next} follow", user.0)
+            }
+            Self::CommandRead { user, call, .. } => {
+                write!(f, "an edge reads call {} of user {}", call.0, user.0)
+            }
+            Self::CommandAnswered { user, call, rate_limited, .. } => {
+                let fate = if *rate_limited { "over" } else { "within" };
+                write!(f, "user {}: call {} was {fate} the rate limit", user.0, call.0)
             }
             Self::Closed { user, code, .. } => {
                 write!(f, "an edge closes the connection of user {} with code {}", user.0, code.0)

@@ -66,6 +66,10 @@ impl World<'_> {
             presence,
         } = client_codec::read(payload);
         let call = CallId(id.into());
+        if push.is_none() {
+            let rate_limited = error.as_ref().is_some_and(|error| error.error() == ErrorCode::RateLimited);
+            self.observe_answer(user, call, rate_limited);
+        }
         if let Some(push) = push {
             self.on_push(user, *push, payload);
         } else if let Some(error) = error {
@@ -82,8 +86,8 @@ impl World<'_> {
                 self.users.users[user].opened = true;
             }
         } else if let Some(list) = presence {
-            if let Some(Request::Presence(room)) = self.users.finish(user, call) {
-                self.on_presence_list(user, call, room, list);
+            if let Some(Request::Presence { room, after }) = self.users.finish(user, call) {
+                self.on_presence_list(user, call, (room, after), list);
             }
         } else if unsubscribe.is_some() {
             if let Some(Request::Unsubscribe(room)) = self.users.finish(user, call) {

@@ -15,7 +15,7 @@ impl Request {
             | Self::Subscribe { room, .. }
             | Self::Resume(room)
             | Self::Unsubscribe(room)
-            | Self::Presence(room) => room,
+            | Self::Presence { room, .. } => room,
             Self::Erase(erasure) => &erasure.room,
         }
     }
@@ -26,7 +26,7 @@ impl Users {
     pub(super) fn encode(&self, call: CallId) -> String {
         let Call { user, what, .. } = &self.calls[&call];
         let user = &self.users[*user];
-        let (method, members) = match what {
+        let (method, mut members) = match what {
             Request::Open(_) => ("room_open", String::new()),
             Request::Publish(Message { key, parent, body, .. }) => {
                 let (key, body) = (key_text(*key), String::from_utf8_lossy(body));
@@ -52,8 +52,15 @@ impl Users {
                 ("subscribe", format!(r#","since":{{"epoch":"{epoch}","seq":"{}"}}"#, next - 1))
             }
             Request::Unsubscribe(_) => ("unsubscribe", String::new()),
-            Request::Presence(_) => ("presence", String::new()),
+            Request::Presence { after, .. } => {
+                let after = if after.is_empty() { String::new() } else { format!(r#","after":"{after}""#) };
+                let limit = user.presence_style.page.map(|limit| format!(r#","limit":{limit}"#));
+                ("presence", after + &limit.unwrap_or_default())
+            }
         };
+        if method == "subscribe" && user.presence_style.counts {
+            members.push_str(r#","presence":"counts""#);
+        }
         let (id, room) = (call.0, tenants::local(user.tenant, what.room()));
         format!(r#"{{"id":{id},"{method}":{{"room":"{room}"{members}}}}}"#)
     }

@@ -9,5 +9,6 @@ pub mod order;
 pub mod pages;
 pub mod presence;
 pub mod presence_view;
+pub mod rate_limit;
 pub mod slow_consumer;
 pub mod tenants;

@@ -1,8 +1,8 @@
 //! The `presence-view` checker (I48). Each subscriber's list of a room's users ends equal to the users that
 //! are connected.
 //!
-//! The list is the reply to the subscriber's last `presence` read, changed by every later push. If that reply
-//! was cut off, the list may lack users whose presence has not changed since, but has no others.
+//! Each reply to a `presence` read replaces its range of names, and each push changes one name. While a
+//! subscriber gets only counts, its last count must be right instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +21,11 @@ pub struct PresenceView {
 /// The list of one subscription.
 #[derive(Debug, Default)]
 struct View {
-    /// The last read, and whether it was answered.
+    /// The last read, and whether it has returned the last page.
     read: Option<(CallId, bool)>,
-    listed: BTreeSet<String>,
-    partial: bool,
-    /// The last push about each user since the reply.
-    pushed: BTreeMap<String, bool>,
+    /// Whether each user is shown, and the call that listed it. `None` stands for a push.
+    shown: BTreeMap<String, (bool, Option<CallId>)>,
+    count: Option<usize>,
 }
 
 impl Checker for PresenceView {
@@ -49,12 +48,17 @@ impl Checker for PresenceView {
             ClientEvent::PresenceRequested { user, call, room } => {
                 self.view(*user, room)?.read = Some((*call, false));
             }
-            ClientEvent::PresenceListed { user, call, room, names, more } => {
-                let (read, listed) = (Some((*call, true)), names.iter().cloned().collect());
-                *self.view(*user, room)? = View { read, listed, partial: *more, pushed: BTreeMap::new() };
+            ClientEvent::PresenceListed { user, call, room, after, names, more } => {
+                let view = self.view(*user, room)?;
+                view.shown.retain(|name, _| name <= after || *more && Some(name) > names.last());
+                view.shown.extend(names.iter().map(|name| (name.clone(), (true, Some(*call)))));
+                view.read = Some((*call, !more));
             }
             ClientEvent::PresencePushed { user, room, name, present } => {
-                self.view(*user, room)?.pushed.insert(name.clone(), *present);
+                self.view(*user, room)?.shown.insert(name.clone(), (*present, None));
+            }
+            ClientEvent::PresenceCounted { user, room, users, counts_only } => {
+                self.view(*user, room)?.count = counts_only.then_some(*users);
             }
             _ => {}
         }
@@ -88,20 +92,22 @@ impl View {
     fn fault(&self, connected: &BTreeSet<&String>) -> Option<String> {
         let call = match self.read {
             None => return Some("is subscribed, but the subscription never became live".into()),
-            Some((call, false)) => return Some(format!("has no answer to call {}", call.0)),
+            Some((call, false)) => return Some(format!("has no last page after call {}", call.0)),
             Some((call, true)) => call.0,
         };
-        let mut names = self.listed.iter().chain(self.pushed.keys()).chain(connected.iter().copied());
-        names.find_map(|name| {
-            let (pushed, listed) = (self.pushed.get(name), self.listed.contains(name));
-            let is_unknown = self.partial && pushed.is_none() && !listed;
-            let shown = pushed.copied().unwrap_or(listed);
-            if is_unknown || shown == connected.contains(name) {
-                return None;
-            }
-            let fault = if shown { "still shows" } else { "does not show" };
-            let source = if pushed.is_some() { "the last push after" } else { "no push corrected" };
-            Some(format!("{fault} {name}: {source} the reply to call {call}"))
+        if let Some(count) = self.count {
+            let users = connected.len();
+            return (count != users).then(|| format!("counts {count} users, but {users} are connected"));
+        }
+        self.shown.keys().chain(connected.iter().copied()).find_map(|name| {
+            let (shown, source) = self.shown.get(name).copied().unwrap_or((false, Some(CallId(call))));
+            (shown != connected.contains(name)).then(|| {
+                let fault = if shown { "still shows" } else { "does not show" };
+                match source {
+                    Some(call) => format!("{fault} {name}: no push corrected the reply to call {}", call.0),
+                    None => format!("{fault} {name}: the last push after the reply to call {call} was wrong"),
+                }
+            })
         })
     }
 }
@@ -126,10 +132,17 @@ mod tests {
         story
     }
 
-    fn list(story: &mut Story, names: &[&str], more: bool) {
+    fn list(story: &mut Story, after: &str, names: &[&str], more: bool) {
         let (room, names) = (String::from("general"), names.iter().map(ToString::to_string).collect());
         story.push_client(ClientEvent::PresenceRequested { user: USER, call: CALL, room: room.clone() });
-        story.push_client(ClientEvent::PresenceListed { user: USER, call: CALL, room, names, more });
+        story.push_client(ClientEvent::PresenceListed {
+            user: USER,
+            call: CALL,
+            room,
+            after: after.into(),
+            names,
+            more,
+        });
     }
 
     fn push(story: &mut Story, name: &str, present: bool) {
@@ -140,7 +153,7 @@ mod tests {
     #[test]
     fn a_lost_push_is_found() {
         let mut story = opened();
-        list(&mut story, &["bob", "carol"], false);
+        list(&mut story, "", &["bob", "carol"], false);
         story.violates::<PresenceView>("user 1 still shows carol: no push corrected the reply to call 60");
         push(&mut story, "carol", false);
         story.violates::<PresenceView>("in room general, user 1 does not show alice");
@@ -152,17 +165,41 @@ mod tests {
     fn a_reply_that_is_older_than_a_push_is_found() {
         let mut story = opened();
         push(&mut story, "alice", true);
-        list(&mut story, &["bob"], false);
+        list(&mut story, "", &["bob"], false);
         story.violates::<PresenceView>("does not show alice");
     }
 
     #[test]
-    fn a_partial_list_may_lack_only_users_without_a_push() {
+    fn a_page_replaces_only_its_range() {
         let mut story = opened();
-        list(&mut story, &["alice"], true);
-        assert_eq!(story.judge::<PresenceView>(), Ok(()));
-        push(&mut story, "bob", false);
-        story.violates::<PresenceView>("does not show bob: the last push after the reply to call 60");
+        push(&mut story, "bob", true);
+        list(&mut story, "", &["alice"], true);
+        story.violates::<PresenceView>("has no last page after call 60");
+        let mut complete = story.clone();
+        list(&mut complete, "alice", &["bob"], false);
+        assert_eq!(complete.judge::<PresenceView>(), Ok(()));
+        push(&mut complete, "bob", false);
+        complete.violates::<PresenceView>("does not show bob: the last push after the reply to call 60");
+        list(&mut story, "alice", &[], false);
+        story.violates::<PresenceView>("does not show bob: no push corrected");
+    }
+
+    #[test]
+    fn a_count_stands_for_the_list_until_changes_resume() {
+        let counted = |users, counts_only| {
+            let mut story = opened();
+            list(&mut story, "", &[], false);
+            story.push_client(ClientEvent::PresenceCounted {
+                user: USER,
+                room: "general".into(),
+                users,
+                counts_only,
+            });
+            story
+        };
+        assert_eq!(counted(2, true).judge::<PresenceView>(), Ok(()));
+        counted(3, true).violates::<PresenceView>("user 1 counts 3 users, but 2 are connected");
+        counted(2, false).violates::<PresenceView>("does not show alice");
     }
 
     #[test]
@@ -170,7 +207,7 @@ mod tests {
         let mut story = opened();
         story.violates::<PresenceView>("never became live");
         story.push_client(ClientEvent::PresenceRequested { user: USER, call: CALL, room: "general".into() });
-        story.violates::<PresenceView>("has no answer to call 60");
+        story.violates::<PresenceView>("has no last page after call 60");
     }
 
     #[test]
