@@ -8,6 +8,7 @@ mod decode;
 mod disks;
 #[path = "../../io-real/src/net/frame_decoder.rs"]
 mod frame_decoder;
+mod input;
 #[allow(dead_code, reason = "io-real uses the rest")]
 #[path = "../../io-real/src/commands/backup/manifest.rs"]
 mod manifest;

@@ -2,7 +2,12 @@
 
 pub mod calls;
 pub(crate) mod client_codec;
+pub(crate) mod crowd;
+pub(crate) mod edge_options;
 pub mod erasures;
+pub(crate) mod keys;
+pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod scripted;
+pub mod tenants;
 pub mod users;

@@ -14,7 +14,20 @@ impl World<'_> {
         let user = self.users.users.len();
         let id = u32::try_from(user).expect("few users");
         self.users.users.push(User::new(id, name.to_owned(), Kind::App));
+        self.identify(user);
         self.settle(user, home);
+    }
+
+    /// Adds a user that subscribes to a room and does nothing else.
+    pub(crate) fn add_visitor(&mut self, name: &str, home: Place, room: &str) {
+        let user = self.users.users.len();
+        self.add_user(name, home);
+        self.user_subscribes(user, room, None, None);
+    }
+
+    /// The users in a subscriber's list for a room, if it has one.
+    pub(crate) fn roster(&self, user: usize, room: &str) -> Option<Vec<&str>> {
+        Some(self.users.users[user].rosters.get(room)?.names.iter().map(String::as_str).collect())
     }
 
     pub(crate) fn user_opens(&mut self, user: usize, room: &str) {
@@ -60,10 +73,7 @@ impl World<'_> {
 
     /// Connects to another edge, resumes subscriptions and resends unanswered calls.
     pub(crate) fn user_moves(&mut self, user: usize, home: Place) {
-        if let Some(connection) = self.users.users[user].home.as_ref().map(|home| home.connection) {
-            self.hang_up(connection);
-        }
-        self.on_disconnect(user);
+        self.disconnect(user);
         self.settle(user, home);
     }
 }

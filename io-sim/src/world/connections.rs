@@ -13,6 +13,7 @@ use std::time::Duration;
 use tigerchat_core::io::Transport;
 use tigerchat_core::types::{ConnectionId, Instant};
 
+use crate::observe::history::clients::ClientEvent;
 use crate::workload::users::Heard;
 use crate::world::network::Place;
 use crate::world::process::Inbound;
@@ -48,6 +49,8 @@ struct Connection {
     latency: Duration,
     /// The time that the user takes to read one byte.
     per_byte: Duration,
+    /// The user read slowly when it connected.
+    was_slow: bool,
     user_holds: bool,
     edge_holds: bool,
     /// The connection is broken. Only close notifications arrive.
@@ -62,7 +65,8 @@ struct Connection {
 #[derive(Debug)]
 pub struct Connections {
     open: BTreeMap<ConnectionId, Connection>,
-    next: u64,
+    /// The user of every connection so far. Their ids count from 1.
+    dialed_by: Vec<usize>,
     /// `None` gives fixed latencies.
     random: Option<Random>,
 }
@@ -71,7 +75,7 @@ impl Connections {
     /// Without `random`, all connections behave alike.
     #[must_use]
     pub fn new(random: Option<Random>) -> Self {
-        Self { open: BTreeMap::new(), next: 1, random }
+        Self { open: BTreeMap::new(), dialed_by: Vec::new(), random }
     }
 
     /// Whether the edge has accepted the connection and not closed it.
@@ -84,6 +88,11 @@ impl Connections {
     #[must_use]
     pub(crate) fn edge_of(&self, id: ConnectionId) -> Option<Place> {
         self.open.get(&id).map(|connection| connection.edge)
+    }
+
+    /// The user that opened a connection, even one that has ended.
+    pub(crate) fn user_of(&self, id: ConnectionId) -> Option<usize> {
+        self.dialed_by.get(usize::try_from(id.0.checked_sub(1)?).ok()?).copied()
     }
 
     /// Whether an edge has yet to learn that a client is gone.
@@ -115,8 +124,8 @@ impl Connections {
 impl World<'_> {
     /// A user dials an edge.
     pub(crate) fn dial(&mut self, user: usize, edge: Place, transport: Transport) -> ConnectionId {
-        let id = ConnectionId(self.connections.next);
-        self.connections.next += 1;
+        self.connections.dialed_by.push(user);
+        let id = ConnectionId(self.connections.dialed_by.len() as u64);
         let latency = self.connections.micros(100, 2_000);
         let per_byte = if !self.healed && self.connections.chance(self.drawn.slow_readers) {
             self.connections.micros(5, 50)
@@ -130,6 +139,7 @@ impl World<'_> {
             life: self.processes[edge].life,
             latency,
             per_byte,
+            was_slow: !per_byte.is_zero(),
             user_holds: true,
             edge_holds: false,
             broken: false,
@@ -167,6 +177,11 @@ impl World<'_> {
         let Some(connection) = self.connections.open.get_mut(&id) else { return };
         if connection.edge == place {
             connection.edge_holds = false;
+            let healthy = connection.user_holds && !connection.broken && !connection.was_slow;
+            let user = self.users.users[connection.user].id;
+            if let Some(code) = self.processes[place].close_code(id) {
+                self.observe_client(ClientEvent::Closed { user, code, healthy });
+            }
             self.send_to_user(id, Crosses::Closed);
         }
     }
