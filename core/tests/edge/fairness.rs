@@ -268,3 +268,78 @@ fn an_edge_for_which_there_is_no_session_waits_until_another_one_goes() {
     world.pass(1_100);
     assert_eq!(ready(&world), vec![true; sessions]);
 }
+
+#[test]
+fn h55_one_of_a_thousand_subscribers_stops_reading_delays_nobody_and_misses_nothing() {
+    let mut world = world();
+    let crowd = crowd(&mut world, 1_000);
+    let (slow, bob) = (crowd[500], world.client(0, 1, "bob"));
+    world.stop_reading(EDGE, slow);
+    // More than the send queue holds.
+    let text = "x".repeat(900);
+    for seq in 1..=300 {
+        world.publish(0, bob, 9, &world.key(seq), &text);
+        world.pass(1);
+        for connection in crowd.iter().filter(|connection| **connection != slow) {
+            assert_eq!(seqs(&world.frames(*connection)), [u64::from(seq)]);
+        }
+    }
+    assert_eq!(world.edge(EDGE).stats().lagged, 1);
+    world.resume_reading(EDGE, slow);
+    world.pass(50);
+    assert_eq!(seqs(&world.frames(slow)), (1..=300).collect::<Vec<_>>());
+    assert_eq!(world.closed(EDGE), []);
+}
+
+#[test]
+fn thousands_of_simultaneous_subscribes_reach_the_shard_a_window_at_a_time() {
+    let mut world = world();
+    let ada = world.client(EDGE, 1, "ada");
+    let crowd = || (1_000..6_000).map(ConnectionId);
+    let (transport, token) = (Transport::WebSocket, Some(&b"demo:ada"[..]));
+    let bytes = br#"{"id":3,"subscribe":{"room":"general"}}"#;
+    world.turn(EDGE, crowd().map(|connection| EdgeEvent::Opened { connection, transport, token }));
+    world.turn(EDGE, crowd().map(|connection| EdgeEvent::Frame { connection, bytes }));
+    assert_eq!(world.edge(EDGE).questions(), 64);
+    let page = world.ask(EDGE, ada, r#"{"id":5,"history":{"room":"general"}}"#);
+    assert!(page.starts_with(r#"{"id":5,"history":"#), "{page}");
+    for connection in crowd() {
+        assert!(world.frames(connection)[0].starts_with(r#"{"id":3,"subscribe":"#));
+    }
+    assert_eq!(world.edge(EDGE).stats().subscriptions, 5_001);
+    // Leaving in another order than that of joining keeps the other subscribers in the room.
+    world.turn(EDGE, crowd().step_by(3).map(|connection| EdgeEvent::Closed { connection }));
+    world.publish(EDGE, ada, 9, &world.key(1), "hello");
+    world.pass(5);
+    for (at, connection) in crowd().enumerate() {
+        assert_eq!(seqs(&world.frames(connection)).len(), usize::from(at % 3 != 0));
+    }
+    assert_eq!(world.edge(EDGE).stats().subscriptions, 5_001 - 1_667);
+}
+
+#[test]
+fn a_client_that_only_answers_ping_frames_stays_connected() {
+    let mut world = world();
+    let (listener, silent) = (world.client(EDGE, 1, "ada"), world.client(EDGE, 2, "ada"));
+    let mut pings = 0;
+    for _ in 0..80 {
+        wait(&mut world, 4);
+        if let Some(bytes) = world.read.remove(&listener) {
+            assert_eq!(bytes, b"\x81\x02{}\x89\x00");
+            world.say(EDGE, listener, "{}");
+            pings += 1;
+        }
+    }
+    assert_eq!((pings, world.closed(EDGE)), (3, &[(silent, CloseCode::IDLE)][..]));
+}
+
+#[test]
+fn the_pool_grows_with_the_connection_limit() {
+    let limits = EdgeLimits::for_shard(256 * 1024, 4);
+    let (small, large) =
+        (limits.pool_classes(0), EdgeLimits { connections: 500_000, ..limits }.pool_classes(0));
+    assert_eq!(EdgeLimits { connections: 10, ..limits }.pool_classes(0), small);
+    let growth: Vec<usize> =
+        small.iter().zip(&large).map(|(small, large)| large.count / small.count).collect();
+    assert_eq!(growth, [50, 50, 50, 50, 50, 50, 1], "the last class holds requests to the shard");
+}

@@ -1,8 +1,14 @@
 //! Tests of the edge against a cluster.
 
+mod drain;
 mod fairness;
 mod feed;
+mod json;
+mod lines;
+mod negative_reads;
+mod presence;
 mod protocol;
+mod rate_limits;
 mod relay;
 mod reload;
 mod reordering;

@@ -9,10 +9,11 @@ use crate::support::cluster::{CLUSTER, Cluster, SHARD};
 use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, EdgeTimeouts, TokenEntry};
 use tigerchat_core::io::*;
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::pool::{Pool, SharedBuffer};
+use tigerchat_core::pool::{Class, Pool, SharedBuffer};
 use tigerchat_core::types::*;
 use tigerchat_core::wire::entry::Digest;
-use tigerchat_core::wire::frame::Frame;
+use tigerchat_core::wire::frame::{Command, Frame};
+use tigerchat_core::wire::presence::PresenceQuery;
 
 pub(crate) struct Side {
     pub(crate) now: Now,
@@ -70,7 +71,13 @@ pub(crate) struct World {
     pub(crate) stuck: Vec<ConnectionId>,
     /// Called with true when an edge's turn begins, and with false when it ends or calls into the harness.
     pub(crate) around_turn: fn(bool),
+    /// Receives the clients' output in place of `read`, for tests that produce too much to keep.
+    pub(crate) tap: Option<Tap>,
+    /// The replicas do not know the query for a page of presence, like those of release 0.1.0.
+    pub(crate) has_old_replicas: bool,
 }
+
+pub(crate) type Tap = Box<dyn FnMut(ConnectionId, Vec<u8>)>;
 
 pub(crate) fn limits() -> EdgeLimits {
     EdgeLimits { send_queue: 4096, ..EdgeLimits::for_shard(2 * 4032, 4) }
@@ -92,6 +99,8 @@ impl World {
             read: BTreeMap::new(),
             stuck: Vec::new(),
             around_turn: |_| {},
+            tap: None,
+            has_old_replicas: false,
         };
         world.add_edge(501);
         world.add_edge(502);
@@ -128,29 +137,53 @@ impl World {
         self.edges.push((Address::Edge(EdgeId(id)), node, side));
     }
 
-    pub(crate) fn turn(&mut self, edge: usize, event: Option<EdgeEvent<'_>>) {
+    pub(crate) fn edge(&mut self, edge: usize) -> &mut Edge {
+        self.edges[edge].1.edge_mut().unwrap()
+    }
+
+    pub(crate) fn closed(&self, edge: usize) -> &[(ConnectionId, CloseCode)] {
+        &self.edges[edge].2.closed
+    }
+
+    /// Runs one turn with these events, and then the turns that report what the sockets have accepted.
+    pub(crate) fn turn<'a>(&mut self, edge: usize, events: impl IntoIterator<Item = EdgeEvent<'a>>) {
+        let mut drained = self.one_turn(edge, events);
+        while !drained.is_empty() {
+            drained = self.one_turn(edge, drained);
+        }
+    }
+
+    fn one_turn<'a>(
+        &mut self,
+        edge: usize,
+        events: impl IntoIterator<Item = EdgeEvent<'a>>,
+    ) -> Vec<EdgeEvent<'static>> {
         let (_, node, side) = &mut self.edges[edge];
         side.now = self.cluster.now;
         side.around_turn = self.around_turn;
         (self.around_turn)(true);
-        node.turn(side, event.into_iter().map(NodeEvent::Edge));
+        node.turn(side, events.into_iter().map(NodeEvent::Edge));
         (self.around_turn)(false);
         let mut drained = Vec::new();
         for (connection, bytes) in side.said.drain(..) {
             if !self.stuck.contains(&connection) {
-                drained.push((connection, bytes.len()));
+                drained.push(EdgeEvent::Drained { connection, bytes: bytes.len() });
             }
-            self.read.entry(connection).or_default().extend(bytes);
+            match &mut self.tap {
+                Some(tap) => tap(connection, bytes),
+                None => self.read.entry(connection).or_default().extend(bytes),
+            }
         }
-        for (connection, bytes) in drained {
-            self.turn(edge, Some(EdgeEvent::Drained { connection, bytes }));
-        }
+        drained
     }
 
     pub(crate) fn settle(&mut self) {
         for _ in 0..100_000 {
             for edge in 0..self.edges.len() {
-                let sent = std::mem::take(&mut self.edges[edge].2.sent);
+                let mut sent = std::mem::take(&mut self.edges[edge].2.sent);
+                if self.has_old_replicas {
+                    sent.iter_mut().for_each(|(from, to, frame)| hide_new_query(*from, *to, frame));
+                }
                 self.cluster.wire.extend(sent);
             }
             self.cluster.settle();
@@ -194,6 +227,26 @@ impl World {
         self.settle();
     }
 
+    /// Sends these frames or lines in one turn, as one write would.
+    pub(crate) fn pipe<S: AsRef<[u8]>>(&mut self, edge: usize, connection: ConnectionId, frames: &[S]) {
+        self.turn(edge, frames.iter().map(|frame| EdgeEvent::Frame { connection, bytes: frame.as_ref() }));
+        self.settle();
+    }
+
+    /// Sends one frame, and returns all that the client receives within a few milliseconds.
+    pub(crate) fn ask(&mut self, edge: usize, connection: ConnectionId, text: &str) -> String {
+        self.say(edge, connection, text);
+        self.pass(5);
+        self.frames(connection).concat()
+    }
+
+    /// Makes a client that had stopped reading read again.
+    pub(crate) fn resume_reading(&mut self, edge: usize, connection: ConnectionId) {
+        self.stuck.retain(|stuck| *stuck != connection);
+        let bytes = self.edges[edge].2.unread.remove(&connection).unwrap().iter().map(|one| one.len()).sum();
+        self.turn(edge, Some(EdgeEvent::Drained { connection, bytes }));
+    }
+
     /// Makes a client stop reading, so that its output pins the edge's buffers.
     pub(crate) fn stop_reading(&mut self, edge: usize, connection: ConnectionId) {
         self.stuck.push(connection);
@@ -203,25 +256,9 @@ impl World {
     /// Payloads of the WebSocket frames received since the last call. An incomplete frame is kept for the next.
     pub(crate) fn frames(&mut self, connection: ConnectionId) -> Vec<String> {
         let bytes = self.read.remove(&connection).unwrap_or_default();
-        let mut rest = bytes.as_slice();
-        let mut frames = Vec::new();
-        while !rest.is_empty() {
-            if let Some(after_ping) = rest.strip_prefix(b"\x89\x00") {
-                rest = after_ping;
-                continue;
-            }
-            assert_eq!(rest[0], 0x81, "an unmasked text frame");
-            let (len, header) = match rest[1] {
-                126 => (usize::from(u16::from_be_bytes([rest[2], rest[3]])), 4),
-                127 => (usize::try_from(u64::from_be_bytes(rest[2..10].try_into().unwrap())).unwrap(), 10),
-                len => (usize::from(len), 2),
-            };
-            if rest.len() < header + len {
-                self.read.insert(connection, rest.to_vec());
-                break;
-            }
-            frames.push(String::from_utf8(rest[header..header + len].to_vec()).unwrap());
-            rest = &rest[header + len..];
+        let (frames, rest) = split_frames(&bytes);
+        if !rest.is_empty() {
+            self.read.insert(connection, rest.to_vec());
         }
         frames
     }
@@ -264,4 +301,38 @@ pub(crate) fn seqs(frames: &[String]) -> Vec<u64> {
         .filter_map(|frame| frame.split_once(r#""event":{"seq":""#))
         .map(|(_, rest)| rest.split_once('"').unwrap().0.parse().unwrap())
         .collect()
+}
+
+/// The payloads of the complete text frames, and the bytes after them. Ping frames are skipped.
+pub(crate) fn split_frames(mut rest: &[u8]) -> (Vec<String>, &[u8]) {
+    let mut frames = Vec::new();
+    while rest.len() >= 2 {
+        if let Some(after_ping) = rest.strip_prefix(b"\x89\x00") {
+            rest = after_ping;
+            continue;
+        }
+        assert_eq!(rest[0], 0x81, "an unmasked text frame");
+        let (len, header) = match rest[1] {
+            126 => (usize::from(u16::from_be_bytes([rest[2], rest[3]])), 4),
+            127 => (usize::try_from(u64::from_be_bytes(rest[2..10].try_into().unwrap())).unwrap(), 10),
+            len => (usize::from(len), 2),
+        };
+        if rest.len() < header + len {
+            break;
+        }
+        frames.push(String::from_utf8(rest[header..header + len].to_vec()).unwrap());
+        rest = &rest[header + len..];
+    }
+    (frames, rest)
+}
+
+/// Gives a query for a page of presence a kind that no replica knows.
+fn hide_new_query(from: Address, to: Address, frame: &mut Frame) {
+    if frame.header.command() == Command::Query && PresenceQuery::decode(frame.body()).is_ok() {
+        let mut draft = Pool::new(&[Class { size: 512, count: 1 }]).draft(512).unwrap();
+        draft.extend(frame.body()).unwrap();
+        draft.bytes_mut()[0] = u8::MAX;
+        frame.payload = Some(draft.seal());
+        frame.seal(from, to, frame.header.incarnation.get(), frame.header.counter.get());
+    }
 }
