@@ -33,17 +33,17 @@ struct Sequence {
 const SEQUENCES: [Sequence; 3] = [
     Sequence {
         label: "reads at a deposed primary",
-        runs: 600_000,
+        runs: 900_000,
         edges_min: 2,
         play: stale_reads::at_deposed_primary,
     },
     Sequence {
         label: "reads at a new primary",
-        runs: 400_000,
+        runs: 350_000,
         edges_min: 1,
         play: stale_reads::at_new_primary,
     },
-    Sequence { label: "returning primary", runs: 500_000, edges_min: 1, play: returning_primary::play },
+    Sequence { label: "returning primary", runs: 600_000, edges_min: 1, play: returning_primary::play },
 ];
 
 /// The share of sequences that are played before the random faults, unless those are to hit bootstrap.

@@ -5,8 +5,8 @@
 //!    a gap. Only a minority acknowledges them. A read and further requests wait at the primary.
 //! 2. The majority starts a view, which may truncate those entries. In half of the runs it commits others.
 //! 3. The old primary and its followers join that view.
-//! 4. Leadership returns to the old primary. One disk stalls and its former followers are cut off, so that an
-//!    acknowledgement left from the earlier view would complete a quorum that does not exist.
+//! 4. Leadership returns to the old primary. It reaches a bare quorum, and one of their disks stalls at its first new
+//!    entry. Only an acknowledgement left from the earlier view could commit that entry meanwhile.
 
 use std::time::Duration;
 
@@ -41,7 +41,8 @@ pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {
     let (minority, majority) = stage.split()?;
     scatter_entries(stage, &minority, &majority)?;
     depose(stage, &minority, &majority)?;
-    lead_again(stage, &minority)
+    lead_again(stage)?;
+    commit_with_bare_quorum(stage, &minority)
 }
 
 fn scatter_entries(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Place]) -> Option<()> {
@@ -89,7 +90,7 @@ fn depose(stage: &mut Stage<'_, '_>, minority: &[Place], majority: &[Place]) -> 
     stage.wait(VIEW_CHANGE_TIMEOUT, |world| minority.iter().all(|place| follows(world, place)))
 }
 
-fn lead_again(stage: &mut Stage<'_, '_>, minority: &[Place]) -> Option<()> {
+fn lead_again(stage: &mut Stage<'_, '_>) -> Option<()> {
     let primary = stage.primary;
     let leads = |world: &World<'_>| world.view_of(primary).is_some_and(|now| now.is_primary);
     for _ in 0..TRANSFER_ATTEMPTS {
@@ -100,14 +101,24 @@ fn lead_again(stage: &mut Stage<'_, '_>, minority: &[Place]) -> Option<()> {
         let _ = stage.world.hand_over(Some(primary));
         stage.wait_at_most(TRANSFER_RETRY, leads)?;
     }
-    stage.wait(STEP_TIMEOUT, leads)?;
+    stage.wait(STEP_TIMEOUT, leads)
+}
+
+fn commit_with_bare_quorum(stage: &mut Stage<'_, '_>, minority: &[Place]) -> Option<()> {
+    let primary = stage.primary;
+    let members = stage.world.replica(primary)?.members();
+    let backups = members.voters().map(|id| usize::from(id.0)).filter(|voter| !minority.contains(voter));
+    let quorum: Vec<Place> =
+        [primary].into_iter().chain(backups).take(members.quorums().replication.into()).collect();
+    let others: Vec<Place> = (0..stage.world.replicas()).filter(|place| !quorum.contains(place)).collect();
     stage.restore_links(|_| true);
-    stage.separate(&[primary], minority);
-    let any = stage.random.index(stage.world.replicas());
+    stage.separate(&quorum, &others);
+    let (head, publish) = (stage.world.view_of(primary)?.op, stage.publish());
+    stage.wait(STEP_TIMEOUT, |world| world.view_of(primary).is_some_and(|now| now.op > head))?;
+    let any = *stage.random.pick(&quorum);
     let stalled = *stage.random.pick(&[primary, any]);
     if stage.world.processes[stalled].disk.as_ref()?.stalled_until < stage.world.now {
         stage.world.stall(stalled, STALL);
     }
-    let publish = stage.publish();
     stage.wait_for_acknowledgement(publish, STEP_TIMEOUT)
 }
