@@ -25,14 +25,14 @@ pub(crate) mod relay {
     pub(crate) const PASSED_ON: u16 = 4;
 }
 
-/// Flags of `pong_client`, in addition to [`relay::PASSED_ON`].
-pub(crate) mod pong_client {
+/// Flags of `pong_client`, in addition to `relay::PASSED_ON`.
+pub mod pong_client {
     /// The sender's status is normal and its state is intact.
-    pub(crate) const NORMAL: u16 = 1;
+    pub const NORMAL: u16 = 1;
     /// No quorum has disk space left, so the edge should reject new publishes.
-    pub(crate) const SHARD_FULL: u16 = 2;
+    pub const SHARD_FULL: u16 = 2;
     /// The primary has no quorum, and no other replica is taking over.
-    pub(crate) const NO_QUORUM: u16 = 8;
+    pub const NO_QUORUM: u16 = 8;
 }
 
 /// Flags of `prepare`.
@@ -77,11 +77,11 @@ pub(crate) mod hand_over {
 }
 
 /// Flags of `committed`.
-pub(crate) mod committed {
+pub mod committed {
     /// The feed has a gap: the sender no longer has the ops before this one.
-    pub(crate) const RESET: u16 = 1;
+    pub const RESET: u16 = 1;
     /// Another frame with more events of the same op follows.
-    pub(crate) const PARTIAL: u16 = 2;
+    pub const PARTIAL: u16 = 2;
 }
 
 /// Flags of `query`.
