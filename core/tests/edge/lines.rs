@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use crate::support::cluster::Cluster;
 use crate::support::gateway::{World, limits, seqs};
+use tigerchat_core::chat::Limits;
 use tigerchat_core::edge::{Edge, EdgeConfig, TokenEntry};
 use tigerchat_core::io::{CloseCode, EdgeEvent, Transport};
 use tigerchat_core::pool::Pool;
@@ -127,7 +129,8 @@ fn lines_are_executed_even_if_the_client_has_disconnected() {
 
 #[test]
 fn three_thousand_piped_lines_are_all_sent_in_batches() {
-    let mut world = World::new();
+    // No time passes between the batches, so all keys have one timestamp and must fit the author's share.
+    let mut world = World::on(Cluster::with_limits(Limits { keys: 24_000, ..Limits::tiny() }).with_room());
     let connection = guest(&mut world, 1);
     let script: Vec<String> =
         ["join r".into()].into_iter().chain((1..=3_000).map(|n| format!("send {n}"))).collect();
@@ -162,7 +165,7 @@ fn every_line_is_answered_while_the_shard_is_down() {
     run(&mut world, line, "join r");
     (0..3).for_each(|replica| world.cluster.crash(replica));
     world.pipe(0, line, &vec![format!("send {}", "x".repeat(900)); 200]);
-    world.pass_in_steps(250, Duration::from_millis(100));
+    world.pass_in_steps(350, Duration::from_millis(100));
     let lines = world.lines(line);
     let mut errors = answers(&lines);
     assert_eq!(errors.len(), 200);

@@ -35,7 +35,7 @@ fn h48_a_lagging_replica_does_not_deny_a_room_or_a_position_that_exists() {
     for (client, (method, members)) in clients.iter().zip(commands) {
         world.say(1, *client, &format!(r#"{{"id":2,"{method}":{{{members}}}}}"#));
     }
-    assert_eq!(world.edge(1).questions(), commands.len(), "all wait for the replica to catch up");
+    assert!(clients.iter().all(|client| world.frames(*client).is_empty()), "all wait for the replica");
     world.cluster.cut.clear();
     world.pass(400);
     for (client, (method, _)) in clients.iter().zip(commands) {

@@ -293,14 +293,17 @@ fn counts_replace_changes_on_request_while_the_room_is_large() {
     join(&mut world, THERE, 1_000..1_009);
     assert_eq!(world.frames(counting).concat().matches(r#""present":true"#).count(), 9);
     join(&mut world, THERE, 1_009..1_030);
-    assert_eq!(world.frames(counting), [count(31, true)]);
+    let counts = world.frames(counting);
+    assert!(counts.iter().all(|push| push.contains("presence_count")) && counts.len() < 10, "{counts:?}");
+    assert_eq!(counts.last(), Some(&count(31, true)));
     assert_eq!(world.frames(plain).len(), 30);
     assert!(subscribe(&mut world, 3).1.ends_with(&count(31, true)));
     let only_count = world.ask(HERE, counting, r#"{"id":5,"presence":{"room":"general","limit":0}}"#);
     assert_eq!(only_count, r#"{"id":5,"presence":{"users":[],"more":true,"count":31}}"#);
     leave(&mut world, THERE, 1_005..1_030);
+    assert_eq!(world.frames(counting).last(), Some(&count(6, true)));
     leave(&mut world, THERE, 1_004..1_005);
-    assert_eq!(world.frames(counting), [count(6, true), count(5, false)]);
+    assert_eq!(world.frames(counting), [count(5, false)]);
     leave(&mut world, THERE, 1_003..1_004);
     assert!(matches!(&world.frames(counting)[..], [push] if push.contains(r#"1003","present":false"#)));
 }

@@ -104,7 +104,11 @@ impl Cluster {
 
     /// Three replicas that track at most `present` users.
     pub(crate) fn with_present(present: u32) -> Self {
-        Self::of(&Members::first(3, 2).unwrap(), 32, Limits { present, ..Limits::tiny() })
+        Self::with_limits(Limits { present, ..Limits::tiny() })
+    }
+
+    pub(crate) fn with_limits(limits: Limits) -> Self {
+        Self::of(&Members::first(3, 2).unwrap(), 32, limits)
     }
 
     /// A cluster with a replication quorum of `copies` and the matching view-change quorum.
@@ -114,6 +118,7 @@ impl Cluster {
 
     fn of(members: &Members, wal_slots: u32, limits: Limits) -> Self {
         let replicas = members.quorums().replicas;
+        let blocks_max = 1024 * limits.keys.div_ceil(Limits::tiny().keys);
         let config = ShardConfig {
             cluster: CLUSTER,
             shard: SHARD,
@@ -121,7 +126,7 @@ impl Cluster {
             pipeline: 4,
             sessions: 4,
             window: 4,
-            layout: Layout { wal_slots, slot_sectors: 2, block_sectors: 2, blocks_max: 1024, grid_step: 16 },
+            layout: Layout { wal_slots, slot_sectors: 2, block_sectors: 2, blocks_max, grid_step: 16 },
             limits,
         };
         let now = Now { mono: Instant(1_000_000_000), wall: UnixNanos(1_700_000_000_000_000_000) };

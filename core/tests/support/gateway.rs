@@ -332,7 +332,7 @@ fn hide_new_query(from: Address, to: Address, frame: &mut Frame) {
         let mut draft = Pool::new(&[Class { size: 512, count: 1 }]).draft(512).unwrap();
         draft.extend(frame.body()).unwrap();
         draft.bytes_mut()[0] = u8::MAX;
-        frame.payload = Some(draft.seal());
+        (frame.payload, frame.header.payload_digest) = (Some(draft.seal()), Digest::ZERO);
         frame.seal(from, to, frame.header.incarnation.get(), frame.header.counter.get());
     }
 }
