@@ -11,18 +11,20 @@
 //!  ahead          room room room room ──▶ rows rows rows rows ──▶ places ...       then all commands, from the cache
 //! ```
 
+use super::managed::number;
 use super::{Chat, tables};
 use crate::prefetch::prefetch;
 use crate::wire::chat::Command;
+use crate::wire::rooms::{Action, RoomCommand};
 
 /// Commands prefetched as one group: about as many loads as a CPU core can have in flight.
 pub(super) const AHEAD: usize = 16;
 
 impl Chat {
     /// Prefetches what these commands will touch when they are executed.
-    pub(super) fn look_ahead(&self, commands: &[Option<Command<'_>>; AHEAD]) {
+    pub(super) fn look_ahead(&self, commands: &[Option<RoomCommand<'_>>; AHEAD]) {
         let publishes = commands.each_ref().map(|command| {
-            let Some(Command::Publish(publish)) = command else { return None };
+            let Action::Plain(Command::Publish(publish)) = &command.as_ref()?.action else { return None };
             let room = self.rooms.prefetch(publish.tenant, publish.room);
             Some((room, self.dedup.prefetch_author(publish.tenant, publish.user), &publish.key))
         });
@@ -30,13 +32,13 @@ impl Chat {
             let (room, author, key) = publish?;
             let id = self.rooms.guess(room)?;
             tables::prefetch_room(&self.forest, id, &self.limits);
-            self.forest.prefetch_room(id);
+            self.forest.prefetch_room(number(&self.forest, id));
             self.dedup.prefetch_key(id, author, key);
             Some(id)
         });
         for id in rooms.into_iter().flatten() {
             tables::room_name_bytes(&self.forest, id).inspect(|name| prefetch(*name));
-            self.forest.prefetch_newest(id);
+            self.forest.prefetch_newest(number(&self.forest, id));
         }
     }
 }

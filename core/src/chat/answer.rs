@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::Chat;
 use super::history as message;
+use super::managed::{self, number, rows};
 use super::pages;
 use super::rooms::RoomId;
 use super::tables;
@@ -19,6 +20,7 @@ use crate::wire::chat::{ANSWER_HEAD, AnswerHead, Query, RoomEvent};
 use crate::wire::codec::Malformed;
 use crate::wire::presence::PresenceQuery;
 use crate::wire::retention::RETAINED;
+use crate::wire::rooms::{Asker, RoomQuery};
 
 /// Maximum number of blocks read for one answer, because all of them must be in memory at once. An answer that
 /// needs another block ends early with `more`.
@@ -34,7 +36,7 @@ pub(super) struct Page<'a> {
 
 impl Page<'_> {
     /// Appends an item. Returns false if it does not fit.
-    fn put(&mut self, parts: [&[u8]; 2]) -> bool {
+    pub(super) fn put(&mut self, parts: [&[u8]; 2]) -> bool {
         let fits = self.answer.remaining() >= parts[0].len() + parts[1].len();
         if fits {
             for part in parts {
@@ -57,7 +59,7 @@ impl Page<'_> {
     }
 
     /// Writes the item count and the `more` flag into the head.
-    fn finish(self, more: bool) {
+    pub(super) fn finish(self, more: bool) {
         let end = self.start + ANSWER_HEAD;
         self.answer.patch(end - 5, &self.count.to_le_bytes());
         self.answer.patch(end - 1, &[u8::from(more)]);
@@ -79,13 +81,19 @@ impl Page<'_> {
 }
 
 /// A block source with a budget of reads.
-struct Few<'a> {
+pub(super) struct Few<'a> {
     blocks: &'a mut dyn Blocks,
     left: u32,
     /// Blocks announced as needed so far, including the one that is missing.
     expected: u32,
     /// A block was requested after the budget ran out.
-    is_exhausted: bool,
+    pub(super) is_exhausted: bool,
+}
+
+impl<'a> Few<'a> {
+    pub(super) fn new(blocks: &'a mut dyn Blocks, left: u32) -> Self {
+        Self { blocks, left, expected: 0, is_exhausted: false }
+    }
 }
 
 impl Blocks for Few<'_> {
@@ -109,34 +117,51 @@ pub(super) fn query(
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
-    match Query::decode(query) {
-        Err(_) => match PresenceQuery::decode(query) {
-            Err(_) => refuse(chat, ErrorCode::Malformed, None, answer),
-            Ok(page) => match chat.rooms.find(&chat.forest, page.tenant, page.room) {
-                None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
-                Some(id) => presence(chat, id, Some(&page), answer),
-            },
-        },
-        Ok(Query::History { tenant, room, from, limit }) => match chat.rooms.find(&chat.forest, tenant, room)
-        {
-            None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
-            Some(id) => return history(chat, id, (from, limit), blocks, answer),
-        },
-        Ok(Query::Page(ref page)) => match chat.rooms.find(&chat.forest, page.tenant, page.room) {
-            None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
-            Some(id) => return pages::answer(chat, id, page, blocks, answer),
-        },
-        Ok(Query::Presence { tenant, room }) => match chat.rooms.find(&chat.forest, tenant, room) {
-            None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
-            Some(id) => presence(chat, id, None, answer),
-        },
-        Ok(Query::Retention { tenant, room: "" }) => retention(chat, tenant, None, answer),
-        Ok(Query::Retention { tenant, room }) => match chat.rooms.find(&chat.forest, tenant, room) {
-            None => refuse(chat, ErrorCode::RoomUnknown, None, answer),
-            Some(id) => retention(chat, tenant, Some(id), answer),
-        },
+    let (asker, query) = Asker::split(query);
+    if let Ok(query) = RoomQuery::decode(query) {
+        return managed::answer(chat, asker, query, blocks, answer);
+    }
+    let (query, presence_page) = (Query::decode(query).ok(), PresenceQuery::decode(query).ok());
+    let room = match (query, &presence_page) {
+        (Some(Query::Retention { tenant, room: "" }), _) => {
+            retention(chat, tenant, None, answer);
+            return Ok(());
+        }
+        (Some(Query::Page(page)), _) => (page.tenant, page.room),
+        (Some(Query::History { tenant, room, .. } | Query::Presence { tenant, room }), _)
+        | (Some(Query::Retention { tenant, room }), _) => (tenant, room),
+        (None, Some(page)) => (page.tenant, page.room),
+        (None, None) => {
+            refuse(chat, ErrorCode::Malformed, None, answer);
+            return Ok(());
+        }
+    };
+    let Some(id) = readable(chat, asker, room, answer) else { return Ok(()) };
+    match (query, asker) {
+        (Some(Query::History { from, limit, .. }), _) => return history(chat, id, (from, limit), blocks, answer),
+        (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
+            return chat.annotated_page((id, user), &page, blocks, answer);
+        }
+        (Some(Query::Page(page)), _) => return pages::answer(chat, id, &page, blocks, answer),
+        (Some(Query::Retention { tenant, .. }), _) => retention(chat, tenant, Some(id), answer),
+        (Some(Query::Presence { .. }) | None, _) => presence(chat, id, presence_page.as_ref(), answer),
     }
     Ok(())
+}
+
+/// Finds a room that the asker may read, or writes a refusal that tells nothing about it (I28).
+pub(super) fn readable(
+    chat: &Chat,
+    asker: Option<Asker<'_>>,
+    (tenant, room): (TenantId, &str),
+    answer: &mut dyn PutAnswer,
+) -> Option<RoomId> {
+    let Asker { user, is_admin, .. } = asker.unwrap_or_default();
+    // A query without an asker is from a binary that knows no newer error.
+    let known = |error| if asker.is_some() { error } else { ErrorCode::Forbidden };
+    let id = chat.rooms.find(&chat.forest, tenant, room).ok_or(ErrorCode::RoomUnknown);
+    let id = id.and_then(|id| chat.reader(id, user, is_admin).map(|_| id).map_err(known));
+    id.inspect_err(|error| refuse(chat, *error, None, answer)).ok()
 }
 
 fn history(
@@ -147,6 +172,7 @@ fn history(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     let (first, head) = (chat.first(id), tables::room(&chat.forest, id).head);
+    let from = if from == 0 { 0 } else { from.saturating_add(rows::base(&chat.forest, id)) };
     let refused = match from {
         0 => None,
         gone if gone < first => Some(ErrorCode::PositionGone),
@@ -159,8 +185,8 @@ fn history(
     }
     let from = if from == 0 { (head + 1).saturating_sub(u64::from(limit)).max(first) } else { from };
     let Some(mut page) = begin(chat, None, Some(id), answer) else { return Ok(()) };
-    let mut messages = reader::Page::new(id, from, Direction::Up, limit, first, head);
-    let mut few = Few { blocks, left: BLOCKS_MAX, expected: 0, is_exhausted: false };
+    let mut messages = reader::Page::new(number(&chat.forest, id), from, Direction::Up, limit, first, head);
+    let mut few = Few::new(blocks, BLOCKS_MAX);
     let (mut next, mut is_whole) = (from, Ok(()));
     let ended = messages.go_on(&chat.forest.view(), &mut few, &mut |record| {
         match message::event(&chat.forest, record) {
@@ -216,7 +242,7 @@ pub(super) fn sorted(chat: &Chat, id: RoomId) -> Vec<&str> {
     names
 }
 
-fn refuse(chat: &Chat, error: ErrorCode, room: Option<RoomId>, answer: &mut dyn PutAnswer) {
+pub(super) fn refuse(chat: &Chat, error: ErrorCode, room: Option<RoomId>, answer: &mut dyn PutAnswer) {
     if let Some(page) = begin(chat, Some(error), room, answer) {
         page.finish(false);
     }
@@ -232,9 +258,9 @@ pub(super) fn begin<'a>(
     let start = answer.len();
     let mut head = AnswerHead::bare(error);
     if let Some(id) = room {
-        let room = tables::room(&chat.forest, id);
-        (head.epoch, head.head, head.chain) = (room.epoch, room.head, room.chain);
-        head.first = chat.first(id);
+        let (room, base) = (tables::room(&chat.forest, id), rows::base(&chat.forest, id));
+        (head.epoch, head.head, head.chain) = (room.epoch, room.head - base, room.chain);
+        head.first = chat.first(id) - base;
     }
     if answer.remaining() < ANSWER_HEAD {
         return None;

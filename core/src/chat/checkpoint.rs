@@ -6,7 +6,8 @@
 //! Restoring writes no rows: the next checkpoint must not depend on how often a replica restarted.
 
 use super::Chat;
-use super::names::is_room_name;
+use super::managed::{self, lane, number, rows};
+use super::names::{is_room_id, is_room_name};
 use super::tables;
 use crate::shard::limits::Limits;
 use crate::store::history::record::SEQ_MAX;
@@ -16,18 +17,41 @@ use crate::wire::entry::Digest;
 
 /// Rebuilds the in-memory tables of an otherwise empty `Chat` from its forest.
 pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
+    reindex(chat)?;
+    check_history(chat)?;
+    require(claimed(chat)? <= chat.forest.alive_at_most())
+}
+
+/// The part of [`restore`] that does not look at history, and so also works between checkpoints.
+pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
     let counters = tables::counters(&chat.forest)?;
     chat.forest.hurry_until(counters.hurry);
     chat.release = counters.release;
     chat.dedup.restore_horizon(counters.horizon);
     (chat.retention.clock, chat.retention.hand) = (counters.clock, counters.hand);
-    let oldest = chat.forest.oldest();
-    restore_rooms(chat, &oldest)?;
+    restore_rooms(chat)?;
     restore_retention(chat)?;
-    restore_keys(chat)?;
     restore_presence(chat)?;
-    restore_threads(chat, &oldest)?;
-    require(claimed(chat)? <= chat.forest.alive_at_most())
+    managed::restore(chat)?;
+    restore_keys(chat)?;
+    restore_threads(chat)
+}
+
+/// Checks that history holds the messages of each room and the replies of each thread.
+fn check_history(chat: &Chat) -> Result<(), Malformed> {
+    let (forest, oldest) = (&chat.forest, chat.forest.oldest());
+    for id in 0..chat.rooms.len() {
+        // History must reach back to the anchor at the cut, or to the first message.
+        let room = number(forest, id);
+        require(tables::room(forest, id).head == 0 || oldest[room as usize] <= (forest.first(room) - 1).max(1))?;
+    }
+    for slot in 0..chat.limits.threads {
+        let lane = lane(forest, slot);
+        let (first, oldest) = (forest.first(lane), oldest[lane as usize]);
+        require(first == 1 || oldest < first)?;
+        require(tables::thread(forest, slot)?.is_none() || oldest <= first)?;
+    }
+    Ok(())
 }
 
 /// The number of history records that the room and thread rows imply. Each row has already been validated. No
@@ -35,33 +59,36 @@ pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
 fn claimed(chat: &Chat) -> Result<u64, Malformed> {
     // Includes the anchor record at the cut.
     let up_to = |last: u64, room: u32| last + 2 - chat.forest.first(room).max(2);
-    let rooms = (0..chat.rooms.len()).map(|id| up_to(tables::room(&chat.forest, id).head, id));
+    let rooms = (0..chat.rooms.len()).map(|id| up_to(tables::room(&chat.forest, id).head, number(&chat.forest, id)));
     let mut sum = rooms.fold(0, u64::saturating_add);
     for slot in 0..chat.limits.threads {
         let Some(thread) = tables::thread(&chat.forest, slot)? else { continue };
-        sum = sum.saturating_add(up_to(thread.base.get() + thread.count.get(), chat.threads.lane(slot)));
+        sum = sum.saturating_add(up_to(thread.base.get() + thread.count.get(), lane(&chat.forest, slot)));
     }
     Ok(sum)
 }
 
-/// Checks that room ids are contiguous and that history holds each room's messages. `oldest` is the oldest
-/// stored sequence per room.
-fn restore_rooms(chat: &mut Chat, oldest: &[u64]) -> Result<(), Malformed> {
+/// Checks that the slots in use are contiguous.
+fn restore_rooms(chat: &mut Chat) -> Result<(), Malformed> {
     for id in 0..chat.limits.rooms {
+        let first = chat.forest.first(number(&chat.forest, id));
         let Some((room, name)) = tables::checked_room(&chat.forest, id)? else {
-            require(chat.forest.first(id) == 1)?;
+            require(first == 1)?;
             continue;
         };
-        require(id == chat.rooms.len())?;
-        require(is_room_name(name) && chat.rooms.find(&chat.forest, room.tenant, name).is_none())?;
-        let first = chat.forest.first(id);
-        require(room.head < SEQ_MAX && first <= room.head + 1)?;
+        require(id == chat.rooms.len() && room.head < SEQ_MAX && first <= room.head + 1)?;
         require(room.head > 0 || room.chain == Digest::ZERO)?;
-        // History must reach back to the anchor at the cut, or to the first message.
-        require(room.head == 0 || oldest[id as usize] <= (first - 1).max(1))?;
-        chat.rooms.add(room.tenant, name);
+        let details = rows::details(&chat.forest, id);
+        require(id < chat.formatted.rooms || details.has(rows::RENAMED))?;
+        if details.has(rows::DELETED) {
+            chat.rooms.restore(None);
+            continue;
+        }
+        require(if chat.is_managed() { is_room_id(name) } else { is_room_name(name) })?;
+        require(chat.rooms.find(&chat.forest, room.tenant, name).is_none())?;
+        chat.rooms.restore(Some((room.tenant, name)));
     }
-    require(tables::is_blank_behind_names(&chat.forest, chat.rooms.len()))
+    require(tables::is_blank_behind_names(&chat.forest, chat.rooms.len().min(chat.formatted.rooms)))
 }
 
 /// Restores retention rules and marks. Only existing rooms may have them.
@@ -94,7 +121,7 @@ fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
         let Some(used) = tables::used(&chat.forest, slot)? else { continue };
         require(slot == chat.dedup.len() && used.room.get() < chat.rooms.len())?;
         require((1..=tables::room(&chat.forest, used.room.get()).head).contains(&used.seq.get()))?;
-        require(chat.dedup.restore_used(used))?;
+        require(chat.dedup.restore_used(used, rows::base(&chat.forest, used.room.get())))?;
     }
     require(chat.dedup.finish_restore())
 }
@@ -102,7 +129,7 @@ fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
 fn restore_presence(chat: &mut Chat) -> Result<(), Malformed> {
     for slot in chat.forest.used_slots(tables::PEOPLE) {
         if let Some(person) = tables::person(&chat.forest, slot)? {
-            require(person.room < chat.rooms.len())?;
+            require(person.room < chat.rooms.len() && !rows::details(&chat.forest, person.room).has(rows::DELETED))?;
             require(chat.presence.restore_person(slot, person.room, person.name))?;
         }
     }
@@ -114,21 +141,18 @@ fn restore_presence(chat: &mut Chat) -> Result<(), Malformed> {
     require(chat.presence.is_restored())
 }
 
-/// Checks that each thread's lane holds the replies that its row claims.
-fn restore_threads(chat: &mut Chat, oldest: &[u64]) -> Result<(), Malformed> {
+fn restore_threads(chat: &mut Chat) -> Result<(), Malformed> {
     let limit = chat.limits.threads;
     for slot in 0..limit {
-        let lane = chat.threads.lane(slot);
-        let first = chat.forest.first(lane);
-        let holds = |seq: u64| oldest[lane as usize] <= seq;
-        require(first < SEQ_MAX && (first == 1 || holds(first - 1)))?;
+        let first = chat.forest.first(lane(&chat.forest, slot));
+        require(first < SEQ_MAX)?;
         let Some(thread) = tables::thread(&chat.forest, slot)? else { continue };
         require(thread.room.get() < chat.rooms.len())?;
         require(thread.is_possible(tables::room(&chat.forest, thread.room.get()).head))?;
         let last = thread.base.get() + thread.count.get();
         require((thread.base.get() + 1..=last).contains(&first))?;
-        require(holds(first))?;
         require(chat.threads.restore(slot, thread.room.get(), thread.parent.get(), &chat.forest))?;
+        super::threads::count(&chat.forest, &mut chat.managed.usage, &thread, 1);
     }
     require(limit == 0 || tables::hand(&chat.forest, limit)? < limit)
 }

@@ -60,8 +60,10 @@ impl Used {
         self.content == Digest::ZERO
     }
 
+    /// The time by which the key is aged: its own, or that of its commit if it has none.
     fn unix_ms(&self) -> u64 {
-        Key(self.key).unix_ms()
+        let key = Key(self.key);
+        if key.is_opaque() { self.time.get() / 1_000_000 } else { key.unix_ms() }
     }
 
     /// Position of the key's first use in the log: the op and the index within it.
@@ -173,6 +175,15 @@ impl Dedup {
         if made < own.max(self.horizon) {
             return Err(ErrorCode::KeyTooOld);
         }
+        self.has_space(author, made, now)
+    }
+
+    /// Like [`Self::admit`] for a key without a time, to which no horizon applies.
+    pub(super) fn admit_opaque(&self, tenant: TenantId, name: &str, now: u64) -> Result<(), ErrorCode> {
+        self.has_space(self.author(tenant, name), now, now)
+    }
+
+    fn has_space(&self, author: Option<u32>, made: u64, now: u64) -> Result<(), ErrorCode> {
         let has_share = author.is_some_and(|author| self.authors[author as usize].keys >= self.share);
         let leaves = || self.links[self.oldest(self.by_age[0]) as usize].unix_ms;
         let is_full = self.len() == self.limit;
@@ -180,10 +191,10 @@ impl Dedup {
         if must_wait { Err(ErrorCode::Overloaded) } else { Ok(()) }
     }
 
-    /// The first result of this author's key in this room.
-    pub(super) fn find(&self, room: RoomId, tenant: TenantId, name: &str, key: Key) -> Option<&Used> {
+    /// The first result of this author's key in a room. Keys up to position `base` are of a deleted room.
+    pub(super) fn find(&self, (room, base): (RoomId, u64), tenant: TenantId, name: &str, key: Key) -> Option<&Used> {
         let author = self.author(tenant, name)?;
-        self.find_slot(room, author, key).map(|slot| &self.used[slot as usize])
+        self.find_slot((room, base), author, key).map(|slot| &self.used[slot as usize])
     }
 
     /// Prefetches the author's index cell ([`super::ahead`]) and returns the author's hash.
@@ -264,7 +275,7 @@ impl Dedup {
         let slot = if name.is_empty() {
             (0..).zip(&self.used).find(|(_, used)| is_its(used)).map(|(slot, _)| slot)
         } else {
-            self.author(tenant, name).and_then(|author| self.find_slot(room, author, key))
+            self.author(tenant, name).and_then(|author| self.find_slot((room, seq - 1), author, key))
         };
         let Some(slot) = slot else { return };
         let used = &mut self.used[slot as usize];
@@ -296,12 +307,12 @@ impl Dedup {
 
     /// Restores a key from a checkpoint. Call in slot order, then call [`Self::finish_restore`]. Returns false
     /// if the row is invalid.
-    pub(super) fn restore_used(&mut self, used: Used) -> bool {
+    pub(super) fn restore_used(&mut self, used: Used, base: u64) -> bool {
         let (room, author) = (used.room.get(), used.author.get());
         let possible = self.len() < self.limit
             && self.author_slots.is_taken(author)
             && self.authors[author as usize].keys < self.share
-            && self.find_slot(room, author, Key(used.key)).is_none();
+            && (used.seq.get() <= base || self.find_slot((room, base), author, Key(used.key)).is_none());
         if possible {
             self.used.push(used);
             self.links.push(Links::alone(&used));
@@ -337,10 +348,10 @@ impl Dedup {
         })
     }
 
-    fn find_slot(&self, room: RoomId, author: u32, key: Key) -> Option<u32> {
+    fn find_slot(&self, (room, base): (RoomId, u64), author: u32, key: Key) -> Option<u32> {
         self.index.find(self.hash(room, author, &key.0), |slot| {
             let used = &self.used[slot as usize];
-            used.room.get() == room && used.author.get() == author && used.key == key.0
+            used.room.get() == room && used.author.get() == author && used.key == key.0 && used.seq.get() > base
         })
     }
 
@@ -524,7 +535,7 @@ mod tests {
         random[..8].copy_from_slice(&number.to_le_bytes());
         // No message has op 0, because an all-zero row is free. Three keys per op.
         let (op, index) = (U64::new(1 + number / 3), U32::new(number as u32 % 3));
-        Used { key: Key::new(unix_ms, random).0, op, index, ..Used::new_zeroed() }
+        Used { key: Key::new(unix_ms, random).0, op, index, seq: 1.into(), ..Used::new_zeroed() }
     }
 
     proptest! {
@@ -557,7 +568,7 @@ mod tests {
                 prop_assert_eq!(dedup.used[slot].key, key.key);
                 let row = tables::used(&forest, slot as u32).unwrap();
                 prop_assert_eq!(row, Some(dedup.used[slot]));
-                let found = dedup.find(0, TenantId(1), NAMES[author], Key(key.key));
+                let found = dedup.find((0, 0), TenantId(1), NAMES[author], Key(key.key));
                 prop_assert_eq!(found.map(|found| found.key), Some(key.key));
             }
             let ranks = dedup.links.iter().map(Links::rank).max();
@@ -569,7 +580,7 @@ mod tests {
                 let name = core::str::from_utf8(author.name.as_bytes()).unwrap();
                 prop_assert!(other.restore_author(slot, author.tenant, name, author.horizon));
             }
-            prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used)));
+            prop_assert!(dedup.used.iter().all(|used| other.restore_used(*used, 0)));
             prop_assert!(other.finish_restore());
             for (number, author) in (1_000..1_200).zip((0..NAMES.len()).cycle()) {
                 for dedup in [&mut dedup, &mut other] {

@@ -8,12 +8,13 @@
 
 use alloc::vec::Vec;
 
-use super::publish::repeated;
+use super::managed::{number, rows};
 use super::{Chat, Done, Turn, check_names, tables};
 use crate::errors::ErrorCode;
 use crate::store::forest::Admits;
 use crate::store::history::Key as HistoryKey;
 use crate::wire::chat::{Erase, JSON, KIND_ERASURE, Outcome, Publish};
+use crate::wire::rooms::Role;
 
 const BEGINS: &[u8] = b"{\"erased\":\"";
 const ENDS: &[u8] = b"\"}";
@@ -59,7 +60,9 @@ pub fn erased_seq(body: &[u8]) -> Option<u64> {
 }
 
 impl Chat {
-    pub(super) fn erase(&mut self, turn: Turn, erase: &Erase<'_>, feed: &mut Vec<u8>) -> Done {
+    /// Erases a message for a user with at least this role. Without a role, only an operator may name another
+    /// author, which the link has checked.
+    pub(super) fn erase(&mut self, turn: Turn, erase: &Erase<'_>, role: Role, feed: &mut Vec<u8>) -> Done {
         check_names(turn, erase.room, erase.user)?;
         let id = self.find(turn, erase.tenant, erase.room)?;
         let room = tables::room(&self.forest, id);
@@ -77,19 +80,24 @@ impl Chat {
             content_type: JSON,
             body: body.bytes(),
         };
-        if let Some(used) = self.dedup.find(id, erase.tenant, erase.user, erase.key) {
-            return repeated(used, &entry, room.epoch, refused(ErrorCode::KeyConflict));
+        if let Some(first) = self.first_result(turn, id, &entry) {
+            return first;
         }
+        if role != Role::None || erase.user == erase.author {
+            self.require_role(turn, id, erase.user, role).map_err(|error| turn.refused(error))?;
+        }
+        self.require_mutable(id).map_err(refused)?;
         self.check_key(turn, &entry).map_err(refused)?;
         // A message removed by retention is no longer served but stays in blocks until compaction, so it can
         // still be erased. Epoch 0 means that the caller did not read the message and so has not checked its
         // author.
-        let first = self.first(id);
+        let base = rows::base(&self.forest, id);
+        let (first, head) = (self.first(id) - base, room.head - base);
         if erase.seq == 0 || erase.seq < first && erase.epoch == 0 {
             return Err(Outcome { seq: first, ..refused(ErrorCode::PositionGone) });
         }
-        if erase.seq > room.head {
-            return Err(Outcome { seq: room.head, ..refused(ErrorCode::PositionAhead) });
+        if erase.seq > head {
+            return Err(Outcome { seq: head, ..refused(ErrorCode::PositionAhead) });
         }
         if erase.epoch != room.epoch {
             return Err(refused(ErrorCode::EpochMismatch));
@@ -97,11 +105,14 @@ impl Chat {
         if self.forest.admits() == Admits::Nothing {
             return Err(refused(ErrorCode::StorageFull));
         }
-        if !self.forest.erase(HistoryKey { room: id, seq: erase.seq }) {
+        let position = base + erase.seq;
+        let (key, edits) = (HistoryKey { room: number(&self.forest, id), seq: position }, self.edit_count(id, position));
+        if (edits > 0 && !self.forest.can_erase(1 + edits)) || !self.forest.erase(key) {
             return Err(refused(ErrorCode::TooManyErasures));
         }
+        self.erase_annotations(id, position);
         let author = (erase.tenant, erase.author);
-        self.dedup.erase(&mut self.forest, (id, erase.seq), author, erase.of);
+        self.dedup.erase(&mut self.forest, (id, position), author, erase.of);
         if erase.now {
             let until = self.forest.hurry();
             tables::put_hurry(&mut self.forest, until);

@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use super::rooms::RoomId;
+use super::managed::{room_of, rows};
 use super::tables;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
@@ -18,6 +18,8 @@ use crate::wire::entry::Digest;
 /// Maximum bytes of record metadata: op, index, key, kind, author, content type, and a reply's thread number.
 const META_MAX: usize = 8 + 4 + 16 + 1 + 1 + USER_NAME_MAX + 1 + CONTENT_TYPE_MAX + 8;
 const SALT: usize = 16;
+/// Maximum length of a content type in a record that counts other entries, so that it stays within [`META_MAX`].
+pub(super) const COUNTED_CONTENT_TYPE_MAX: usize = CONTENT_TYPE_MAX - 8;
 
 /// Maximum bytes of a record whose body has at most `body_max` bytes.
 pub(super) fn record_max(body_max: u32) -> u32 {
@@ -38,8 +40,9 @@ impl Scratch {
         }
     }
 
-    /// Encodes a message as a history record.
-    pub(super) fn record(&mut self, room: RoomId, message: &MessageEvent<'_>) -> Record<'_> {
+    /// Encodes an entry as the history record at this room number and position. `others` counts the room's entries
+    /// so far that are not messages.
+    pub(super) fn record(&mut self, (room, seq): (u32, u64), message: &MessageEvent<'_>, others: u64) -> Record<'_> {
         let Self { meta, content } = self;
         meta.clear();
         meta.extend_from_slice(&message.op.to_le_bytes());
@@ -50,15 +53,18 @@ impl Scratch {
             meta.push(u8::try_from(text.len()).expect("names are short"));
             meta.extend_from_slice(text.as_bytes());
         }
-        if message.thread.seq > 0 {
+        if message.thread.seq > 0 || (message.parent > 0 && others > 0) {
             meta.extend_from_slice(&message.thread.seq.to_le_bytes());
+        }
+        if others > 0 {
+            meta.extend_from_slice(&others.to_le_bytes());
         }
         content.clear();
         content.extend_from_slice(&message.salt);
         content.extend_from_slice(message.body);
         Record {
             room,
-            seq: message.seq,
+            seq,
             time: message.time,
             parent: message.parent,
             chain: message.chain,
@@ -69,6 +75,18 @@ impl Scratch {
     }
 }
 
+/// The number of entries up to this one that are not messages. Zero if the record is invalid.
+pub(super) fn others(record: &Record<'_>) -> u64 {
+    let mut meta = Reader::new(record.meta);
+    let mut read = || {
+        meta.take(8 + 4 + 16 + 1)?;
+        meta.short().and(meta.short())?;
+        meta.take(if record.parent == 0 { 0 } else { 8 })?;
+        meta.u64()
+    };
+    read().unwrap_or(0)
+}
+
 /// Decodes a history record into a message.
 pub(super) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<MessageEvent<'a>, Malformed> {
     let mut meta = Reader::new(record.meta);
@@ -76,6 +94,9 @@ pub(super) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Messa
     let (author, content_type) = (meta.short_str()?, meta.short_str()?);
     // A record written before threads existed may have a parent but no thread number.
     let thread_seq = if record.parent == 0 || meta.is_empty() { 0 } else { meta.u64()? };
+    if !meta.is_empty() && meta.u64()? == 0 {
+        return Err(Malformed);
+    }
     meta.finish()?;
     let (salt, body, erased) = match record.state {
         State::Whole => {
@@ -88,12 +109,13 @@ pub(super) fn event<'a>(forest: &'a Forest, record: &Record<'a>) -> Result<Messa
         }
         State::Anchor => return Err(Malformed),
     };
-    let room = tables::room(forest, record.room);
+    let id = room_of(forest, record.room).ok_or(Malformed)?;
+    let room = tables::room(forest, id);
     Ok(MessageEvent {
         tenant: room.tenant,
-        room: tables::room_name(forest, record.room),
+        room: tables::room_name(forest, id),
         epoch: room.epoch,
-        seq: record.seq,
+        seq: record.seq.checked_sub(rows::base(forest, id)).ok_or(Malformed)?,
         op,
         index,
         time: record.time,

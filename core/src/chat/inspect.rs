@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 
+use super::managed::{number, rows};
 use super::rooms::RoomId;
 use super::{Chat, answer, history, tables};
 use crate::machine::Unanswered;
@@ -45,7 +46,7 @@ impl Chat {
     #[must_use]
     pub fn usage(&self) -> Usage {
         Usage {
-            rooms: self.rooms.len(),
+            rooms: self.rooms.count(),
             keys: self.dedup.len(),
             key_horizon_ms: self.dedup.horizon(),
             present: self.presence.stay_count(),
@@ -61,9 +62,9 @@ impl Chat {
         (0..self.rooms.len()).any(|id| self.policy(id).oldest_s().is_some())
     }
 
-    /// All rooms, in the order in which they were opened.
+    /// All rooms, in the order in which they were opened, except that one may take the place of a deleted room.
     pub fn rooms(&self) -> impl Iterator<Item = RoomView<'_>> {
-        (0..self.rooms.len()).map(|id| self.view(id))
+        self.rooms.iter().map(|id| self.view(id))
     }
 
     #[must_use]
@@ -114,7 +115,7 @@ impl Chat {
         blocks: &mut dyn Blocks,
     ) -> Result<Digest, Unanswered> {
         let mut chain = Digest::ZERO;
-        let id = self.rooms.find(&self.forest, tenant, name).filter(|id| self.first(*id) > 1);
+        let id = self.rooms.find(&self.forest, tenant, name).filter(|id| self.view(*id).first > 1);
         if let Some(id) = id {
             let last = self.first(id) - 1;
             self.records(id, last, last, blocks, &mut |record| {
@@ -136,7 +137,7 @@ impl Chat {
     ) -> Result<(), Unanswered> {
         let (mut from, mut is_whole) = (first, Ok(()));
         while from <= last {
-            let mut page = Page::new(id, from, Direction::Up, u32::MAX, first, last);
+            let mut page = Page::new(number(&self.forest, id), from, Direction::Up, u32::MAX, first, last);
             let ended = page.go_on(&self.forest.view(), blocks, &mut |record| {
                 from = record.seq + 1;
                 is_whole = each(record);
@@ -157,13 +158,13 @@ impl Chat {
     }
 
     fn view(&self, id: RoomId) -> RoomView<'_> {
-        let room = tables::room(&self.forest, id);
+        let (room, base) = (tables::room(&self.forest, id), rows::base(&self.forest, id));
         RoomView {
             tenant: room.tenant,
             name: tables::room_name(&self.forest, id),
             epoch: room.epoch,
-            first: self.first(id),
-            head: room.head,
+            first: self.first(id) - base,
+            head: room.head - base,
             chain: room.chain,
         }
     }

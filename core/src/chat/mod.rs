@@ -17,6 +17,7 @@ pub mod export;
 mod history;
 mod index;
 mod inspect;
+mod managed;
 mod names;
 mod pages;
 mod presence;
@@ -34,9 +35,10 @@ use core::fmt;
 
 use self::dedup::Dedup;
 use self::history::Scratch;
+use self::managed::{Managed, Table, rows};
 use self::presence::{Change, Presence};
 use self::retention::Retention;
-use self::rooms::{Room, RoomId, Rooms};
+use self::rooms::{RoomId, Rooms};
 use self::threads::Threads;
 use crate::errors::ErrorCode;
 use crate::machine::{At, Machine, PutAnswer, Unanswered};
@@ -44,16 +46,14 @@ use crate::store::forest::Forest;
 use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
 use crate::types::{FIRST_RELEASE, TenantId};
-use crate::wire::chat::{
-    COMMANDS_MAX, CONTENT_TYPE_MAX, Command, Erase, Outcome, Publish, ROOM_NAME_MAX, RoomEvent, USER_NAME_MAX,
-};
+use crate::wire::chat::{COMMANDS_MAX, CONTENT_TYPE_MAX, Command, Outcome, ROOM_NAME_MAX, RoomEvent, USER_NAME_MAX};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
-use crate::wire::retention::Retain;
+use crate::wire::rooms::{Action, Context, ROOMS_RELEASE, Role, RoomCommand, Subject};
 
 pub use self::erase::erased_seq;
 pub use self::inspect::{RoomView, Usage};
-pub use self::names::{check_new_user_name, is_new_user_name, is_room_name, is_user_name};
+pub use self::names::{check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name};
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use crate::shard::limits::{LIMITS, Limits};
 
@@ -64,6 +64,8 @@ const NEVER_FULL: &str = "a Vec is never full";
 
 /// The state of one shard.
 pub struct Chat {
+    /// The limits of `format`, and the same with the current sizes of the tables.
+    formatted: Limits,
     limits: Limits,
     seed: u64,
     /// The release of the last executed op.
@@ -73,11 +75,12 @@ pub struct Chat {
     presence: Presence,
     threads: Threads,
     retention: Retention,
+    managed: Managed,
     forest: Forest,
     scratch: Scratch,
 }
 
-/// The context of one command: its log position, time and session.
+/// The context of one command: its log position, time, session and release.
 #[derive(Clone, Copy)]
 struct Turn {
     op: u64,
@@ -85,6 +88,8 @@ struct Turn {
     /// Unix nanoseconds.
     time: u64,
     session: u64,
+    release: u32,
+    context: Context,
 }
 
 impl Chat {
@@ -110,8 +115,10 @@ impl Chat {
     }
 
     /// Creates empty in-memory tables on top of `forest`.
-    fn over(limits: Limits, seed: u64, forest: Forest) -> Self {
+    fn over(formatted: Limits, seed: u64, forest: Forest) -> Self {
+        let limits = managed::current_limits(formatted, &forest);
         Self {
+            formatted,
             limits,
             seed,
             release: FIRST_RELEASE,
@@ -120,9 +127,19 @@ impl Chat {
             presence: Presence::new(&limits, seed),
             threads: Threads::new(&limits, seed),
             retention: Retention::new(&limits),
+            managed: Managed::new(&forest, seed),
             forest,
             scratch: Scratch::new(&limits),
         }
+    }
+
+    /// Replaces the in-memory tables with empty ones of the forest's current sizes.
+    fn clear_indexes(&mut self) {
+        let (limits, seed) = (managed::current_limits(self.formatted, &self.forest), self.seed);
+        (self.limits, self.rooms) = (limits, Rooms::new(limits.rooms, seed));
+        (self.dedup, self.presence) = (Dedup::new(&limits, seed), Presence::new(&limits, seed));
+        (self.threads, self.retention) = (Threads::new(&limits, seed), Retention::new(&limits));
+        self.managed = Managed::new(&self.forest, seed);
     }
 
     /// The release under which the last op was executed.
@@ -131,19 +148,27 @@ impl Chat {
         self.release
     }
 
+    /// The limits of `format`, with the sizes that the tables have grown to.
     #[must_use]
     pub fn limits(&self) -> Limits {
         self.limits
     }
 
-    fn execute(&mut self, turn: Turn, command: &Command<'_>, feed: &mut Vec<u8>) -> Outcome {
-        let done = match *command {
-            Command::RoomOpen { tenant, room, user } => self.open(turn, tenant, room, user, feed),
-            Command::Publish(ref publish) => self.publish(turn, publish, feed),
-            Command::Erase(ref erase) => self.erase(turn, erase, feed),
-            Command::Retain(ref retain) => self.retain(turn, retain),
-            Command::Enter { tenant, room, user } => self.enter(turn, tenant, room, user, feed),
-            Command::Leave { tenant, room, user } => self.leave(turn, tenant, room, user, feed),
+    fn execute(&mut self, turn: Turn, action: &Action<'_>, feed: &mut Vec<u8>) -> Outcome {
+        let done = match *action {
+            Action::Plain(Command::RoomOpen { .. }) => self.open(turn, action.subject(), feed),
+            Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, feed),
+            Action::Plain(Command::Erase(ref erase)) => self.erase(turn, erase, Role::None, feed),
+            Action::Plain(Command::Retain(ref retain)) => self.retain(turn, retain),
+            Action::Plain(Command::Enter { tenant, room, user }) => self.enter(turn, tenant, room, user, feed),
+            Action::Plain(Command::Leave { tenant, room, user }) => self.leave(turn, tenant, room, user, feed),
+            Action::Moderate(ref erase) => self.erase(turn, erase, Role::Moderator, feed),
+            _ if !self.is_managed() => Err(turn.refused(ErrorCode::UpgradePending)),
+            Action::Entry(ref entry, ref change) => self.change(turn, entry, change, feed),
+            Action::Delete(subject, epoch) => self.delete(turn, subject, epoch, feed),
+            Action::Read(subject, marker) => self.mark_read(turn, subject, marker, feed),
+            Action::Revoke(subject, keep_s) => self.revoke(turn, subject, keep_s, feed),
+            Action::Grow(sizes) => self.grow(turn, sizes),
         };
         if done.is_ok_and(|outcome| !outcome.duplicate) {
             self.passed(turn.time);
@@ -151,34 +176,41 @@ impl Chat {
         done.unwrap_or_else(|refused| refused)
     }
 
-    fn open(&mut self, turn: Turn, tenant: TenantId, name: &str, user: &str, feed: &mut Vec<u8>) -> Done {
+    fn open(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> Done {
+        let Subject { tenant, room: name, user } = subject;
         check_names(turn, name, user)?;
         let id = match self.rooms.find(&self.forest, tenant, name) {
-            Some(id) => id,
-            None if self.rooms.is_full() => return Err(turn.refused(ErrorCode::TooManyRooms)),
-            None if self.forest.is_full() => return Err(turn.refused(ErrorCode::StorageFull)),
+            Some(id) => self.reader(id, user, turn.context.is_admin).map(|_| id),
+            None if !is_room_name(name) => Err(ErrorCode::RoomUnknown),
             None => {
-                let epoch = turn.op;
-                let opened = RoomEvent::Opened { tenant, room: name, epoch };
-                opened.encode(feed).expect(NEVER_FULL);
-                let id = self.rooms.add(tenant, name);
-                let room = Room { tenant, epoch, head: 0, chain: Digest::ZERO };
-                tables::put_room(&mut self.forest, id, &room, name.as_bytes());
-                id
+                let is_possible = self.check_new_room(turn, tenant, self.creator(turn, user));
+                is_possible.map(|()| self.add_room(turn, subject, feed))
             }
         };
+        Ok(self.at_head(turn, id.map_err(|error| turn.refused(error))?))
+    }
+
+    /// An outcome with a room's epoch and head.
+    fn at_head(&self, turn: Turn, id: RoomId) -> Outcome {
         let room = tables::room(&self.forest, id);
-        Ok(Outcome { seq: room.head, epoch: room.epoch, chain: room.chain, ..turn.outcome() })
+        let seq = room.head - rows::base(&self.forest, id);
+        Outcome { seq, epoch: room.epoch, chain: room.chain, ..turn.outcome() }
     }
 
     fn enter(&mut self, turn: Turn, tenant: TenantId, room: &str, user: &str, feed: &mut Vec<u8>) -> Done {
         check_names(turn, room, user)?;
         let id = self.find(turn, tenant, room)?;
+        self.reader(id, user, false).map_err(|error| turn.refused(error))?;
         let outcome = Outcome { epoch: tables::room(&self.forest, id).epoch, ..turn.outcome() };
+        let refused = Outcome { error: Some(ErrorCode::TooManyPresent), ..outcome };
+        if self.check_quota(turn, (Table::Present, 1), tenant, "").is_err() && !self.presence.has(id, user) {
+            return Err(refused);
+        }
         match self.presence.enter(&mut self.forest, id, user, turn.session) {
             Change::Nothing => {}
-            Change::Refused => return Err(Outcome { error: Some(ErrorCode::TooManyPresent), ..outcome }),
+            Change::Refused => return Err(refused),
             Change::User => {
+                self.managed.usage.add(Table::Present, tenant, "", 1);
                 let event = RoomEvent::Presence { tenant, room, user, present: true };
                 event.encode(feed).expect(NEVER_FULL);
             }
@@ -190,6 +222,7 @@ impl Chat {
         check_names(turn, room, user)?;
         let id = self.find(turn, tenant, room)?;
         if self.presence.leave(&mut self.forest, id, user, turn.session) == Change::User {
+            self.managed.usage.add(Table::Present, tenant, "", -1);
             let event = RoomEvent::Presence { tenant, room, user, present: false };
             event.encode(feed).expect(NEVER_FULL);
         }
@@ -205,6 +238,11 @@ impl Chat {
 type Done = Result<Outcome, Outcome>;
 
 impl Turn {
+    /// Whether a room can have this name or id in the op's release.
+    fn is_room(&self, room: &str) -> bool {
+        if self.release >= ROOMS_RELEASE { is_room_id(room) } else { is_room_name(room) }
+    }
+
     fn outcome(&self) -> Outcome {
         Outcome {
             error: None,
@@ -224,7 +262,7 @@ impl Turn {
 }
 
 fn check_names(turn: Turn, room: &str, user: &str) -> Result<(), Outcome> {
-    if !is_room_name(room) {
+    if !turn.is_room(room) {
         return Err(turn.refused(ErrorCode::RoomNameInvalid));
     }
     if !is_user_name(user) {
@@ -238,6 +276,9 @@ impl Machine for Chat {
         if self.release != release {
             self.release = release;
             tables::put_release(&mut self.forest, release);
+        }
+        if release >= ROOMS_RELEASE && !self.is_managed() {
+            self.add_tables();
         }
     }
 
@@ -254,7 +295,9 @@ impl Machine for Chat {
             self.passed(at.time);
         }
         let mut reader = Reader::new(commands);
-        let decode = || Command::decode(&mut reader).ok();
+        let release = self.release;
+        let is_known = |command: &RoomCommand<'_>| release >= ROOMS_RELEASE || command.plain().is_some();
+        let decode = || RoomCommand::decode(&mut reader).ok().filter(is_known);
         let mut decoded = core::iter::from_fn(decode).fuse().take(COMMANDS_MAX).peekable();
         let mut count = 0;
         while decoded.peek().is_some() {
@@ -263,8 +306,8 @@ impl Machine for Chat {
             for command in next.iter().flatten() {
                 let index = at.index.saturating_add(count);
                 let time = at.time.saturating_add(u64::from(index));
-                let turn = Turn { op: at.op, index, time, session };
-                self.execute(turn, command, feed).encode(reply).expect(NEVER_FULL);
+                let turn = Turn { op: at.op, index, time, session, release, context: command.context };
+                self.execute(turn, &command.action, feed).encode(reply).expect(NEVER_FULL);
                 count += 1;
             }
         }
@@ -278,6 +321,7 @@ impl Machine for Chat {
     fn session_closed(&mut self, _at: At, session: u64, feed: &mut Vec<u8>) -> u32 {
         self.presence.close(&mut self.forest, session, |forest, id, user| {
             let (tenant, room) = (tables::room(forest, id).tenant, tables::room_name(forest, id));
+            self.managed.usage.add(Table::Present, tenant, "", -1);
             let event = RoomEvent::Presence { tenant, room, user, present: false };
             event.encode(feed).expect(NEVER_FULL);
         });
@@ -302,8 +346,8 @@ impl Machine for Chat {
     }
 
     fn restore(&mut self, forest: Forest) -> Result<(), Malformed> {
-        checkpoint::require(forest.shape() == self.forest.shape())?;
-        *self = Self::over(self.limits, self.seed, forest);
+        checkpoint::require(forest.shape() == self.forest.shape() && Self::check_tables(self.formatted, &forest))?;
+        *self = Self::over(self.formatted, self.seed, forest);
         checkpoint::restore(self)
     }
 
@@ -315,9 +359,9 @@ impl Machine for Chat {
         let mut reader = Reader::new(commands);
         let mut count = 0;
         while !reader.is_empty() {
-            let Ok(command) = Command::decode(&mut reader) else { return false };
+            let Ok(command) = RoomCommand::decode(&mut reader) else { return false };
             count += 1;
-            if count > COMMANDS_MAX || !self.is_within_limits(&command) {
+            if count > COMMANDS_MAX || !self.is_within_limits(&command.action) {
                 return false;
             }
         }
@@ -327,14 +371,9 @@ impl Machine for Chat {
 
 impl Chat {
     /// Checks sizes only. An invalid name of legal size gets its own error when the command is executed.
-    fn is_within_limits(&self, command: &Command<'_>) -> bool {
-        let (Command::RoomOpen { room, user, .. }
-        | Command::Publish(Publish { room, user, .. })
-        | Command::Erase(Erase { room, user, .. })
-        | Command::Retain(Retain { room, user, .. })
-        | Command::Enter { room, user, .. }
-        | Command::Leave { room, user, .. }) = command;
-        let content = match command {
+    fn is_within_limits(&self, action: &Action<'_>) -> bool {
+        let Subject { room, user, .. } = action.subject();
+        let content = match action.carrier() {
             Command::Publish(publish) => {
                 publish.content_type.len() <= CONTENT_TYPE_MAX
                     && publish.body.len() <= self.limits.body_max as usize

@@ -3,13 +3,35 @@
 //! Invariant: the rules are spelled out here and use no library's Unicode tables. Those change between compiler
 //! releases, and all replicas must always agree (H39).
 
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+
 use crate::wire::chat::{ROOM_NAME_MAX, USER_NAME_MAX};
+use crate::wire::entry::Digest;
+use crate::wire::rooms::DIRECT;
 
 /// Whether `name` is 1 to 128 characters from `A-Z a-z 0-9 . _ : -`.
 #[must_use]
 pub fn is_room_name(name: &str) -> bool {
     let allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"._:-".contains(byte);
     (1..=ROOM_NAME_MAX).contains(&name.len()) && name.as_bytes().iter().all(allowed)
+}
+
+/// Whether `id` is a room name or the id of a direct room: `@` and 32 lower-case hexadecimal digits.
+#[must_use]
+pub fn is_room_id(id: &str) -> bool {
+    let is_digest = |text: &str| text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    id.strip_prefix(DIRECT).map_or_else(|| is_room_name(id), is_digest)
+}
+
+/// The id of the direct room of these users: the first 16 bytes of the SHA-256 of their sorted names, each followed
+/// by a line feed.
+#[must_use]
+pub fn direct_room_id(users: &BTreeSet<&str>) -> String {
+    let names: Vec<u8> = users.iter().flat_map(|user| user.bytes().chain(*b"\n")).collect();
+    let digest = u128::from_be_bytes(*Digest::of(&names).0.first_chunk().expect("32 bytes"));
+    alloc::format!("{DIRECT}{digest:032x}")
 }
 
 /// Whether `name` is 1 to 64 bytes of UTF-8 without control characters, spaces and the common invisible ones.

@@ -17,6 +17,7 @@ use alloc::vec::Vec;
 use super::Chat;
 use super::answer::{BLOCKS_MAX, Page, begin};
 use super::history as message;
+use super::managed::{lane, number, room_of, rows};
 use super::rooms::RoomId;
 use super::{tables, threads};
 use crate::errors::ErrorCode;
@@ -98,8 +99,19 @@ pub(super) fn answer(
     blocks: &mut dyn Blocks,
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
-    let mut few =
-        Few { blocks, seen: Vec::new(), most: BLOCKS_MAX as usize, expected: 0, is_exhausted: false };
+    answer_within(chat, (id, BLOCKS_MAX as usize), query, blocks, answer)
+}
+
+/// Answers from at most `most` blocks.
+pub(super) fn answer_within(
+    chat: &Chat,
+    (id, most): (RoomId, usize),
+    query: &PageQuery<'_>,
+    blocks: &mut dyn Blocks,
+    answer: &mut dyn PutAnswer,
+) -> Result<(), Unanswered> {
+    let query = &in_positions(query, rows::base(&chat.forest, id));
+    let mut few = Few { blocks, seen: Vec::new(), most, expected: 0, is_exhausted: false };
     let line = match Line::of(chat, id, query.thread, &mut few)? {
         Ok(line) => line,
         Err(error) => {
@@ -123,7 +135,26 @@ pub(super) fn answer(
     Ok(())
 }
 
+/// The query with positions in place of the room's sequences.
+fn in_positions<'a>(query: &PageQuery<'a>, base: u64) -> PageQuery<'a> {
+    if query.thread > 0 {
+        return PageQuery { thread: query.thread.saturating_add(base), ..*query };
+    }
+    let span = match query.span {
+        Span::From(at) => Span::From(at.saturating_add(base)),
+        Span::Before(at) => Span::Before(at.saturating_add(base)),
+        Span::Around(at) => Span::Around(at.saturating_add(base)),
+        by_time => by_time,
+    };
+    PageQuery { span, ..*query }
+}
+
 impl Line {
+    /// The room's number in history.
+    fn number(&self, chat: &Chat) -> u32 {
+        number(&chat.forest, self.room)
+    }
+
     fn of(chat: &Chat, id: RoomId, parent: u64, few: &mut Few<'_>) -> Refused<Self> {
         let (first, head) = (chat.first(id), tables::room(&chat.forest, id).head);
         if parent == 0 {
@@ -138,7 +169,7 @@ impl Line {
             let nothing = Self { room: id, lane: None, is_thread: true, first: 1, last: 0 };
             return Ok(if parent < first { Err(ErrorCode::PositionGone) } else { Ok(nothing) });
         };
-        let (lane, base) = (chat.threads.lane(slot), row.base.get());
+        let (lane, base) = (lane(&chat.forest, slot), row.base.get());
         let begins = chat.forest.first(lane) - base;
         let lane = Some((lane, base));
         let mut line = Self { room: id, lane, is_thread: true, first: begins, last: row.count.get() };
@@ -155,7 +186,7 @@ impl Line {
         if self.is_thread && self.lane.is_none() {
             return Ok(self.first);
         }
-        let (room, base) = self.lane.unwrap_or((self.room, 0));
+        let (room, base) = self.lane.unwrap_or((self.number(chat), 0));
         let mut seek = Seek::new(room, time, base + self.first, base + self.last);
         match seek.look(&chat.forest.view(), few)? {
             Sought::Seq(seq) => Ok(seq - base),
@@ -205,7 +236,7 @@ impl Line {
         if let (Err(Unanswered::Needs(_)), false) = (&up, self.is_thread) {
             // Announce the blocks of the descending pass too: finding them needs no message contents.
             let (first, last) = (self.first, until - 1);
-            let down = reader::Page::new(self.room, at - 1, Direction::Down, older, first, last);
+            let down = reader::Page::new(self.number(chat), at - 1, Direction::Down, older, first, last);
             down.expect(&chat.forest.view(), few);
         }
         let up = up?;
@@ -229,7 +260,7 @@ impl Line {
                 count += u64::from(is_put);
                 Ok(is_put)
             };
-            let pages = reader::Page::new(self.room, from, direction, limit, self.first, until - 1);
+            let pages = reader::Page::new(self.number(chat), from, direction, limit, self.first, until - 1);
             self.read(chat, pages, few, &mut put)?;
             return Ok(count);
         }
@@ -246,7 +277,7 @@ impl Line {
                 is_put = put(chat, record, page, room)?;
                 Ok(is_put)
             };
-            let message = |seq| reader::Page::new(self.room, seq, Direction::Up, 1, first, head);
+            let message = |seq| reader::Page::new(self.number(chat), seq, Direction::Up, 1, first, head);
             if let Err(why) = self.read(chat, message(seq), few, &mut put) {
                 // Announce the blocks of the remaining replies too, whose positions are already known.
                 let view = chat.forest.view();
@@ -314,8 +345,9 @@ impl Few<'_> {
 /// Appends a message if it is the page's first, or if at least `room` bytes remain free afterwards.
 fn put(chat: &Chat, record: &Record<'_>, page: &mut Page<'_>, room: usize) -> Result<bool, Malformed> {
     let mut event = message::event(&chat.forest, record)?;
-    if let Some((_, thread)) = chat.threads.find(&chat.forest, record.room, record.seq) {
-        (event.thread.replies, event.thread.last_reply) = (thread.count.get(), thread.last.get());
+    let (id, base) = (room_of(&chat.forest, record.room).ok_or(Malformed)?, record.seq - event.seq);
+    if let Some((_, thread)) = chat.threads.find(&chat.forest, id, record.seq) {
+        (event.thread.replies, event.thread.last_reply) = (thread.count.get(), thread.last.get() - base);
     }
     let leaves_room = page.count == 0 || page.answer.remaining() >= room + event.size();
     Ok(leaves_room && page.put_event(&RoomEvent::Message(event)))
@@ -324,7 +356,7 @@ fn put(chat: &Chat, record: &Record<'_>, page: &mut Page<'_>, room: usize) -> Re
 /// The timestamp of a message.
 fn time_of(chat: &Chat, room: RoomId, seq: u64, few: &mut Few<'_>) -> Result<u64, Unanswered> {
     let mut time = None;
-    let mut page = reader::Page::new(room, seq, Direction::Up, 1, seq, seq);
+    let mut page = reader::Page::new(number(&chat.forest, room), seq, Direction::Up, 1, seq, seq);
     let ended = page.go_on(&chat.forest.view(), few, &mut |record| {
         time = Some(record.time);
         true

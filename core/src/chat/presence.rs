@@ -118,6 +118,23 @@ impl Presence {
         }
     }
 
+    /// Ends all stays in a room in slot order, and calls `gone` for each user.
+    pub(super) fn clear(&mut self, forest: &mut Forest, room: RoomId, mut gone: impl FnMut(&str)) {
+        for slot in 0..self.stays.len() as u32 {
+            if self.heads[room as usize] == NONE {
+                return;
+            }
+            let person = self.people[self.stays[slot as usize].person as usize];
+            if self.stay_slots.is_taken(slot) && person.room == room && self.end(forest, slot) == Change::User {
+                gone(person.user.as_str());
+            }
+        }
+    }
+
+    pub(super) fn has(&self, room: RoomId, user: &str) -> bool {
+        self.person(room, user).is_some()
+    }
+
     /// Users present in a room, in no particular order.
     pub(super) fn in_room(&self, room: RoomId) -> impl Iterator<Item = &str> {
         let person = |slot: u32| self.people.get(slot as usize);

@@ -9,32 +9,48 @@ use alloc::vec::Vec;
 use crate::sha256::Pieces;
 
 use super::dedup::Used;
+use super::history::COUNTED_CONTENT_TYPE_MAX;
+use super::managed::{number, rows};
 use super::rooms::RoomId;
 use super::{Chat, Done, KEY_AHEAD_MS, NEVER_FULL, Turn, chain, check_names, tables};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::wire::chat::{CONTENT_TYPE_MAX, KIND_MESSAGE, MessageEvent, Outcome, Publish, RoomEvent, Thread};
 use crate::wire::entry::Digest;
+use crate::wire::rooms::ROOMS_RELEASE;
 
 impl Chat {
     pub(super) fn publish(&mut self, turn: Turn, publish: &Publish<'_>, feed: &mut Vec<u8>) -> Done {
         check_names(turn, publish.room, publish.user)?;
         check_content(turn, publish, &self.limits)?;
         let id = self.find(turn, publish.tenant, publish.room)?;
-        let room = tables::room(&self.forest, id);
-        let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
-        if let Some(used) = self.dedup.find(id, publish.tenant, publish.user, publish.key) {
-            return repeated(used, publish, room.epoch, refused(ErrorCode::KeyConflict));
+        if let Some(first) = self.first_result(turn, id, publish) {
+            return first;
         }
+        let actor = self.writer(turn, id, publish.user).map_err(|error| turn.refused(error))?;
+        let (room, details) = (tables::room(&self.forest, id), rows::details(&self.forest, id));
+        let head = room.head - details.base.get();
+        let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };
         self.check_key(turn, publish).map_err(refused)?;
-        self.check_parent(id, room.head, publish.parent).map_err(refused)?;
-        if publish.expect_seq.is_some_and(|seq| seq != room.head) {
-            return Err(Outcome { seq: room.head, ..refused(ErrorCode::ExpectationFailed) });
+        self.check_parent(turn, id, publish.parent).map_err(refused)?;
+        if publish.expect_seq.is_some_and(|seq| seq != head) {
+            return Err(Outcome { seq: head, ..refused(ErrorCode::ExpectationFailed) });
         }
         if self.forest.is_full() {
             return Err(refused(ErrorCode::StorageFull));
         }
+        if details.others.get() > 0 && publish.content_type.len() > COUNTED_CONTENT_TYPE_MAX {
+            return Err(refused(ErrorCode::ContentTypeInvalid));
+        }
+        self.pass_slow_mode(turn, id, publish.user, actor).map_err(|refusal| refusal.outcome(turn))?;
         Ok(self.append(turn, publish, id, feed))
+    }
+
+    /// The result for an entry whose key is remembered. It needs no rights: it is about the user's own entry.
+    pub(super) fn first_result(&self, turn: Turn, id: RoomId, publish: &Publish<'_>) -> Option<Done> {
+        let (epoch, base) = (tables::room(&self.forest, id).epoch, rows::base(&self.forest, id));
+        let used = self.dedup.find((id, base), publish.tenant, publish.user, publish.key)?;
+        Some(repeated(used, publish, base, Outcome { epoch, ..turn.refused(ErrorCode::KeyConflict) }))
     }
 
     /// Appends a message that has passed all checks.
@@ -46,12 +62,13 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Outcome {
         self.cut_off(id);
-        let room = tables::room(&self.forest, id);
+        let (room, base) = (tables::room(&self.forest, id), rows::base(&self.forest, id));
+        let position = room.head + 1;
         let mut message = MessageEvent {
             tenant: publish.tenant,
             room: publish.room,
             epoch: room.epoch,
-            seq: room.head + 1,
+            seq: position - base,
             op: turn.op,
             index: turn.index,
             time: turn.time,
@@ -70,10 +87,12 @@ impl Chat {
         message.chain = chain::link(room.chain, &message, &body);
         message.thread.seq = self.reply(turn, id, &message);
 
+        tables::put_head(&mut self.forest, id, position, &message.chain);
+        let others = self.count_entry(id, &message, feed);
         RoomEvent::Message(message).encode(feed).expect(NEVER_FULL);
-        self.forest.append(&self.scratch.record(id, &message));
-        tables::put_head(&mut self.forest, id, message.seq, &message.chain);
-        self.mark(id, message.seq, turn.time);
+        let place = (number(&self.forest, id), position);
+        self.forest.append(&self.scratch.record(place, &message, others));
+        self.mark(id, position, turn.time);
         self.cut_off(id);
         self.tidy_threads();
 
@@ -84,7 +103,7 @@ impl Chat {
             chain: message.chain,
             op: turn.op.into(),
             time: turn.time.into(),
-            seq: message.seq.into(),
+            seq: position.into(),
             index: turn.index.into(),
             room: id.into(),
             author: 0.into(),
@@ -96,6 +115,9 @@ impl Chat {
     /// Checks whether a key that is not in the deduplication table may be used.
     pub(super) fn check_key(&self, turn: Turn, publish: &Publish<'_>) -> Result<(), ErrorCode> {
         let (now, made) = (turn.time / 1_000_000, publish.key.unix_ms());
+        if publish.key.is_opaque() && turn.release >= ROOMS_RELEASE {
+            return self.dedup.admit_opaque(publish.tenant, publish.user, now);
+        }
         if made < now.saturating_sub(self.limits.key_horizon_ms) {
             return Err(ErrorCode::KeyTooOld);
         }
@@ -123,8 +145,8 @@ fn check_content(turn: Turn, publish: &Publish<'_>, limits: &Limits) -> Result<(
 ///
 /// A retry through another edge may carry a different salt, so it is hashed with the original one. An erased
 /// message has no digest to compare, so a matching key is enough.
-pub(super) fn repeated(used: &Used, publish: &Publish<'_>, epoch: u64, conflict: Outcome) -> Done {
-    let seq = used.seq.get();
+fn repeated(used: &Used, publish: &Publish<'_>, base: u64, conflict: Outcome) -> Done {
+    let (seq, epoch) = (used.seq.get() - base, conflict.epoch);
     if !used.is_erased() && content(publish, &chain::salted(&used.salt, publish.body)) != used.content {
         return Err(Outcome { seq, ..conflict });
     }

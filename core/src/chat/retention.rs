@@ -29,13 +29,13 @@ use core::cmp::Reverse;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::names::{is_room_name, is_user_name};
+use super::managed::{number, rows};
+use super::names::is_user_name;
 use super::rooms::RoomId;
 use super::{Chat, Done, Turn, tables};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::types::TenantId;
-use crate::wire::chat::Outcome;
 use crate::wire::codec::Malformed;
 use crate::wire::retention::{Policy, Retain, Retained};
 
@@ -110,7 +110,7 @@ fn seconds(time: u64) -> u32 {
 }
 
 impl Chat {
-    /// The oldest sequence of a room that is served. Earlier messages are removed or about to be.
+    /// The oldest position of a room that is served. Earlier messages are removed or about to be.
     pub(super) fn first(&self, id: RoomId) -> u64 {
         self.first_at(id, self.retention.clock)
     }
@@ -118,13 +118,13 @@ impl Chat {
     /// Whether any room would have messages to cut once the shard clock reaches `time` (Unix nanoseconds).
     pub(super) fn has_expired_messages(&self, time: u64) -> bool {
         let clock = self.retention.clock.max(seconds(time));
-        let is_behind = |id: RoomId| self.forest.first(id) < self.first_at(id, clock);
+        let is_behind = |id: RoomId| self.forest.first(number(&self.forest, id)) < self.first_at(id, clock);
         self.retention.needs_sweep() && (0..self.rooms.len()).any(is_behind)
     }
 
     fn first_at(&self, id: RoomId, clock: u32) -> u64 {
-        let cut = self.forest.first(id);
-        if !self.retention.is_any() {
+        let cut = self.forest.first(number(&self.forest, id));
+        if !self.retention.is_any() || rows::details(&self.forest, id).has(rows::IMMUTABLE) {
             return cut;
         }
         let (policy, end) = (self.policy(id), tables::room(&self.forest, id).head + 1);
@@ -158,7 +158,24 @@ impl Chat {
     /// Advances the forest's cut past a room's expired messages.
     pub(super) fn cut_off(&mut self, id: RoomId) {
         let first = self.first(id);
-        self.forest.cut(id, first);
+        self.cut(id, first);
+    }
+
+    /// Removes a room's entries before a position.
+    pub(super) fn cut(&mut self, id: RoomId, first: u64) {
+        let room = number(&self.forest, id);
+        if first > self.forest.first(room) {
+            self.forest.cut(room, first);
+            self.expire_annotations(id, first);
+        }
+    }
+
+    /// Clears the rules and marks of a room that is deleted.
+    pub(super) fn forget_retention(&mut self, id: RoomId) {
+        if self.retention.marks > 0 {
+            self.retention.rooms -= u32::from(!tables::policy(&self.forest, id).is_empty());
+            tables::clear(&mut self.forest, tables::RETENTION, id);
+        }
     }
 
     /// Advances the hand and the clock after a command that had an effect.
@@ -187,13 +204,13 @@ impl Chat {
         let life =
             marks.iter().rev().find(|mark| mark.until.get() > 0).map_or(0, |mark| now - mark.until.get());
         let width = self.retention.width(self.policy(id).oldest_s(), life);
-        let first = self.forest.first(id);
+        let first = self.forest.first(number(&self.forest, id));
         let mark = Mark { until: now.saturating_add(width).into(), from: seq.into() };
         put_mark(tables::marks_mut(&mut self.forest, id), mark, first);
     }
 
     pub(super) fn retain(&mut self, turn: Turn, retain: &Retain<'_>) -> Done {
-        if !retain.room.is_empty() && !is_room_name(retain.room) {
+        if !retain.room.is_empty() && !turn.is_room(retain.room) {
             return Err(turn.refused(ErrorCode::RoomNameInvalid));
         }
         if !is_user_name(retain.user) {
@@ -206,6 +223,7 @@ impl Chat {
             return self.retain_tenant(turn, retain);
         }
         let id = self.find(turn, retain.tenant, retain.room)?;
+        self.require_mutable(id).map_err(|error| turn.refused(error))?;
         // Cut under the old rules first, so that expired messages do not reappear.
         self.cut_off(id);
         let before = tables::policy(&self.forest, id);
@@ -214,8 +232,7 @@ impl Chat {
         self.cut_off(id);
         self.retention.rooms -= u32::from(!before.is_empty());
         self.retention.rooms += u32::from(!policy.is_empty());
-        let room = tables::room(&self.forest, id);
-        Ok(Outcome { seq: room.head, epoch: room.epoch, chain: room.chain, ..turn.outcome() })
+        Ok(self.at_head(turn, id))
     }
 
     /// Scans all rooms twice. This is rare, and takes a few milliseconds for 100,000 rooms.

@@ -1,9 +1,11 @@
 //! The index of rooms by tenant and name.
 //!
-//! Invariant: a room's sequences run from 1 to `head` without gaps.
+//! Invariant: a room's sequences run from 1 without gaps. Tables hold them as [positions](super::managed).
 //!
 //! A shard has many rooms and most are idle, so a room's state is kept only in forest rows ([`super::tables`]).
 //! The forest also tracks which of its messages are retained.
+
+use alloc::collections::BTreeSet;
 
 use super::index::{Hash, Index};
 use super::tables;
@@ -11,7 +13,7 @@ use crate::store::forest::Forest;
 use crate::types::TenantId;
 use crate::wire::entry::Digest;
 
-/// A room's number, in order of creation. Rooms are never removed.
+/// A room's slot. A new room takes the lowest one that a deleted room has left, or else the next.
 pub(super) type RoomId = u32;
 
 /// A room's state, without its name.
@@ -20,14 +22,16 @@ pub(super) struct Room {
     pub(super) tenant: TenantId,
     /// The op that created it.
     pub(super) epoch: u64,
-    /// Sequence of the newest message; zero: none yet.
+    /// Position of the newest entry, or the base if there is none.
     pub(super) head: u64,
     /// Chain value at `head`.
     pub(super) chain: Digest,
 }
 
 pub(super) struct Rooms {
+    /// The number of slots that have ever been used, and those among them whose room was deleted.
     len: u32,
+    free: BTreeSet<RoomId>,
     index: Index,
     seed: u64,
     limit: u32,
@@ -35,15 +39,24 @@ pub(super) struct Rooms {
 
 impl Rooms {
     pub(super) fn new(limit: u32, seed: u64) -> Self {
-        Self { len: 0, index: Index::new(limit), seed, limit }
+        Self { len: 0, free: BTreeSet::new(), index: Index::new(limit), seed, limit }
     }
 
     pub(super) fn len(&self) -> u32 {
         self.len
     }
 
+    /// The rooms that exist.
+    pub(super) fn iter(&self) -> impl Iterator<Item = RoomId> {
+        (0..self.len).filter(|id| !self.free.contains(id))
+    }
+
+    pub(super) fn count(&self) -> u32 {
+        self.len - self.free.len() as u32
+    }
+
     pub(super) fn is_full(&self) -> bool {
-        self.len == self.limit
+        self.count() == self.limit
     }
 
     pub(super) fn find(&self, forest: &Forest, tenant: TenantId, name: &str) -> Option<RoomId> {
@@ -65,13 +78,27 @@ impl Rooms {
         self.index.guess(hash)
     }
 
-    /// Indexes the next room. The caller writes or has read its rows, and guarantees that the name is valid and
-    /// new and that the table is not full.
+    /// Indexes a new room. The caller writes its rows, and guarantees that the name is valid and new and that the
+    /// table is not full.
     pub(super) fn add(&mut self, tenant: TenantId, name: &str) -> RoomId {
-        let id = self.len;
+        let id = self.free.pop_first().unwrap_or(self.len);
         self.index.insert(self.hash(tenant, name.as_bytes()), id);
-        self.len += 1;
+        self.len = self.len.max(id + 1);
         id
+    }
+
+    pub(super) fn remove(&mut self, tenant: TenantId, name: &str, id: RoomId) {
+        self.index.remove(self.hash(tenant, name.as_bytes()), id);
+        self.free.insert(id);
+    }
+
+    /// Restores the next slot from a checkpoint, with its room unless that was deleted.
+    pub(super) fn restore(&mut self, room: Option<(TenantId, &str)>) {
+        match room {
+            Some((tenant, name)) => self.index.insert(self.hash(tenant, name.as_bytes()), self.len),
+            None => drop(self.free.insert(self.len)),
+        }
+        self.len += 1;
     }
 
     fn hash(&self, tenant: TenantId, name: &[u8]) -> u32 {

@@ -11,6 +11,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::checkpoint::require;
 use super::dedup::{USED, Used};
+use super::managed::rows::{self, Origin, Row as _};
 use super::names::UserName;
 use super::retention::{MARK, Mark};
 use super::rooms::Room;
@@ -125,22 +126,41 @@ fn row(forest: &mut Forest, table: usize, slot: u32) -> Row<'_> {
 /// Writes a new room to row `id`. All earlier rooms must have been written.
 pub(super) fn put_room(forest: &mut Forest, id: u32, room: &Room, name: &[u8]) {
     let begins = name_ends_before(forest, id);
-    let mut row = row(forest, ROOMS, id);
-    row.put(&room.tenant.0.to_le_bytes());
-    row.put(&room.epoch.to_le_bytes());
-    row.put(&room.head.to_le_bytes());
-    row.put(&room.chain.0);
+    put_nameless_room(forest, id, room);
+    let mut row = Row(&mut forest.slot_mut(ROOMS, id)[ROOM_HEAD..]);
     if row.0.len() > ROOM - ROOM_HEAD {
         row.name(name);
         return;
     }
     row.put(&((begins + name.len()) as u32).to_le_bytes());
+    put_names(forest, begins, name);
+}
+
+fn put_names(forest: &mut Forest, mut at: usize, mut left: &[u8]) {
     let page = forest.slot(NAMES, 0).len();
-    let (mut at, mut left) = (begins, name);
     while !left.is_empty() {
         let (now, later) = left.split_at(left.len().min(page - at % page));
         forest.slot_mut(NAMES, (at / page) as u32)[at % page..][..now.len()].copy_from_slice(now);
         (at, left) = (at + now.len(), later);
+    }
+}
+
+/// Writes a room's row but for the name, or the end of its name, which the next room's name needs.
+pub(super) fn put_nameless_room(forest: &mut Forest, id: u32, room: &Room) {
+    let mut row = row(forest, ROOMS, id);
+    row.put(&room.tenant.0.to_le_bytes());
+    row.put(&room.epoch.to_le_bytes());
+    row.put(&room.head.to_le_bytes());
+    row.put(&room.chain.0);
+}
+
+/// Overwrites the name that `put_room` wrote with zeros.
+pub(super) fn blank_name(forest: &mut Forest, id: u32) {
+    let len = room_name(forest, id).len();
+    if forest.slot(ROOMS, id).len() == ROOM {
+        put_names(forest, name_ends_before(forest, id), &[0; ROOM_NAME_MAX][..len]);
+    } else {
+        forest.slot_mut(ROOMS, id)[ROOM_HEAD..].fill(0);
     }
 }
 
@@ -170,6 +190,9 @@ fn name_ends_before(forest: &Forest, id: u32) -> usize {
 
 /// A room's name, or `None` if the row is invalid.
 pub(super) fn room_name_bytes(forest: &Forest, id: u32) -> Option<&[u8]> {
+    if rows::details(forest, id).has(rows::RENAMED) {
+        return Some(Origin::at(forest, id).name.bytes());
+    }
     let (_, name) = forest.slot(ROOMS, id).split_at(ROOM_HEAD);
     match name.first_chunk() {
         Some(end) if name.len() == ROOM - ROOM_HEAD => {
@@ -203,6 +226,9 @@ pub(super) fn prefetch_room(forest: &Forest, id: u32, limits: &Limits) {
     prefetch(&forest.slot(ROOMS, id.saturating_sub(1))[ROOM_HEAD..ROOM]);
     if limits.marks > 0 {
         prefetch(&forest.slot(RETENTION, id)[..RULES + MARK]);
+    }
+    if forest.slots(rows::DETAILS) > 0 {
+        prefetch(forest.slot(rows::DETAILS, id));
     }
 }
 
@@ -320,7 +346,7 @@ fn taken(forest: &Forest, table: usize, slot: u32) -> Option<Reader<'_>> {
 pub(super) fn checked_room(forest: &Forest, id: u32) -> Result<Option<(Room, &str)>, Malformed> {
     let Some(row) = taken(forest, ROOMS, id) else { return Ok(None) };
     let name = room_name_bytes(forest, id).ok_or(Malformed)?;
-    if row.rest().len() == ROOM_WITH_NAME {
+    if row.rest().len() == ROOM_WITH_NAME && !rows::details(forest, id).has(rows::RENAMED) {
         require(is_zero(&row.rest()[ROOM_HEAD + 1 + name.len()..]))?;
     }
     Ok(Some((room(forest, id), core::str::from_utf8(name).map_err(|_| Malformed)?)))

@@ -22,13 +22,14 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::index::{Hash, Index, Slots};
+use super::managed::{Table, Usage, lane, number, rows};
 use super::rooms::RoomId;
 use super::{Chat, Turn, tables};
 use crate::errors::ErrorCode;
 use crate::shard::limits::Limits;
 use crate::store::forest::Forest;
 use crate::store::history::record::{Record, State};
-use crate::wire::chat::MessageEvent;
+use crate::wire::chat::{KIND_MESSAGE, MessageEvent};
 use crate::wire::codec::Malformed;
 use crate::wire::entry::Digest;
 
@@ -74,24 +75,17 @@ pub(super) struct Threads {
     slots: Slots,
     index: Index,
     limit: u32,
-    /// The lane of slot 0.
-    first_lane: u32,
     seed: u64,
 }
 
 impl Threads {
     pub(super) fn new(limits: &Limits, seed: u64) -> Self {
         let limit = limits.threads;
-        Self { slots: Slots::new(limit), index: Index::new(limit), limit, first_lane: limits.rooms, seed }
+        Self { slots: Slots::new(limit), index: Index::new(limit), limit, seed }
     }
 
     pub(super) fn len(&self) -> u32 {
         self.slots.taken()
-    }
-
-    /// The history room id of the lane for this thread slot.
-    pub(super) fn lane(&self, slot: u32) -> u32 {
-        self.first_lane + slot
     }
 
     /// The thread under this parent, if it has replies.
@@ -112,7 +106,7 @@ impl Threads {
         true
     }
 
-    /// Numbers the next reply to a message. The caller has checked [`Self::has_room`].
+    /// Numbers the next reply to a message. The caller has checked that a new thread has a slot.
     fn reply(
         &mut self,
         forest: &mut Forest,
@@ -124,7 +118,7 @@ impl Threads {
             let slot = self.slots.take();
             self.index.insert(self.hash(room, parent), slot);
             // The records of the lane's previous thread have already been cut.
-            let base = (forest.first(self.lane(slot)) - 1).into();
+            let base = (forest.first(lane(forest, slot)) - 1).into();
             let (room, parent, mark_seq) = (room.into(), parent.into(), seq.into());
             let (count, last, mark) = (0.into(), 0.into(), 1.into());
             (slot, ThreadRow { room, parent, base, count, last, mark, mark_seq })
@@ -133,7 +127,7 @@ impl Threads {
         thread.last = seq.into();
         tables::put_thread(forest, slot, &thread);
         forest.append(&entry(
-            self.lane(slot),
+            lane(forest, slot),
             thread.base.get() + thread.count.get(),
             time,
             &seq.to_le_bytes(),
@@ -141,34 +135,31 @@ impl Threads {
         thread
     }
 
-    fn has_room(&self, forest: &Forest, room: RoomId, parent: u64) -> bool {
-        self.slots.taken() < self.limit || self.find(forest, room, parent).is_some()
-    }
-
     /// Sweeps the next thread slots: cuts expired replies from their lanes, and deletes threads with none left.
-    fn tidy(&mut self, forest: &mut Forest) {
+    fn tidy(&mut self, forest: &mut Forest, usage: &mut Usage) {
         if self.slots.taken() == 0 {
             return;
         }
         let mut hand = tables::hand(forest, self.limit).unwrap_or(0);
         for _ in 0..SWEEP_STEPS {
-            self.tidy_one(forest, hand);
+            self.tidy_one(forest, usage, hand);
             hand = if hand + 1 < self.limit { hand + 1 } else { 0 };
         }
         tables::put_hand(forest, self.limit, hand);
     }
 
-    fn tidy_one(&mut self, forest: &mut Forest, slot: u32) {
+    fn tidy_one(&mut self, forest: &mut Forest, usage: &mut Usage, slot: u32) {
         let Some(mut thread) = row(forest, slot) else { return };
         let (room, parent, base) = (thread.room.get(), thread.parent.get(), thread.base.get());
-        let first = forest.first(room);
+        let first = forest.first(number(forest, room));
         if thread.last.get() < first {
-            forest.cut(self.lane(slot), base + thread.count.get() + 1);
+            count(forest, usage, &thread, -1);
+            forest.cut(lane(forest, slot), base + thread.count.get() + 1);
             self.index.remove(self.hash(room, parent), slot);
             self.slots.release(slot);
             tables::clear(forest, tables::THREADS, slot);
         } else if thread.mark_seq.get() < first {
-            forest.cut(self.lane(slot), base + thread.mark.get() + 1);
+            forest.cut(lane(forest, slot), base + thread.mark.get() + 1);
             (thread.mark, thread.mark_seq) = (thread.count, thread.last);
             tables::put_thread(forest, slot, &thread);
         }
@@ -178,7 +169,7 @@ impl Threads {
     #[cfg(test)]
     pub(super) fn write_all(&self, forest: &Forest, into: &mut Forest) {
         for slot in 0..self.limit {
-            into.cut(self.lane(slot), forest.first(self.lane(slot)));
+            into.cut(lane(forest, slot), forest.first(lane(forest, slot)));
         }
         for slot in self.slots.iter() {
             let thread = row(forest, slot).expect("a thread has a row");
@@ -198,6 +189,14 @@ impl Threads {
 
 fn row(forest: &Forest, slot: u32) -> Option<ThreadRow> {
     tables::thread(forest, slot).expect("rows have the size of their table")
+}
+
+/// Counts a thread in or out of its tenant's usage, unless its room was deleted.
+pub(super) fn count(forest: &Forest, usage: &mut Usage, thread: &ThreadRow, change: i32) {
+    let room = thread.room.get();
+    if thread.last.get() > rows::base(forest, room) {
+        usage.add_threads(tables::room(forest, room).tenant, room, change);
+    }
 }
 
 /// The lane record of a reply.
@@ -222,43 +221,50 @@ pub(super) fn named(record: &Record<'_>) -> Result<u64, Malformed> {
 
 impl Chat {
     /// Checks whether a new message may reply to `parent`.
-    pub(super) fn check_parent(&self, id: RoomId, head: u64, parent: u64) -> Result<(), ErrorCode> {
+    pub(super) fn check_parent(&self, turn: Turn, id: RoomId, parent: u64) -> Result<(), ErrorCode> {
         if parent == 0 {
             return Ok(());
         }
-        if !(self.first(id)..=head).contains(&parent) {
+        let (room, parent) = (tables::room(&self.forest, id), parent.saturating_add(rows::base(&self.forest, id)));
+        if !(self.first(id)..=room.head).contains(&parent) {
             return Err(ErrorCode::ParentUnknown);
         }
-        let has_room = self.threads.has_room(&self.forest, id, parent);
-        if has_room { Ok(()) } else { Err(ErrorCode::TooManyThreads) }
+        if self.threads.find(&self.forest, id, parent).is_some() {
+            return Ok(());
+        }
+        if self.threads.slots.is_full() {
+            return Err(ErrorCode::TooManyThreads);
+        }
+        self.check_quota(turn, (Table::Threads, 1), room.tenant, "")
     }
 
-    /// Adds a message to its parent's thread and returns its reply number, or zero if it has no parent.
+    /// Adds a message to its parent's thread and returns its reply number, or zero if it is not a reply.
     pub(super) fn reply(&mut self, turn: Turn, id: RoomId, message: &MessageEvent<'_>) -> u64 {
-        if message.parent == 0 {
+        if message.parent == 0 || message.kind != KIND_MESSAGE {
             return 0;
         }
-        let place = (message.seq, turn.time);
-        self.threads.reply(&mut self.forest, id, message.parent, place).count.get()
+        let base = rows::base(&self.forest, id);
+        let place = (base + message.seq, turn.time);
+        let thread = self.threads.reply(&mut self.forest, id, base + message.parent, place);
+        if thread.count.get() == 1 {
+            count(&self.forest, &mut self.managed.usage, &thread, 1);
+        }
+        thread.count.get()
     }
 
     /// Runs after each publish.
     pub(super) fn tidy_threads(&mut self) {
-        self.threads.tidy(&mut self.forest);
+        self.threads.tidy(&mut self.forest, &mut self.managed.usage);
     }
 
     /// All threads that have replies, as (room, parent, reply count, sequence of the last reply).
     #[must_use]
     pub fn threads(&self) -> Vec<(&str, u64, u64, u64)> {
-        let rows = self.threads.slots.iter().filter_map(|slot| row(&self.forest, slot));
-        rows.map(|row| {
-            (
-                tables::room_name(&self.forest, row.room.get()),
-                row.parent.get(),
-                row.count.get(),
-                row.last.get(),
-            )
-        })
-        .collect()
+        let threads = self.threads.slots.iter().filter_map(|slot| row(&self.forest, slot));
+        let of_existing_rooms = threads.filter_map(|row| {
+            let (room, base) = (tables::room_name(&self.forest, row.room.get()), rows::base(&self.forest, row.room.get()));
+            (row.parent.get() > base).then(|| (room, row.parent.get() - base, row.count.get(), row.last.get() - base))
+        });
+        of_existing_rooms.collect()
     }
 }

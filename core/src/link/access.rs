@@ -8,6 +8,7 @@ use crate::wire::chat::Command as ChatCommand;
 use crate::wire::codec::Reader;
 use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::{Command, Frame};
+use crate::wire::rooms::{Action, RoomCommand};
 
 /// What the configuration allows the holder of a key to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,12 +53,10 @@ impl Grant {
 /// Stops at the first malformed command, as the state machine does.
 fn has_operator_command(request: &[u8]) -> bool {
     let mut reader = Reader::new(request.get(REQUEST_HEADER..).unwrap_or_default());
-    core::iter::from_fn(|| ChatCommand::decode(&mut reader).ok()).any(|command| match command {
-        ChatCommand::Retain(_) => true,
-        ChatCommand::Erase(erase) => erase.now || erase.user != erase.author,
-        ChatCommand::RoomOpen { .. }
-        | ChatCommand::Publish(_)
-        | ChatCommand::Enter { .. }
-        | ChatCommand::Leave { .. } => false,
+    core::iter::from_fn(|| RoomCommand::decode(&mut reader).ok()).any(|command| match command.action {
+        Action::Plain(ChatCommand::Retain(_)) | Action::Grow(_) => true,
+        Action::Plain(ChatCommand::Erase(erase)) => erase.now || erase.user != erase.author,
+        Action::Moderate(erase) => erase.now,
+        Action::Plain(_) | Action::Entry(..) | Action::Delete(..) | Action::Read(..) | Action::Revoke(..) => false,
     })
 }

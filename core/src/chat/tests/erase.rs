@@ -104,7 +104,7 @@ fn the_retry_of_a_publish_that_was_erased_is_answered_and_says_nothing_anew() {
     let rows = world.encoded();
     let content = chain::salted(&[3; 16], SECRET);
     assert!(!contains(&rows, &content.0));
-    let used = world.chat.dedup.find(0, TENANT, "ann", key(0, 2)).expect("remembered");
+    let used = world.chat.dedup.find((0, 0), TENANT, "ann", key(0, 2)).expect("remembered");
     assert_eq!((used.salt, used.content), ([0; 16], Digest::ZERO));
     world.restart();
     assert_eq!(world.one(publish(message(key(0, 2), SECRET))).seq, 2);
@@ -121,12 +121,12 @@ fn what_retention_removed_can_be_erased() {
     }
     let unread = Erase { epoch: 0, ..erase(key(0, 50), 2) };
     assert_eq!(error(world.one(Command::Erase(unread))), ErrorCode::PositionGone);
-    assert!(!world.chat.dedup.find(0, TENANT, "ann", key(0, 2)).expect("remembered").is_erased());
+    assert!(!world.chat.dedup.find((0, 0), TENANT, "ann", key(0, 2)).expect("remembered").is_erased());
     let of_nobody = Erase { user: "operator", author: "", of: Key([0; 16]), ..erase(key(0, 51), 2) };
     let done = world.one(Command::Erase(of_nobody));
     assert_eq!((done.error, done.seq), (None, 5));
-    assert!(world.chat.dedup.find(0, TENANT, "ann", key(0, 2)).expect("remembered").is_erased());
-    assert!(!world.chat.dedup.find(0, TENANT, "ann", key(0, 3)).expect("remembered").is_erased());
+    assert!(world.chat.dedup.find((0, 0), TENANT, "ann", key(0, 2)).expect("remembered").is_erased());
+    assert!(!world.chat.dedup.find((0, 0), TENANT, "ann", key(0, 3)).expect("remembered").is_erased());
     let told =
         [(4, KIND_MESSAGE, b"four".to_vec(), false), (5, KIND_ERASURE, br#"{"erased":"2"}"#.to_vec(), false)];
     assert_eq!(world.chat.room(TENANT, "r").unwrap().head, 5);

@@ -7,6 +7,7 @@
 
 use alloc::vec::Vec;
 
+use super::growth::Growth;
 use super::{Admits, Forest, ForestShape};
 use crate::store::grid::GridShape;
 use crate::store::grid::block::{BLOCK_REF, BlockRef};
@@ -17,6 +18,8 @@ use crate::wire::codec::{Malformed, Reader};
 
 /// The format version of roots and manifests.
 const VERSION: u32 = 1;
+/// The version of a manifest that begins with the growth of the tables.
+const GROWN: u32 = 2;
 
 /// The root block of a checkpoint, which is read first.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +66,8 @@ fn references(fields: &mut Reader<'_>, shape: &GridShape, size: u64) -> Result<V
 
 impl Forest {
     pub(super) fn encode_manifest(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        out.extend_from_slice(&if self.growth.is_in_manifest() { GROWN } else { VERSION }.to_le_bytes());
+        self.growth.encode(out);
         let pending: Vec<Key> = self.erasures.order.iter().map(|(key, _)| *key).collect();
         for keys in [&pending, &self.erasures.done] {
             out.extend_from_slice(&(keys.len() as u32).to_le_bytes());
@@ -88,13 +92,14 @@ impl Forest {
         let runs = self.tree.runs().count() as u64 + u64::from(self.shape.fan_out) + 4;
         let index: u64 = self.tree.runs().map(|run| run.index.len() as u64).sum();
         let references = index + self.log.blocks() as u64 + blocks;
-        80 + keys + runs * 96 + references * (BLOCK_REF as u64 + 4) + self.tail.len() as u64
+        80 + self.growth.encoded_max() + keys + runs * 96 + references * (BLOCK_REF as u64 + 4) + self.tail.len() as u64
     }
 }
 
 /// A decoded manifest. Its run indexes and pages have yet to be read from the blocks it references.
 #[derive(Debug)]
 pub(super) struct Manifest {
+    pub(super) growth: Growth,
     /// Pending erasures, oldest first.
     pub(super) pending: Vec<Key>,
     pub(super) done: Vec<Key>,
@@ -110,9 +115,13 @@ pub(super) struct Manifest {
 impl Manifest {
     pub(super) fn decode(bytes: &[u8], shape: &ForestShape) -> Result<Self, Malformed> {
         let mut fields = Reader::new(bytes);
-        require(fields.u32()? == VERSION)?;
-        let pending = keys(&mut fields, shape)?;
-        let done = keys(&mut fields, shape)?;
+        let (growth, rooms) = match fields.u32()? {
+            VERSION => (Growth::default(), shape.rooms),
+            GROWN => Growth::decode(&mut fields, shape)?,
+            _ => return Err(Malformed),
+        };
+        let pending = keys(&mut fields, shape, rooms)?;
+        let done = keys(&mut fields, shape, rooms)?;
         let (wipe, wipe_again) = (fields.u64()?, fields.u8()?);
         let (admits, high_water) = (Admits::from_code(fields.u8()?)?, fields.u64()?);
         require(wipe_again <= 1 && high_water <= shape.grid.blocks_max)?;
@@ -120,17 +129,18 @@ impl Manifest {
         let pages = PageLog::decode(&mut fields, &shape.grid)?;
         let tail = fields.long()?.to_vec();
         fields.finish()?;
-        Ok(Self { pending, done, wipe, wipe_again: wipe_again == 1, admits, high_water, tree, pages, tail })
+        let wipe_again = wipe_again == 1;
+        Ok(Self { growth, pending, done, wipe, wipe_again, admits, high_water, tree, pages, tail })
     }
 }
 
-fn keys(fields: &mut Reader<'_>, shape: &ForestShape) -> Result<Vec<Key>, Malformed> {
+fn keys(fields: &mut Reader<'_>, shape: &ForestShape, rooms: u32) -> Result<Vec<Key>, Malformed> {
     let count = fields.u32()?;
     require(count <= shape.erasures_max)?;
     let mut keys = Vec::new();
     for _ in 0..count {
         let key = Key { room: fields.u32()?, seq: fields.u64()? };
-        require(key.room < shape.rooms)?;
+        require(key.room < rooms)?;
         keys.push(key);
     }
     Ok(keys)

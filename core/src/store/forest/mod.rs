@@ -18,6 +18,7 @@
 //! `docs/internals/storage/checkpoints.md`.
 
 mod erasure;
+mod growth;
 mod manifest;
 mod opening;
 mod space;
@@ -28,6 +29,7 @@ use alloc::collections::BinaryHeap;
 use alloc::vec;
 use alloc::vec::Vec;
 
+use self::growth::Growth;
 use self::work::{SWEPT, Work};
 use super::grid::GridShape;
 use super::grid::block::BlockRef;
@@ -133,6 +135,7 @@ pub struct Forest {
     frozen: Memtable,
     pages: Pages,
     log: PageLog,
+    growth: Growth,
     cuts: Cuts,
     erasures: Erasures,
     /// Number and op of the most recently frozen checkpoint.
@@ -222,13 +225,14 @@ impl Forest {
         let free = FreeSet::new(shape.grid.blocks_max);
         let (records, bytes) = (shape.interval_records as usize, shape.interval_bytes as usize);
         let memtable = || Memtable::new(shape.rooms, records, bytes);
-        Self {
+        let mut forest = Self {
             writer: Writer::new(shape.grid, free, shape.under_way as usize),
             tree: Tree::default(),
             active: memtable(),
             frozen: memtable(),
             log: PageLog::new(&shape.grid, &pages),
             pages,
+            growth: Growth::default(),
             cuts: Cuts {
                 first: vec![1; shape.rooms as usize],
                 moved: Vec::with_capacity(shape.rooms as usize),
@@ -253,9 +257,12 @@ impl Forest {
             wipe_covers: 0,
             cleared: 0,
             shape,
-        }
+        };
+        forest.begin_growth();
+        forest
     }
 
+    /// The sizes chosen at `format`, from which a checkpoint is opened. See [`Self::grow`] for later ones.
     #[must_use]
     pub fn shape(&self) -> &ForestShape {
         &self.shape
@@ -343,6 +350,13 @@ impl Forest {
         }
     }
 
+    /// Whether this many calls of [`Self::erase`] would succeed.
+    #[must_use]
+    pub fn can_erase(&self, count: usize) -> bool {
+        let known = self.erasures.pending.len() + self.erasures.fresh.len();
+        self.admits_erasure() && known + count <= self.shape.erasures_max as usize
+    }
+
     /// Makes the next checkpoints wipe in large steps, and returns the number of the last one that
     /// does. The caller stores that number in its state and [restores](Self::hurry_until) it after
     /// opening a forest.
@@ -387,7 +401,7 @@ impl Forest {
     /// Each room's first sequence on disk, or `u64::MAX` if it has none.
     #[must_use]
     pub fn oldest(&self) -> Vec<u64> {
-        self.tree.oldest(self.shape.rooms)
+        self.tree.oldest(self.rooms())
     }
 
     /// An upper bound of the records on disk that retention has not cut. Some count twice during a
@@ -429,6 +443,7 @@ impl Forest {
         self.erased_through = self.erased_through.max(self.apply_erasures(before));
         self.wipe_covers = if self.wipe == 0 { self.erased_through } else { self.wipe_covers };
         self.log.freeze(&mut self.pages);
+        self.freeze_growth();
     }
 
     fn apply_cuts(&mut self) {
@@ -481,6 +496,7 @@ impl Forest {
         let (free, brought) = (self.writer.free.free(), self.frozen.bytes() as u64);
         let (kept, wanted) = (self.blocks_kept(brought), self.blocks_wanted(brought));
         self.admits = self.admitted(free, kept, wanted);
+        self.allow_growth(free.saturating_sub(wanted));
         let is_scarce = free < wanted + self.shape.grid.blocks_max / SCARCE_SHARE;
         let swept = SWEPT * (1 + self.frozen.bytes() / self.shape.grid.body_max());
         let hurried = self.tree.plan(self.number, self.shape.fan_out as usize, is_scarce, swept);

@@ -162,6 +162,7 @@ impl Opening {
         (forest.number, forest.op) = (self.checkpoint.number, self.checkpoint.op);
         (forest.wipe, forest.wipe_again) = (manifest.wipe, manifest.wipe_again);
         (forest.high_water, forest.admits) = (manifest.high_water, manifest.admits);
+        forest.restore_growth(manifest.growth);
         self.pages = manifest.pages;
         Ok(())
     }
@@ -190,7 +191,7 @@ impl Opening {
             require(is_once && forest.writer.free.is_referenced(reference.address))?;
         }
         require(named.used() == forest.writer.free.used())?;
-        for room in 0..forest.shape.rooms {
+        for room in 0..forest.rooms() {
             forest.cuts.first[room as usize] = forest.first(room);
         }
         forest.newest = Some(self.checkpoint);

@@ -83,9 +83,13 @@ impl Forest {
     /// erasures.
     #[must_use]
     pub fn blocks_wanted(&self, bytes: u64) -> u64 {
-        let share = self.shape.grid.blocks_max / FOR_ERASURES_SHARE;
-        let erasures = self.erasure_blocks_needed() + share.max(FOR_ERASURES);
+        let erasures = self.erasure_blocks_needed() + self.margin();
         self.blocks_kept(bytes) + self.run_max(Admits::Anything.bytes(self)) + erasures
+    }
+
+    /// The part of [`Self::blocks_wanted`] that the next interval does not need. It is for later erasures.
+    pub(super) fn margin(&self) -> u64 {
+        (self.shape.grid.blocks_max / FOR_ERASURES_SHARE).max(FOR_ERASURES)
     }
 
     /// What the next interval may add, given the free blocks at the start of checkpoint work and

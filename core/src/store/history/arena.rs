@@ -70,6 +70,11 @@ impl Arena {
         arena
     }
 
+    /// Allows room numbers below `rooms`.
+    pub(super) fn grow(&mut self, rooms: u32) {
+        self.groups.resize(rooms.div_ceil(1 << self.shift) as usize, Group::default());
+    }
+
     /// Frees everything and rebalances the partitions by the last interval's load.
     pub(super) fn clear(&mut self) {
         self.taken = 0;

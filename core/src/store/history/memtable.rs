@@ -91,6 +91,13 @@ impl Memtable {
         }
     }
 
+    /// Allows room numbers below `rooms`.
+    pub(crate) fn grow(&mut self, rooms: u32) {
+        self.arena.grow(rooms);
+        self.rooms.resize(rooms as usize, (NONE, NONE));
+        self.spoken.reserve(rooms as usize - self.spoken.len());
+    }
+
     #[must_use]
     pub fn len(&self) -> usize {
         self.len

@@ -74,6 +74,12 @@ impl PageLog {
         }
     }
 
+    /// Makes space for the pages that growth has added.
+    pub(crate) fn grow(&mut self, pages: &Pages) {
+        self.home.resize(pages.len(), NEVER);
+        self.list.reserve(pages.len() - self.list.len());
+    }
+
     /// Ends an interval: selects the pages to write for its checkpoint and captures them.
     pub fn freeze(&mut self, pages: &mut Pages) {
         assert!(self.is_done(), "the previous checkpoint is complete");

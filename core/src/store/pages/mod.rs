@@ -22,6 +22,20 @@ pub struct TableShape {
     pub slots: u32,
 }
 
+impl TableShape {
+    /// The number of pages that the table takes. A page must hold a slot.
+    pub(crate) fn pages(self, page_bytes: usize) -> u32 {
+        self.slots.div_ceil(page_bytes as u32 / self.slot_bytes)
+    }
+}
+
+/// A table's new, larger shape. The table after the last is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Step {
+    pub(crate) table: usize,
+    pub(crate) shape: TableShape,
+}
+
 /// The page has changed since the last freeze.
 const DIRTY: u8 = 1;
 /// The page belongs to the current checkpoint and has not been written yet.
@@ -37,8 +51,11 @@ const NONE: u32 = u32::MAX;
 pub struct Pages {
     page_bytes: usize,
     tables: Vec<Table>,
-    /// All pages, one after the other.
+    /// All pages, table by table. A page's index here is its *position*, which also indexes `flags` and
+    /// `saved_at`. Checkpoints use its *number*, which stays the same when tables grow.
     bytes: Vec<u8>,
+    numbers: Vec<u32>,
+    positions: Vec<u32>,
     flags: Vec<u8>,
     /// Dirty pages, in the order they were first changed.
     dirty: Vec<u32>,
@@ -80,12 +97,57 @@ impl Pages {
             page_bytes,
             tables,
             bytes: vec![0; count * page_bytes],
+            numbers: (0..pages).collect(),
+            positions: (0..pages).collect(),
             flags: vec![0; count],
             dirty: Vec::with_capacity(count),
             saved: Vec::new(),
             saved_at: vec![NONE; count],
             spare: Vec::new(),
         }
+    }
+
+    pub(crate) fn shape(&self, table: usize) -> Option<TableShape> {
+        self.tables.get(table).map(|table| table.shape)
+    }
+
+    pub(crate) fn shapes(&self) -> impl Iterator<Item = TableShape> {
+        self.tables.iter().map(|table| table.shape)
+    }
+
+    /// Applies valid steps. The pages that each adds get the next numbers.
+    pub(super) fn grow(&mut self, steps: &[Step]) {
+        // The table of each page, and its index there, by number.
+        let mut owners = vec![(0, 0); self.len()];
+        for (at, table) in self.tables.iter().enumerate() {
+            for page in 0..table.shape.pages(self.page_bytes) {
+                owners[self.numbers[(table.first_page + page) as usize] as usize] = (at, page);
+            }
+        }
+        let mut shapes: Vec<TableShape> = self.shapes().collect();
+        for Step { table, shape } in steps.iter().copied() {
+            shapes.resize(shapes.len().max(table + 1), TableShape { slots: 0, ..shape });
+            let before = core::mem::replace(&mut shapes[table], shape).pages(self.page_bytes);
+            owners.extend((before..shape.pages(self.page_bytes)).map(|page| (table, page)));
+        }
+        let (mut grown, size) = (Self::new(self.page_bytes, &shapes), self.page_bytes);
+        for (number, (table, page)) in owners.into_iter().enumerate() {
+            let to = grown.tables[table].first_page + page;
+            (grown.positions[number], grown.numbers[to as usize]) = (to, number as u32);
+            let from = self.positions.get(number).map(|from| *from as usize);
+            if let Some(from) = from.filter(|from| self.flags[*from] != 0) {
+                let to = to as usize;
+                (grown.flags[to], grown.saved_at[to]) = (self.flags[from], self.saved_at[from]);
+                grown.bytes[to * size..][..size].copy_from_slice(&self.bytes[from * size..][..size]);
+            }
+        }
+        grown.dirty.append(&mut self.dirty);
+        (grown.saved, grown.spare) = (core::mem::take(&mut self.saved), core::mem::take(&mut self.spare));
+        *self = grown;
+    }
+
+    fn position(&self, number: u32) -> usize {
+        self.positions[number as usize] as usize
     }
 
     /// Number of pages.
@@ -173,7 +235,7 @@ impl Pages {
         }
         if self.flags[at] & DIRTY == 0 {
             self.flags[at] |= DIRTY | USED;
-            self.dirty.push(page);
+            self.dirty.push(self.numbers[at]);
         }
     }
 
@@ -183,19 +245,21 @@ impl Pages {
         out.append(&mut self.dirty);
         out.sort_unstable();
         for page in &*out {
-            self.flags[*page as usize] &= !DIRTY;
+            let at = self.position(*page);
+            self.flags[at] &= !DIRTY;
         }
     }
 
     /// Preserves the page's current contents until it is [written](Self::write).
     pub(super) fn capture(&mut self, page: u32) {
-        debug_assert_eq!(self.flags[page as usize] & CAPTURED, 0, "a page is captured once");
-        self.flags[page as usize] |= CAPTURED;
+        let at = self.position(page);
+        debug_assert_eq!(self.flags[at] & CAPTURED, 0, "a page is captured once");
+        self.flags[at] |= CAPTURED;
     }
 
     /// Appends the contents that a page had when it was captured.
     pub(super) fn write(&mut self, page: u32, out: &mut Vec<u8>) {
-        let at = page as usize;
+        let at = self.position(page);
         assert!(self.flags[at] & CAPTURED != 0, "a page is written once for a checkpoint");
         self.flags[at] &= !CAPTURED;
         match core::mem::replace(&mut self.saved_at[at], NONE) {
@@ -209,9 +273,9 @@ impl Pages {
 
     /// Loads a page from a checkpoint.
     pub(super) fn load(&mut self, page: u32, bytes: &[u8]) {
-        self.flags[page as usize] |= USED;
-        let at = page as usize * self.page_bytes;
-        self.bytes[at..at + self.page_bytes].copy_from_slice(bytes);
+        let at = self.position(page);
+        self.flags[at] |= USED;
+        self.bytes[at * self.page_bytes..][..self.page_bytes].copy_from_slice(bytes);
     }
 
     /// The bytes of all pages, for comparing states.

@@ -1,0 +1,232 @@
+//! The queries of release 2, the prefix that names a query's user, and the items of their answers.
+
+use alloc::vec::Vec;
+
+use super::{Membership, Role, RoomKind, Settings, flag, long_str, optional, put_optional};
+use crate::pool::Full;
+use crate::types::TenantId;
+use crate::wire::chat::{Key, MessageEvent, RoomEvent};
+use crate::wire::codec::{Malformed, Put, Reader};
+
+const ASKER: u8 = 6;
+
+/// The prefix of a query that is asked for a user. A query without it cannot read a private room.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Asker<'a> {
+    pub user: &'a str,
+    /// The user has every right in every room of the tenant.
+    pub is_admin: bool,
+    /// A page is followed by the [`Annotation`]s of its messages.
+    pub wants_annotations: bool,
+}
+
+impl<'a> Asker<'a> {
+    /// An edge or an operator, asking for itself.
+    pub const TRUSTED: Self = Self { user: "", is_admin: true, wants_annotations: false };
+
+    pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put(&[ASKER, u8::from(self.is_admin), u8::from(self.wants_annotations)])?;
+        out.put_short(self.user.as_bytes())
+    }
+
+    /// Splits a query into its prefix, if it has a valid one, and the rest.
+    #[must_use]
+    pub fn split(query: &'a [u8]) -> (Option<Self>, &'a [u8]) {
+        let mut fields = Reader::new(query);
+        let mut decode = || {
+            (fields.u8()? == ASKER).then_some(()).ok_or(Malformed)?;
+            let (is_admin, wants_annotations) = (flag(&mut fields)?, flag(&mut fields)?);
+            Ok::<_, Malformed>(Self { user: fields.short_str()?, is_admin, wants_annotations })
+        };
+        match decode() {
+            Ok(asker) => (Some(asker), fields.rest()),
+            Err(Malformed) => (None, query),
+        }
+    }
+}
+
+/// A query of release 2. "The user" is its [`Asker`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RoomQuery<'a> {
+    /// A [`MemberItem`] for each name after `after`. The head's first thread field is their total number.
+    Members { tenant: TenantId, room: &'a str, after: &'a str, limit: u32 },
+    /// An [`InboxItem`] for each of the user's rooms whose last activity is before `before`, newest first. The
+    /// head's first thread field is the number of unread messages in all of the user's rooms.
+    Inbox { tenant: TenantId, before: u64, limit: u32 },
+    /// The name and [`Membership`] of each room in which the user has a role or is muted, from cursor `from`.
+    /// The head's first thread field is the next cursor.
+    Memberships { tenant: TenantId, from: u32 },
+    /// A `Revoked` event for each revocation, from cursor `from`. The head's thread fields are the next cursor and
+    /// the shard's number of members.
+    Revocations { from: u32 },
+    /// The user's [`Marker`](super::Marker) for a sequence, or for the head if `seq` is `u64::MAX`.
+    Marker { tenant: TenantId, room: &'a str, seq: u64 },
+    /// The user's entry with this key among those committed from `since` and before `until`. If the search has to
+    /// continue, the head has `more`, and its first thread field is the next `since`. It has `older` if retention
+    /// may have removed part of the range.
+    FindKey { tenant: TenantId, room: &'a str, key: Key, since: u64, until: u64 },
+    /// A [`RoomInfo`].
+    Info { tenant: TenantId, room: &'a str },
+    /// The sizes of the tables and their use, as two [`Capacity`](super::Capacity) items.
+    Capacity,
+}
+
+impl<'a> RoomQuery<'a> {
+    pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        let (kind, tenant, room) = match *self {
+            Self::Members { tenant, room, .. } => (7, tenant, room),
+            Self::Inbox { tenant, .. } => (8, tenant, ""),
+            Self::Memberships { tenant, .. } => (9, tenant, ""),
+            Self::Revocations { .. } => (10, TenantId(0), ""),
+            Self::Marker { tenant, room, .. } => (11, tenant, room),
+            Self::FindKey { tenant, room, .. } => (12, tenant, room),
+            Self::Info { tenant, room } => (13, tenant, room),
+            Self::Capacity => (14, TenantId(0), ""),
+        };
+        out.put_u8(kind)?;
+        out.put_u32(tenant.0)?;
+        out.put_short(room.as_bytes())?;
+        match *self {
+            Self::Members { after, limit, .. } => out.put_short(after.as_bytes()).and_then(|()| out.put_u32(limit)),
+            Self::Inbox { before, limit, .. } => out.put_u64(before).and_then(|()| out.put_u32(limit)),
+            Self::Memberships { from, .. } | Self::Revocations { from } => out.put_u32(from),
+            Self::Marker { seq, .. } => out.put_u64(seq),
+            Self::FindKey { key, since, until, .. } => {
+                out.put(&key.0)?;
+                out.put_u64(since)?;
+                out.put_u64(until)
+            }
+            Self::Info { .. } | Self::Capacity => Ok(()),
+        }
+    }
+
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+        let mut fields = Reader::new(bytes);
+        let (kind, tenant, room) = (fields.u8()?, TenantId(fields.u32()?), fields.short_str()?);
+        let query = match (kind, tenant.0, room) {
+            (7, ..) => Self::Members { tenant, room, after: fields.short_str()?, limit: fields.u32()? },
+            (8, _, "") => Self::Inbox { tenant, before: fields.u64()?, limit: fields.u32()? },
+            (9, _, "") => Self::Memberships { tenant, from: fields.u32()? },
+            (10, 0, "") => Self::Revocations { from: fields.u32()? },
+            (11, ..) => Self::Marker { tenant, room, seq: fields.u64()? },
+            (12, ..) => {
+                Self::FindKey { tenant, room, key: Key(fields.array()?), since: fields.u64()?, until: fields.u64()? }
+            }
+            (13, ..) => Self::Info { tenant, room },
+            (14, 0, "") => Self::Capacity,
+            _ => return Err(Malformed),
+        };
+        fields.finish()?;
+        Ok(query)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberItem<'a> {
+    pub user: &'a str,
+    pub role: Role,
+    /// Unix nanoseconds, or zero.
+    pub muted_until: u64,
+    /// The sequence of the read marker.
+    pub read: u64,
+}
+
+impl<'a> MemberItem<'a> {
+    pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put_short(self.user.as_bytes())?;
+        out.put_u8(self.role as u8)?;
+        out.put_u64(self.muted_until)?;
+        out.put_u64(self.read)
+    }
+
+    pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (user, role) = (fields.short_str()?, Role::from_code(fields.u8()?)?);
+        Ok(Self { user, role, muted_until: fields.u64()?, read: fields.u64()? })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RoomInfo<'a> {
+    pub kind: RoomKind,
+    pub settings: Settings<'a>,
+    /// The user's state.
+    pub state: Membership,
+}
+
+impl<'a> RoomInfo<'a> {
+    pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put_u8(self.kind as u8)?;
+        self.settings.encode(out)?;
+        self.state.encode(out)
+    }
+
+    pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (kind, settings) = (RoomKind::from_code(fields.u8()?)?, Settings::decode(fields)?);
+        Ok(Self { kind, settings, state: Membership::decode(fields)? })
+    }
+}
+
+/// One room of an inbox. If `has_last`, its last message follows as an event, and then that message's
+/// [`Annotation`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InboxItem<'a> {
+    pub room: &'a str,
+    pub kind: RoomKind,
+    pub title: &'a str,
+    /// Unix nanoseconds of the last message, or of joining if that is later.
+    pub time: u64,
+    pub state: Membership,
+    pub has_last: bool,
+}
+
+impl<'a> InboxItem<'a> {
+    pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put_short(self.room.as_bytes())?;
+        out.put_u8(self.kind as u8)?;
+        out.put_long(self.title.as_bytes())?;
+        out.put_u64(self.time)?;
+        self.state.encode(out)?;
+        out.put_u8(u8::from(self.has_last))
+    }
+
+    pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (room, kind, title) = (fields.short_str()?, RoomKind::from_code(fields.u8()?)?, long_str(fields)?);
+        let (time, state) = (fields.u64()?, Membership::decode(fields)?);
+        Ok(Self { room, kind, title, time, state, has_last: flag(fields)? })
+    }
+}
+
+/// What later entries have made of a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Annotation<'a> {
+    pub seq: u64,
+    /// Each emoji with its count and whether the user is among them, the most frequent first.
+    pub reactions: Vec<(&'a str, u32, bool)>,
+    /// The latest edit.
+    pub edit: Option<MessageEvent<'a>>,
+}
+
+impl<'a> Annotation<'a> {
+    pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {
+        out.put_u64(self.seq)?;
+        out.put_u8(u8::try_from(self.reactions.len()).map_err(|_| Full)?)?;
+        for (emoji, count, is_own) in &self.reactions {
+            out.put_short(emoji.as_bytes())?;
+            out.put_u32(*count)?;
+            out.put_u8(u8::from(*is_own))?;
+        }
+        put_optional(out, self.edit, |out, edit| RoomEvent::Message(edit).encode(out))
+    }
+
+    pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (seq, count) = (fields.u64()?, fields.u8()?);
+        let reactions = (0..count).map(|_| Ok((fields.short_str()?, fields.u32()?, flag(fields)?)));
+        let reactions = reactions.collect::<Result<_, Malformed>>()?;
+        let edit = optional(fields, |fields| match RoomEvent::decode(fields)? {
+            RoomEvent::Message(edit) => Ok(edit),
+            _ => Err(Malformed),
+        })?;
+        Ok(Self { seq, reactions, edit })
+    }
+}
