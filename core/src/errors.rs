@@ -58,6 +58,9 @@ registry! {
     UpgradeRequired = 10011, "upgrade_required", false, "the route needs a WebSocket handshake, with the headers Upgrade and Connection", "use a WebSocket client, and make any proxy forward both headers over HTTP/1.1";
     RequestInvalid = 10012, "request_invalid", false, "the HTTP request has an invalid header, query parameter or body", "correct the part that is named";
     RequestTimeout = 10013, "request_timeout", true, "the HTTP request did not arrive completely in time", "send it again";
+    TokenExpired = 10014, "token_expired", false, "the token has expired", "connect with a new token, and send refresh before it expires";
+    TokenRevoked = 10015, "token_revoked", false, "the token was issued before a revocation of its user or tenant", "get a new token";
+    SigningKeyPending = 10016, "signing_key_pending", true, "the edge does not know the token's signing key, and is fetching the issuer's keys", "retry after retry_after_ms; if it persists, the operator should check the edge's log";
     FrameTooLarge = 11001, "frame_too_large", false, "the frame is larger than the announced limit", "send smaller frames";
     BodyTooLarge = 11002, "body_too_large", false, "the message body is larger than the announced limit", "send a smaller body";
     TooManyInFlight = 11003, "too_many_in_flight", true, "this connection has too many commands in flight", "wait for replies, then retry";
@@ -138,6 +141,8 @@ registry! {
     CannotCreate = 18007, "cannot_create", false, "a file or folder exists already or cannot be written", "choose another path; existing files are never overwritten";
     CannotListen = 18008, "cannot_listen", false, "an address cannot be resolved or bound", "stop the process that uses the port, or choose an address of this machine";
     CertificateInvalid = 18009, "certificate_invalid", false, "the TLS certificate or its private key cannot be read, or they do not match", "name a PEM certificate chain, leaf first, and its unencrypted PEM key";
+    TokenKeyInvalid = 18010, "token_key_invalid", false, "a tenant's key cannot be read, does not fit its algorithm, or cannot sign", "correct the file or the setting that is named; docs/operating/tenants.md lists the formats";
+    TenantUnknown = 18011, "tenant_unknown", false, "the configuration has no tenant of this name", "use a name under [tenants], with --config";
     PeerKeyUnknown = 19001, "peer_key_unknown", false, "the peer's key is not in this node's configuration", "if the peer belongs to the cluster, add its key under [nodes] and send SIGHUP";
     PeerOtherCluster = 19002, "peer_other_cluster", false, "the peer belongs to another cluster", "compare cluster.id and the addresses in both configurations";
     PeerDistrustsUs = 19003, "peer_distrusts_us", false, "the peer does not accept this node's key", "add this node's key under [nodes] in the peer's configuration and send it SIGHUP";

@@ -181,8 +181,13 @@ impl CloseCode {
     pub const TOO_MANY_CONNECTIONS: Self = Self(3003);
     /// A new connection or an HTTP command exceeded a rate limit.
     pub const RATE_LIMITED: Self = Self(3004);
+    /// The connection's token has expired. The client may reconnect with a new one.
+    pub const TOKEN_EXPIRED: Self = Self(3005);
+    /// The key of the token in a header is being fetched. The client may retry with the same token.
+    pub const KEY_PENDING: Self = Self(3006);
     pub const UNAUTHENTICATED: Self = Self(3500);
     pub const PROTOCOL: Self = Self(3501);
+    pub const TOKEN_REVOKED: Self = Self(3502);
 }
 
 /// An output of an edge.

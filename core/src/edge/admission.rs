@@ -90,6 +90,7 @@ impl Edge {
                 if user.is_none() && transport != Transport::Http {
                     self.admission.count(&mut client);
                 }
+                self.auth.holders.add(connection, transport, user.as_ref());
                 client.user = user;
                 self.connections.insert(connection, client);
                 self.schedule_check(connection);
@@ -142,7 +143,7 @@ impl Edge {
         }
         token.map(|token| self.authenticate(token)).transpose().map_err(|refusal| {
             self.rates.charge_command(payer, now);
-            (refusal, CloseCode::UNAUTHENTICATED)
+            (refusal, refusal.close_code())
         })
     }
 
@@ -167,6 +168,7 @@ impl Edge {
             self.reads.forget(|reader, _| reader == Some(connection));
         }
         self.admission.release(&mut client);
+        self.auth.holders.remove(connection, client.user.as_ref());
         self.checks.set(connection, &mut client.check_at, None);
         if let Some(line) = &mut client.line {
             self.wakeups.set(connection, &mut line.wake_at, None);

@@ -2,6 +2,7 @@
 //! strings with escapes.
 
 use alloc::borrow::Cow;
+use alloc::boxed::Box;
 
 use super::body::check_portable;
 use super::envelope::{Envelope, Members, bad_id};
@@ -22,6 +23,12 @@ pub(super) enum Method<'a> {
         /// The cluster that the client's floor and positions belong to, if given.
         cluster: Option<ClusterId>,
     },
+    /// Replaces the connection's token.
+    Refresh {
+        token: Cow<'a, str>,
+    },
+    /// A command that a server token sends as the named user.
+    As(Cow<'a, str>, Box<Self>),
     Ping,
     Whoami,
     Status,
@@ -115,12 +122,24 @@ pub(super) fn parse_json(bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
         (None, Some(members)) => method(members)
             .and_then(|method| if id > 0 || method == Method::Ping { Ok(method) } else { Err(bad_id()) }),
     };
-    (id, method)
+    (id, method.and_then(|method| on_behalf(envelope.acting()?, method)))
+}
+
+fn on_behalf<'a>(acting: Option<Cow<'a, str>>, method: Method<'a>) -> Result<Method<'a>, Refusal> {
+    match (acting, method) {
+        (None, method) | (_, method @ Method::Ping) => Ok(method),
+        // Tokens, subscriptions and presence belong to the connection.
+        (_, Method::Refresh { .. } | Method::InRoom(_, RoomMethod::Subscribe { .. } | RoomMethod::Unsubscribe)) => {
+            Err(Refusal::of_member("as", "does not apply to this method; give it in `connect`"))
+        }
+        (Some(name), method) => Ok(Method::As(name, Box::new(method))),
+    }
 }
 
 fn method<'a>(members: &Members<'a>) -> Result<Method<'a>, Refusal> {
     Ok(match members.name {
         "ping" => Method::Ping,
+        "refresh" => Method::Refresh { token: members.required("token", Members::text)? },
         "whoami" => Method::Whoami,
         "status" => Method::Status,
         "connect" => {

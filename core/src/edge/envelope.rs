@@ -21,6 +21,7 @@ type Signature = (&'static str, &'static [&'static str]);
 const METHODS: &[Signature] = &[
     ("publish", &["room", "key", "body", "parent", "expect_seq"]),
     ("connect", &["token", "floor", "cluster"]),
+    ("refresh", &["token"]),
     ("ping", &[]),
     ("room_open", &["room"]),
     ("subscribe", &["room", "since", "last", "presence"]),
@@ -49,6 +50,8 @@ const METHODS: &[Signature] = &[
 #[derive(Debug, Default)]
 pub(super) struct Envelope<'a> {
     id: Option<&'a RawValue>,
+    /// The member `as`.
+    acting: Option<&'a RawValue>,
     pub(super) method: Option<Members<'a>>,
     /// The number of members, known or not.
     pub(super) size: usize,
@@ -72,7 +75,7 @@ impl<'a> Envelope<'a> {
             let OnlyId { id } = serde_json::from_slice(json).ok()?;
             let mistake =
                 Some(Refusal::malformed("the frame has invalid UTF-8, an invalid escape or number"));
-            Some(Self { id: Some(id), method: None, size: 1, mistake })
+            Some(Self { id: Some(id), acting: None, method: None, size: 1, mistake })
         })
     }
 
@@ -80,6 +83,16 @@ impl<'a> Envelope<'a> {
     pub(super) fn id(&self) -> Result<u64, Refusal> {
         let id = self.id.map(RawValue::get).filter(|id| *id != "null");
         id.map_or(Ok(0), str::parse).map_err(|_| bad_id())
+    }
+
+    /// The user that `as` names, beside the method or among its members.
+    pub(super) fn acting(&self) -> Result<Option<Cow<'a, str>>, Refusal> {
+        let inner = self.method.as_ref().and_then(|members| members.acting);
+        let mut given = [self.acting, inner].into_iter().flatten().map(RawValue::get).filter(|json| *json != "null");
+        match (given.next(), given.next()) {
+            (Some(_), Some(_)) => Err(Refusal::of_member("as", "is given twice")),
+            (json, _) => json.map(|json| unquote(json).ok_or(Refusal::of_member("as", "must be a string"))).transpose(),
+        }
     }
 }
 
@@ -100,6 +113,10 @@ impl<'a> Visitor<'a> for Envelope<'a> {
             if name == "id" {
                 if self.id.replace(map.next_value()?).is_some() {
                     self.mistake.get_or_insert(Refusal::of_member("id", "is given twice"));
+                }
+            } else if name == "as" {
+                if self.acting.replace(map.next_value()?).is_some() {
+                    self.mistake.get_or_insert(Refusal::of_member("as", "is given twice"));
                 }
             } else if let Some(signature) = METHODS.iter().find(|(method, _)| *method == name) {
                 let Some(members) = map.next_value_seed(Members::of(*signature))? else { continue };
@@ -127,12 +144,14 @@ pub(super) struct Members<'a> {
     pub(super) name: &'static str,
     names: &'static [&'static str],
     values: [Option<&'a RawValue>; MEMBERS_MAX],
+    /// The member `as`, which every method has. Ignoring it would run a command with a server's authority.
+    acting: Option<&'a RawValue>,
     mistake: Option<Refusal>,
 }
 
 impl<'a> Members<'a> {
     fn of((name, names): Signature) -> Self {
-        Self { name, names, values: [None; MEMBERS_MAX], mistake: None }
+        Self { name, names, values: [None; MEMBERS_MAX], acting: None, mistake: None }
     }
 
     /// A member's JSON text, even if it is null.
@@ -227,6 +246,12 @@ impl<'a> Visitor<'a> for Members<'a> {
             if let Some(at) = self.names.iter().position(|known| *known == name) {
                 if self.values[at].replace(map.next_value()?).is_some() {
                     self.mistake.get_or_insert(Refusal::of_member(self.names[at], "is given twice"));
+                }
+                continue;
+            }
+            if name == "as" {
+                if self.acting.replace(map.next_value()?).is_some() {
+                    self.mistake.get_or_insert(Refusal::of_member("as", "is given twice"));
                 }
                 continue;
             }

@@ -50,7 +50,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use self::admission::Admission;
-use self::auth::TokenIndex;
+use self::auth::{Auth, TokenIndex};
+pub use self::auth::{Cap, Claims, InvalidCap, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier};
 use self::connection::Connection;
 use self::drain::Drain;
 use self::feed::{Feed, Step};
@@ -97,8 +98,8 @@ pub struct EdgeConfig {
     pub replicas: Vec<ReplicaId>,
     /// The static tokens that clients may authenticate with.
     pub tokens: Vec<TokenEntry>,
-    /// Demo mode (`dev`): the token `demo:NAME` authenticates as NAME, and a line client without a login is a
-    /// guest.
+    /// Demo mode (`dev`): the token `demo:NAME` authenticates as NAME, `demo-server:NAME` is a server token, and
+    /// a line client without a login is a guest.
     pub demo: bool,
     pub limits: EdgeLimits,
     /// Ignore replayed frames from replicas, as `StartOptions::hears_once` does for a replica.
@@ -247,6 +248,7 @@ pub struct Edge {
     wakeups: Timers,
     busy: Busy,
     token_index: TokenIndex,
+    auth: Auth,
     admission: Admission,
     rates: RateLimiter,
     drain: Option<Drain>,
@@ -300,6 +302,7 @@ impl Edge {
             checks: Timers::default(),
             wakeups: Timers::default(),
             busy: Busy::default(),
+            auth: Auth::default(),
             admission: Admission::default(),
             rates: RateLimiter::default(),
             drain: None,
@@ -340,6 +343,7 @@ impl Edge {
     /// Handles one event and appends its effects.
     pub fn on_event(&mut self, now: Now, event: EdgeEvent<'_>, effects: &mut EdgeEffects) {
         self.now = now;
+        self.expire_tokens(effects);
         match event {
             EdgeEvent::Opened { connection, transport, token } => {
                 self.opened(connection, transport, token, effects);
@@ -364,6 +368,7 @@ impl Edge {
     /// event.
     pub fn turn_ended(&mut self, now: Now, effects: &mut EdgeEffects) {
         self.now = now;
+        self.expire_tokens(effects);
         if self.feed.follow_due {
             self.follow(effects);
         }
@@ -402,7 +407,7 @@ impl Edge {
         let again = [self.session.deadline(), self.reads.deadline()].into_iter().flatten().min();
         let again = again.map(|at| (at, EdgeTimer::Resend));
         let drain = self.drain.as_ref().map(|drain| drain.next_step);
-        let clients = [self.checks.deadline(), self.wakeups.deadline(), drain];
+        let clients = [self.checks.deadline(), self.wakeups.deadline(), drain, self.auth.holders.deadline(self.now)];
         let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
         [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
             .into_iter()
@@ -572,6 +577,7 @@ impl Edge {
                     if self.sweep_at <= now {
                         self.sweep(effects);
                     }
+                    self.expire_tokens(effects);
                     self.check_clients(effects);
                     self.wake_lines();
                     self.drain_step(effects);

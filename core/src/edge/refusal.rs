@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::text::{self, big, number, string};
 use crate::errors::ErrorCode;
-use crate::io::Transport;
+use crate::io::{CloseCode, Transport};
 
 /// The pause before a retry, unless the refusal has its own.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -46,7 +46,21 @@ impl Refusal {
     }
 
     pub(super) fn rate_limited(wait: Duration) -> Self {
-        Self { retry_after: Some(wait), ..ErrorCode::RateLimited.into() }
+        Self::after(ErrorCode::RateLimited, wait)
+    }
+
+    pub(super) fn after(error: ErrorCode, wait: Duration) -> Self {
+        Self { retry_after: Some(wait), ..error.into() }
+    }
+
+    /// The close code that follows this refusal of an HTTP command, or of a token in a header.
+    pub(super) fn close_code(&self) -> CloseCode {
+        match self.error {
+            ErrorCode::Unauthenticated | ErrorCode::TokenExpired | ErrorCode::TokenRevoked => CloseCode::UNAUTHENTICATED,
+            ErrorCode::SigningKeyPending => CloseCode::KEY_PENDING,
+            ErrorCode::RateLimited => CloseCode::RATE_LIMITED,
+            _ => CloseCode::DONE,
+        }
     }
 
     /// Writes `{"id":1,"error":{...}}`, or `! 13001 room_unknown: ...` as a line.

@@ -485,7 +485,7 @@ fn write_subscribed(
     text::text(out, "}}");
 }
 
-fn write_lost(out: &mut Vec<u8>, transport: Transport, room: &str, error: ErrorCode, first: u64) {
+pub(super) fn write_lost(out: &mut Vec<u8>, transport: Transport, room: &str, error: ErrorCode, first: u64) {
     if transport == Transport::Line {
         return Refusal::at(error, first).write(out, transport, 0);
     }

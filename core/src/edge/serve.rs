@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use rand_chacha::rand_core::Rng;
 
-use super::auth::User;
+use super::auth::{User, write_expiry};
 use super::command::{self, Method, NewMessage, Reading, RoomMethod, Since};
 use super::connection::SubscriptionState;
 use super::reads::{Purpose, Question};
@@ -79,12 +79,7 @@ impl Edge {
         };
         self.send_error(connection, id, refusal, effects);
         if transport == Transport::Http {
-            let why = match refusal.error {
-                ErrorCode::Unauthenticated => CloseCode::UNAUTHENTICATED,
-                ErrorCode::RateLimited => CloseCode::RATE_LIMITED,
-                _ => CloseCode::DONE,
-            };
-            self.close(connection, why, effects);
+            self.close(connection, refusal.close_code(), effects);
         }
     }
 
@@ -107,8 +102,19 @@ impl Edge {
         method: Method<'_>,
         effects: &mut EdgeEffects,
     ) -> Result<(), Refusal> {
+        let (acting, method) = match method {
+            Method::As(name, method) => (Some(name), *method),
+            method => (None, method),
+        };
+        let acting = acting.as_deref();
         match method {
-            Method::InRoom(room, method) => return self.serve_room(connection, id, &room, method, effects),
+            Method::InRoom(room, method) => {
+                let user = self.acting_user(connection, acting)?;
+                user.authorize(&room, &method)?;
+                return self.serve_room(connection, id, user, &room, method, effects);
+            }
+            Method::As(..) => return Err(Refusal::of_member("as", "is given twice")),
+            Method::Refresh { token } => self.refresh(connection, id, &token, effects)?,
             Method::Ping => self.pong(connection, id, effects),
             // After a restore, rooms continue from an earlier head with the same epochs. The client's cursors
             // would skip messages, and its floor would block its reads (H53).
@@ -116,14 +122,14 @@ impl Edge {
                 return Err(ErrorCode::ClusterReplaced.into());
             }
             Method::Connect { token, floor, .. } => {
-                self.connect(connection, id, token.as_bytes(), effects)?;
+                self.connect(connection, id, (token.as_bytes(), acting), effects)?;
                 if let Some(client) = self.connections.get_mut(&connection) {
                     client.floor = client.floor.max(floor);
                 }
             }
             Method::Whoami => {
-                let user = self.user(connection)?;
-                self.frame_for(connection, |out, _| write_whoami(out, id, &user.name), effects);
+                let user = self.acting_user(connection, acting)?;
+                self.frame_for(connection, |out, _| write_whoami(out, id, &user), effects);
             }
             Method::Status => {
                 self.user(connection)?;
@@ -138,11 +144,11 @@ impl Edge {
         &mut self,
         connection: ConnectionId,
         id: u64,
+        user: User,
         room: &str,
         method: RoomMethod<'_>,
         effects: &mut EdgeEffects,
     ) -> Result<(), Refusal> {
-        let user = self.user(connection)?;
         let tenant = user.tenant;
         match method {
             RoomMethod::Open => {
@@ -304,7 +310,7 @@ impl Edge {
         &mut self,
         connection: ConnectionId,
         id: u64,
-        token: &[u8],
+        (token, acting): (&[u8], Option<&str>),
         effects: &mut EdgeEffects,
     ) -> Result<(), Refusal> {
         let client = self.connections.get(&connection).ok_or(ErrorCode::NotConnected)?;
@@ -312,8 +318,11 @@ impl Edge {
         if client.user.is_some() && !client.is_guest && !(is_demo_line && client.subscriptions.is_empty()) {
             return Err(ErrorCode::AlreadyConnected.into());
         }
-        let user = self.authenticate(token)?;
-        Ok(self.log_in(connection, id, user, effects)?)
+        let user = self.authenticate(token)?.acting_as(acting)?;
+        self.log_in(connection, id, user.clone(), effects)?;
+        // A guest of the demo may have subscribed before.
+        self.end_forbidden_subscriptions(connection, &user, effects);
+        Ok(())
     }
 
     /// Sets a connection's user and answers `connect`. Its presence in any rooms moves to the new user.
@@ -329,7 +338,9 @@ impl Edge {
         if !rooms.is_empty() && client.user.as_ref().is_some_and(|previous| previous.tenant != user.tenant) {
             return Err(ErrorCode::AlreadyConnected);
         }
-        let (name, ping) = (user.name.clone(), client.ping);
+        let (name, ping, expires) = (user.name.clone(), client.ping, user.expires());
+        self.auth.holders.remove(connection, client.user.as_ref());
+        self.auth.holders.add(connection, client.transport, Some(&user));
         self.admission.release(client);
         client.is_guest = false;
         if let Some(previous) = client.user.replace(user).filter(|previous| previous.name != name) {
@@ -358,6 +369,7 @@ impl Edge {
                 text::number(out, u64::try_from(ping.as_millis()).unwrap_or(u64::MAX));
                 text::text(out, ",\"server_time\":");
                 text::big(out, wall / 1_000_000);
+                write_expiry(out, expires);
                 for (limit, value) in [
                     (",\"limits\":{\"frame\":", limits.frame),
                     (",\"body\":", limits.body),
@@ -493,11 +505,12 @@ fn write_unsubscribed(out: &mut Vec<u8>, transport: Transport, id: u64, room: &s
     text::text(out, "\"unsubscribe\":{}}");
 }
 
-fn write_whoami(out: &mut Vec<u8>, id: u64, name: &str) {
+fn write_whoami(out: &mut Vec<u8>, id: u64, user: &User) {
     out.push(b'{');
     text::id(out, id);
     text::text(out, "\"whoami\":{\"user\":");
-    text::string(out, name);
+    text::string(out, &user.name);
+    write_expiry(out, user.expires());
     text::text(out, "}}");
 }
 

@@ -7,6 +7,7 @@ mod reference;
 #[macro_use]
 pub mod stdout;
 pub mod text;
+mod token;
 pub mod tokens_file;
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::wire::retention::FOREVER;
 
 pub use self::node::{Init, Log, Serve};
+pub use self::token::{Signed, Token};
 use crate::cli::parse::{At, Chain, Period};
 use crate::commands::admin::retention::{Age, Count};
 use crate::crypto::signing::PublicKey;
@@ -105,7 +107,7 @@ pub enum Command {
     /// Run it once for each replica of the shard, with the same backup and the same cluster id. Rooms, sequence numbers
     /// and hash chains continue. The new id keeps clients and edges of the old cluster from connecting by mistake.
     Restore(Restore),
-    /// Creates a token for a user, and the matching line for the edge's tokens file.
+    /// Creates a token for a user, and the matching line for the edge's tokens file. With --config, a signed token.
     Token(Token),
     /// Measures acknowledged messages per second and their latencies.
     Bench(Bench),
@@ -394,9 +396,9 @@ pub struct Erase {
     /// The room's name.
     #[arg(long)]
     pub room: String,
-    /// The room's tenant.
-    #[arg(long, default_value_t = 1)]
-    pub tenant: u32,
+    /// The room's tenant: its id or, with --config, its name.
+    #[arg(long, default_value = "1")]
+    pub tenant: String,
     /// The message's sequence number.
     #[arg(long, required_unless_present = "from", conflicts_with = "from")]
     pub seq: Option<u64>,
@@ -437,9 +439,9 @@ pub struct RetentionOf {
     /// The room's name. Without it, the tenant's default.
     #[arg(long)]
     pub room: Option<String>,
-    /// The tenant.
-    #[arg(long, default_value_t = 1)]
-    pub tenant: u32,
+    /// The tenant: its id or, with --config, its name.
+    #[arg(long, default_value = "1")]
+    pub tenant: String,
     /// Print one JSON object.
     #[arg(long)]
     pub json: bool,
@@ -648,15 +650,6 @@ pub struct Restore {
     /// Accept a backup that is unsigned, or signed by any key.
     #[arg(long, conflicts_with = "signed_by")]
     pub unverified: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Token {
-    /// The user that the token authenticates.
-    pub user: String,
-    /// Append the line to these existing tokens files. If one of them is invalid, none is changed.
-    #[arg(long, value_name = "FILE", num_args = 1..)]
-    pub append_to: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -10,6 +10,7 @@ pub mod init;
 pub mod inspect;
 pub mod key;
 pub mod misplaced;
+mod mint;
 pub mod moved;
 pub mod serve;
 pub mod sign;

@@ -61,6 +61,9 @@ fn entries(bytes: &[u8]) -> Result<Vec<TokenEntry>, Cause> {
 }
 
 pub fn run(args: &crate::cli::Token) -> Result<(), Failure> {
+    if let Some(config) = &args.signed.config {
+        return super::mint::run(args, config);
+    }
     let user = &args.user;
     let checked = check_user(user).and_then(|()| check_new_user_name(user).map_err(Invalid::NewName));
     checked.map_err(|cause| InvalidUser { user: user.clone(), cause })?;

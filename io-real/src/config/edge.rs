@@ -14,7 +14,7 @@ use crate::net::sockets::{RESERVED_FOR_NODE, RESERVED_PER_LOOP, TooFewFiles};
 use crate::server::edge_options::EdgeOptions;
 
 impl Config {
-    /// Everything but the certificate, which is in [`Self::certificate_files`].
+    /// Everything but what comes from files: [`Self::certificate_files`] and [`Self::keyring`].
     pub fn edge_options(&self) -> Result<EdgeOptions, TooFewFiles> {
         let values = &self.values;
         let loops: usize = values.parsed("edge.loops");
@@ -42,6 +42,7 @@ impl Config {
             presence_counts_above: values.parsed("edge.presence_counts_above"),
             drain: self.duration("edge.shutdown_over"),
             loops,
+            keyring: base.keyring,
             gateway,
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! `settings` and `timeouts` define what can be set, `values` layers the file, the environment and flags, and `nodes` reads
 //! the list of nodes. [`Config`] is the result, checked as a whole. `edge` derives the options of its edge, and `secrets` reads
-//! the key files that it names.
+//! the key files that it names. `tenants` reads the tenants, and `tokens` their keys and static tokens.
 
 mod edge;
 mod error;
@@ -12,9 +12,11 @@ pub mod nodes;
 mod reference;
 mod secrets;
 pub mod settings;
+pub mod tenants;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod tokens;
 mod values;
 
 use std::path::{Path, PathBuf};
@@ -29,6 +31,7 @@ pub use self::error::{ConfigError, Origin};
 pub use self::file::ConfigFile;
 use self::nodes::Node;
 use self::settings::SETTINGS;
+use self::tenants::Tenant;
 pub use self::timeouts::AllTimeouts;
 pub use self::values::{Overrides, Values};
 use crate::cli::FormatLimits;
@@ -49,6 +52,7 @@ pub struct Config {
     /// This node's entry of `nodes`.
     pub node: Node,
     pub nodes: Vec<Node>,
+    pub tenants: Vec<Tenant>,
     pub timeouts: AllTimeouts,
     pub values: Values,
 }
@@ -76,7 +80,8 @@ impl Config {
             return Err(values.conflict(&["node.name"], cause));
         };
         let cluster = parse_cluster(values.text("cluster.id")).expect("checked against its kind");
-        let config = Self { cluster, node, nodes, timeouts: AllTimeouts::from_values(&values)?, values };
+        let tenants = tenants::read(&file, &root)?;
+        let config = Self { cluster, node, nodes, tenants, timeouts: AllTimeouts::from_values(&values)?, values };
         config.founders()?;
         config.check_edge()?;
         config.check_sizes()?;
@@ -158,6 +163,7 @@ impl Config {
             let cause = "the node's own roles and replica id cannot change while it runs: restart it";
             return Err(new.node.origin.error(ErrorCode::ConfigConflict, cause));
         }
+        self.check_tenant_ids(new)?;
         let fixed = SETTINGS.iter().filter(|setting| !setting.reloads()).map(|setting| setting.key);
         let moved = (self.listen() != new.listen() && self.node.address != new.node.address)
             .then_some("its own address");

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::AllTimeouts;
 use super::nodes::FIELDS;
 use super::settings::{Kind, SETTINGS, Setting, Unset, show_duration};
+use super::tenants::{KEY_FIELDS, RULE_FIELDS, TENANT_FIELDS};
 use super::timeouts::{ORDER, TIMEOUTS};
 
 const GENERATED: &str = "<!-- Generated from io-real/src/config by `UPDATE_DOCS=1 cargo test --workspace reference`. Do not edit. -->\n\n";
@@ -29,8 +30,9 @@ Secrets are never part of the file. `TIGERCHAT_NODE_KEY` (the line of a key file
 
 In a flag or a variable, the items of a list are separated by commas.
 
-SIGHUP reloads `[nodes]`, the key, certificate and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
-the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes.
+SIGHUP reloads `[nodes]`, `[tenants]`, the key, certificate and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
+the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes. `[tenants]` has
+[its own page](tenant-settings.md).
 ";
 
 const TIMEOUTS_PAGE: &str = "\
@@ -42,6 +44,13 @@ can cause the loss of an acknowledged message.
 
 | setting | `lan` | `wan` | range | meaning |
 |---|---|---|---|---|
+";
+
+const TENANTS_PAGE: &str = "\
+# Tenant settings
+
+These tables belong in the [configuration](configuration.md). They are read from the file only, and SIGHUP reloads them. A key
+inherits the settings of the last section from its tenant. [Tenants and token keys](../operating/tenants.md) has examples.
 ";
 
 fn configuration_page() -> String {
@@ -73,6 +82,21 @@ fn configuration_page() -> String {
     page
 }
 
+fn tenants_page() -> String {
+    let mut page = format!("{GENERATED}{TENANTS_PAGE}");
+    for (title, fields) in [
+        ("`[tenants.NAME]`", TENANT_FIELDS),
+        ("`[tenants.NAME.keys.NAME]`", KEY_FIELDS),
+        ("In either table", RULE_FIELDS),
+    ] {
+        writeln!(page, "\n## {title}\n\n| setting | values | meaning |\n|---|---|---|").unwrap();
+        for (name, values, help) in fields {
+            writeln!(page, "| `{name}` | {values} | {help} |").unwrap();
+        }
+    }
+    page
+}
+
 fn timeouts_page() -> String {
     let mut page = format!("{GENERATED}{TIMEOUTS_PAGE}");
     for timeout in TIMEOUTS {
@@ -92,7 +116,7 @@ fn timeouts_page() -> String {
 
 #[test]
 fn the_reference_pages_are_current() {
-    for (name, page) in [("configuration.md", configuration_page()), ("timeouts.md", timeouts_page())] {
+    for (name, page) in [("configuration.md", configuration_page()), ("timeouts.md", timeouts_page()), ("tenant-settings.md", tenants_page())] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference").join(name);
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::write(&path, &page).unwrap();

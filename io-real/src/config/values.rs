@@ -16,6 +16,9 @@ use super::settings::{self, Kind, SETTINGS, Setting, Unset};
 /// Holds the text of the node's key file, and replaces `node.key_file`.
 pub const NODE_KEY: &str = "TIGERCHAT_NODE_KEY";
 
+/// The sections that hold named tables in place of settings.
+const TABLES: [&str; 2] = ["nodes", "tenants"];
+
 /// What overrides the file.
 #[derive(Clone, Default)]
 pub struct Overrides {
@@ -48,7 +51,7 @@ pub struct Values {
 impl Values {
     pub fn new(file: &ConfigFile, root: &DeTable<'_>, overrides: &Overrides) -> Result<Self, ConfigError> {
         let mut values = Self { file: file.path.clone(), given: BTreeMap::new() };
-        for section in file.entries(root).iter().filter(|section| section.name != "nodes") {
+        for section in file.entries(root).iter().filter(|section| !TABLES.contains(&section.name)) {
             values.read_section(file, section)?;
         }
         for (name, value) in &overrides.variables {
@@ -80,7 +83,7 @@ impl Values {
             return Err(unknown(&section.origin, section.name, SETTINGS.iter().map(|setting| setting.key)));
         };
         if !sections().any(|known| known == section.name) {
-            return Err(unknown(&section.origin, section.name, sections().chain(["nodes"])));
+            return Err(unknown(&section.origin, section.name, sections().chain(TABLES)));
         }
         for Entry { name, value, origin } in file.entries(table) {
             let setting = find(&format!("{}.{name}", section.name), &origin)?;

@@ -352,11 +352,16 @@ pub fn read_secret(path: &Path, maker: &'static str) -> Result<String, KeyError>
         return Err(BadKeyFile::Empty.at(path));
     }
     let mode = file.metadata().map_err(no_key_file)?.permissions().mode() & 0o777;
-    // Mounted secrets are often read-only, and belong to root and the service's group.
-    if mode & 0o077 != 0 && mode != 0o440 {
+    if is_exposed(mode) {
         return Err(KeyError::Exposed { path: path.into(), mode });
     }
     text::decode(&bytes).map_err(|source| KeyError::Text { path: path.into(), source })
+}
+
+/// Whether other users can access a file with these permissions.
+pub fn is_exposed(mode: u32) -> bool {
+    // Mounted secrets are often read-only, and belong to root and the service's group.
+    mode & 0o077 != 0 && mode != 0o440
 }
 
 /// The cipher of a data file, or `None` if it is not encrypted. A needless key from the environment is ignored,

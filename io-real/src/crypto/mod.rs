@@ -1,5 +1,6 @@
-//! Encryption keys, signing keys and randomness.
+//! Encryption keys, signing keys, token signatures and randomness.
 
+pub mod jwt;
 pub mod keys;
 pub mod signing;
 

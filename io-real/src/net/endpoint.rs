@@ -79,7 +79,7 @@ pub fn is_loopback(ip: IpAddr) -> bool {
 
 /// A static glibc crashes in `getaddrinfo` when `nsswitch.conf` makes it load a module of another glibc version. The hosts
 /// file and DNS are built in.
-fn use_builtin_name_services() {
+pub fn use_builtin_name_services() {
     #[cfg(all(target_os = "linux", target_env = "gnu", target_feature = "crt-static"))]
     {
         use std::ffi::{c_char, c_int};

@@ -1,10 +1,12 @@
 //! The settings of an edge and its gateway that come from flags or the configuration.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::edge::{Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, RateLimits};
 use tigerchat_core::store::superblock::ShardConfig;
 
+use crate::crypto::jwt::Keyring;
 use crate::gateway::settings::Settings;
 use crate::net::sockets::{self, TooFewFiles};
 
@@ -21,6 +23,8 @@ pub struct EdgeOptions {
     /// Event loops, the edge's own included. A reload does not change it.
     pub loops: usize,
     pub gateway: Settings,
+    /// The keys of signed tokens.
+    pub keyring: Arc<Keyring>,
 }
 
 impl EdgeOptions {
@@ -40,6 +44,7 @@ impl EdgeOptions {
             presence_counts_above: PRESENCE_COUNTS_ABOVE,
             drain: Duration::ZERO,
             loops: 1,
+            keyring: Arc::default(),
             gateway: Settings::new(&limits, capacity),
         })
     }
@@ -56,6 +61,7 @@ impl EdgeOptions {
     pub fn apply(&self, edge: &mut Edge) {
         edge.set_limits(self.limits);
         edge.set_rate_limits(self.rates);
+        edge.set_token_verifier((self.keyring.count() > 0).then(|| Arc::clone(&self.keyring) as _));
         edge.set_presence_counts_above(self.presence_counts_above);
     }
 }

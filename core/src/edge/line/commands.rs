@@ -3,7 +3,8 @@
 use alloc::format;
 
 use super::parse::LineCommand;
-use crate::edge::auth::User;
+use crate::edge::auth::{Right, User};
+use crate::edge::command::{RoomMethod, Since};
 use crate::edge::refusal::Refusal;
 use crate::edge::session::Waiting;
 use crate::edge::{Edge, text};
@@ -14,6 +15,7 @@ use crate::wire::chat::Command as ChatCommand;
 
 const HELP: &[&str] = &[
     "login TOKEN [FLOOR] log in; FLOOR is the number that `floor` printed on another connection",
+    "refresh TOKEN       replace your token before it expires",
     "floor               print your read floor; pass it to the next login to never see older state",
     "join ROOM           join a room, creating it if necessary",
     "switch ROOM         leave the current room and join another",
@@ -88,7 +90,11 @@ impl Edge {
         let user = self.user(connection)?;
         let previous = self.current_room(connection).filter(|previous| leaves && **previous != *room);
         let is_joined = self.subscribed_room(connection, room).is_some();
-        if !is_joined {
+        user.require(room, Right::Read)?;
+        if !is_joined && user.authorize(room, &RoomMethod::Open).is_err() {
+            // A reader may join a room that exists.
+            self.subscribe(connection, 0, room, Since::Now, false, effects);
+        } else if !is_joined {
             let command = ChatCommand::RoomOpen { tenant: user.tenant, room, user: &user.name };
             self.submit(connection, 0, Waiting::Join, &command)?;
         }

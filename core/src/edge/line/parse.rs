@@ -82,6 +82,7 @@ pub(in crate::edge) fn parse<'a>(line: &'a [u8], room: Option<&'a str>) -> Resul
             let floor = floor.map_err(|_| Refusal::malformed("expected a token, and optionally a floor"))?;
             Method::Connect { token: token.into(), floor, cluster: None }
         }
+        "refresh" => Method::Refresh { token: rest.into() },
         "leave" if !rest.is_empty() => Method::InRoom(rest.into(), RoomMethod::Unsubscribe),
         "join" | "switch" => return Ok(LineCommand::Join { room: rest, leaves: word == "switch" }),
         "name" => return Ok(LineCommand::Name(rest)),

@@ -7,13 +7,13 @@ use std::time::Instant;
 
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_core::types::{ClusterId, ReplicaId, TenantId};
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
 use super::IO;
 use crate::cli::{self, parse};
 use crate::commands::Failure;
-use crate::config::{Config, Overrides};
+use crate::config::{Config, Origin, Overrides, tenants};
 use crate::net::client::Client;
 use crate::net::dialer::Target;
 use crate::net::error::LinkError;
@@ -27,6 +27,19 @@ pub(super) struct Cluster {
     pub(super) replicas: BTreeMap<ReplicaId, Target>,
     /// Absent for plain links.
     pub(super) credentials: Option<Arc<Credentials>>,
+}
+
+/// The tenant that `--tenant` names. An id need not be in the configuration, because data outlives a removed tenant.
+pub(super) fn tenant_id(args: &cli::Shard, tenant: &str) -> Result<TenantId, Failure> {
+    match (tenant.parse(), &args.config) {
+        (Ok(id), _) => Ok(TenantId(id)),
+        (_, Some(path)) => Ok(Config::load(path, &Overrides::from_process(Vec::new()))?.tenant(tenant)?.id),
+        _ if tenant == tenants::DEFAULT => Ok(TenantId(1)),
+        _ => {
+            let cause = format!("--tenant: expected an id, or a name together with --config, found {tenant:?}");
+            Err(Origin::Flag.error(ErrorCode::TenantUnknown, cause).into())
+        }
+    }
 }
 
 impl Cluster {

@@ -84,30 +84,31 @@ struct Refused {
 }
 
 impl Refused {
-    fn explain(&self, args: &cli::Erase, seq: u64) -> EraseError {
+    fn explain(&self, args: &cli::Erase, tenant: TenantId, seq: u64) -> EraseError {
         let room = args.room.clone();
         match self.error {
             ErrorCode::PositionAhead => EraseError::Ahead { room, head: self.head, seq },
             ErrorCode::NotErasable => EraseError::NotErasable { room, seq },
-            error => AdminError::in_room(error, args.tenant, &room).into(),
+            error => AdminError::in_room(error, tenant.0, &room).into(),
         }
     }
 }
 
 pub fn run(args: &cli::Erase) -> Result<(), Failure> {
     let (first, last) = range(args)?;
+    let tenant = super::cluster::tenant_id(&args.shard, &args.tenant)?;
     let mut operator = Operator::new(&args.shard)?;
     let (mut session, mut op, mut count) = (None, 0, 0);
     let mut failed = None;
     for seq in first..=last {
-        let error = match operator.erase(args, seq, &mut session) {
+        let error = match operator.erase((tenant, args), seq, &mut session) {
             Ok(Ok(outcome)) => {
                 (op, count) = (outcome.op, count + 1);
                 continue;
             }
             // A range skips the records of earlier erasures.
             Ok(Err(Refused { error: ErrorCode::NotErasable, .. })) if args.from.is_some() => continue,
-            Ok(Err(refused)) => refused.explain(args, seq),
+            Ok(Err(refused)) => refused.explain(args, tenant, seq),
             Err(error) => error.into(),
         };
         if count == 0 {
@@ -151,7 +152,7 @@ fn range(args: &cli::Erase) -> Result<(u64, u64), EraseError> {
 impl Operator {
     fn erase(
         &mut self,
-        args: &cli::Erase,
+        (tenant, args): (TenantId, &cli::Erase),
         seq: u64,
         session: &mut Option<Session>,
     ) -> Result<Result<Outcome, Refused>, AdminError> {
@@ -160,7 +161,7 @@ impl Operator {
         let salt = entropy();
         let (end, mut last) = (Instant::now() + TIMEOUT, AdminError::NoPrimary);
         while Instant::now() < end {
-            match self.try_erase(args, seq, (key, salt), session) {
+            match self.try_erase((tenant, args), seq, (key, salt), session) {
                 Ok(Err(Refused { error, .. })) if error.entry().temporary => {
                     last = AdminError::Busy(error);
                     if error == ErrorCode::TooManyErasures {
@@ -180,14 +181,14 @@ impl Operator {
     /// Looks up the message and erases it. The outer error means that there was no answer, and a retry is safe.
     fn try_erase(
         &mut self,
-        args: &cli::Erase,
+        (tenant, args): (TenantId, &cli::Erase),
         seq: u64,
         (key, salt): (Key, [u8; 16]),
         kept: &mut Option<Session>,
     ) -> Result<Result<Outcome, Refused>, AdminError> {
         // The session is put back only if it answers.
         let mut session = kept.take().map_or_else(|| self.open(), Ok)?;
-        let (tenant, room) = (TenantId(args.tenant), args.room.as_str());
+        let room = args.room.as_str();
         let mut query = Vec::new();
         let limit = 1;
         Query::History { tenant, room, from: seq, limit }.encode(&mut query).expect("a Vec is never full");

@@ -16,6 +16,7 @@ use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::frame::Command;
 use tigerchat_core::wire::retention::{FOREVER, INHERITED, Policy, Retain, Retained};
 
+use super::cluster::tenant_id;
 use super::erase::Session;
 use super::{AdminError, Operator, PAUSE, TIMEOUT};
 use crate::cli;
@@ -88,9 +89,10 @@ pub fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
     if args.messages.is_none() && args.age.is_none() {
         return Err(InvalidRule::Neither.into());
     }
+    let tenant = tenant_id(&args.of.shard, &args.of.tenant)?;
     let mut operator = Operator::new(&args.of.shard)?;
     let retain = Retain {
-        tenant: TenantId(args.of.tenant),
+        tenant,
         room: args.of.room.as_deref().unwrap_or(""),
         user: OPERATOR,
         messages: args.messages.map(|count| count.0),
@@ -98,23 +100,24 @@ pub fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
     };
     let mut commands = Vec::new();
     ChatCommand::Retain(retain).encode(&mut commands).expect("a Vec is never full");
-    operator.with_retries(&args.of, |operator, session| {
+    operator.with_retries(tenant, &args.of, |operator, session| {
         let reply = operator.request(session, RequestKind::Commands, &commands)?;
         let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
         Ok(outcome.error.map_or(Ok(()), Err))
     })?;
-    show_with(&mut operator, &args.of)
+    show_with(&mut operator, tenant, &args.of)
 }
 
 pub fn show(args: &cli::RetentionOf) -> Result<(), Failure> {
-    show_with(&mut Operator::new(&args.shard)?, args)
+    let tenant = tenant_id(&args.shard, &args.tenant)?;
+    show_with(&mut Operator::new(&args.shard)?, tenant, args)
 }
 
-fn show_with(operator: &mut Operator, args: &cli::RetentionOf) -> Result<(), Failure> {
-    let (tenant, room) = (TenantId(args.tenant), args.room.as_deref().unwrap_or(""));
+fn show_with(operator: &mut Operator, tenant: TenantId, args: &cli::RetentionOf) -> Result<(), Failure> {
+    let room = args.room.as_deref().unwrap_or("");
     let mut query = Vec::new();
     Query::Retention { tenant, room }.encode(&mut query).expect("a Vec is never full");
-    let (head, retained) = operator.with_retries(args, |operator, session| {
+    let (head, retained) = operator.with_retries(tenant, args, |operator, session| {
         let answer = operator.exchange(session, Command::Query, &query, Command::Answer)?;
         let mut reader = Reader::new(answer.body());
         let malformed = |_| AdminError::Malformed;
@@ -125,14 +128,14 @@ fn show_with(operator: &mut Operator, args: &cli::RetentionOf) -> Result<(), Fai
         Ok(Ok((head, Retained::decode(&mut reader).map_err(malformed)?)))
     })?;
     if args.json {
-        println!("{}", as_json(args, &head, &retained));
+        println!("{}", as_json(tenant, args, &head, &retained));
     } else {
         print!("{}", as_text(args, &head, &retained));
     }
     Ok(())
 }
 
-fn as_json(args: &cli::RetentionOf, head: &AnswerHead, retained: &Retained) -> Value {
+fn as_json(tenant: TenantId, args: &cli::RetentionOf, head: &AnswerHead, retained: &Retained) -> Value {
     let rule = |rule: u32| match rule {
         INHERITED => Value::Null,
         FOREVER => json!("forever"),
@@ -140,7 +143,7 @@ fn as_json(args: &cli::RetentionOf, head: &AnswerHead, retained: &Retained) -> V
     };
     let policy = |policy: Policy| json!({"messages": rule(policy.messages), "age_s": rule(policy.age_s)});
     let mut value = json!({
-        "tenant": args.tenant,
+        "tenant": tenant.0,
         "effective": policy(retained.effective()),
         "of_tenant": policy(retained.tenant),
         "of_shard": policy(retained.shard),
@@ -192,6 +195,7 @@ impl Operator {
     /// Runs `once` in a session with the primary, until it succeeds, is refused permanently, or time runs out.
     fn with_retries<T>(
         &mut self,
+        tenant: TenantId,
         of: &cli::RetentionOf,
         mut once: impl FnMut(&mut Self, &mut Session) -> Result<Result<T, ErrorCode>, AdminError>,
     ) -> Result<T, AdminError> {
@@ -200,7 +204,7 @@ impl Operator {
             match self.open().and_then(|mut session| once(self, &mut session)) {
                 Ok(Ok(done)) => return Ok(done),
                 Ok(Err(error)) if !error.entry().temporary => {
-                    return Err(AdminError::in_room(error, of.tenant, of.room.as_deref().unwrap_or("")));
+                    return Err(AdminError::in_room(error, tenant.0, of.room.as_deref().unwrap_or("")));
                 }
                 Ok(Err(error)) => last = AdminError::Busy(error),
                 Err(why) => last = why,

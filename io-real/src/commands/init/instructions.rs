@@ -15,6 +15,8 @@ pub fn print_created(dir: &Path, cluster: ClusterId, nodes: &[Node]) {
     let edges = nodes.iter().filter(|node| node.edge);
     let tokens: Vec<String> = edges.map(|node| quoted(&dir.join(&node.name).join("tokens"))).collect();
     println!("\n1. Create a first token:\n     tigerchat token ada --append-to {}", tokens.join(" "));
+    println!("   Or a signed one, which expires and needs no tokens file:");
+    println!("     tigerchat token ada --config {}", config_of(dir, OPERATOR));
     println!(
         "2. Copy each folder to its host, keeping the file modes (`scp -rp`), and start the node there:"
     );

@@ -6,6 +6,7 @@
 mod certificates;
 mod instructions;
 mod template;
+mod tenants;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -48,7 +49,7 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
     let operator_file = args.dir.join(OPERATOR).join(FILE_NAME);
     let existing = args.add.then(|| Config::load(&operator_file, &Overrides::default())).transpose()?;
     let (shared, known) = match &existing {
-        Some(config) => (Shared::of(config), config.nodes.as_slice()),
+        Some(config) => (Shared::of(config)?, config.nodes.as_slice()),
         None => {
             let cluster = args.cluster.unwrap_or_else(|| ClusterId(u128::from_le_bytes(entropy())));
             (Shared::new(cluster, args), &[][..])
@@ -130,6 +131,8 @@ fn write(
             keys::write_secret(&folder.join("tokens"), template::TOKENS).map_err(InitError::Secret)?;
         }
     }
+    let edges: Vec<PathBuf> = new.iter().filter(|node| node.edge).map(|node| dir.join(&node.name)).collect();
+    shared.tenants.write(dir, &edges)?;
     let authority = Authority::open(&dir.join(OPERATOR), shared.cluster)?;
     let all: Vec<&Node> = known.iter().chain(&*new).collect();
     for node in &*new {

@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 
 use tigerchat_core::types::ClusterId;
 
+use super::InitError;
 use super::certificates::{CERTIFICATE, KEY};
+use super::tenants::Tenants;
 use crate::cli;
 use crate::config::nodes::Node;
 use crate::config::{ADMIN_PORT, CLIENTS_PORT, Config, PEERS_PORT};
@@ -26,6 +28,7 @@ const SHARED: [(&str, &str); 3] = [
 #[derive(Debug)]
 pub struct Shared {
     pub cluster: ClusterId,
+    pub tenants: Tenants,
     settings: BTreeMap<&'static str, String>,
 }
 
@@ -37,12 +40,12 @@ impl Shared {
             ("shard.size", size.into()),
             ("timeouts.preset", args.timeouts.clone()),
         ];
-        Self { cluster, settings: settings.into() }
+        Self { cluster, tenants: Tenants::new(), settings: settings.into() }
     }
 
-    pub fn of(config: &Config) -> Self {
+    pub fn of(config: &Config) -> Result<Self, InitError> {
         let settings = config.values.given().map(|(key, text)| (key, text.into())).collect();
-        Self { cluster: config.cluster, settings }
+        Ok(Self { cluster: config.cluster, tenants: Tenants::of(config)?, settings })
     }
 
     pub fn render(&self, node: &Node, all: &[&Node]) -> String {
@@ -81,6 +84,7 @@ impl Shared {
                 let _ = write!(text, "\n{comment}[{section}]\n{lines}");
             }
         }
+        text += &self.tenants.toml;
         text += "\n# Every node and operator of the cluster, with its public keys. Keep these tables the same everywhere.";
         all.iter().fold(text, |text, node| format!("{text}\n{}", node.to_toml()))
     }

@@ -4,11 +4,13 @@ use super::{Loaded, data_file};
 use crate::cli;
 use crate::commands::Failure;
 use crate::config::{Config, Listen, Overrides};
+use crate::crypto::jwt::Keyring;
 use crate::server::capacity;
 
 pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
-    let Loaded { config, tokens, .. } = Loaded::new(Config::load(&args.config, &overrides)?, &overrides)?;
+    let config = Config::load(&args.config, &overrides)?;
+    let Loaded { config, tokens, .. } = Loaded::new(config, &overrides, &Keyring::default())?;
     let file = config.node.replica.map(|replica| data_file::inspect(&config, replica)).transpose()?;
     println!("{} is valid", args.config.display());
     println!(
@@ -28,6 +30,9 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     }
     if config.node.edge {
         println!("  tokens     {}", tokens.len());
+        for tenant in &config.tenants {
+            println!("  tenant     {}: id {}, keys: {}", tenant.name, tenant.id.0, tenant.keys.len());
+        }
         let certificate = config.certificate_files().map(|(chain, _)| chain.display().to_string());
         println!("  TLS        {}", certificate.as_deref().unwrap_or("off"));
     }

@@ -13,10 +13,10 @@ use tigerchat_core::link::EdgeNonce;
 use tracing::{error, info, warn};
 
 use super::Failure;
-use super::token::read_tokens;
 use crate::cli;
 use crate::config::{Config, Overrides};
 use crate::crypto::entropy;
+use crate::crypto::jwt::Keyring;
 use crate::gateway::{Listeners, certificate};
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::peers::{Identity, PeerOptions};
@@ -39,15 +39,22 @@ struct Loaded {
 }
 
 impl Loaded {
-    fn new(config: Config, overrides: &Overrides) -> Result<Self, Failure> {
+    /// `keyring` is the one in use, whose fetched keys are kept.
+    fn new(config: Config, overrides: &Overrides, keyring: &Keyring) -> Result<Self, Failure> {
         let credentials = config.credentials(overrides)?;
-        let tokens_file = config.values.path("edge.tokens_file").filter(|_| config.node.edge);
-        let tokens = tokens_file.map(|path| read_tokens(&path)).transpose()?.unwrap_or_default();
+        let tokens = config.node.edge.then(|| config.static_tokens()).transpose()?.unwrap_or_default();
         let mut edge = config.node.edge.then(|| config.edge_options()).transpose()?;
         if let Some((edge, (chain, key))) = edge.as_mut().zip(config.certificate_files()) {
             edge.gateway.tls = Some(certificate::load(&chain, &key)?);
         }
+        if let Some(edge) = &mut edge {
+            edge.keyring = Arc::new(config.keyring(keyring)?);
+        }
         Ok(Self { config, credentials, tokens, edge })
+    }
+
+    fn keyring(&self) -> Arc<Keyring> {
+        self.edge.as_ref().map(|edge| Arc::clone(&edge.keyring)).unwrap_or_default()
     }
 }
 
@@ -61,10 +68,13 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
             "this is an operator's configuration: `serve` needs a node with the role \"replica\" or \"edge\"";
         return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
     }
-    let reactor = start(Loaded::new(config.clone(), &overrides)?)?;
-    let (path, running, handle) = (args.config.clone(), config.clone(), reactor.handle());
+    let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default())?;
+    let mut keyring = loaded.keyring();
+    keyring.start()?;
+    let reactor = start(loaded)?;
+    let (path, mut running, handle) = (args.config.clone(), config.clone(), reactor.handle());
     let on_hangup = move || {
-        if let Err(error) = reload(&path, &overrides, &running, &handle) {
+        if let Err(error) = reload(&path, &overrides, &mut running, &mut keyring, &handle) {
             error!("reload failed, the previous configuration stays in use: {error}");
         }
     };
@@ -115,7 +125,7 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
         info!("{}", startup::add_replica(&mut reactor, &path, &plan)?);
     }
     if let Some(((http, _), options)) = clients.zip(edge) {
-        if tokens.is_empty() {
+        if tokens.is_empty() && options.keyring.count() == 0 {
             warn!(
                 "the tokens file is empty, so no client can connect: run `tigerchat token USER --append-to FILE` and send SIGHUP"
             );
@@ -156,10 +166,19 @@ fn bind_peers(
 }
 
 /// Applies all of the new configuration that can change, or none of it.
-fn reload(path: &Path, overrides: &Overrides, running: &Config, handle: &Handle) -> Result<(), Failure> {
-    let Loaded { config, credentials, tokens, edge } =
-        Loaded::new(Config::load(path, overrides)?, overrides)?;
-    let pending = running.check_reload(&config)?;
+fn reload(
+    path: &Path,
+    overrides: &Overrides,
+    running: &mut Config,
+    keyring: &mut Arc<Keyring>,
+    handle: &Handle,
+) -> Result<(), Failure> {
+    let loaded = Loaded::new(Config::load(path, overrides)?, overrides, keyring)?;
+    let pending = running.check_reload(&loaded.config)?;
+    loaded.keyring().start()?;
+    *keyring = loaded.keyring();
+    let Loaded { config, credentials, tokens, edge } = loaded;
+    running.tenants.clone_from(&config.tenants);
     logging::set_level(config.values.choice("log.level"));
     if !pending.is_empty() {
         warn!("these changes take effect at the next start: {}", pending.join(", "));

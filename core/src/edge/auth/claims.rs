@@ -1,0 +1,236 @@
+//! The claims of a signed token (RFC 7519), and the rules that they must meet.
+//!
+//! Invariant: the key that verified a token decides its tenant. No claim can choose another.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt::Debug;
+use core::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+
+use super::cap::Cap;
+use super::{Grant, Validity};
+use crate::chat::check_new_user_name;
+use crate::edge::refusal::Refusal;
+use crate::errors::ErrorCode;
+use crate::types::TenantId;
+
+/// The longest lifetime that any rules allow, and so the time for which a revocation matters.
+pub const TOKEN_LIFETIME_MAX: Duration = Duration::from_secs(30 * 86_400);
+/// How far the issuer's clock may be ahead of the edge's, in milliseconds. It never extends `exp`.
+const LEEWAY_MS: u64 = 5_000;
+/// The audience of a key that has none configured.
+const AUDIENCE: &str = "tigerchat";
+const KEY_RETRY: Duration = Duration::from_secs(1);
+
+/// The check of a token's signature, which the IO layer supplies. It must not block.
+pub trait TokenVerifier: Debug + Send + Sync {
+    /// Returns the token's claims, and the rules of the key that signed it.
+    fn verify(&self, token: &str) -> Result<(Claims, Arc<TokenRules>), TokenError>;
+}
+
+/// Why a [`TokenVerifier`] refuses a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TokenError {
+    /// The cause is shown to the client.
+    Invalid(&'static str),
+    /// The token names a key that is being fetched.
+    KeyPending,
+}
+
+impl From<TokenError> for Refusal {
+    fn from(error: TokenError) -> Self {
+        match error {
+            TokenError::Invalid(cause) => Self::because(ErrorCode::Unauthenticated, cause),
+            TokenError::KeyPending => Self::after(ErrorCode::SigningKeyPending, KEY_RETRY),
+        }
+    }
+}
+
+/// What the tokens of one key must state, and what they grant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TokenRules {
+    pub tenant: TenantId,
+    /// A token's `tenant` claim, if it has one, must be this name.
+    pub tenant_name: String,
+    /// The required `iss`.
+    pub issuer: Option<String>,
+    /// The required `aud`. Without one, a token may omit `aud` or name `tigerchat`.
+    pub audience: Option<String>,
+    /// The longest time from `iat` to `exp`. At most [`TOKEN_LIFETIME_MAX`] is effective.
+    pub max_lifetime: Duration,
+    /// The rights of a user's token that has no `cap`. Without it, such a token has all rights.
+    pub default_cap: Option<Arc<Cap>>,
+    /// Whether tokens may have the claim `"server":true`.
+    pub server_tokens: bool,
+}
+
+impl TokenRules {
+    /// Rules that allow a lifetime of a day, and no server tokens.
+    #[must_use]
+    pub fn new(tenant: TenantId, tenant_name: &str) -> Self {
+        Self {
+            tenant,
+            tenant_name: tenant_name.into(),
+            issuer: None,
+            audience: None,
+            max_lifetime: Duration::from_secs(86_400),
+            default_cap: None,
+            server_tokens: false,
+        }
+    }
+
+    /// Checks that a token is meant for this tenant, issuer and audience. A verifier uses it to choose among keys.
+    pub fn check_recipient(&self, claims: &Claims) -> Result<(), TokenError> {
+        let has_audience = match &claims.audiences {
+            Some(audiences) => audiences.iter().any(|one| one == self.audience.as_deref().unwrap_or(AUDIENCE)),
+            None => self.audience.is_none(),
+        };
+        if claims.tenant.as_ref().is_some_and(|name| *name != self.tenant_name) {
+            Err(TokenError::Invalid("the token's `tenant` is not the tenant of its signing key"))
+        } else if self.issuer.is_some() && self.issuer != claims.issuer {
+            Err(TokenError::Invalid("the token's `iss` is not the configured issuer"))
+        } else if !has_audience {
+            Err(TokenError::Invalid("the token's `aud` lacks the configured audience (by default `tigerchat`)"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The claims that the edge reads. Times are Unix milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claims {
+    subject: String,
+    issuer: Option<String>,
+    audiences: Option<Vec<String>>,
+    tenant: Option<String>,
+    expires: u64,
+    issued: Option<u64>,
+    not_before: Option<u64>,
+    cap: Option<Cap>,
+    is_server: bool,
+}
+
+#[derive(Deserialize)]
+struct RawClaims<'a> {
+    #[serde(borrow)]
+    sub: Option<&'a RawValue>,
+    iss: Option<&'a RawValue>,
+    aud: Option<&'a RawValue>,
+    tenant: Option<&'a RawValue>,
+    exp: Option<&'a RawValue>,
+    iat: Option<&'a RawValue>,
+    nbf: Option<&'a RawValue>,
+    cap: Option<&'a RawValue>,
+    server: Option<&'a RawValue>,
+}
+
+impl Claims {
+    /// Parses a token's payload. Unknown claims are ignored, and one that is null counts as absent.
+    pub fn parse(json: &[u8]) -> Result<Self, TokenError> {
+        Self::parse_object(json).map_err(TokenError::Invalid)
+    }
+
+    fn parse_object(json: &[u8]) -> Result<Self, &'static str> {
+        let raw = serde_json::from_slice(json).ok().filter(|_| json.trim_ascii_start().starts_with(b"{"));
+        let raw: RawClaims<'_> = raw.ok_or("the token's payload is not a JSON object with unique claims")?;
+        let audiences = typed(raw.aud, "").map(|one| one.map(|one| alloc::vec![one]));
+        let audiences = audiences.or_else(|_| typed(raw.aud, "`aud` must be a string or a list of strings"))?;
+        let patterns: Option<BTreeMap<String, Vec<String>>> =
+            typed(raw.cap, "`cap` must be an object from room patterns to lists of rights")?;
+        let cap = patterns.map(|patterns| {
+            let mut cap = Cap::default();
+            patterns.iter().try_for_each(|(pattern, rights)| cap.grant(pattern, rights)).map(|()| cap)
+        });
+        Ok(Self {
+            subject: typed(raw.sub, "`sub` must be a string")?.ok_or("the token has no `sub`")?,
+            issuer: typed(raw.iss, "`iss` must be a string")?,
+            audiences,
+            tenant: typed(raw.tenant, "`tenant` must be a tenant's name")?,
+            expires: time(raw.exp)?.ok_or("the token has no `exp`")?,
+            issued: time(raw.iat)?,
+            not_before: time(raw.nbf)?,
+            cap: cap.transpose().map_err(super::InvalidCap::cause)?,
+            is_server: typed(raw.server, "`server` must be true or false")?.unwrap_or(false),
+        })
+    }
+
+    /// Checks verified claims at the time `now`, in Unix milliseconds.
+    pub(super) fn check(self, rules: &TokenRules, now: u64) -> Result<Grant, Refusal> {
+        let invalid = |cause| Refusal::from(TokenError::Invalid(cause));
+        rules.check_recipient(&self)?;
+        if self.expires <= now {
+            return Err(ErrorCode::TokenExpired.into());
+        }
+        let latest = now.saturating_add(LEEWAY_MS);
+        if self.issued.max(self.not_before).is_some_and(|time| time > latest) {
+            return Err(invalid("the token's `iat` or `nbf` is in the future; check the issuer's clock"));
+        }
+        let lifetime = u64::try_from(rules.max_lifetime.min(TOKEN_LIFETIME_MAX).as_millis()).unwrap_or(0);
+        // Issuers may read the clock twice and round down, so the leeway applies here too.
+        let earliest = self.expires.saturating_sub(lifetime + LEEWAY_MS);
+        if self.issued.unwrap_or(now) < earliest {
+            return Err(invalid("the token's lifetime exceeds the configured maximum; `exp` is in Unix seconds"));
+        }
+        if self.is_server && !rules.server_tokens {
+            return Err(invalid("the token's signing key is not configured with server_tokens = true"));
+        }
+        check_new_user_name(&self.subject).map_err(invalid)?;
+        let default_cap = rules.default_cap.clone().filter(|_| !self.is_server);
+        let validity = Validity {
+            issued: self.issued.unwrap_or(earliest),
+            states_issue: self.issued.is_some(),
+            expires: self.expires,
+        };
+        Ok(Grant {
+            subject: self.subject.into(),
+            is_server: self.is_server,
+            cap: self.cap.map(Arc::new).or(default_cap),
+            validity: Some(validity),
+        })
+    }
+}
+
+fn typed<T: DeserializeOwned>(claim: Option<&RawValue>, cause: &'static str) -> Result<Option<T>, &'static str> {
+    claim.map(|json| serde_json::from_str(json.get()).map_err(|_| cause)).transpose()
+}
+
+/// Converts Unix seconds, with an optional fraction, to milliseconds.
+fn time(claim: Option<&RawValue>) -> Result<Option<u64>, &'static str> {
+    let parse = |json: &str| {
+        // Java writes a double as 1.7982E9.
+        let (mantissa, exponent) = json.split_once(['e', 'E']).unwrap_or((json, "0"));
+        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+        let places = usize::from(exponent.parse::<u8>().ok()?) + 3;
+        let fraction = fraction.chars().chain(core::iter::repeat('0')).take(places);
+        let mut digits = whole.chars().chain(fraction);
+        digits.try_fold(0_u64, |sum, digit| sum.checked_mul(10)?.checked_add(digit.to_digit(10)?.into()))
+    };
+    claim.map(|json| parse(json.get()).ok_or("`exp`, `iat` and `nbf` must be numbers of Unix seconds")).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_seconds_in_any_json_spelling() {
+        let expiry = |json: &str| {
+            Claims::parse(alloc::format!(r#"{{"sub":"a","exp":{json}}}"#).as_bytes()).ok().map(|it| it.expires)
+        };
+        for json in ["1798200000.25", "1798200000.2509", "1.79820000025E9", "1.79820000025e+9"] {
+            assert_eq!(expiry(json), Some(1_798_200_000_250), "{json}");
+        }
+        for json in ["-1", "\"1798200000\"", "1e99", "true", "null", "[1.5]", "99999999999999999999"] {
+            assert_eq!(expiry(json), None, "{json}");
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! `tigerchat token --config`: a signed token, made with a key of the configuration.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde_json::{Value, json};
+use tigerchat_core::chat::check_new_user_name;
+use tigerchat_core::edge::{Cap, TokenRules};
+use tigerchat_core::errors::ErrorCode;
+
+use super::Failure;
+use crate::cli::{self, Signed};
+use crate::config::settings::show_duration;
+use crate::config::tenants::{self, KeySource, TenantKey};
+use crate::config::{Config, ConfigError, Origin, Overrides};
+use crate::crypto::jwt::{self, key_file};
+
+const LIFETIME: Duration = Duration::from_secs(3_600);
+
+pub fn run(args: &cli::Token, path: &Path) -> Result<(), Failure> {
+    let (user, signed) = (&args.user, &args.signed);
+    check_new_user_name(user).map_err(|cause| Origin::Flag.error(ErrorCode::UserNameInvalid, cause))?;
+    let config = Config::load(path, &Overrides::from_process(Vec::new()))?;
+    let tenant = config.tenant(signed.tenant.as_deref().unwrap_or(tenants::DEFAULT))?;
+    let is_fit = |key: &&TenantKey| {
+        signed.key.as_ref().is_none_or(|name| *name == key.name) && (key.rules.server_tokens || !signed.server)
+    };
+    for key in tenant.keys.iter().filter(is_fit) {
+        let KeySource::File { path, algorithm, kid } = &key.source else { continue };
+        if let Some(signing) = key_file::read(path, *algorithm)?.signing {
+            println!("{}", jwt::sign(*algorithm, kid.clone(), &signing, &claims(user, signed, &key.rules)?));
+            return Ok(());
+        }
+    }
+    let cause = format!(
+        "expected a table [tenants.{}.keys.{}] whose key_file is a private key or a secret{}, found none: see \
+         docs/operating/tenants.md",
+        tenant.name,
+        signed.key.as_deref().unwrap_or("NAME"),
+        if signed.server { ", with server_tokens = true" } else { "" }
+    );
+    Err(tenant.origin.error(ErrorCode::TokenKeyInvalid, cause).into())
+}
+
+fn claims(user: &str, signed: &Signed, rules: &TokenRules) -> Result<Value, ConfigError> {
+    let lifetime = signed.lifetime.map_or(LIFETIME.min(rules.max_lifetime), Into::into);
+    if lifetime < Duration::from_secs(1) || lifetime > rules.max_lifetime {
+        let cause = format!("--lifetime: expected 1s to the key's max_lifetime, {}", show_duration(rules.max_lifetime));
+        return Err(Origin::Flag.error(ErrorCode::ConfigValueInvalid, cause));
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let mut claims = json!({
+        "sub": user,
+        "tenant": rules.tenant_name,
+        // With milliseconds, so that a token from just after a revocation is valid.
+        "iat": now.as_millis() as f64 / 1000.0,
+        "exp": (now + lifetime).as_millis().div_ceil(1000) as u64,
+        "aud": rules.audience.as_deref().unwrap_or("tigerchat"),
+    });
+    if let Some(issuer) = &rules.issuer {
+        claims["iss"] = json!(issuer);
+    }
+    if !signed.cap.is_empty() {
+        claims["cap"] = json!(patterns(&signed.cap)?);
+    }
+    if signed.server {
+        claims["server"] = json!(true);
+    }
+    Ok(claims)
+}
+
+/// Merges the values of `--cap`, each either `PATTERN=RIGHTS` or the claim's JSON.
+fn patterns(flags: &[String]) -> Result<BTreeMap<String, Vec<String>>, ConfigError> {
+    let invalid = |cause: String| Origin::Flag.error(ErrorCode::ConfigValueInvalid, format!("--cap: {cause}"));
+    let (mut all, mut checked) = (BTreeMap::<String, Vec<String>>::new(), Cap::default());
+    for flag in flags {
+        let short = flag.split_once('=').map(|(pattern, rights)| {
+            BTreeMap::from([(pattern.trim().to_owned(), rights.split(',').map(|right| right.trim().into()).collect())])
+        });
+        let parsed: Option<BTreeMap<String, Vec<String>>> = short.or_else(|| serde_json::from_str(flag).ok());
+        let expected = || invalid(format!("expected PATTERN=RIGHTS, such as team.*=read,write, found {flag:?}"));
+        for (pattern, rights) in parsed.ok_or_else(expected)? {
+            checked.grant(&pattern, &rights).map_err(|cause| invalid(format!("{cause}, found {flag:?}")))?;
+            all.entry(pattern).or_default().extend(rights);
+        }
+    }
+    Ok(all)
+}

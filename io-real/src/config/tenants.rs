@@ -1,0 +1,232 @@
+//! The `[tenants]` section: each tenant's id, and the keys and files that authenticate its users.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jsonwebtoken::Algorithm;
+use tigerchat_core::edge::{Cap, TOKEN_LIFETIME_MAX, TokenRules};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::TenantId;
+use toml::de::{DeTable, DeValue};
+
+use super::error::{ConfigError, Origin, unknown};
+use super::file::{ConfigFile, Entry, scalar};
+use super::settings::{Kind, is_node_name};
+use crate::crypto::jwt::ALGORITHMS;
+use crate::crypto::jwt::jwks::JwksUrl;
+
+/// The tenant that exists without being configured. Its id is 1.
+pub const DEFAULT: &str = "default";
+const REFRESH: Duration = Duration::from_secs(300);
+
+/// A setting's name, values and help.
+pub type Field = (&'static str, &'static str, &'static str);
+
+#[rustfmt::skip]
+pub const TENANT_FIELDS: &[Field] = &[
+    ("id", "1 to 4294967295", "The number that the tenant's data is stored under. Required, except that `default` is always 1. Never change or reuse it."),
+    ("tokens_file", "a path", "The tenant's static tokens, in the format of `edge.tokens_file`."),
+    ("keys", "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
+];
+
+#[rustfmt::skip]
+pub const KEY_FIELDS: &[Field] = &[
+    ("algorithm", "EdDSA, ES256, RS256 or HS256", "The only algorithm of the key. Required with `key_file`. With `jwks_url` it excludes keys of other types."),
+    ("key_file", "a path", "A public key, a private key or an HS256 secret. A key has either this or `jwks_url`."),
+    ("kid", "a string", "With `key_file`: tokens that name another key id are not tried against this key."),
+    ("jwks_url", "an https URL, or an http URL on loopback, without a password", "Where the issuer publishes its keys."),
+    ("jwks_refresh", "3s to 1d", "How often they are fetched. The default is `5m`."),
+    ("ca_file", "a path", "PEM certificates that replace the public authorities for `jwks_url`."),
+];
+
+/// The settings that a tenant gives to all its keys, and that a key may override.
+#[rustfmt::skip]
+pub const RULE_FIELDS: &[Field] = &[
+    ("issuer", "a string", "The `iss` that tokens must have. By default any."),
+    ("audience", "a string", "The `aud` that tokens must have. By default they may have none, or `tigerchat`."),
+    ("max_lifetime", "1s to 30d", "The longest time from `iat` to `exp`. The default is `1d`."),
+    ("default_cap", "a table such as `{ \"team.*\" = [\"read\", \"write\"] }`", "The rights of a user's token without `cap`. By default all."),
+    ("server_tokens", "true or false", "Whether the key may sign server tokens. The default is `false`."),
+];
+
+#[derive(Clone, Debug)]
+pub struct Tenant {
+    pub name: String,
+    pub id: TenantId,
+    pub tokens_file: Option<PathBuf>,
+    pub keys: Vec<TenantKey>,
+    pub origin: Origin,
+}
+
+#[derive(Clone, Debug)]
+pub struct TenantKey {
+    pub name: String,
+    pub source: KeySource,
+    pub rules: TokenRules,
+    pub origin: Origin,
+}
+
+#[derive(Clone, Debug)]
+pub enum KeySource {
+    File { path: PathBuf, algorithm: Algorithm, kid: Option<String> },
+    Jwks { url: JwksUrl, algorithm: Option<Algorithm>, refresh: Duration, ca_file: Option<PathBuf> },
+}
+
+/// All tenants, `default` included.
+pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, ConfigError> {
+    let section = file.entries(root).into_iter().find(|section| section.name == "tenants");
+    let mut tenants: Vec<Tenant> = Vec::new();
+    for (name, table) in Table::all(file, "tenants", section.as_ref(), TENANT_FIELDS)? {
+        let tenant = Tenant::read(name, &table)?;
+        if let Some(other) = tenants.iter().find(|other| other.id == tenant.id) {
+            let cause = format!("tenants {} and {name} have the same id: each needs its own", other.name);
+            return Err(tenant.origin.error(ErrorCode::ConfigConflict, cause));
+        }
+        tenants.push(tenant);
+    }
+    if tenants.iter().all(|tenant| tenant.name != DEFAULT) {
+        let (name, origin) = (DEFAULT.into(), Origin::file(&file.path));
+        tenants.insert(0, Tenant { name, id: TenantId(1), tokens_file: None, keys: Vec::new(), origin });
+    }
+    Ok(tenants)
+}
+
+impl Tenant {
+    fn read(name: &str, table: &Table<'_>) -> Result<Self, ConfigError> {
+        if name.bytes().all(|byte| byte.is_ascii_digit()) {
+            return Err(table.conflict("needs a letter in its name, so that --tenant can tell it from an id"));
+        }
+        let id = table.get("id", |text| text.parse().ok().filter(|id| *id > 0))?;
+        let id = TenantId(id.or((name == DEFAULT).then_some(1)).ok_or_else(|| table.missing("id"))?);
+        if (name == DEFAULT) != (id == TenantId(1)) {
+            return Err(table.conflict("has the wrong id: the tenant `default`, and no other, has id 1"));
+        }
+        let rules = table.rules(TokenRules::new(id, name))?;
+        let keys = Table::all(table.file, &format!("{}.keys", table.path), table.fields.get("keys"), KEY_FIELDS)?;
+        let keys = keys.into_iter().map(|(name, key)| {
+            let (source, rules) = (key.source()?, key.rules(rules.clone())?);
+            Ok(TenantKey { name: name.into(), source, rules, origin: key.origin })
+        });
+        let (keys, tokens_file) = (keys.collect::<Result<_, ConfigError>>()?, table.file_path("tokens_file")?);
+        Ok(Self { name: name.into(), id, tokens_file, keys, origin: table.origin.clone() })
+    }
+}
+
+/// The table of a tenant or of a key. Its errors do not quote values, which may be secrets that were pasted by mistake.
+struct Table<'a> {
+    file: &'a ConfigFile,
+    /// Such as `tenants.acme`.
+    path: String,
+    origin: Origin,
+    fields: BTreeMap<&'a str, Entry<'a>>,
+}
+
+impl<'a> Table<'a> {
+    /// The named tables in `parent`, which may have the fields `own` and those of the rules.
+    fn all(
+        file: &'a ConfigFile,
+        path: &str,
+        parent: Option<&Entry<'a>>,
+        own: &[Field],
+    ) -> Result<Vec<(&'a str, Self)>, ConfigError> {
+        let invalid = |origin: &Origin| {
+            let cause = format!("expected a table [{path}.NAME] with a name of {}", Kind::NodeName);
+            origin.error(ErrorCode::ConfigValueInvalid, cause)
+        };
+        let Some(parent) = parent else { return Ok(Vec::new()) };
+        let DeValue::Table(tables) = parent.value else { return Err(invalid(&parent.origin)) };
+        let known = || own.iter().chain(RULE_FIELDS).map(|(name, ..)| *name);
+        let read = |Entry { name, value, origin }: Entry<'a>| {
+            let (DeValue::Table(table), true) = (value, is_node_name(name)) else { return Err(invalid(&origin)) };
+            let entries = file.entries(table);
+            if let Some(entry) = entries.iter().find(|entry| known().all(|known| known != entry.name)) {
+                return Err(unknown(&entry.origin, entry.name, known()));
+            }
+            let fields = entries.into_iter().map(|entry| (entry.name, entry)).collect();
+            Ok((name, Self { file, path: format!("{path}.{name}"), origin, fields }))
+        };
+        file.entries(tables).into_iter().map(read).collect()
+    }
+
+    fn get<T>(&self, field: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, ConfigError> {
+        let Some(entry) = self.fields.get(field) else { return Ok(None) };
+        let parsed = scalar(entry.value).filter(|text| !text.is_empty()).and_then(|text| parse(&text));
+        parsed.map(Some).ok_or_else(|| self.invalid(entry, ""))
+    }
+
+    fn parsed<T: FromStr>(&self, field: &str) -> Result<Option<T>, ConfigError> {
+        self.get(field, |text| text.parse().ok())
+    }
+
+    fn duration(&self, field: &str, least_s: u64, most: Duration) -> Result<Option<Duration>, ConfigError> {
+        let range = Duration::from_secs(least_s)..=most;
+        self.get(field, |text| humantime::parse_duration(text).ok().filter(|duration| range.contains(duration)))
+    }
+
+    fn file_path(&self, field: &str) -> Result<Option<PathBuf>, ConfigError> {
+        let is_key = |word: &str| word.len() >= 32 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_path = |text: &str| Kind::Path.accepts(text) && !text.contains("-----") && !text.split(' ').any(is_key);
+        let folder = self.file.path.parent().unwrap_or(Path::new(""));
+        self.get(field, |text| is_path(text).then(|| folder.join(text)))
+    }
+
+    fn invalid(&self, entry: &Entry<'_>, detail: &str) -> ConfigError {
+        let field = [TENANT_FIELDS, KEY_FIELDS, RULE_FIELDS].concat().into_iter().find(|field| field.0 == entry.name);
+        let (name, expected, _) = field.expect("unknown fields were refused");
+        entry.origin.error(ErrorCode::ConfigValueInvalid, format!("{}.{name}: expected {expected}{detail}", self.path))
+    }
+
+    fn missing(&self, field: &str) -> ConfigError {
+        self.origin.error(ErrorCode::ConfigKeyMissing, format!("{}.{field} is required", self.path))
+    }
+
+    fn conflict(&self, cause: &str) -> ConfigError {
+        self.origin.error(ErrorCode::ConfigConflict, format!("{} {cause}", self.path))
+    }
+
+    fn rules(&self, mut rules: TokenRules) -> Result<TokenRules, ConfigError> {
+        rules.issuer = self.parsed("issuer")?.or(rules.issuer);
+        rules.audience = self.parsed("audience")?.or(rules.audience);
+        rules.max_lifetime = self.duration("max_lifetime", 1, TOKEN_LIFETIME_MAX)?.unwrap_or(rules.max_lifetime);
+        rules.server_tokens = self.parsed("server_tokens")?.unwrap_or(rules.server_tokens);
+        if let Some(entry) = self.fields.get("default_cap") {
+            rules.default_cap = Some(Arc::new(self.cap(entry)?));
+        }
+        Ok(rules)
+    }
+
+    fn cap(&self, entry: &Entry<'_>) -> Result<Cap, ConfigError> {
+        let DeValue::Table(patterns) = entry.value else { return Err(self.invalid(entry, "")) };
+        let mut cap = Cap::default();
+        for pattern in self.file.entries(patterns) {
+            let DeValue::Array(rights) = pattern.value else { return Err(self.invalid(entry, "")) };
+            let rights = rights.iter().map(|right| scalar(right.get_ref()).unwrap_or_default());
+            cap.grant(pattern.name, rights).map_err(|cause| self.invalid(entry, &format!(": {cause}")))?;
+        }
+        Ok(cap)
+    }
+
+    fn source(&self) -> Result<KeySource, ConfigError> {
+        let by_name = |text: &str| ALGORITHMS.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|it| it.1);
+        let (algorithm, kid) = (self.get("algorithm", by_name)?, self.parsed("kid")?);
+        let refresh = self.duration("jwks_refresh", 3, Duration::from_secs(86_400))?;
+        let ca_file = self.file_path("ca_file")?;
+        match (self.file_path("key_file")?, self.parsed("jwks_url")?) {
+            (Some(_), Some(_)) => Err(self.conflict("has both key_file and jwks_url: give each its own table")),
+            (None, None) => Err(self.missing("key_file or jwks_url")),
+            (Some(_), None) if refresh.is_some() || ca_file.is_some() => {
+                Err(self.conflict("has jwks_refresh or ca_file, which need jwks_url"))
+            }
+            (Some(path), None) => {
+                Ok(KeySource::File { path, algorithm: algorithm.ok_or_else(|| self.missing("algorithm"))?, kid })
+            }
+            (None, Some(_)) if kid.is_some() || algorithm == Some(Algorithm::HS256) => {
+                Err(self.conflict("has kid or HS256, which need key_file"))
+            }
+            (None, Some(url)) => Ok(KeySource::Jwks { url, algorithm, refresh: refresh.unwrap_or(REFRESH), ca_file }),
+        }
+    }
+}
