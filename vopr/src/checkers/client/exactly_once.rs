@@ -1,5 +1,5 @@
-//! The `exactly-once` checker (I05, I24). An idempotency key takes effect at most once, however often, wherever
-//! and however late it is sent.
+//! The `exactly-once` checker (I05, I24, I32). An idempotency key takes effect at most once, however often,
+//! wherever and however late it is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The `slow-consumer` checker (I48). A client that reads at full speed on an intact connection is never
+//! The `slow-consumer` checker (I51). A client that reads at full speed on an intact connection is never
 //! closed as a slow consumer, however many users enter or leave its rooms at once.
 
 use io_sim::observe::history::clients::ClientEvent;

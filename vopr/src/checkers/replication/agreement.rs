@@ -1,5 +1,5 @@
-//! The `agreement` checker (I01, I02). Every replica's committed log is a prefix of one log. Entries are
-//! compared as they execute, across restarts and view changes.
+//! The `agreement` checker (I01, I02, I08, I09, I17, I29). Every replica's committed log is a prefix of one
+//! log. Entries are compared as they execute, across restarts and view changes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The `service` checker (I20). After healing, while a publish is waiting, something commits within
+//! The `service` checker (I19, I20). After healing, while a publish is waiting, something commits within
 //! [`BOUND`].
 //!
 //! Quiescence comes much later, so the `liveness` checker alone would miss a replica that delays the others.

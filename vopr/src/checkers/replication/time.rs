@@ -1,5 +1,5 @@
-//! The `time` checker (H60). No entry's timestamp is further ahead than a quorum of clocks allows, so one bad
-//! clock cannot poison the log.
+//! The `time` checker (I50; H60). No entry's timestamp is further ahead than a quorum of clocks allows, so
+//! one bad clock cannot poison the log.
 //!
 //! A timestamp comes from the interval that a quorum of clocks agrees on, or continues from the previous
 //! timestamp. With a quorum of q it is therefore never much ahead of the q-th most advanced clock (the second

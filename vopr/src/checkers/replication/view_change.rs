@@ -1,5 +1,5 @@
-//! The `view_change` checker (I20). Among healed replicas, a view change completes within [`BOUND`]. It lasts
-//! from the first replica leaving the view until a newer view has a log, which its primary has first.
+//! The `view_change` checker (I19, I20). Among healed replicas, a view change completes within [`BOUND`]. It
+//! lasts from the first replica leaving the view until a newer view has a log, which its primary has first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

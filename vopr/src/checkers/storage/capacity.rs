@@ -1,5 +1,5 @@
-//! The `room` checker (H35). A call is rejected for lack of space only if, now or a moment ago, the grid
-//! could not hold another checkpoint interval or a disk refused writes.
+//! The `room` checker (I39; H35). A call is rejected for lack of space only if, now or a moment ago, the
+//! grid could not hold another checkpoint interval or a disk refused writes.
 //!
 //! Strictly, enough disks must be full to block a quorum. But an unreachable replica offers no space either,
 //! and this checker does not know reachability, so it accepts one full disk.

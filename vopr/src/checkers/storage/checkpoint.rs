@@ -1,5 +1,5 @@
-//! The `checkpoint` checker (I12). All checkpoints of one op are byte-identical, on every replica and at any
-//! time.
+//! The `checkpoint` checker (I04, I12). All checkpoints of one op are byte-identical, on every replica and
+//! at any time.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The `storage` checker. It catches local storage bugs that repair from peers would hide from other
-//! checkers.
+//! The `storage` checker (I11, I13, I33). It catches local storage bugs that repair from peers would hide
+//! from other checkers.
 //!
 //! - A checkpoint is durable before the superblock references it (H36, H37), and is readable from a
 //!   fault-free disk.

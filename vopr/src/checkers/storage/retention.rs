@@ -1,4 +1,4 @@
-//! The `retention` checker (I47). A message is removed only when a rule in
+//! The `retention` checker (I47, I49). A message is removed only when a rule in
 //! force at the time allows it, and is not served for longer than the current rule and the documented slack
 //! allow (`docs/internals/storage/retention.md`).
 //!
