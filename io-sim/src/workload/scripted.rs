@@ -1,6 +1,8 @@
 //! Users that act only on a scenario's commands.
 
-use tigerchat_core::wire::chat::Key;
+use tigerchat_core::wire::chat::{Key, Query};
+use tigerchat_core::wire::frame::{Command, FrameHeader};
+use zerocopy::FromBytes;
 
 use crate::observe::history::{Asked, CallId};
 use crate::workload::client_codec::json_body;
@@ -8,8 +10,25 @@ use crate::workload::users::{Kind, Message, Mode, Request, User};
 use crate::world::World;
 use crate::world::clock::wall;
 use crate::world::network::Place;
+use crate::world::process::Inbound;
 
 impl World<'_> {
+    /// Whether this input is a presence query in a scenario, or the answer to one. An edge sends such queries
+    /// unprompted. They take no random delay, because that would shift all later ones and with them the
+    /// transcripts of scripts that never use presence.
+    pub(crate) fn is_scripted_presence_read(&mut self, inbound: &Inbound) -> bool {
+        let (0, Inbound::Frame { bytes, .. }) = (self.drawn.work.users, inbound) else { return false };
+        let Ok((header, body)) = FrameHeader::ref_from_prefix(bytes) else { return false };
+        match Command::from_code(header.command) {
+            Some(Command::Query) if matches!(Query::decode(body), Ok(Query::Presence { .. })) => {
+                self.presence_queries.insert(header.question_id());
+                true
+            }
+            Some(Command::Answer) => self.presence_queries.remove(&header.question_id()),
+            _ => false,
+        }
+    }
+
     pub(crate) fn add_user(&mut self, name: &str, home: Place) {
         let user = self.users.users.len();
         let id = u32::try_from(user).expect("few users");

@@ -160,6 +160,8 @@ pub struct World<'a> {
     pub(crate) stale_primary: Option<StalePrimary>,
     pub(crate) stale_ack: Option<StaleAck>,
     pub(crate) held_frames: HeldFrames,
+    /// In a scenario, the ids of unanswered presence queries.
+    pub(crate) presence_queries: BTreeSet<u128>,
     pub(crate) torn_writes: Option<TornWrites>,
     pub(crate) situations: Situations,
     pub(crate) drill: Drill,
@@ -235,6 +237,7 @@ impl<'a> World<'a> {
             stale_primary: None,
             stale_ack: None,
             held_frames: HeldFrames::default(),
+            presence_queries: BTreeSet::new(),
             torn_writes: None,
             situations: Situations::new(replicas),
             drill: Drill::default(),

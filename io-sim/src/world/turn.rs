@@ -20,8 +20,9 @@ impl World<'_> {
     /// Adds an input to a process's inbox. Inputs that arrive close together share a turn.
     pub(crate) fn inform(&mut self, place: Place, inbound: Inbound) {
         if self.processes[place].is_up() {
+            let (turn, is_fixed) = (self.drawn.turn, self.is_scripted_presence_read(&inbound));
+            let at = if is_fixed { self.now.after(turn) } else { self.soon(turn) };
             self.processes[place].inbox.push(inbound);
-            let at = self.soon(self.drawn.turn);
             self.plan_turn(place, at);
         }
     }
