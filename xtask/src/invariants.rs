@@ -151,7 +151,7 @@ fn check_row(number: &str, row: &CheckedBy, sources: &Sources) -> Vec<String> {
     for checker in &row.checkers {
         match sources.checkers.get(checker) {
             None => {
-                problems.push(format!("no module in vopr/src introduces \"The `{checker}` checker (…)\""))
+                problems.push(format!("no module in vopr/src introduces \"The `{checker}` checker (…)\""));
             }
             Some(cited) if !cited.contains(number) => {
                 problems.push(format!("the `{checker}` checker does not cite it"));

@@ -590,8 +590,8 @@ impl World<'_> {
                 let first_time = !opened && self.users.users[user].in_flight.is_empty();
                 self.say(connection, connect.into_bytes());
                 if first_time {
-                    for room in self.users.rooms[self.users.rooms_of(user)].to_vec() {
-                        self.users.begin(user, Request::Open(room), self.now);
+                    for room in self.users.rooms_of(user) {
+                        self.users.begin(user, Request::Open(self.users.rooms[room].clone()), self.now);
                     }
                 }
                 let rooms: Vec<String> = self.users.users[user].subscriptions.keys().cloned().collect();
@@ -616,7 +616,7 @@ impl World<'_> {
         let (connection, request) = (home.connection, self.users.encode(call));
         match &self.users.calls[&call].what {
             Request::Subscribe { room, .. } | Request::Resume(room) => {
-                self.observe_question(user, room.clone())
+                self.observe_question(user, room.clone());
             }
             Request::Publish(_) => {
                 let user = self.users.users[user].id;

@@ -262,13 +262,17 @@ impl<'a> World<'a> {
             observer,
             client_observer: None,
         };
-        let binary = Self::first_binary(world.drawn.rolling.as_ref());
-        world.processes[..replicas].iter_mut().for_each(|process| process.binary = binary);
-        for place in 0..places {
-            let at = world.soon(Duration::from_millis(3));
-            world.schedule(at, Event::Start { place, life: 0 });
-        }
+        world.schedule_starts();
         world
+    }
+
+    fn schedule_starts(&mut self) {
+        let (binary, replicas) = (Self::first_binary(self.drawn.rolling.as_ref()), self.replicas());
+        self.processes[..replicas].iter_mut().for_each(|process| process.binary = binary);
+        for place in 0..self.processes.len() {
+            let at = self.soon(Duration::from_millis(3));
+            self.schedule(at, Event::Start { place, life: 0 });
+        }
     }
 
     /// Sends trace events to `tell`.
