@@ -47,7 +47,8 @@ impl Losses {
             }
             What::Executed { op, entry, entry_view, .. } => {
                 // An entry of an older view is a mistake of its replica alone, and replaces nothing.
-                if *self.committed.entry(op).or_insert(entry) != entry && entry_view == self.log_view {
+                let first = *self.committed.entry(op).or_insert(entry);
+                if first != entry && entry_view == self.log_view {
                     self.drop_from(op);
                 }
             }

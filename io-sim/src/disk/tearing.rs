@@ -62,9 +62,9 @@ mod tests {
             assert!(disk.can_tear(ticket));
             disk.tear_at_crash(power);
             if power {
-                disk.power_lost()
+                disk.power_lost();
             } else {
-                disk.process_ended()
+                disk.process_ended();
             }
             let read = disk.beginning(2 * SECTOR);
             assert_eq!(read[0] + read[SECTOR], 7, "seed {seed}, power {power}");

@@ -59,7 +59,7 @@
   const fateOf = (f) => f[7] === 1 ? "no receiver" : f[1] < 0 ? `${run.fates[f[5]]}: not delivered` : f[1] > end ? "still in flight" : run.fates[f[5]];
   const textOf = (item) => item.frame
     ? `${run.kinds[item.frame[4]]} ${lanes[item.frame[2]].name}→${lanes[item.frame[3]].name}${isLost(item.frame) ? " lost" : item.frame[5] ? " " + run.fates[item.frame[5]] : ""}`
-    : `${item.mark[2]} ${item.mark[1] < lanes.length ? lanes[item.mark[1]].name + " " : ""}${item.mark[3]}`;
+    : `${item.mark[2]} ${item.mark[1] < lanes.length && lanes[item.mark[1]].kind !== "users" ? lanes[item.mark[1]].name + " " : ""}${item.mark[3]}`;
 
   function readStyles() {
     styles = getComputedStyle(document.documentElement);

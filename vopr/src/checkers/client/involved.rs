@@ -71,7 +71,7 @@ impl Involved {
                 self.begin(*user, *call, room, Action::Read { linearizable: *linearizable });
             }
             What::Acknowledged { call, seq, op, .. } => {
-                self.end(*call, Outcome::Acknowledged { seq: *seq, op: *op })
+                self.end(*call, Outcome::Acknowledged { seq: *seq, op: *op });
             }
             What::Refused { call, error, .. } => self.end(*call, Outcome::Refused(*error)),
             What::HistoryRead { call, head, .. } => self.end(*call, Outcome::Page { head: *head }),
@@ -82,10 +82,10 @@ impl Involved {
     pub(in crate::checkers) fn observe_client(&mut self, event: &ClientEvent) {
         match event {
             ClientEvent::PresenceRequested { user, call, room } => {
-                self.begin(*user, *call, room, Action::Presence)
+                self.begin(*user, *call, room, Action::Presence);
             }
             ClientEvent::PresenceListed { call, names, .. } => {
-                self.end(*call, Outcome::Listed { users: names.len() })
+                self.end(*call, Outcome::Listed { users: names.len() });
             }
             _ => {}
         }
