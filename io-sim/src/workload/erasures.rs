@@ -95,6 +95,8 @@ pub(crate) struct Erasers {
     parents: BTreeMap<(String, u64), u64>,
     /// The messages that any user's call has tried to erase, by sequence number and room.
     targets: BTreeSet<(u64, String)>,
+    /// The question id and commit number of each answer that a primary has sent through a backup.
+    relayed: BTreeSet<(u128, u64)>,
     /// Erased messages that the user that is receiving will try to read, by room and sequence number.
     probes: Vec<(String, u64)>,
 }
@@ -109,6 +111,7 @@ impl Erasers {
             done: Vec::new(),
             parents: BTreeMap::new(),
             targets: BTreeSet::new(),
+            relayed: BTreeSet::new(),
             probes: Vec::new(),
         }
     }

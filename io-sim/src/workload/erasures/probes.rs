@@ -8,7 +8,8 @@ use tigerchat_core::chat::erased_seq;
 use tigerchat_core::types::Address;
 use tigerchat_core::wire::chat::{AnswerHead, KIND_ERASURE, RoomEvent};
 use tigerchat_core::wire::codec::Reader;
-use tigerchat_core::wire::frame::{Command, FRAME_HEADER};
+use tigerchat_core::wire::frame::{Command, FrameHeader};
+use zerocopy::FromBytes;
 
 use super::Erasers;
 use crate::observe::history::clients::ClientEvent;
@@ -67,17 +68,27 @@ impl World<'_> {
         Request::History { room, asked: Asked { thread, way, limit: PAGE }, linearizable: false }
     }
 
-    /// Reports the bodies of erasure targets in the frames that a replica's turn sends to edges.
+    /// Reports the bodies of erasure targets in the frames that a replica's turn sends towards edges. A relayed
+    /// answer counts for the primary that made it. The backup only forwards it, however late it arrives.
     pub(crate) fn observe_served_bodies(&mut self, place: Place, acts: &[Act]) {
         let Role::Replica(replica) = self.processes[place].role else { return };
-        if self.users.erasers.targets.is_empty() {
-            return;
-        }
         for act in acts {
-            let Act::Send { to: Address::Edge(_), command, bytes } = act else { continue };
-            let mut reader = Reader::new(&bytes[FRAME_HEADER..]);
-            let in_feed = *command == Command::Committed;
-            if !in_feed && (*command != Command::Answer || AnswerHead::decode(&mut reader).is_err()) {
+            let Act::Send { to, command: command @ (Command::Committed | Command::Answer), bytes } = act
+            else {
+                continue;
+            };
+            let (header, body) = FrameHeader::ref_from_prefix(bytes).expect("a frame begins with its header");
+            let (mut reader, in_feed) = (Reader::new(body), *command == Command::Committed);
+            if !in_feed {
+                let (relayed, answer) =
+                    (&mut self.users.erasers.relayed, (header.question_id(), header.commit.get()));
+                if !matches!(to, Address::Edge(_)) {
+                    relayed.insert(answer);
+                } else if relayed.contains(&answer) {
+                    continue;
+                }
+            }
+            if self.users.erasers.targets.is_empty() || !in_feed && AnswerHead::decode(&mut reader).is_err() {
                 continue;
             }
             // An answer that lists users does not decode as events.
