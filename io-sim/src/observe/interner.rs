@@ -59,7 +59,7 @@ impl World<'_> {
         } else if let Some(count) = push.presence_count {
             self.on_presence_count(user, room, count);
         } else if push.live.is_some() {
-            self.list_presence(user, room);
+            self.on_live(user, room);
         } else if push.resync.is_some() {
             self.end_subscription(user, room);
         }

@@ -32,7 +32,7 @@ impl EdgeOptions {
             return Self::default();
         }
         let mut random = Random::new(seed, "edge options", 0);
-        let thresholds: &[u32] = if has_crowd { &[10, 80, 160] } else { &[1, 2, 3] };
+        let thresholds: &[u32] = if has_crowd { &[10, 80, 160] } else { &[0, 1, 2] };
         let counts_above = random.chance(COUNTS).then(|| *random.pick(thresholds));
         let user_rate = (!has_crowd && random.chance(RATE_LIMITED))
             .then(|| (*random.pick(&[100, 250, 500]), *random.pick(&[8, 16, 40])));

@@ -39,10 +39,12 @@ pub(crate) struct Style {
 impl Style {
     pub(crate) fn draw_all(seed: u64, options: EdgeOptions, users: &mut [User]) {
         let mut random = Random::new(seed, "presence", 0);
+        // Any subscriber's list repairs its edge's count, so in some runs all of them ask for counts.
+        let counting: Ppm = *random.pick(&[500_000, 1_000_000]);
         for user in users.iter_mut().filter(|user| user.tracks_presence) {
             let sizes = if user.kind == Kind::Visitor { 30..=100 } else { 1..=3 };
             let page = random.chance(SMALL_PAGES).then(|| random.within(sizes));
-            let counts = options.counts_above.is_some() && random.chance(500_000);
+            let counts = options.counts_above.is_some() && random.chance(counting);
             user.presence_style = Self { counts, page };
         }
     }
@@ -100,6 +102,15 @@ impl Users {
 }
 
 impl World<'_> {
+    /// Handles a `live` push. A subscriber that gets only counts keeps no list, so the edge alone must correct its
+    /// count.
+    pub(crate) fn on_live(&mut self, user: usize, room: String) {
+        let has_no_list = |roster: &Roster| roster.count.is_some() && roster.state == State::Listed;
+        if !self.users.users[user].rosters.get(&room).is_some_and(has_no_list) {
+            self.list_presence(user, room);
+        }
+    }
+
     /// Lists a room's users from the start, if the user tracks them.
     pub(crate) fn list_presence(&mut self, user: usize, room: String) {
         match self.users.users[user].rosters.get_mut(&room) {
