@@ -138,7 +138,9 @@ pub(super) fn query(
     };
     let Some(id) = readable(chat, asker, room, answer) else { return Ok(()) };
     match (query, asker) {
-        (Some(Query::History { from, limit, .. }), _) => return history(chat, id, (from, limit), blocks, answer),
+        (Some(Query::History { from, limit, .. }), _) => {
+            return history(chat, id, (from, limit), blocks, answer);
+        }
         (Some(Query::Page(page)), Some(Asker { user, wants_annotations: true, .. })) => {
             return chat.annotated_page((id, user), &page, blocks, answer);
         }

@@ -43,7 +43,9 @@ fn check_history(chat: &Chat) -> Result<(), Malformed> {
     for id in 0..chat.rooms.len() {
         // History must reach back to the anchor at the cut, or to the first message.
         let room = number(forest, id);
-        require(tables::room(forest, id).head == 0 || oldest[room as usize] <= (forest.first(room) - 1).max(1))?;
+        require(
+            tables::room(forest, id).head == 0 || oldest[room as usize] <= (forest.first(room) - 1).max(1),
+        )?;
     }
     for slot in 0..chat.limits.threads {
         let lane = lane(forest, slot);
@@ -59,7 +61,8 @@ fn check_history(chat: &Chat) -> Result<(), Malformed> {
 fn claimed(chat: &Chat) -> Result<u64, Malformed> {
     // Includes the anchor record at the cut.
     let up_to = |last: u64, room: u32| last + 2 - chat.forest.first(room).max(2);
-    let rooms = (0..chat.rooms.len()).map(|id| up_to(tables::room(&chat.forest, id).head, number(&chat.forest, id)));
+    let rooms =
+        (0..chat.rooms.len()).map(|id| up_to(tables::room(&chat.forest, id).head, number(&chat.forest, id)));
     let mut sum = rooms.fold(0, u64::saturating_add);
     for slot in 0..chat.limits.threads {
         let Some(thread) = tables::thread(&chat.forest, slot)? else { continue };
@@ -129,7 +132,10 @@ fn restore_keys(chat: &mut Chat) -> Result<(), Malformed> {
 fn restore_presence(chat: &mut Chat) -> Result<(), Malformed> {
     for slot in chat.forest.used_slots(tables::PEOPLE) {
         if let Some(person) = tables::person(&chat.forest, slot)? {
-            require(person.room < chat.rooms.len() && !rows::details(&chat.forest, person.room).has(rows::DELETED))?;
+            require(
+                person.room < chat.rooms.len()
+                    && !rows::details(&chat.forest, person.room).has(rows::DELETED),
+            )?;
             require(chat.presence.restore_person(slot, person.room, person.name))?;
         }
     }

@@ -192,7 +192,13 @@ impl Dedup {
     }
 
     /// The first result of this author's key in a room. Keys up to position `base` are of a deleted room.
-    pub(super) fn find(&self, (room, base): (RoomId, u64), tenant: TenantId, name: &str, key: Key) -> Option<&Used> {
+    pub(super) fn find(
+        &self,
+        (room, base): (RoomId, u64),
+        tenant: TenantId,
+        name: &str,
+        key: Key,
+    ) -> Option<&Used> {
         let author = self.author(tenant, name)?;
         self.find_slot((room, base), author, key).map(|slot| &self.used[slot as usize])
     }
@@ -351,7 +357,10 @@ impl Dedup {
     fn find_slot(&self, (room, base): (RoomId, u64), author: u32, key: Key) -> Option<u32> {
         self.index.find(self.hash(room, author, &key.0), |slot| {
             let used = &self.used[slot as usize];
-            used.room.get() == room && used.author.get() == author && used.key == key.0 && used.seq.get() > base
+            used.room.get() == room
+                && used.author.get() == author
+                && used.key == key.0
+                && used.seq.get() > base
         })
     }
 

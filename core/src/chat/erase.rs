@@ -106,7 +106,8 @@ impl Chat {
             return Err(refused(ErrorCode::StorageFull));
         }
         let position = base + erase.seq;
-        let (key, edits) = (HistoryKey { room: number(&self.forest, id), seq: position }, self.edit_count(id, position));
+        let (key, edits) =
+            (HistoryKey { room: number(&self.forest, id), seq: position }, self.edit_count(id, position));
         if (edits > 0 && !self.forest.can_erase(1 + edits)) || !self.forest.erase(key) {
             return Err(refused(ErrorCode::TooManyErasures));
         }

@@ -42,7 +42,12 @@ impl Scratch {
 
     /// Encodes an entry as the history record at this room number and position. `others` counts the room's entries
     /// so far that are not messages.
-    pub(super) fn record(&mut self, (room, seq): (u32, u64), message: &MessageEvent<'_>, others: u64) -> Record<'_> {
+    pub(super) fn record(
+        &mut self,
+        (room, seq): (u32, u64),
+        message: &MessageEvent<'_>,
+        others: u64,
+    ) -> Record<'_> {
         let Self { meta, content } = self;
         meta.clear();
         meta.extend_from_slice(&message.op.to_le_bytes());

@@ -46,14 +46,18 @@ use crate::store::forest::Forest;
 use crate::store::history::reader::Blocks;
 use crate::store::layout::Layout;
 use crate::types::{FIRST_RELEASE, TenantId};
-use crate::wire::chat::{COMMANDS_MAX, CONTENT_TYPE_MAX, Command, Outcome, ROOM_NAME_MAX, RoomEvent, USER_NAME_MAX};
+use crate::wire::chat::{
+    COMMANDS_MAX, CONTENT_TYPE_MAX, Command, Outcome, ROOM_NAME_MAX, RoomEvent, USER_NAME_MAX,
+};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::entry::Digest;
 use crate::wire::rooms::{Action, Context, ROOMS_RELEASE, Role, RoomCommand, Subject};
 
 pub use self::erase::erased_seq;
 pub use self::inspect::{RoomView, Usage};
-pub use self::names::{check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name};
+pub use self::names::{
+    check_new_user_name, direct_room_id, is_new_user_name, is_room_id, is_room_name, is_user_name,
+};
 pub use self::shape::{forest_shape, shape_is_sane};
 pub use crate::shard::limits::{LIMITS, Limits};
 
@@ -160,8 +164,12 @@ impl Chat {
             Action::Plain(Command::Publish(ref publish)) => self.publish(turn, publish, feed),
             Action::Plain(Command::Erase(ref erase)) => self.erase(turn, erase, Role::None, feed),
             Action::Plain(Command::Retain(ref retain)) => self.retain(turn, retain),
-            Action::Plain(Command::Enter { tenant, room, user }) => self.enter(turn, tenant, room, user, feed),
-            Action::Plain(Command::Leave { tenant, room, user }) => self.leave(turn, tenant, room, user, feed),
+            Action::Plain(Command::Enter { tenant, room, user }) => {
+                self.enter(turn, tenant, room, user, feed)
+            }
+            Action::Plain(Command::Leave { tenant, room, user }) => {
+                self.leave(turn, tenant, room, user, feed)
+            }
             Action::Moderate(ref erase) => self.erase(turn, erase, Role::Moderator, feed),
             _ if !self.is_managed() => Err(turn.refused(ErrorCode::UpgradePending)),
             Action::Entry(ref entry, ref change) => self.change(turn, entry, change, feed),
@@ -346,7 +354,9 @@ impl Machine for Chat {
     }
 
     fn restore(&mut self, forest: Forest) -> Result<(), Malformed> {
-        checkpoint::require(forest.shape() == self.forest.shape() && Self::check_tables(self.formatted, &forest))?;
+        checkpoint::require(
+            forest.shape() == self.forest.shape() && Self::check_tables(self.formatted, &forest),
+        )?;
         *self = Self::over(self.formatted, self.seed, forest);
         checkpoint::restore(self)
     }

@@ -21,7 +21,8 @@ pub fn is_room_name(name: &str) -> bool {
 /// Whether `id` is a room name or the id of a direct room: `@` and 32 lower-case hexadecimal digits.
 #[must_use]
 pub fn is_room_id(id: &str) -> bool {
-    let is_digest = |text: &str| text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    let is_digest =
+        |text: &str| text.len() == 32 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     id.strip_prefix(DIRECT).map_or_else(|| is_room_name(id), is_digest)
 }
 

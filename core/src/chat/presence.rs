@@ -125,7 +125,8 @@ impl Presence {
                 return;
             }
             let person = self.people[self.stays[slot as usize].person as usize];
-            if self.stay_slots.is_taken(slot) && person.room == room && self.end(forest, slot) == Change::User {
+            if self.stay_slots.is_taken(slot) && person.room == room && self.end(forest, slot) == Change::User
+            {
                 gone(person.user.as_str());
             }
         }

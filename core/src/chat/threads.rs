@@ -225,7 +225,8 @@ impl Chat {
         if parent == 0 {
             return Ok(());
         }
-        let (room, parent) = (tables::room(&self.forest, id), parent.saturating_add(rows::base(&self.forest, id)));
+        let (room, parent) =
+            (tables::room(&self.forest, id), parent.saturating_add(rows::base(&self.forest, id)));
         if !(self.first(id)..=room.head).contains(&parent) {
             return Err(ErrorCode::ParentUnknown);
         }
@@ -262,8 +263,10 @@ impl Chat {
     pub fn threads(&self) -> Vec<(&str, u64, u64, u64)> {
         let threads = self.threads.slots.iter().filter_map(|slot| row(&self.forest, slot));
         let of_existing_rooms = threads.filter_map(|row| {
-            let (room, base) = (tables::room_name(&self.forest, row.room.get()), rows::base(&self.forest, row.room.get()));
-            (row.parent.get() > base).then(|| (room, row.parent.get() - base, row.count.get(), row.last.get() - base))
+            let (room, base) =
+                (tables::room_name(&self.forest, row.room.get()), rows::base(&self.forest, row.room.get()));
+            (row.parent.get() > base)
+                .then(|| (room, row.parent.get() - base, row.count.get(), row.last.get() - base))
         });
         of_existing_rooms.collect()
     }

@@ -93,6 +93,7 @@ impl Edge {
                 self.auth.holders.add(connection, transport, user.as_ref());
                 client.user = user;
                 self.connections.insert(connection, client);
+                self.watch_inbox(connection);
                 self.schedule_check(connection);
                 if transport == Transport::Line {
                     self.line_opened(connection, effects);
@@ -163,6 +164,7 @@ impl Edge {
         while let Some(room) = self.connections.get(&connection).and_then(last_room) {
             self.unsubscribe(connection, room);
         }
+        self.unwatch_inbox(connection);
         let Some(mut client) = self.connections.remove(&connection) else { return };
         if client.questions > 0 {
             self.reads.forget(|reader, _| reader == Some(connection));

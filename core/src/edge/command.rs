@@ -6,10 +6,11 @@ use alloc::boxed::Box;
 
 use super::body::check_portable;
 use super::envelope::{Envelope, Members, bad_id};
+use super::managed::parse::{self as managed, Managed, TenantMethod};
 use super::page;
 use super::refusal::Refusal;
 use crate::errors::ErrorCode;
-use crate::types::ClusterId;
+use crate::types::{ClusterId, ShardId};
 use crate::wire::chat::{Key, USER_NAME_MAX};
 use crate::wire::page::Span;
 
@@ -33,6 +34,7 @@ pub(super) enum Method<'a> {
     Whoami,
     Status,
     InRoom(Cow<'a, str>, RoomMethod<'a>),
+    InTenant(TenantMethod<'a>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub(super) enum RoomMethod<'a> {
         since: Since,
         /// The client prefers counts to single presence changes while the room is large.
         counts: bool,
+        /// The parent of the only thread to follow, or zero.
+        thread: u64,
     },
     Unsubscribe,
     Publish(NewMessage<'a>),
@@ -55,6 +59,8 @@ pub(super) enum RoomMethod<'a> {
         thread: u64,
         span: Span,
         limit: u32,
+        /// Only messages, with their latest edits and their reactions.
+        is_current: bool,
         read: Reading,
     },
     Presence {
@@ -62,6 +68,7 @@ pub(super) enum RoomMethod<'a> {
         page: Option<(Cow<'a, str>, u32)>,
         read: Reading,
     },
+    Managed(Box<Managed<'a>>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +95,7 @@ impl Reading {
             Some("linearizable") => true,
             Some(_) => return Err(Refusal::of_member("consistency", "must be local or linearizable")),
         };
-        Ok(Self { floor: members.number("floor")?.unwrap_or(0), linearizable })
+        Ok(Self { floor: members.floor()?, linearizable })
     }
 }
 
@@ -108,8 +115,9 @@ pub(super) enum Since {
 pub(super) const PAGE_MAX: u32 = 200;
 
 /// Parses a JSON envelope into its id, which is zero if it has no valid one, and its command.
-pub(super) fn parse_json(bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
-    let Some(envelope) = Envelope::parse(bytes) else { return (0, Err(ErrorCode::Malformed.into())) };
+pub(super) fn parse_for(shard: ShardId, bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
+    let Some(mut envelope) = Envelope::parse(bytes) else { return (0, Err(ErrorCode::Malformed.into())) };
+    envelope.method.iter_mut().for_each(|members| members.shard = shard);
     let id = match envelope.id() {
         Ok(id) => id,
         Err(refusal) => return (0, Err(refusal)),
@@ -125,13 +133,20 @@ pub(super) fn parse_json(bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
     (id, method.and_then(|method| on_behalf(envelope.acting()?, method)))
 }
 
+#[cfg(test)]
+pub(super) fn parse_json(bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
+    parse_for(ShardId(1), bytes)
+}
+
 fn on_behalf<'a>(acting: Option<Cow<'a, str>>, method: Method<'a>) -> Result<Method<'a>, Refusal> {
     match (acting, method) {
         (None, method) | (_, method @ Method::Ping) => Ok(method),
         // Tokens, subscriptions and presence belong to the connection.
-        (_, Method::Refresh { .. } | Method::InRoom(_, RoomMethod::Subscribe { .. } | RoomMethod::Unsubscribe)) => {
-            Err(Refusal::of_member("as", "does not apply to this method; give it in `connect`"))
-        }
+        (
+            _,
+            Method::Refresh { .. }
+            | Method::InRoom(_, RoomMethod::Subscribe { .. } | RoomMethod::Unsubscribe),
+        ) => Err(Refusal::of_member("as", "does not apply to this method; give it in `connect`")),
         (Some(name), method) => Ok(Method::As(name, Box::new(method))),
     }
 }
@@ -148,16 +163,19 @@ fn method<'a>(members: &Members<'a>) -> Result<Method<'a>, Refusal> {
                 cluster.transpose().map_err(|_| Refusal::of_member("cluster", "must be hexadecimal"))?;
             Method::Connect {
                 token: members.required("token", Members::text)?,
-                floor: members.number("floor")?.unwrap_or(0),
+                floor: members.floor()?,
                 cluster: cluster.map(ClusterId),
             }
         }
-        _ => Method::InRoom(members.required("room", Members::text)?, room_method(members)?),
+        _ => match managed::tenant_method(members)? {
+            Some(method) => Method::InTenant(method),
+            None => Method::InRoom(members.required("room", Members::text)?, room_method(members)?),
+        },
     })
 }
 
 fn room_method<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
-    let key = || members.text("key")?.map(|text| parse_key(&text)).transpose();
+    let key = || parse_keys(members);
     Ok(match members.name {
         "publish" => {
             let body = members.json("body").ok_or(ErrorCode::BodyMissing)?;
@@ -181,7 +199,7 @@ fn room_method<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
             let page = is_paged.then(|| (after.unwrap_or_default(), limit.unwrap_or(u32::MAX)));
             RoomMethod::Presence { page, read: Reading::parse(members)? }
         }
-        _ => return Err(ErrorCode::UnknownMethod.into()),
+        _ => RoomMethod::Managed(Box::new(managed::room_method(members)?)),
     })
 }
 
@@ -199,7 +217,24 @@ fn subscribe<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
         Some("counts") => true,
         Some(_) => return Err(Refusal::of_member("presence", "must be users or counts")),
     };
-    Ok(RoomMethod::Subscribe { since, counts })
+    let thread = match (members.number("thread")?, since) {
+        (Some(0), _) => return Err(ErrorCode::ParentUnknown.into()),
+        (Some(_), Since::Last(_)) => {
+            return Err(Refusal::of_member("last", "cannot be combined with `thread`"));
+        }
+        (thread, _) => thread.unwrap_or(0),
+    };
+    Ok(RoomMethod::Subscribe { since, counts, thread })
+}
+
+/// Parses a command's `key` or `idempotency_key`, if it has one.
+pub(super) fn parse_keys(members: &Members<'_>) -> Result<Option<Key>, Refusal> {
+    match (members.text("key")?, members.text("idempotency_key")?) {
+        (Some(_), Some(_)) => Err(Refusal::of_member("idempotency_key", "cannot be combined with `key`")),
+        (_, Some(text)) if text.is_empty() => Err(Refusal::of_member("idempotency_key", "must not be empty")),
+        (_, Some(text)) => Ok(Some(Key::opaque(&text))),
+        (key, None) => key.map(|text| parse_key(&text)).transpose(),
+    }
 }
 
 /// Parses an idempotency key: 32 hexadecimal digits, with any hyphens, or a ULID's 26 characters.
@@ -214,7 +249,9 @@ pub(super) fn parse_key(text: &str) -> Result<Key, Refusal> {
     } else {
         None
     };
-    key.map(|key| Key(key.to_be_bytes())).ok_or(ErrorCode::KeyInvalid.into())
+    let key = key.map(|key| Key(key.to_be_bytes())).ok_or(ErrorCode::KeyInvalid)?;
+    // The shard would take such a time for the mark of an `idempotency_key`.
+    if key.is_opaque() { Err(ErrorCode::KeyFromFuture.into()) } else { Ok(key) }
 }
 
 #[cfg(test)]

@@ -92,6 +92,12 @@ pub(super) struct Subscription {
     /// A read of its next page is in flight.
     pub(super) asked: bool,
     pub(super) presence: PresenceCursor,
+    /// The room's epoch, once it is open.
+    pub(super) epoch: u64,
+    /// The op of its last page, at which the shard allowed the user to read the room.
+    pub(super) confirmed: u64,
+    /// The parent of the only thread that it follows, or zero.
+    pub(super) thread: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +161,11 @@ impl Connection {
         let user = self.user.as_ref();
         let tenant = user.map(|user| u64::from(user.tenant.0));
         // A server token sends the commands of many users.
-        Payer { user: user.filter(|user| !user.is_admin).map(|user| user.bucket), tenant, source: self.source }
+        Payer {
+            user: user.filter(|user| !user.is_admin).map(|user| user.bucket),
+            tenant,
+            source: self.source,
+        }
     }
 
     /// Whether messages are shown with their time.

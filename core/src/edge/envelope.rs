@@ -4,6 +4,7 @@
 //! and without allocation, and are given their types afterwards.
 
 use alloc::borrow::Cow;
+use alloc::collections::BTreeMap;
 use core::fmt;
 
 use serde::Deserialize;
@@ -11,22 +12,23 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use serde_json::value::RawValue;
 
 use super::refusal::Refusal;
+use crate::types::ShardId;
 
 /// Maximum number of members of one method.
-const MEMBERS_MAX: usize = 10;
+const MEMBERS_MAX: usize = 12;
 
 type Signature = (&'static str, &'static [&'static str]);
 
 /// Each method with its members.
 const METHODS: &[Signature] = &[
-    ("publish", &["room", "key", "body", "parent", "expect_seq"]),
-    ("connect", &["token", "floor", "cluster"]),
+    ("publish", &["room", "key", "body", "parent", "expect_seq", "idempotency_key"]),
+    ("connect", &["token", "floor", "floors", "cluster"]),
     ("refresh", &["token"]),
     ("ping", &[]),
     ("room_open", &["room"]),
-    ("subscribe", &["room", "since", "last", "presence"]),
+    ("subscribe", &["room", "since", "last", "presence", "thread"]),
     ("unsubscribe", &["room"]),
-    ("erase", &["room", "key", "seq"]),
+    ("erase", &["room", "key", "idempotency_key", "seq"]),
     (
         "history",
         &[
@@ -38,13 +40,56 @@ const METHODS: &[Signature] = &[
             "since_time",
             "until_time",
             "limit",
+            "current",
             "floor",
+            "floors",
             "consistency",
         ],
     ),
-    ("presence", &["room", "floor", "consistency", "after", "limit"]),
+    ("presence", &["room", "floor", "floors", "consistency", "after", "limit"]),
     ("whoami", &[]),
     ("status", &[]),
+    (
+        "room_create",
+        &[
+            "room",
+            "key",
+            "idempotency_key",
+            "kind",
+            "members",
+            "title",
+            "meta",
+            "slow_mode",
+            "retain_bytes",
+            "retain_until_read",
+            "immutable",
+        ],
+    ),
+    (
+        "room_update",
+        &[
+            "room",
+            "key",
+            "idempotency_key",
+            "title",
+            "meta",
+            "slow_mode",
+            "retain_bytes",
+            "retain_until_read",
+            "immutable",
+        ],
+    ),
+    ("room_delete", &["room"]),
+    ("room_info", &["room", "floor", "floors", "consistency"]),
+    ("direct_open", &["users"]),
+    ("member_set", &["room", "key", "idempotency_key", "user", "role", "muted"]),
+    ("member_remove", &["room", "key", "idempotency_key", "user"]),
+    ("members", &["room", "after", "limit", "floor", "floors", "consistency"]),
+    ("edit", &["room", "key", "idempotency_key", "seq", "body"]),
+    ("react", &["room", "key", "idempotency_key", "seq", "emoji", "remove"]),
+    ("rooms", &["before", "limit", "floor", "floors", "consistency"]),
+    ("read", &["room", "seq"]),
+    ("revoke", &["user", "all"]),
 ];
 
 #[derive(Debug, Default)]
@@ -88,10 +133,13 @@ impl<'a> Envelope<'a> {
     /// The user that `as` names, beside the method or among its members.
     pub(super) fn acting(&self) -> Result<Option<Cow<'a, str>>, Refusal> {
         let inner = self.method.as_ref().and_then(|members| members.acting);
-        let mut given = [self.acting, inner].into_iter().flatten().map(RawValue::get).filter(|json| *json != "null");
+        let mut given =
+            [self.acting, inner].into_iter().flatten().map(RawValue::get).filter(|json| *json != "null");
         match (given.next(), given.next()) {
             (Some(_), Some(_)) => Err(Refusal::of_member("as", "is given twice")),
-            (json, _) => json.map(|json| unquote(json).ok_or(Refusal::of_member("as", "must be a string"))).transpose(),
+            (json, _) => {
+                json.map(|json| unquote(json).ok_or(Refusal::of_member("as", "must be a string"))).transpose()
+            }
         }
     }
 }
@@ -146,12 +194,14 @@ pub(super) struct Members<'a> {
     values: [Option<&'a RawValue>; MEMBERS_MAX],
     /// The member `as`, which every method has. Ignoring it would run a command with a server's authority.
     acting: Option<&'a RawValue>,
+    /// The shard that the command goes to.
+    pub(super) shard: ShardId,
     mistake: Option<Refusal>,
 }
 
 impl<'a> Members<'a> {
     fn of((name, names): Signature) -> Self {
-        Self { name, names, values: [None; MEMBERS_MAX], acting: None, mistake: None }
+        Self { name, names, values: [None; MEMBERS_MAX], acting: None, shard: ShardId(1), mistake: None }
     }
 
     /// A member's JSON text, even if it is null.
@@ -160,7 +210,8 @@ impl<'a> Members<'a> {
         self.values[at].map(RawValue::get)
     }
 
-    fn given(&self, member: &'static str) -> Option<&'a str> {
+    /// A member's JSON text, unless it is null.
+    pub(super) fn given(&self, member: &'static str) -> Option<&'a str> {
         self.json(member).filter(|json| *json != "null")
     }
 
@@ -171,11 +222,23 @@ impl<'a> Members<'a> {
 
     /// A whole number, written as a JSON number or as a string.
     pub(super) fn number(&self, member: &'static str) -> Result<Option<u64>, Refusal> {
-        let parse = |json: &str| {
-            let number = json.parse().ok().or_else(|| unquote(json)?.parse().ok());
-            number.ok_or(Refusal::of_member(member, "must be a whole number from 0 to 2^64 - 1"))
-        };
-        self.given(member).map(parse).transpose()
+        let wrong = Refusal::of_member(member, "must be a whole number from 0 to 2^64 - 1");
+        self.given(member).map(|json| whole_number(json).ok_or(wrong)).transpose()
+    }
+
+    pub(super) fn flag(&self, member: &'static str) -> Result<Option<bool>, Refusal> {
+        let wrong = Refusal::of_member(member, "must be true or false");
+        self.given(member).map(|json| json.parse().map_err(|_| wrong)).transpose()
+    }
+
+    /// The higher of `floor` and this shard's entry in `floors`, or zero.
+    pub(super) fn floor(&self) -> Result<u64, Refusal> {
+        let wrong = Refusal::of_member("floors", "must be an object from shard numbers to ops");
+        let floors: Option<BTreeMap<u32, &RawValue>> =
+            self.given("floors").map(serde_json::from_str).transpose().map_err(|_| wrong)?;
+        let own = floors.and_then(|floors| floors.get(&self.shard.0).copied());
+        let own = own.map(|op| whole_number(op.get()).ok_or(wrong)).transpose()?;
+        Ok(self.number("floor")?.max(own).unwrap_or(0))
     }
 
     /// A number that is capped at `most`.
@@ -202,6 +265,10 @@ impl<'a> Members<'a> {
     fn not_an_object<E>(self) -> Result<Option<Self>, E> {
         Ok(Some(Self { mistake: Some(Refusal::of_member(self.name, NOT_AN_OBJECT)), ..self }))
     }
+}
+
+fn whole_number(json: &str) -> Option<u64> {
+    json.parse().ok().or_else(|| unquote(json)?.parse().ok())
 }
 
 const NOT_AN_OBJECT: &str = "must be an object";

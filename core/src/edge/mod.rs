@@ -9,6 +9,7 @@
 //! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
 //! | `rooms` | subscriptions and fan-out |
 //! | `presence` | rosters, presence pushes, reports to the shard |
+//! | `managed` | private rooms, members, edits, reactions and the inbox |
 //! | `serve`, `page`, `erase` | handling of client commands |
 //! | `envelope`, `command`, `body` | parsing of JSON commands |
 //! | `text`, `refusal` | encoding of replies and errors |
@@ -29,6 +30,7 @@ mod feed;
 mod line;
 mod liveness;
 pub mod loads;
+mod managed;
 mod page;
 mod presence;
 mod rate;
@@ -253,6 +255,7 @@ pub struct Edge {
     rates: RateLimiter,
     drain: Option<Drain>,
     presence: Presence,
+    managed: managed::State,
     /// Connections that need attention at the end of the turn.
     touched: Vec<ConnectionId>,
     /// Reusable encoding buffers.
@@ -307,6 +310,7 @@ impl Edge {
             rates: RateLimiter::default(),
             drain: None,
             presence: Presence::default(),
+            managed: managed::State::default(),
             touched: Vec::new(),
             scratch: Vec::new(),
             shared: Vec::new(),
@@ -374,6 +378,7 @@ impl Edge {
         }
         self.admission.arriving.clear();
         self.push_changed_rooms(effects);
+        self.push_inboxes(effects);
         for at in 0..self.touched.len() {
             self.run_lines(self.touched[at], effects);
         }
@@ -407,7 +412,13 @@ impl Edge {
         let again = [self.session.deadline(), self.reads.deadline()].into_iter().flatten().min();
         let again = again.map(|at| (at, EdgeTimer::Resend));
         let drain = self.drain.as_ref().map(|drain| drain.next_step);
-        let clients = [self.checks.deadline(), self.wakeups.deadline(), drain, self.auth.holders.deadline(self.now)];
+        let clients = [
+            self.checks.deadline(),
+            self.wakeups.deadline(),
+            drain,
+            self.auth.holders.deadline(self.now),
+            self.managed.deadline(),
+        ];
         let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
         [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
             .into_iter()
@@ -436,10 +447,10 @@ impl Edge {
     }
 
     /// Readiness: the session is registered, the primary is reachable and has a quorum, the feed has
-    /// started, and the edge is not draining.
+    /// started, the revocations are loaded, and the edge is not draining.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.session.hears_primary(self.now.mono) && self.feed.cursor > 0 && self.drain.is_none()
+        self.session.hears_primary(self.now.mono) && self.knows_shard() && self.drain.is_none()
     }
 
     /// Whether the shard refused this edge because it has reached its edge limit.
@@ -480,7 +491,9 @@ impl Edge {
                     }
                     self.report_presence();
                 }
-                Answered::Reply { waiters, since } => self.answered(frame, waiters, since, effects),
+                Answered::Reply { waiters, since, request } => {
+                    self.answered(frame, (waiters, &request), since, effects)
+                }
             },
             Command::PongClient => {
                 self.session.on_pong_client(frame, self.now.mono, &self.pool, effects);
@@ -495,6 +508,7 @@ impl Edge {
                 Step::Take => self.on_events(frame.body(), header.op.get(), effects),
                 Step::Reset => {
                     self.reload_rosters(cursor);
+                    self.reload_managed();
                     self.feed_was_reset();
                 }
                 Step::Gap => self.feed.follow_due = true,
@@ -581,6 +595,8 @@ impl Edge {
                     self.check_clients(effects);
                     self.wake_lines();
                     self.drain_step(effects);
+                    self.ask_for_revocations(effects);
+                    self.push_inboxes(effects);
                 }
             }
         }

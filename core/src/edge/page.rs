@@ -12,10 +12,11 @@ use super::refusal::Refusal;
 use super::{Edge, text};
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
-use crate::types::ConnectionId;
-use crate::wire::chat::{AnswerHead, MessageEvent, RoomEvent};
+use crate::types::{ConnectionId, ShardId};
+use crate::wire::chat::{AnswerHead, KIND_MESSAGE, MessageEvent, RoomEvent};
 use crate::wire::codec::Reader;
 use crate::wire::page::Span;
+use crate::wire::rooms::Annotation;
 
 /// Default page size, in messages.
 const PAGE: u32 = 50;
@@ -58,6 +59,7 @@ pub(super) fn parse_json<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Re
         thread: thread_of(members.number("thread")?)?,
         span,
         limit: members.count("limit", PAGE_MAX)?.unwrap_or(PAGE),
+        is_current: members.flag("current")? == Some(true),
         read: Reading::parse(members)?,
     })
 }
@@ -82,7 +84,13 @@ pub(super) fn parse_line<'a>(parent: Option<u64>, rest: &str) -> Result<RoomMeth
         return Err(ErrorCode::Malformed.into());
     }
     let span = span.unwrap_or(Span::Newest);
-    Ok(RoomMethod::History { thread, span, limit: limit.min(PAGE_MAX), read: Reading::default() })
+    Ok(RoomMethod::History {
+        thread,
+        span,
+        limit: limit.min(PAGE_MAX),
+        is_current: false,
+        read: Reading::default(),
+    })
 }
 
 impl Edge {
@@ -90,7 +98,7 @@ impl Edge {
     pub(super) fn history_page(
         &mut self,
         connection: ConnectionId,
-        (id, thread): (u64, u64),
+        (id, thread, is_current): (u64, u64, bool),
         head: &AnswerHead,
         mut reader: Reader<'_>,
         effects: &mut EdgeEffects,
@@ -104,7 +112,9 @@ impl Edge {
         let Some(client) = self.connections.get(&connection) else { return };
         let (transport, op, is_timed) = (client.transport, client.floor, client.is_timed());
         let mut messages = Vec::new();
-        while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
+        while messages.len() < head.count as usize
+            && let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader)
+        {
             messages.push(message);
         }
         messages.sort_unstable_by_key(|message| message.seq);
@@ -119,7 +129,14 @@ impl Edge {
             }
             return;
         }
-        self.frame_for(connection, |out, _| write(out, (id, op), thread, head, &messages), effects);
+        let annotations: Vec<Annotation<'_>> =
+            core::iter::from_fn(|| Annotation::decode(&mut reader).ok()).collect();
+        let shard = self.config.shard;
+        let write = |out: &mut Vec<u8>, _| {
+            write_head(out, (id, shard, op), thread, head);
+            write_messages(out, (shard, thread), &messages, is_current.then_some(&annotations));
+        };
+        self.frame_for(connection, write, effects);
         self.close_if_http(connection, effects);
     }
 }
@@ -150,19 +167,12 @@ fn write_more(out: &mut Vec<u8>, thread: u64, head: &AnswerHead, messages: &[Mes
     }
 }
 
-fn write(
-    out: &mut Vec<u8>,
-    (id, op): (u64, u64),
-    thread: u64,
-    head: &AnswerHead,
-    messages: &[MessageEvent<'_>],
-) {
+fn write_head(out: &mut Vec<u8>, (id, shard, op): (u64, ShardId, u64), thread: u64, head: &AnswerHead) {
     out.push(b'{');
     text::id(out, id);
     text::text(out, "\"history\":{\"epoch\":");
     text::big(out, head.epoch);
-    text::text(out, ",\"op\":");
-    text::big(out, op);
+    text::op(out, shard, op);
     text::text(out, ",\"first\":");
     text::big(out, head.first);
     text::text(out, ",\"head\":");
@@ -181,14 +191,65 @@ fn write(
     }
     text::text(out, if head.older { ",\"older\":true" } else { ",\"older\":false" });
     text::text(out, if head.more { ",\"newer\":true" } else { ",\"newer\":false" });
-    text::text(out, ",\"messages\":[");
-    for (at, message) in messages.iter().enumerate() {
-        if at > 0 {
-            out.push(b',');
+}
+
+/// Ends a page. With annotations it has only messages, and says which positions it covers.
+fn write_messages(
+    out: &mut Vec<u8>,
+    (shard, thread): (ShardId, u64),
+    messages: &[MessageEvent<'_>],
+    annotations: Option<&Vec<Annotation<'_>>>,
+) {
+    if let (Some(_), Some(first), Some(last)) = (annotations, messages.first(), messages.last()) {
+        for (name, message) in [("from", first), ("to", last)] {
+            text::big(text::member(out, name), if thread > 0 { message.thread.seq } else { message.seq });
         }
-        text::event(out, message);
+    }
+    text::text(out, ",\"messages\":[");
+    for message in messages {
+        match annotations {
+            None => text::event(text::item(out), shard, message),
+            Some(all) if message.kind == KIND_MESSAGE => {
+                write_current(text::item(out), shard, message, all.iter().find(|one| one.seq == message.seq));
+            }
+            Some(_) => {}
+        }
     }
     text::text(out, "]}}");
+}
+
+/// Writes a message with the body of its latest edit, and with its reactions.
+pub(super) fn write_current(
+    out: &mut Vec<u8>,
+    shard: ShardId,
+    message: &MessageEvent<'_>,
+    annotation: Option<&Annotation<'_>>,
+) {
+    let edit = annotation.and_then(|annotation| annotation.edit);
+    let (content_type, body) =
+        edit.map_or((message.content_type, message.body), |edit| (edit.content_type, edit.body));
+    text::event(out, shard, &MessageEvent { content_type, body, ..*message });
+    // Reopens the object.
+    out.pop();
+    if let Some(edit) = edit {
+        text::member(out, "edited").push(b'{');
+        text::big(text::member(out, "seq"), edit.seq);
+        text::big(text::member(out, "time"), edit.time);
+        out.push(b'}');
+    }
+    if let Some(reactions) = annotation.map(|annotation| &annotation.reactions).filter(|all| !all.is_empty())
+    {
+        text::member(out, "reactions").push(b'[');
+        for (emoji, count, is_own) in reactions {
+            text::item(out).push(b'{');
+            text::string(text::member(out, "emoji"), emoji);
+            text::number(text::member(out, "count"), u64::from(*count));
+            text::flag(text::member(out, "own"), *is_own);
+            out.push(b'}');
+        }
+        out.push(b']');
+    }
+    out.push(b'}');
 }
 
 #[cfg(test)]

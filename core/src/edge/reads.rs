@@ -7,6 +7,7 @@
 //! committed before its command. A read with a negative answer is suspended, one linearizable read gives all
 //! suspended reads a new floor, and they are repeated.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,19 +15,22 @@ use core::time::Duration;
 use rand_chacha::rand_core::Rng;
 
 use super::Edge;
+use super::auth::User;
 use super::connection::GATHER;
+use super::managed::Held;
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, Instant, ReplicaId, TenantId};
-use crate::wire::chat::{AnswerHead, Key, Query};
+use crate::wire::chat::{AnswerHead, Query};
 use crate::wire::codec::Reader;
 use crate::wire::flags::query::LINEARIZABLE;
 use crate::wire::frame::{Command, Frame};
 use crate::wire::presence::PresenceQuery;
+use crate::wire::rooms::{Asker, RoomQuery};
 
 /// Maximum bytes of an encoded query.
-const QUERY: usize = 256;
+const QUERY: usize = 512;
 /// Maximum reads in flight. The last slot is reserved for a barrier.
 pub(super) const READS_MAX: usize = 1024;
 /// Read slots reserved for subscriptions, so that history requests cannot starve subscribers that are catching
@@ -49,15 +53,20 @@ pub(super) enum Purpose {
         id: u64,
         /// The thread's parent, or zero for the whole room.
         thread: u64,
+        is_current: bool,
     },
     Presence {
         id: u64,
     },
-    /// Looks up the author of a message to be erased.
-    Erase {
+    /// A command that continues with the answer.
+    Held {
         id: u64,
-        seq: u64,
-        key: Key,
+    },
+    /// A page of a connected user's memberships.
+    Memberships,
+    /// A page of the shard's revocations, from this cursor.
+    Revocations {
+        from: u32,
     },
     /// The next page of a room's roster.
     Roster {
@@ -71,9 +80,17 @@ impl Purpose {
     /// The id of the command that the read answers, if it counts against its client's `questions`.
     fn command(self) -> Option<u64> {
         match self {
-            Self::History { id, .. } | Self::Presence { id } | Self::Erase { id, .. } => Some(id),
-            Self::Subscription { .. } | Self::Roster { .. } | Self::Barrier => None,
+            Self::History { id, .. } | Self::Presence { id } | Self::Held { id } => Some(id),
+            _ => None,
         }
+    }
+
+    /// Whether the read waits at the edge for a place in the window.
+    fn is_windowed(self) -> bool {
+        matches!(
+            self,
+            Self::Subscription { .. } | Self::Roster { .. } | Self::Memberships | Self::Revocations { .. }
+        )
     }
 }
 
@@ -81,6 +98,28 @@ impl Purpose {
 pub(super) enum Question<'a> {
     Chat(Query<'a>),
     Presence(PresenceQuery<'a>),
+    Rooms(RoomQuery<'a>),
+}
+
+/// A question, the user that it is asked for, and the command that waits for it.
+#[derive(Debug)]
+pub(super) struct Asking<'a> {
+    pub(super) asker: Option<Asker<'a>>,
+    pub(super) question: Question<'a>,
+    pub(super) held: Option<Box<Held>>,
+}
+
+impl<'a> From<Question<'a>> for Asking<'a> {
+    fn from(question: Question<'a>) -> Self {
+        Self { asker: None, question, held: None }
+    }
+}
+
+impl User {
+    pub(super) fn asks<'a>(&'a self, question: Question<'a>) -> Asking<'a> {
+        let asker = Asker { user: &self.name, is_admin: self.is_admin, wants_annotations: false };
+        Asking { asker: Some(asker), ..question.into() }
+    }
 }
 
 /// Whether a negative answer to a read can be passed on.
@@ -99,6 +138,9 @@ struct Read {
     nonce: u128,
     connection: Option<ConnectionId>,
     purpose: Purpose,
+    held: Option<Box<Held>>,
+    /// Counts the reads that were started.
+    number: u64,
     floor: u64,
     /// The answer must include everything committed when the read started, not only the replica's local state.
     linearizable: bool,
@@ -120,6 +162,7 @@ pub(super) struct Reads {
     /// No read needs a retry before this time.
     due: Instant,
     in_window: usize,
+    started: u64,
     /// Some read may be waiting for a barrier to start.
     wants_barrier: bool,
     /// Connections whose subscriptions are waiting for a read slot, served in FIFO order.
@@ -145,10 +188,24 @@ impl Reads {
         self.list.len()
     }
 
+    pub(super) fn held(&self) -> impl Iterator<Item = &Held> {
+        self.list.iter().filter_map(|read| read.held.as_deref())
+    }
+
+    /// Whether an earlier command of the same connection for the same message is still reading.
+    fn is_overtaking(&self, read: &Read) -> bool {
+        let Some(target) = read.held.as_ref().and_then(|held| held.target()) else { return false };
+        let earlier = self
+            .list
+            .iter()
+            .filter(|other| other.connection == read.connection && other.number < read.number);
+        earlier.filter_map(|other| other.held.as_ref()?.target()).any(|other| other == target)
+    }
+
     fn has_slot(&self, purpose: Purpose) -> bool {
         match purpose {
             Purpose::Barrier => self.list.len() < READS_MAX,
-            Purpose::Subscription { .. } | Purpose::Roster { .. } => self.has_window(),
+            _ if purpose.is_windowed() => self.has_window(),
             _ => self.list.len() < READS_MAX - FOR_SUBSCRIPTIONS,
         }
     }
@@ -167,7 +224,8 @@ impl Reads {
 
 /// Whether a replica that is behind can give this error where the primary would not.
 fn is_negative(error: ErrorCode) -> bool {
-    matches!(error, ErrorCode::RoomUnknown | ErrorCode::PositionAhead | ErrorCode::ParentUnknown)
+    use ErrorCode::{Banned, NotMember, ParentUnknown, PositionAhead, RoomUnknown};
+    matches!(error, RoomUnknown | PositionAhead | ParentUnknown | NotMember | Banned)
 }
 
 impl Edge {
@@ -176,7 +234,7 @@ impl Edge {
         &mut self,
         connection: Option<ConnectionId>,
         purpose: Purpose,
-        question: Question<'_>,
+        Asking { asker, question, held }: Asking<'_>,
         (floor, linearizable): (u64, bool),
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
@@ -184,10 +242,11 @@ impl Edge {
             return Err(ErrorCode::Overloaded);
         }
         let mut draft = self.pool.draft(QUERY).ok_or(ErrorCode::Overloaded)?;
-        let encoded = match question {
+        let encoded = asker.map_or(Ok(()), |asker| asker.encode(&mut draft)).and_then(|()| match question {
             Question::Chat(query) => query.encode(&mut draft),
             Question::Presence(query) => query.encode(&mut draft),
-        };
+            Question::Rooms(query) => query.encode(&mut draft),
+        });
         // Only the room name can make a query too long.
         encoded.map_err(|_| ErrorCode::RoomNameInvalid)?;
         let client = connection.and_then(|connection| self.connections.get_mut(&connection));
@@ -196,14 +255,17 @@ impl Edge {
             client.questions += u32::from(purpose.command().is_some());
         }
         let now = self.now.mono;
+        self.reads.started += 1;
         let read = Read {
             nonce: u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64()),
             connection,
             purpose,
+            held,
+            number: self.reads.started,
             floor,
             linearizable,
             confirmation: if is_confirmed { Confirmation::Given } else { Confirmation::Missing },
-            is_in_window: matches!(purpose, Purpose::Subscription { .. } | Purpose::Roster { .. }),
+            is_in_window: purpose.is_windowed(),
             query: draft.seal(),
             replica: if linearizable { self.session.primary } else { self.feed.replica },
             asked: now,
@@ -228,8 +290,9 @@ impl Edge {
     /// Gives free read slots in turn to the rosters and the connections that are waiting for one.
     pub(super) fn resume_waiting_reads(&mut self, effects: &mut EdgeEffects) {
         self.start_barrier(effects);
+        self.ask_for_revocations(effects);
         while self.reads.has_window() {
-            let has_loaded = self.load_next_roster(effects);
+            let has_loaded = self.load_next_roster(effects) | self.load_next_inbox(effects);
             let Some(connection) = self.reads.has_window().then(|| self.reads.waiting.pop_front()).flatten()
             else {
                 if has_loaded { continue } else { return }
@@ -269,7 +332,8 @@ impl Edge {
         let ready: Vec<usize> = (0..self.reads.list.len()).filter(|at| is_ready(self, *at)).collect();
         // No room has this name. Only the answer's commit number matters.
         let question = Question::Chat(Query::History { tenant: TenantId(0), room: "", from: 0, limit: 0 });
-        if !ready.is_empty() && self.ask(None, Purpose::Barrier, question, (0, true), effects).is_ok() {
+        if !ready.is_empty() && self.ask(None, Purpose::Barrier, question.into(), (0, true), effects).is_ok()
+        {
             ready.into_iter().for_each(|at| self.reads.list[at].confirmation = Confirmation::Pending);
         }
         self.reads.wants_barrier =
@@ -310,7 +374,7 @@ impl Edge {
             let age = now.since(self.reads.list[at].since);
             if age >= self.timeouts.read {
                 let read = self.end_read(at);
-                self.gave_up(read.connection, read.purpose, effects);
+                self.gave_up(&read, effects);
                 // That may have removed other reads too.
                 at = 0;
                 continue;
@@ -337,15 +401,17 @@ impl Edge {
         self.reads.due = self.reads.list.iter().map(|read| read.again).min().unwrap_or_default();
     }
 
-    fn gave_up(&mut self, connection: Option<ConnectionId>, purpose: Purpose, effects: &mut EdgeEffects) {
-        match (connection, purpose) {
+    fn gave_up(&mut self, read: &Read, effects: &mut EdgeEffects) {
+        match (read.connection, read.purpose) {
             (Some(connection), Purpose::Subscription { room }) => {
                 self.subscription_unanswered(connection, room, effects);
             }
-            (Some(connection), _) => self.fail_read(connection, purpose, ErrorCode::Behind, effects),
+            (Some(connection), purpose) => self.fail_read(connection, purpose, ErrorCode::Behind, effects),
             (None, Purpose::Roster { room }) => {
                 self.presence.to_load.insert(room);
             }
+            (None, Purpose::Memberships) => self.on_memberships(&read.query, None),
+            (None, Purpose::Revocations { from }) => self.retry_revocations(from),
             (None, _) => {
                 for read in
                     self.reads.list.iter_mut().filter(|read| read.confirmation == Confirmation::Pending)
@@ -408,6 +474,9 @@ impl Edge {
             self.stats.ignored += 1;
             return;
         };
+        if head.error == Some(ErrorCode::Malformed) && self.ask_without_asker(at, effects) {
+            return;
+        }
         self.reads.leave_window(at);
         let Read { connection, purpose, .. } = self.reads.list[at];
         let is_short = connection.is_some() && self.is_short_for(frame.body().len());
@@ -416,11 +485,16 @@ impl Edge {
             self.end_read(at);
             return self.shed_answer(connection, purpose, effects);
         }
-        let floor = self.presence_floor(&self.reads.list[at].query);
+        let floor = if purpose == Purpose::Memberships {
+            self.managed.inboxes.floor
+        } else {
+            self.presence_floor(&self.reads.list[at].query)
+        };
+        let is_early = self.reads.is_overtaking(&self.reads.list[at]);
         let read = &mut self.reads.list[at];
         read.floor = read.floor.max(floor);
         let is_behind = head.error == Some(ErrorCode::Behind) || commit < read.floor;
-        if is_behind || is_short {
+        if is_behind || is_short || is_early {
             let soon = now.after(read.patience);
             (read.again, read.patience) = (soon, (read.patience * 2).min(self.timeouts.read_retry));
             self.reads.due = self.reads.due.min(soon);
@@ -432,12 +506,29 @@ impl Edge {
             return;
         }
         let read = self.end_read(at);
-        self.use_answer(&read, &head, commit, reader, effects);
+        self.use_answer(read, &head, commit, reader, effects);
+    }
+
+    /// Repeats a query without its user, for a replica of release 0.1.0, which has no private rooms. Returns false
+    /// if it has none, or if such a replica does not know the query either.
+    fn ask_without_asker(&mut self, at: usize, effects: &mut EdgeEffects) -> bool {
+        let (asker, plain) = Asker::split(&self.reads.list[at].query);
+        if asker.is_none() || Query::decode(plain).is_err() {
+            return false;
+        }
+        if let Some(mut draft) = self.pool.draft(QUERY) {
+            draft.extend(plain).expect("it is shorter");
+            let read = &mut self.reads.list[at];
+            // Late answers to the other form must not count.
+            (read.query, read.nonce) = (draft.seal(), read.nonce.wrapping_add(1));
+            effects.push(self.question(&self.reads.list[at]));
+        }
+        true
     }
 
     fn use_answer(
         &mut self,
-        read: &Read,
+        read: Read,
         head: &AnswerHead,
         commit: u64,
         reader: Reader<'_>,
@@ -449,14 +540,22 @@ impl Edge {
         match (read.connection, read.purpose) {
             (_, Purpose::Barrier) => self.pass_barrier(commit, effects),
             (_, Purpose::Roster { room }) => self.roster_page(room, head, commit, reader),
-            (Some(connection), Purpose::History { id, thread }) => {
-                self.history_page(connection, (id, thread), head, reader, effects);
+            (Some(connection), Purpose::History { id, thread, is_current }) => {
+                self.history_page(connection, (id, thread, is_current), head, reader, effects);
             }
             (Some(connection), Purpose::Presence { id }) => {
                 self.list_presence((connection, id), &read.query, head, commit, reader, effects);
             }
-            (Some(connection), Purpose::Erase { id, seq, key }) => {
-                self.erase_what_was_read(connection, (id, seq, key), &read.query, head, reader, effects);
+            (_, Purpose::Memberships) => self.on_memberships(&read.query, Some((head, commit, reader))),
+            (_, Purpose::Revocations { .. }) => self.on_revocations(head, commit, reader, effects),
+            (Some(connection), Purpose::Held { id }) => {
+                self.resume_held(
+                    (connection, id),
+                    *read.held.expect("it holds a command"),
+                    head,
+                    reader,
+                    effects,
+                );
             }
             (Some(connection), Purpose::Subscription { room }) => {
                 self.subscription_page(connection, room, head, commit, reader, effects);

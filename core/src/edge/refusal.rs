@@ -20,11 +20,13 @@ pub(super) struct Refusal {
     pub(super) member: Option<&'static str>,
     /// Replaces the registry's message.
     cause: Option<&'static str>,
+    /// The key was never committed, and never will be.
+    is_not_committed: bool,
 }
 
 impl From<ErrorCode> for Refusal {
     fn from(error: ErrorCode) -> Self {
-        Self { error, seq: 0, retry_after: None, member: None, cause: None }
+        Self { error, seq: 0, retry_after: None, member: None, cause: None, is_not_committed: false }
     }
 }
 
@@ -45,6 +47,16 @@ impl Refusal {
         Self { member: Some(member), ..Self::malformed(cause) }
     }
 
+    pub(super) fn not_committed() -> Self {
+        let cause = "the idempotency key is too old, and the message was not committed; a key must begin with the time \
+                     (UUIDv7), so a random UUIDv4 does not work";
+        Self { is_not_committed: true, ..Self::because(ErrorCode::KeyTooOld, cause) }
+    }
+
+    fn action(&self, usual: &'static str) -> &'static str {
+        if self.is_not_committed { "send it with a new key" } else { usual }
+    }
+
     pub(super) fn rate_limited(wait: Duration) -> Self {
         Self::after(ErrorCode::RateLimited, wait)
     }
@@ -56,7 +68,9 @@ impl Refusal {
     /// The close code that follows this refusal of an HTTP command, or of a token in a header.
     pub(super) fn close_code(&self) -> CloseCode {
         match self.error {
-            ErrorCode::Unauthenticated | ErrorCode::TokenExpired | ErrorCode::TokenRevoked => CloseCode::UNAUTHENTICATED,
+            ErrorCode::Unauthenticated | ErrorCode::TokenExpired | ErrorCode::TokenRevoked => {
+                CloseCode::UNAUTHENTICATED
+            }
             ErrorCode::SigningKeyPending => CloseCode::KEY_PENDING,
             ErrorCode::RateLimited => CloseCode::RATE_LIMITED,
             _ => CloseCode::DONE,
@@ -92,7 +106,8 @@ impl Refusal {
             None => string(out, message),
         }
         text::text(out, ",\"action\":");
-        string(out, entry.action);
+        string(out, self.action(entry.action));
+        text::text(out, if self.is_not_committed { ",\"committed\":false" } else { "" });
         if let Some(member) = self.member {
             text::text(out, ",\"member\":");
             string(out, member);
@@ -118,7 +133,7 @@ impl Refusal {
             number(out, millis(wait));
             return text::text(out, " ms)");
         }
-        for part in [" (", action, ")"] {
+        for part in [" (", self.action(action), ")"] {
             text::text(out, part);
         }
     }

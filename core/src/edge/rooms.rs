@@ -9,16 +9,18 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::command::Since;
-use super::connection::{Connection, Subscription, SubscriptionState};
+use super::connection::{Subscription, SubscriptionState};
 use super::presence::{PresenceCursor, RoomPresence};
 use super::reads::{Purpose, Question};
 use super::refusal::Refusal;
 use super::{Edge, Encoded, encode, line, text};
+use crate::chat::erased_seq;
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
-use crate::types::{ConnectionId, TenantId};
-use crate::wire::chat::{AnswerHead, MessageEvent, Query, RoomEvent};
+use crate::types::{ConnectionId, ShardId, TenantId};
+use crate::wire::chat::{AnswerHead, KIND_ERASURE, KIND_MESSAGE, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
+use crate::wire::rooms::ShardEvent;
 
 /// Messages per page while catching up.
 const CATCH_UP: u32 = 100;
@@ -30,9 +32,8 @@ const PAGES: usize = 4;
 pub(super) struct Room {
     pub(super) tenant: TenantId,
     pub(super) name: Arc<str>,
-    /// Zero until learned from a page or an event.
+    /// The epoch and sequence of the last entry seen on the feed.
     epoch: u64,
-    /// The highest sequence seen on the feed.
     seen: u64,
     pub(super) subscribers: Vec<ConnectionId>,
     pub(super) presence: RoomPresence,
@@ -127,13 +128,13 @@ impl Edge {
         connection: ConnectionId,
         id: u64,
         name: &str,
-        since: Since,
+        (since, thread): (Since, u64),
         wants_counts: bool,
         effects: &mut EdgeEffects,
     ) {
         let Some(client) = self.connections.get(&connection) else { return };
         let Some(user) = client.user.clone() else { return };
-        if !crate::chat::is_room_name(name) {
+        if !crate::chat::is_room_id(name) {
             return self.send_error(connection, id, ErrorCode::RoomNameInvalid, effects);
         }
         let full = client.subscriptions.len() >= self.config.limits.subscriptions as usize;
@@ -159,7 +160,17 @@ impl Edge {
             client.subscriptions.reserve_exact(1);
         }
         let presence = PresenceCursor::new(wants_counts);
-        client.subscriptions.push(Subscription { room: at, slot, next, state, asked: false, presence });
+        client.subscriptions.push(Subscription {
+            room: at,
+            slot,
+            next,
+            state,
+            asked: false,
+            presence,
+            epoch: 0,
+            confirmed: 0,
+            thread,
+        });
         self.touch(connection);
     }
 
@@ -204,6 +215,13 @@ impl Edge {
     pub(super) fn on_events(&mut self, events: &[u8], op: u64, effects: &mut EdgeEffects) {
         let mut reader = Reader::new(events);
         while !reader.is_empty() {
+            if ShardEvent::is_next(&reader)
+                && let Ok(event) = ShardEvent::decode(&mut reader.clone())
+            {
+                reader.long().expect("it was decoded");
+                self.on_shard_event(event, op, effects);
+                continue;
+            }
             match RoomEvent::decode(&mut reader) {
                 Ok(RoomEvent::Message(message)) => self.deliver(&message, op, effects),
                 Ok(RoomEvent::Presence { tenant, room, user, present }) => {
@@ -224,26 +242,29 @@ impl Edge {
     fn deliver(&mut self, message: &MessageEvent<'_>, op: u64, effects: &mut EdgeEffects) {
         let Some(at) = self.rooms.find(message.tenant, message.room) else { return };
         let room = self.rooms.get_mut(at).expect("found");
-        room.seen = room.seen.max(message.seq);
-        room.epoch = message.epoch;
+        (room.epoch, room.seen) = (room.epoch, room.seen).max((message.epoch, message.seq));
+        let shard = self.config.shard;
         let mut encoded = Encoded::default();
         let budget = self.config.limits.send_queue as usize;
         for connection in &room.subscribers {
             let Some(client) = self.connections.get_mut(connection) else { continue };
             let (transport, queued, is_timed) = (client.transport, client.queued, client.is_timed());
             let Some(subscription) = client.subscription(at) else { continue };
-            if subscription.state != SubscriptionState::Live || message.seq < subscription.next {
+            let (position, cursor) = ((message.epoch, message.seq), (subscription.epoch, subscription.next));
+            if subscription.state != SubscriptionState::Live || position < cursor {
+                continue;
+            }
+            if position == cursor && !concerns(subscription.thread, message) {
+                subscription.next += 1;
                 continue;
             }
             let slot = &mut encoded[usize::from(transport == Transport::Line) + usize::from(is_timed)];
             if slot.is_none() {
-                let write = |out: &mut Vec<u8>| write_event(out, transport, message, is_timed);
+                let write = |out: &mut Vec<u8>| write_event(out, (transport, shard), message, is_timed);
                 *slot = encode(&mut self.shared, transport, &self.pool, write);
                 self.is_short |= slot.is_none();
             }
-            let (Some(bytes), true, true) =
-                (slot.as_ref(), message.seq == subscription.next, queued < budget)
-            else {
+            let (Some(bytes), true, true) = (slot.as_ref(), position == cursor, queued < budget) else {
                 // A gap, a full send queue or no buffer: this client catches up from history.
                 subscription.state = SubscriptionState::CatchingUp;
                 self.stats.lagged += 1;
@@ -286,7 +307,8 @@ impl Edge {
         let under_way = client.subscriptions.iter().filter(|one| one.asked).count();
         // The page must include everything that the feed has already delivered. The answering replica may be
         // behind the followed one, or may have restarted.
-        let floor = client.floor.max(self.feed.cursor);
+        let floor = client.floor.max(self.feed.last_seen());
+        let Some(user) = client.user.clone() else { return true };
         for _ in under_way..PAGES {
             let Some(client) = self.connections.get_mut(&connection) else { return true };
             let Some(index) = client.next_to_read() else { return true };
@@ -296,7 +318,10 @@ impl Edge {
             let (tenant, name) = (room.tenant, room.name.clone());
             let query = Query::History { tenant, room: &name, from, limit };
             let purpose = Purpose::Subscription { room: at };
-            if self.ask(Some(connection), purpose, Question::Chat(query), (floor, false), effects).is_err() {
+            if self
+                .ask(Some(connection), purpose, user.asks(Question::Chat(query)), (floor, false), effects)
+                .is_err()
+            {
                 self.wait_to_read(connection);
                 return false;
             }
@@ -340,7 +365,10 @@ impl Edge {
             return;
         };
         subscription.asked = false;
-        let (state, mut next) = (subscription.state, subscription.next);
+        let Subscription { state, mut next, thread, .. } = *subscription;
+        let is_replaced = subscription.is_open() && head.epoch != subscription.epoch;
+        let was_unconfirmed = subscription.confirmed < self.feed.jumped_to;
+        (subscription.epoch, subscription.confirmed) = (head.epoch, commit);
         if let SubscriptionState::Opening { id, epoch, .. } = state {
             let error =
                 head.error.or((epoch != 0 && epoch != head.epoch).then_some(ErrorCode::EpochMismatch));
@@ -356,24 +384,27 @@ impl Edge {
                 (next, _) => next,
             };
             self.opened_subscription(connection, at, id, next, head, effects);
-        } else if let Some(error) = head.error {
-            // Retention overtook this subscriber, or the room was recreated. Notify the client; never skip
-            // silently.
-            return self.lost_subscription(connection, at, error, head, effects);
+        } else if head.error.is_some() || is_replaced {
+            // Retention overtook this subscriber, the room is gone, or access has ended. Never skip silently.
+            let is_denied = |error: &ErrorCode| matches!(error, ErrorCode::NotMember | ErrorCode::Banned);
+            let lost = head.error.filter(|error| !is_replaced || is_denied(error));
+            let lost = lost.map_or((ErrorCode::RoomDeleted, 0), |error| (error, head.first));
+            return self.lost_subscription(connection, at, lost, effects);
         }
-        let is_timed = self.connections.get(&connection).is_some_and(Connection::is_timed);
+        let Some(client) = self.connections.get_mut(&connection) else { return };
+        client.lags_presence |= was_unconfirmed;
+        let (is_timed, shard) = (client.is_timed(), self.config.shard);
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
-            if message.seq == next {
-                self.frame_for(
-                    connection,
-                    |out, transport| write_event(out, transport, &message, is_timed),
-                    effects,
-                );
+            if message.seq == next && concerns(thread, &message) {
+                let write =
+                    |out: &mut Vec<u8>, transport| write_event(out, (transport, shard), &message, is_timed);
+                self.frame_for(connection, write, effects);
                 self.stats.deliveries += 1;
-                next += 1;
             }
+            next += u64::from(message.seq == next);
         }
-        let seen = self.rooms.get(at).map_or(0, |room| room.seen).max(head.head);
+        let room = self.rooms.get(at).filter(|room| room.epoch == head.epoch);
+        let seen = room.map_or(0, |room| room.seen).max(head.head);
         let Some(subscription) =
             self.connections.get_mut(&connection).and_then(|client| client.subscription(at))
         else {
@@ -409,38 +440,62 @@ impl Edge {
         }
         let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
         let Some(client) = self.connections.get(&connection) else { return };
-        let op = client.floor;
+        let (op, shard) = (client.floor, self.config.shard);
         self.frame_for(
             connection,
-            |out, transport| write_subscribed(out, transport, id, &name, (next, op), head),
+            |out, transport| write_subscribed(out, transport, id, &name, (next, shard, op), head),
             effects,
         );
         self.begin_presence(connection, at);
     }
 
-    fn lost_subscription(
+    /// Ends an open subscription with a `resync` push, which has this error and first sequence.
+    pub(super) fn lost_subscription(
         &mut self,
         connection: ConnectionId,
         at: usize,
-        error: ErrorCode,
-        head: &AnswerHead,
+        (error, first): (ErrorCode, u64),
         effects: &mut EdgeEffects,
     ) {
-        let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
+        let Some((tenant, name)) = self.rooms.get(at).map(|room| (room.tenant, room.name.clone())) else {
+            return;
+        };
         self.unsubscribe(connection, at);
-        let first = head.first;
+        if let Some(user) = self.connections.get(&connection).and_then(|client| client.user.as_ref())
+            && error == ErrorCode::RoomDeleted
+            && self.rooms.get(at).is_some()
+        {
+            // Another connection of the user may be in a new room of that name, which has not heard of them.
+            self.presence.unreported.insert((tenant, name.clone(), user.name.clone()));
+        }
         self.frame_for(connection, |out, transport| write_lost(out, transport, &name, error, first), effects);
     }
 }
 
-fn write_event(out: &mut Vec<u8>, transport: Transport, message: &MessageEvent<'_>, is_timed: bool) {
+/// Whether a subscriber of this thread gets an entry. An edge cannot tell which thread an edited message is in, so
+/// it passes on what refers to the parent or any later message.
+fn concerns(thread: u64, entry: &MessageEvent<'_>) -> bool {
+    match entry.kind {
+        _ if thread == 0 => true,
+        KIND_MESSAGE => entry.parent == thread,
+        KIND_ERASURE => erased_seq(entry.body).is_some_and(|seq| seq >= thread),
+        _ => entry.parent >= thread,
+    }
+}
+
+fn write_event(
+    out: &mut Vec<u8>,
+    (transport, shard): (Transport, ShardId),
+    message: &MessageEvent<'_>,
+    is_timed: bool,
+) {
     if transport == Transport::Line {
         return line::output::message(out, message, is_timed);
     }
     text::text(out, "{\"push\":{\"room\":");
     text::string(out, message.room);
     text::text(out, ",\"event\":");
-    text::event(out, message);
+    text::event(out, shard, message);
     text::text(out, "}}");
 }
 
@@ -463,7 +518,7 @@ fn write_subscribed(
     transport: Transport,
     id: u64,
     room: &str,
-    (next, op): (u64, u64),
+    (next, shard, op): (u64, ShardId, u64),
     head: &AnswerHead,
 ) {
     if transport == Transport::Line {
@@ -474,8 +529,7 @@ fn write_subscribed(
     text::id(out, id);
     text::text(out, "\"subscribe\":{\"epoch\":");
     text::big(out, head.epoch);
-    text::text(out, ",\"op\":");
-    text::big(out, op);
+    text::op(out, shard, op);
     text::text(out, ",\"head\":");
     text::big(out, head.head);
     text::text(out, ",\"first\":");

@@ -4,26 +4,27 @@
 //! command has no effect. No input from one client can harm another.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
 use super::auth::{User, write_expiry};
 use super::command::{self, Method, NewMessage, Reading, RoomMethod, Since};
 use super::connection::SubscriptionState;
-use super::reads::{Purpose, Question};
+use super::reads::{Asking, Purpose, Question};
 use super::refusal::Refusal;
 use super::session::{Waiter, Waiting};
 use super::{Edge, JSON, PLAIN, text};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
-use crate::types::{ConnectionId, Instant};
-use crate::wire::chat::{
-    COMMANDS_MAX, Command as ChatCommand, Erase, KIND_MESSAGE, Key, Outcome, Publish, Query,
-};
+use crate::types::{ConnectionId, Instant, ShardId};
+use crate::wire::chat::{COMMANDS_MAX, Command as ChatCommand, KIND_MESSAGE, Key, Outcome, Publish, Query};
 use crate::wire::codec::Reader;
+use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::Frame;
 use crate::wire::page::PageQuery;
 use crate::wire::presence::PresenceQuery;
+use crate::wire::rooms::{Action, Quotas, RoomCommand};
 
 const _: () = assert!(COMMANDS_MAX > 0);
 
@@ -63,7 +64,7 @@ impl Edge {
             return self.close(connection, why, effects);
         };
         // An oversized frame is parsed too, so that the client learns which command failed.
-        let (id, mut method) = command::parse_json(bytes);
+        let (id, mut method) = command::parse_for(self.config.shard, bytes);
         if bytes.len() > self.config.limits.frame as usize {
             method = Err(ErrorCode::FrameTooLarge.into());
         }
@@ -113,6 +114,14 @@ impl Edge {
                 user.authorize(&room, &method)?;
                 return self.serve_room(connection, id, user, &room, method, effects);
             }
+            Method::InTenant(method) => {
+                return self.serve_tenant(
+                    (connection, id),
+                    self.acting_user(connection, acting)?,
+                    method,
+                    effects,
+                );
+            }
             Method::As(..) => return Err(Refusal::of_member("as", "is given twice")),
             Method::Refresh { token } => self.refresh(connection, id, &token, effects)?,
             Method::Ping => self.pong(connection, id, effects),
@@ -153,22 +162,29 @@ impl Edge {
         match method {
             RoomMethod::Open => {
                 let command = ChatCommand::RoomOpen { tenant, room, user: &user.name };
-                self.submit(connection, id, Waiting::RoomOpen, &command)?;
+                self.submit(connection, id, Waiting::RoomOpen, &user, Action::Plain(command))?;
             }
             RoomMethod::Publish(message) => self.publish(connection, id, &user, room, message)?,
-            RoomMethod::Erase { key, seq } => self.erase(connection, id, &user, (room, key, seq), effects)?,
+            RoomMethod::Erase { key, seq } => {
+                self.erase((connection, id), user, (room, key, seq), effects)?
+            }
+            RoomMethod::Managed(method) => {
+                self.serve_managed((connection, id), user, room, *method, effects)?
+            }
             RoomMethod::Subscribe { .. } | RoomMethod::Unsubscribe
                 if self.connections[&connection].transport == Transport::Http =>
             {
                 return Err(ErrorCode::Unsupported.into());
             }
-            RoomMethod::Subscribe { since, counts } => {
-                self.subscribe(connection, id, room, since, counts, effects)
+            RoomMethod::Subscribe { since, counts, thread } => {
+                self.subscribe(connection, id, room, (since, thread), counts, effects)
             }
             RoomMethod::Unsubscribe => self.leave(connection, id, room, effects)?,
-            RoomMethod::History { thread, span, limit, read } => {
+            RoomMethod::History { thread, span, limit, is_current, read } => {
                 let query = Query::Page(PageQuery { tenant, room, thread, span, limit: limit.max(1) });
-                self.read(connection, Purpose::History { id, thread }, Question::Chat(query), read, effects)?;
+                let mut asking = user.asks(Question::Chat(query));
+                asking.asker.iter_mut().for_each(|asker| asker.wants_annotations = is_current);
+                self.read(connection, Purpose::History { id, thread, is_current }, asking, read, effects)?;
             }
             RoomMethod::Presence { page, read } => {
                 let question = match &page {
@@ -177,7 +193,7 @@ impl Edge {
                     }
                     None => Question::Chat(Query::Presence { tenant, room }),
                 };
-                self.read(connection, Purpose::Presence { id }, question, read, effects)?;
+                self.read(connection, Purpose::Presence { id }, user.asks(question), read, effects)?;
             }
         }
         Ok(())
@@ -210,7 +226,7 @@ impl Edge {
             content_type: if json { JSON } else { PLAIN },
             body,
         };
-        self.submit(connection, id, Waiting::Publish, &ChatCommand::Publish(publish))
+        self.submit(connection, id, Waiting::Publish, user, Action::Plain(ChatCommand::Publish(publish)))
     }
 
     pub(super) fn leave(
@@ -238,7 +254,7 @@ impl Edge {
         &mut self,
         connection: ConnectionId,
         purpose: Purpose,
-        question: Question<'_>,
+        asking: Asking<'_>,
         read: Reading,
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
@@ -252,7 +268,7 @@ impl Edge {
         if client.questions >= self.config.limits.questions {
             return Err(ErrorCode::TooManyInFlight);
         }
-        self.ask(Some(connection), purpose, question, sees, effects)
+        self.ask(Some(connection), purpose, asking, sees, effects)
     }
 
     fn status(&mut self, connection: ConnectionId, id: u64, effects: &mut EdgeEffects) {
@@ -262,25 +278,40 @@ impl Edge {
         self.frame_for(connection, write, effects);
     }
 
+    /// Adds a user's context to an action. Fails if the shard might not understand the result.
+    fn command_of<'a>(&self, user: &User, action: Action<'a>) -> Result<RoomCommand<'a>, ErrorCode> {
+        let mut context = self.context(user.tenant, user.is_admin);
+        let needs_rooms = match action {
+            Action::Plain(ChatCommand::Publish(Publish { key, parent, .. })) => {
+                if parent == 0 {
+                    // It fills no table that has a quota, so the common command stays short.
+                    context.quotas = Quotas::default();
+                }
+                key.is_opaque()
+            }
+            Action::Plain(ChatCommand::Erase(erase)) => erase.key.is_opaque(),
+            Action::Plain(_) => false,
+            _ => true,
+        };
+        let is_ready = self.has_rooms() || (!needs_rooms && (self.knows_shard() || !user.is_admin));
+        if is_ready { Ok(RoomCommand { context, action }) } else { Err(ErrorCode::UpgradePending) }
+    }
+
     /// Queues a command for the shard.
     pub(super) fn submit(
         &mut self,
         connection: ConnectionId,
         id: u64,
         what: Waiting,
-        command: &ChatCommand<'_>,
+        user: &User,
+        action: Action<'_>,
     ) -> Result<(), ErrorCode> {
+        let command = &self.command_of(user, action)?;
         let client = self.connections.get_mut(&connection).ok_or(ErrorCode::NotConnected)?;
         if client.in_flight >= self.config.limits.inflight {
             return Err(ErrorCode::TooManyInFlight);
         }
-        let (ChatCommand::RoomOpen { room, .. }
-        | ChatCommand::Publish(Publish { room, .. })
-        | ChatCommand::Erase(Erase { room, .. })) = *command
-        else {
-            return Err(ErrorCode::Internal);
-        };
-        if !crate::chat::is_room_name(room) {
+        if what != Waiting::Revoke && !crate::chat::is_room_id(action.subject().room) {
             return Err(ErrorCode::RoomNameInvalid);
         }
         if self.session.is_full(self.now.mono) {
@@ -333,11 +364,13 @@ impl Edge {
         user: User,
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
-        let client = self.connections.get_mut(&connection).ok_or(ErrorCode::NotConnected)?;
+        let client = self.connections.get(&connection).ok_or(ErrorCode::NotConnected)?;
         let rooms: Vec<usize> = client.subscriptions.iter().map(|one| one.room).collect();
         if !rooms.is_empty() && client.user.as_ref().is_some_and(|previous| previous.tenant != user.tenant) {
             return Err(ErrorCode::AlreadyConnected);
         }
+        self.unwatch_inbox(connection);
+        let client = self.connections.get_mut(&connection).expect("looked at");
         let (name, ping, expires) = (user.name.clone(), client.ping, user.expires());
         self.auth.holders.remove(connection, client.user.as_ref());
         self.auth.holders.add(connection, client.transport, Some(&user));
@@ -347,8 +380,10 @@ impl Edge {
             for room in rooms {
                 self.count_user(connection, room, &previous.name, false);
                 self.count_user(connection, room, &name, true);
+                self.confirm_again(connection, room);
             }
         }
+        self.watch_inbox(connection);
         let (limits, wall, cluster) = (self.config.limits, self.now.wall.0, self.config.cluster);
         self.frame_for(
             connection,
@@ -408,11 +443,11 @@ impl Edge {
     pub(super) fn answered(
         &mut self,
         frame: &Frame,
-        waiters: Vec<Waiter>,
+        (waiters, request): (Vec<Waiter>, &[u8]),
         since: Instant,
         effects: &mut EdgeEffects,
     ) {
-        let mut reader = Reader::new(frame.body());
+        let (mut reader, mut commands) = (Reader::new(frame.body()), Reader::new(&request[REQUEST_HEADER..]));
         self.stats.requests += 1;
         self.stats.commands += waiters.len() as u64;
         self.stats.request_nanos += u64::try_from(self.now.mono.since(since).as_nanos()).unwrap_or(u64::MAX);
@@ -421,7 +456,9 @@ impl Edge {
                 self.stats.ignored += 1;
                 break;
             };
-            self.tell(*waiter, &outcome, effects);
+            let command = commands.clone();
+            commands.long().expect("this edge encoded one for each waiter");
+            self.tell(*waiter, &outcome, command, effects);
         }
         self.session.recycle(waiters);
     }
@@ -441,8 +478,16 @@ impl Edge {
         self.close_if_http(connection, effects);
     }
 
-    fn tell(&mut self, waiter: Waiter, outcome: &Outcome, effects: &mut EdgeEffects) {
-        let Waiter { connection, id, what } = waiter;
+    /// Passes on the outcome of the command that `command` is at. Few outcomes need that to be decoded.
+    fn tell(
+        &mut self,
+        waiter: Waiter,
+        outcome: &Outcome,
+        mut command: Reader<'_>,
+        effects: &mut EdgeEffects,
+    ) {
+        let (Waiter { connection, id, what }, shard) = (waiter, self.config.shard);
+        let mut action = || RoomCommand::decode(&mut command).expect("this edge encoded it").action;
         if outcome.error == Some(ErrorCode::TooManyPresent) {
             self.presence.refused_at.get_or_insert(self.now.mono);
         }
@@ -453,22 +498,30 @@ impl Edge {
         client.in_flight = client.in_flight.saturating_sub(1);
         client.floor = client.floor.max(outcome.op);
         client.opening_rooms = client.opening_rooms.saturating_sub(u32::from(what.opens_room()));
+        // Lines are answered in order, so only the last one in flight can wait for a search.
+        let may_search = client.transport != Transport::Line || client.in_flight == 0;
         if let Some(error) = outcome.error.filter(|_| what != Waiting::Enter) {
-            self.send_error(connection, id, Refusal::at(error, outcome.seq), effects);
+            let refused = match (error, action()) {
+                (ErrorCode::KeyTooOld, Action::Plain(ChatCommand::Publish(publish))) if may_search => {
+                    self.begin_key_search((connection, id), &publish, effects)
+                }
+                (ErrorCode::SlowMode, _) => Err(Refusal::after(error, Duration::from_millis(outcome.seq))),
+                _ => Err(Refusal::at(error, outcome.seq)),
+            };
+            let Err(refusal) = refused else { return };
+            self.send_error(connection, id, refusal, effects);
             return self.close_if_http(connection, effects);
         }
         match what {
-            Waiting::Publish => self.frame_for(
-                connection,
-                |out, transport| match transport {
-                    Transport::Line => {
-                        text::text(out, "* sent #");
-                        text::number(out, outcome.seq);
-                    }
-                    _ => text::published(out, id, "publish", outcome),
-                },
-                effects,
-            ),
+            Waiting::Publish => self.tell_published((connection, id), outcome, effects),
+            Waiting::Create
+            | Waiting::Direct
+            | Waiting::Entry(_)
+            | Waiting::Delete
+            | Waiting::Read
+            | Waiting::Revoke => {
+                self.tell_managed((connection, id), what, (action().subject().room, outcome), effects);
+            }
             Waiting::Erase => self.frame_for(
                 connection,
                 |out, transport| match transport {
@@ -477,21 +530,38 @@ impl Edge {
                         text::number(out, outcome.seq);
                         text::text(out, " says");
                     }
-                    _ => text::published(out, id, "erase", outcome),
+                    _ => text::published(out, (id, "erase"), shard, outcome),
                 },
                 effects,
             ),
             Waiting::RoomOpen => {
-                self.frame_for(connection, |out, _| write_room_open(out, id, outcome), effects);
+                self.frame_for(connection, |out, _| write_room_open(out, id, shard, outcome), effects);
             }
             Waiting::Join => {
                 if let Some(room) = self.line_state(connection).and_then(|line| line.room.clone()) {
-                    self.subscribe(connection, id, &room, Since::Now, false, effects);
+                    self.subscribe(connection, id, &room, (Since::Now, 0), false, effects);
                 }
             }
             Waiting::Enter | Waiting::Nobody => self.touch(connection),
         }
         self.close_if_http(connection, effects);
+    }
+
+    pub(super) fn tell_published(
+        &mut self,
+        (connection, id): (ConnectionId, u64),
+        outcome: &Outcome,
+        effects: &mut EdgeEffects,
+    ) {
+        let shard = self.config.shard;
+        let write = |out: &mut Vec<u8>, transport| match transport {
+            Transport::Line => {
+                text::text(out, "* sent #");
+                text::number(out, outcome.seq);
+            }
+            _ => text::published(out, (id, "publish"), shard, outcome),
+        };
+        self.frame_for(connection, write, effects);
     }
 }
 
@@ -528,13 +598,12 @@ fn write_status(out: &mut Vec<u8>, id: u64, view: u64, primary: u16, replicas: u
     text::text(out, "}}");
 }
 
-fn write_room_open(out: &mut Vec<u8>, id: u64, outcome: &Outcome) {
+fn write_room_open(out: &mut Vec<u8>, id: u64, shard: ShardId, outcome: &Outcome) {
     out.push(b'{');
     text::id(out, id);
     text::text(out, "\"room_open\":{\"epoch\":");
     text::big(out, outcome.epoch);
-    text::text(out, ",\"op\":");
-    text::big(out, outcome.op);
+    text::op(out, shard, outcome.op);
     text::text(out, ",\"head\":");
     text::big(out, outcome.seq);
     text::text(out, ",\"chain\":\"");

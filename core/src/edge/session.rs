@@ -15,13 +15,14 @@ use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::{Draft, Pool, SharedBuffer};
 use crate::shard::membership::Members;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, ReplicaId, ShardId};
-use crate::wire::chat::{COMMANDS_MAX, Command as ChatCommand, OUTCOME};
+use crate::wire::chat::{COMMANDS_MAX, OUTCOME};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use crate::wire::flags::eviction::SESSIONS_FULL;
 use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
 use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame, FrameHeader};
+use crate::wire::rooms::RoomCommand;
 
 /// A request counts as lost after this multiple of the average reply time.
 const LATE: u32 = 4;
@@ -42,6 +43,13 @@ pub(super) enum Waiting {
     Publish,
     Erase,
     RoomOpen,
+    Create,
+    Direct,
+    /// Another change that has an entry, with the name of its method.
+    Entry(&'static str),
+    Delete,
+    Read,
+    Revoke,
     /// The line protocol's `join`: subscribe once the room is open.
     Join,
     /// A line client's presence, which its next `users` must include. It has no answer.
@@ -52,7 +60,7 @@ pub(super) enum Waiting {
 
 impl Waiting {
     pub(super) fn opens_room(self) -> bool {
-        matches!(self, Self::RoomOpen | Self::Join)
+        matches!(self, Self::RoomOpen | Self::Join | Self::Create | Self::Direct)
     }
 }
 
@@ -139,6 +147,7 @@ pub(super) enum Answered {
     Reply {
         waiters: Vec<Waiter>,
         since: Instant,
+        request: SharedBuffer,
     },
     /// A new session was registered, so presence must be reported again. `refused` holds the waiters of
     /// requests that exceed the shard's limits.
@@ -246,7 +255,7 @@ impl Session {
     /// Appends a command to the request being filled. Returns false if the queue or the pool is full.
     pub(super) fn push(
         &mut self,
-        command: &ChatCommand<'_>,
+        command: &RoomCommand<'_>,
         waiter: Waiter,
         now: Instant,
         pool: &Pool,
@@ -470,11 +479,11 @@ impl Session {
         }
         self.view = self.view.max(header.view.get());
         (self.search, self.in_vain) = (None, 0);
-        let Request { waiters, since, sent, again, .. } = self.sent.pop_front().expect("looked at");
+        let Request { waiters, since, sent, again, payload, .. } = self.sent.pop_front().expect("looked at");
         if !again {
             self.reply_time = (self.reply_time * 7 + now.since(sent)) / 8;
         }
-        Answered::Reply { waiters, since }
+        Answered::Reply { waiters, since, request: payload }
     }
 
     /// Adopts the shard's request limits, which may be lower than the edge was started with. Returns the
@@ -501,8 +510,8 @@ impl Session {
     }
 
     /// Whether this command fits in a request at all.
-    pub(super) fn can_hold(&self, command: &ChatCommand<'_>) -> bool {
-        REQUEST_HEADER + command.size() <= self.request_max
+    pub(super) fn can_hold(&self, command: &RoomCommand<'_>) -> bool {
+        command.size() <= self.request_max.saturating_sub(REQUEST_HEADER)
     }
 
     /// Returns the waiters that have timed out, to be told that the outcome is unknown. Their requests
@@ -636,6 +645,7 @@ mod tests {
     use super::super::{EdgeConfig, EdgeLimits};
     use super::*;
     use crate::types::TenantId;
+    use crate::wire::chat::Command as ChatCommand;
 
     /// With more edges than sessions and a slow shard, edges evict each other before any request is answered.
     #[test]
@@ -653,7 +663,7 @@ mod tests {
             hears_once: false,
         };
         let mut session = Session::new(&config, EdgeTimeouts::default());
-        let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" };
+        let open = ChatCommand::RoomOpen { tenant: TenantId(1), room: "general", user: "ada" }.into();
         let waiter = Waiter { connection: ConnectionId(1), id: 1, what: Waiting::RoomOpen };
         let (mut taken, mut effects) = (Vec::new(), EdgeEffects::new());
         for op in 1..=12_u64 {

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use super::line;
 use crate::io::Transport;
+use crate::types::ShardId;
 use crate::wire::chat::{MessageEvent, Outcome};
 
 /// Bytes reserved before the payload for the longest WebSocket frame header.
@@ -121,15 +122,52 @@ pub(super) fn id(out: &mut Vec<u8>, id: u64) {
     }
 }
 
-pub(super) fn published(out: &mut Vec<u8>, command: u64, method: &str, outcome: &Outcome) {
+pub(super) fn flag(out: &mut Vec<u8>, value: bool) {
+    text(out, if value { "true" } else { "false" });
+}
+
+/// Starts the next item of the open array or object.
+pub(super) fn item(out: &mut Vec<u8>) -> &mut Vec<u8> {
+    if !matches!(out.last(), Some(b'{' | b'[')) {
+        out.push(b',');
+    }
+    out
+}
+
+/// Starts the next member of the open object. Its value follows.
+pub(super) fn member<'a>(out: &'a mut Vec<u8>, name: &str) -> &'a mut Vec<u8> {
+    string(item(out), name);
+    out.push(b':');
+    out
+}
+
+/// Starts a reply, and the object of its method.
+pub(super) fn open_reply<'a>(out: &'a mut Vec<u8>, command: u64, method: &str) -> &'a mut Vec<u8> {
     out.push(b'{');
     id(out, command);
     out.push(b'"');
     text(out, method);
-    text(out, "\":{\"seq\":");
+    text(out, "\":{");
+    out
+}
+
+/// Writes the members `op` and `shard`. An op means nothing without its shard.
+pub(super) fn op(out: &mut Vec<u8>, shard: ShardId, op: u64) {
+    text(item(out), "\"op\":");
+    big(out, op);
+    text(out, ",\"shard\":");
+    number(out, shard.0.into());
+}
+
+pub(super) fn published(
+    out: &mut Vec<u8>,
+    (command, method): (u64, &str),
+    shard: ShardId,
+    outcome: &Outcome,
+) {
+    text(open_reply(out, command, method), "\"seq\":");
     big(out, outcome.seq);
-    text(out, ",\"op\":");
-    big(out, outcome.op);
+    op(out, shard, outcome.op);
     text(out, ",\"index\":");
     number(out, u64::from(outcome.index));
     text(out, ",\"time\":");
@@ -142,13 +180,12 @@ pub(super) fn published(out: &mut Vec<u8>, command: u64, method: &str, outcome: 
 }
 
 /// Writes a message as a JSON object.
-pub(super) fn event(out: &mut Vec<u8>, message: &MessageEvent<'_>) {
+pub(super) fn event(out: &mut Vec<u8>, shard: ShardId, message: &MessageEvent<'_>) {
     text(out, "{\"seq\":");
     big(out, message.seq);
     text(out, ",\"epoch\":");
     big(out, message.epoch);
-    text(out, ",\"op\":");
-    big(out, message.op);
+    op(out, shard, message.op);
     text(out, ",\"index\":");
     number(out, u64::from(message.index));
     text(out, ",\"time\":");

@@ -11,9 +11,9 @@ use tigerchat_core::io::*;
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::pool::{Class, Pool, SharedBuffer};
 use tigerchat_core::types::*;
+use tigerchat_core::wire::chat::Query;
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::frame::{Command, Frame};
-use tigerchat_core::wire::presence::PresenceQuery;
 
 pub(crate) struct Side {
     pub(crate) now: Now,
@@ -73,7 +73,7 @@ pub(crate) struct World {
     pub(crate) around_turn: fn(bool),
     /// Receives the clients' output in place of `read`, for tests that produce too much to keep.
     pub(crate) tap: Option<Tap>,
-    /// The replicas do not know the query for a page of presence, like those of release 0.1.0.
+    /// The replicas know only the queries of release 0.1.0.
     pub(crate) has_old_replicas: bool,
 }
 
@@ -326,9 +326,9 @@ pub(crate) fn split_frames(mut rest: &[u8]) -> (Vec<String>, &[u8]) {
     (frames, rest)
 }
 
-/// Gives a query for a page of presence a kind that no replica knows.
+/// Gives a query that release 0.1.0 does not know a kind that no replica knows.
 fn hide_new_query(from: Address, to: Address, frame: &mut Frame) {
-    if frame.header.command() == Command::Query && PresenceQuery::decode(frame.body()).is_ok() {
+    if frame.header.command() == Command::Query && Query::decode(frame.body()).is_err() {
         let mut draft = Pool::new(&[Class { size: 512, count: 1 }]).draft(512).unwrap();
         draft.extend(frame.body()).unwrap();
         draft.bytes_mut()[0] = u8::MAX;

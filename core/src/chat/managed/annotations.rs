@@ -60,7 +60,10 @@ impl Annotations {
 
 impl Chat {
     fn edits(&self, id: RoomId, message: u64) -> impl Iterator<Item = &Annotation> {
-        self.managed.annotations.slots_of(id, message, (EDITS, EDITS)).map(|slot| Annotation::at(&self.forest, slot))
+        self.managed
+            .annotations
+            .slots_of(id, message, (EDITS, EDITS))
+            .map(|slot| Annotation::at(&self.forest, slot))
     }
 
     pub(in crate::chat) fn edit_count(&self, id: RoomId, message: u64) -> usize {
@@ -84,7 +87,8 @@ impl Chat {
             let (count, is_own) = counts.entry(row.detail.get()).or_default();
             (*count, *is_own) = (*count + 1, *is_own || row.user.bytes() == user.as_bytes());
         }
-        let mut all: Vec<_> = counts.into_iter().map(|(emoji, (count, is_own))| (emoji, count, is_own)).collect();
+        let mut all: Vec<_> =
+            counts.into_iter().map(|(emoji, (count, is_own))| (emoji, count, is_own)).collect();
         all.sort_by_key(|(_, count, _)| core::cmp::Reverse(*count));
         all
     }
@@ -114,7 +118,13 @@ impl Chat {
         self.check_quota(turn, (Table::Annotations, 1), entry.tenant, entry.user)
     }
 
-    fn add_annotation(&mut self, id: RoomId, entry: &Publish<'_>, (message, edit): (u64, u64), detail: &[u8]) {
+    fn add_annotation(
+        &mut self,
+        id: RoomId,
+        entry: &Publish<'_>,
+        (message, edit): (u64, u64),
+        detail: &[u8],
+    ) {
         let (room, detail, user) = ((id + 1).into(), Text::new(detail), Name::new(entry.user));
         let row = Annotation { room, message: message.into(), edit: edit.into(), detail, user };
         let annotations = &mut self.managed.annotations;
@@ -201,7 +211,8 @@ impl Chat {
     /// Drops the rows that retention has made obsolete. An edit keeps its row as long as it is retained itself.
     pub(in crate::chat) fn expire_annotations(&mut self, id: RoomId, first: u64) {
         let slots = self.managed.annotations.index.range((id, 0, 0, 0)..(id, first, 0, 0)).map(|key| key.3);
-        let expired: Vec<u32> = slots.filter(|slot| Annotation::at(&self.forest, *slot).edit.get() < first).collect();
+        let expired: Vec<u32> =
+            slots.filter(|slot| Annotation::at(&self.forest, *slot).edit.get() < first).collect();
         expired.into_iter().for_each(|slot| self.remove_annotation(slot));
     }
 }

@@ -85,7 +85,9 @@ pub(super) fn shapes(formatted: Limits, forest: &Forest, sizes: Capacity, settin
     let mut shapes = tables::shapes(&limits, forest.shape().page_bytes as usize);
     shapes[tables::NAMES] = forest.shape().tables[tables::NAMES];
     let slots = [rooms, rooms, settings, members, annotations, revocations];
-    shapes.extend(ROW_BYTES.into_iter().zip(slots).map(|(bytes, slots)| TableShape { slot_bytes: bytes as u32, slots }));
+    shapes.extend(
+        ROW_BYTES.into_iter().zip(slots).map(|(bytes, slots)| TableShape { slot_bytes: bytes as u32, slots }),
+    );
     shapes
 }
 
@@ -127,7 +129,8 @@ impl Chat {
     pub(in crate::chat) fn add_tables(&mut self) {
         let rooms = self.limits.rooms;
         for halvings in 0..=HALVINGS {
-            let size = |per_room: u32, most: u32| (rooms.saturating_mul(per_room).min(most) >> halvings).max(1);
+            let size =
+                |per_room: u32, most: u32| (rooms.saturating_mul(per_room).min(most) >> halvings).max(1);
             let (members, annotations, revocations) = (size(16, 1 << 20), size(8, 1 << 20), size(1, 1 << 16));
             let sizes = Capacity { members, annotations, revocations, ..self.capacity() };
             let shapes = shapes(self.formatted, &self.forest, sizes, size(1, TABLE_MAX));

@@ -13,7 +13,12 @@ use crate::wire::rooms::{RoomKind, ShardEvent};
 impl Chat {
     /// Counts an entry whose position has just become the room's head. Returns the room's number of entries that
     /// are not messages.
-    pub(in crate::chat) fn count_entry(&mut self, id: RoomId, entry: &MessageEvent<'_>, feed: &mut Vec<u8>) -> u64 {
+    pub(in crate::chat) fn count_entry(
+        &mut self,
+        id: RoomId,
+        entry: &MessageEvent<'_>,
+        feed: &mut Vec<u8>,
+    ) -> u64 {
         if !self.is_managed() {
             return 0;
         }
@@ -42,7 +47,9 @@ impl Chat {
         }
         if has_members || before.kind() != RoomKind::Open {
             let (tenant, room, state) = (entry.tenant, entry.room, self.membership(id, author));
-            ShardEvent::Activity { tenant, room, author: entry.author, state }.encode(feed).expect(NEVER_FULL);
+            ShardEvent::Activity { tenant, room, author: entry.author, state }
+                .encode(feed)
+                .expect(NEVER_FULL);
         }
         Details::at(&self.forest, id).others.get()
     }

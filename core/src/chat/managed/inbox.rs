@@ -111,11 +111,14 @@ pub(super) fn answer(
         }
     }
     rooms.sort_unstable_by(|a, b| b.cmp(a));
-    let last_of = |id| Some(rows::details(&chat.forest, id).last_message.get()).filter(|last| *last >= chat.first(id));
+    let last_of =
+        |id| Some(rows::details(&chat.forest, id).last_message.get()).filter(|last| *last >= chat.first(id));
     let mut needed = Needed::default();
     let fitting = rooms.iter().take(limit as usize).take_while(|(_, id, _)| {
         let fits = needed.0.len() + 2 <= BLOCKS_MAX as usize;
-        for position in last_of(*id).filter(|_| fits).into_iter().flat_map(|at| [Some(at), chat.last_edit(*id, at)]) {
+        for position in
+            last_of(*id).filter(|_| fits).into_iter().flat_map(|at| [Some(at), chat.last_edit(*id, at)])
+        {
             position.into_iter().for_each(|position| needed.add(chat, *id, position));
         }
         fits
@@ -123,7 +126,8 @@ pub(super) fn answer(
     for &(time, id, slot) in &rooms[..fitting.count()] {
         let mut last = Vec::new();
         if let Some(position) = last_of(id) {
-            last_message(chat, (id, position), user, blocks, &mut last).inspect_err(|_| needed.announce(blocks))?;
+            last_message(chat, (id, position), user, blocks, &mut last)
+                .inspect_err(|_| needed.announce(blocks))?;
         }
         let (room, kind) = (tables::room_name(&chat.forest, id), rows::details(&chat.forest, id).kind());
         let title = rows::settings(&chat.forest, id).map_or("", |settings| settings.title.get());
@@ -199,9 +203,13 @@ impl Chat {
             let count = AnswerHead::decode(&mut reader)?.count;
             let (mut positions, mut needed) = (Vec::new(), Needed::default());
             while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
-                positions.extend(Some(base + message.seq).filter(|position| self.is_annotated(id, *position)));
+                positions
+                    .extend(Some(base + message.seq).filter(|position| self.is_annotated(id, *position)));
             }
-            positions.iter().filter_map(|at| self.last_edit(id, *at)).for_each(|edit| needed.add(self, id, edit));
+            positions
+                .iter()
+                .filter_map(|at| self.last_edit(id, *at))
+                .for_each(|edit| needed.add(self, id, edit));
             if needed.0.len() <= FOR_EDITS {
                 for position in positions {
                     let annotated = annotate(self, (id, position), (user, shown), blocks, &mut page.0);

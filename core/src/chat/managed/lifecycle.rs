@@ -20,7 +20,12 @@ use crate::wire::rooms::{META_MAX, MemberList, Role, RoomKind, Settings, ShardEv
 
 impl Chat {
     /// Checks that `creator` may add a room.
-    pub(in crate::chat) fn check_new_room(&self, turn: Turn, tenant: TenantId, creator: &str) -> Result<(), ErrorCode> {
+    pub(in crate::chat) fn check_new_room(
+        &self,
+        turn: Turn,
+        tenant: TenantId,
+        creator: &str,
+    ) -> Result<(), ErrorCode> {
         if self.rooms.is_full() {
             return Err(ErrorCode::TooManyRooms);
         }
@@ -37,7 +42,12 @@ impl Chat {
     }
 
     /// Adds an empty open room in the lowest free slot.
-    pub(in crate::chat) fn add_room(&mut self, turn: Turn, subject: Subject<'_>, feed: &mut Vec<u8>) -> RoomId {
+    pub(in crate::chat) fn add_room(
+        &mut self,
+        turn: Turn,
+        subject: Subject<'_>,
+        feed: &mut Vec<u8>,
+    ) -> RoomId {
         let (Subject { tenant, room: name, user }, epoch) = (subject, turn.op);
         RoomEvent::Opened { tenant, room: name, epoch }.encode(feed).expect(NEVER_FULL);
         let id = self.rooms.add(tenant, name);
@@ -71,10 +81,15 @@ impl Chat {
             return Err(ErrorCode::RoomNameInvalid.into());
         }
         if let Some(id) = existing {
-            let known = if is_direct { self.reader(id, user, turn.context.is_admin) } else { Err(ErrorCode::RoomExists) };
+            let known = if is_direct {
+                self.reader(id, user, turn.context.is_admin)
+            } else {
+                Err(ErrorCode::RoomExists)
+            };
             return Ok(known.map(|_| self.unchanged(turn, id))?);
         }
-        let mut roles: BTreeMap<&str, Role> = members.iter().filter(|(_, role)| *role != Role::None).collect();
+        let mut roles: BTreeMap<&str, Role> =
+            members.iter().filter(|(_, role)| *role != Role::None).collect();
         if !roles.keys().copied().all(is_user_name) {
             return Err(ErrorCode::UserNameInvalid.into());
         }
@@ -107,7 +122,12 @@ impl Chat {
         feed: &mut Vec<u8>,
     ) -> Result<Outcome, Refusal> {
         let is_only_slow_mode = *settings == Settings { slow_s: settings.slow_s, ..Settings::default() };
-        self.require_role(turn, id, entry.user, if is_only_slow_mode { Role::Moderator } else { Role::Owner })?;
+        self.require_role(
+            turn,
+            id,
+            entry.user,
+            if is_only_slow_mode { Role::Moderator } else { Role::Owner },
+        )?;
         self.check_settings(Some(id), settings)?;
         self.check_entry(turn, entry)?;
         self.put_settings(turn, id, settings);
@@ -122,7 +142,8 @@ impl Chat {
             return Err(ErrorCode::BodyTooLarge);
         }
         let details = id.map_or_else(Details::new_zeroed, |id| rows::details(&self.forest, id));
-        let removes = settings.retain_bytes.is_some_and(|bytes| bytes > 0) || settings.retain_until_read == Some(true);
+        let removes =
+            settings.retain_bytes.is_some_and(|bytes| bytes > 0) || settings.retain_until_read == Some(true);
         if removes && (settings.is_immutable || details.has(rows::IMMUTABLE)) {
             return Err(ErrorCode::RoomImmutable);
         }
@@ -198,7 +219,8 @@ impl Chat {
         }
         Origin::clear(&mut self.forest, id);
         let flags = rows::DELETED | rows::RENAMED;
-        *Details::at_mut(&mut self.forest, id) = Details { flags, base: room.head.into(), ..Details::new_zeroed() };
+        *Details::at_mut(&mut self.forest, id) =
+            Details { flags, base: room.head.into(), ..Details::new_zeroed() };
         Ok(outcome)
     }
 }

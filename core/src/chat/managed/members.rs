@@ -107,7 +107,8 @@ impl Chat {
     pub(super) fn membership(&self, id: RoomId, slot: Option<u32>) -> Membership {
         let (base, ordinal) = (rows::base(&self.forest, id), self.ordinal(id));
         let (first, head) = (self.first(id) - base, tables::room(&self.forest, id).head - base);
-        let stranger = Membership { first, head, ordinal, read: head, seen: ordinal, ..Membership::default() };
+        let stranger =
+            Membership { first, head, ordinal, read: head, seen: ordinal, ..Membership::default() };
         let Some(row) = slot.map(|slot| Member::at(&self.forest, slot)) else { return stranger };
         let stranger = Membership { role: row.role(), muted_until: row.muted_until.get(), ..stranger };
         if row.role().is_member() {
@@ -176,7 +177,8 @@ impl Chat {
     fn is_expired(&self, turn: Turn, id: RoomId, slot: u32) -> bool {
         let row = Member::at(&self.forest, slot);
         let pause = u64::from(rows::details(&self.forest, id).slow_s.get()) * SECOND;
-        row.role() == Role::None && row.muted_until.get().max(row.last_time.get().saturating_add(pause)) <= turn.time
+        row.role() == Role::None
+            && row.muted_until.get().max(row.last_time.get().saturating_add(pause)) <= turn.time
     }
 
     /// Removes the expired ones among a few rows of a room. The time picks where to start.
@@ -185,7 +187,8 @@ impl Chat {
         let last = members.by_room.range(..=(id, u32::MAX)).next_back().map_or(0, |(_, slot)| *slot);
         let first = members.in_room(id, 0).next().unwrap_or(last);
         let from = first + Hash::new(0).number(turn.time).finish() % (last - first + 1);
-        let mut slots: Vec<u32> = members.in_room(id, from).chain(members.in_room(id, 0)).take(SWEEP_STEPS).collect();
+        let mut slots: Vec<u32> =
+            members.in_room(id, from).chain(members.in_room(id, 0)).take(SWEEP_STEPS).collect();
         slots.sort_unstable();
         slots.dedup();
         slots.retain(|slot| self.is_expired(turn, id, *slot));
@@ -288,7 +291,8 @@ impl Chat {
             let base = rows::base(&self.forest, id);
             let row = Member::at_mut(&mut self.forest, slot);
             let seen = marker.ordinal.saturating_add(row.own.get().saturating_sub(marker.own));
-            (row.read, row.seen) = ((base + marker.seq).into(), seen.clamp(before.seen, before.ordinal).into());
+            (row.read, row.seen) =
+                ((base + marker.seq).into(), seen.clamp(before.seen, before.ordinal).into());
             self.trim_read(id);
             self.announce_member(id, user, feed);
         }

@@ -37,7 +37,7 @@ use super::{Chat, Done, Turn, check_names, tables};
 use crate::errors::ErrorCode;
 use crate::store::forest::Forest;
 use crate::wire::chat::{JSON, Outcome, Publish};
-use crate::wire::rooms::{Change, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM};
+use crate::wire::rooms::Change;
 
 /// The in-memory indexes over the tables of release 2.
 pub(super) struct Managed {
@@ -67,14 +67,16 @@ impl Chat {
     }
 
     /// Executes a change that has an entry in its room. As for a publish, a retry gets the first result.
-    pub(super) fn change(&mut self, turn: Turn, entry: &Publish<'_>, change: &Change<'_>, feed: &mut Vec<u8>) -> Done {
+    pub(super) fn change(
+        &mut self,
+        turn: Turn,
+        entry: &Publish<'_>,
+        change: &Change<'_>,
+        feed: &mut Vec<u8>,
+    ) -> Done {
         check_names(turn, entry.room, entry.user)?;
-        let (kind, has_parent) = match change {
-            Change::Create { .. } | Change::Update(_) => (KIND_ROOM, false),
-            Change::Member { .. } => (KIND_MEMBER, false),
-            Change::Edit { .. } => (KIND_EDIT, true),
-            Change::React { .. } => (KIND_REACTION, true),
-        };
+        let (kind, has_parent) =
+            (change.kind(), matches!(change, Change::Edit { .. } | Change::React { .. }));
         if entry.kind != kind || (entry.parent > 0) != has_parent || entry.content_type != JSON {
             return Err(turn.refused(ErrorCode::Malformed));
         }

@@ -67,7 +67,8 @@ pub(super) fn put(page: &mut Page<'_>, encode: impl FnOnce(&mut Vec<u8>) -> Resu
 /// Lists all but the guests of slow mode. It sorts only the names of one page.
 fn members(chat: &Chat, id: RoomId, (after, limit): (&str, u32), mut page: Page<'_>) {
     let all = chat.managed.members.in_room(id, 0).map(|slot| Member::at(&chat.forest, slot));
-    let mut listed: Vec<&Member> = all.filter(|row| row.role() != Role::None || row.muted_until.get() > 0).collect();
+    let mut listed: Vec<&Member> =
+        all.filter(|row| row.role() != Role::None || row.muted_until.get() > 0).collect();
     page.of_thread([listed.iter().filter(|row| row.role().is_member()).count() as u64, 0]);
     listed.retain(|row| row.user.bytes() > after.as_bytes());
     let left = listed.len();

@@ -88,7 +88,8 @@ impl Chat {
             used + u64::from(rows) > (u64::from(self.size_of(table)) * u64::from(percent)).div_ceil(100)
         };
         let has_user_quota = quotas.user_percent > 0 && !user.is_empty() && !turn.context.is_admin;
-        let is_exceeded = (quotas.tenant_percent > 0 && exceeds(usage.tenants.get(&tenant), quotas.tenant_percent))
+        let is_exceeded = (quotas.tenant_percent > 0
+            && exceeds(usage.tenants.get(&tenant), quotas.tenant_percent))
             || (has_user_quota && exceeds(usage.users.get(&(tenant, Name::new(user))), quotas.user_percent));
         if is_exceeded { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
     }

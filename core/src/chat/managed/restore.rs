@@ -26,7 +26,8 @@ impl Chat {
 
     /// The room of a row, which stores it plus one.
     fn room_of_row(&self, stored: u32) -> Result<RoomId, Malformed> {
-        let exists = |id: &u32| *id < self.rooms.len() && !rows::details(&self.forest, *id).has(rows::DELETED);
+        let exists =
+            |id: &u32| *id < self.rooms.len() && !rows::details(&self.forest, *id).has(rows::DELETED);
         stored.checked_sub(1).filter(exists).ok_or(Malformed)
     }
 }
@@ -56,7 +57,9 @@ fn check_rooms(chat: &Chat) -> Result<(), Malformed> {
         require(id < chat.rooms.len() && details.flags <= rows::ALL_FLAGS)?;
         RoomKind::from_code(details.kind)?;
         let (head, base) = (tables::room(&chat.forest, id).head, details.base.get());
-        require(base < chat.forest.first(super::number(&chat.forest, id)) && details.others.get() <= head - base)?;
+        require(
+            base < chat.forest.first(super::number(&chat.forest, id)) && details.others.get() <= head - base,
+        )?;
         require(details.last_message.get().max(details.last_erasure.get()) <= head)?;
         let flags = rows::DELETED | rows::RENAMED;
         let deleted = Details { flags, base: head.into(), ..Details::new_zeroed() };
@@ -94,7 +97,9 @@ fn restore_members(chat: &mut Chat) -> Result<(), Malformed> {
         chat.managed.usage.add(Table::Members, room.tenant, rows::creator(&chat.forest, id).get(), 1);
     }
     let count = |id| chat.managed.members.in_room(id, 0).count();
-    require((0..chat.rooms.len()).all(|id| count(id) == rows::details(&chat.forest, id).members.get() as usize))
+    require(
+        (0..chat.rooms.len()).all(|id| count(id) == rows::details(&chat.forest, id).members.get() as usize),
+    )
 }
 
 fn restore_annotations(chat: &mut Chat) -> Result<(), Malformed> {

@@ -26,7 +26,8 @@ impl Chat {
     /// Checks that a user may read a room.
     pub(in crate::chat) fn reader(&self, id: RoomId, user: &str, is_admin: bool) -> Result<Actor, ErrorCode> {
         let details = rows::details(&self.forest, id);
-        let slot = (details.members.get() > 0).then(|| self.managed.members.find(&self.forest, id, user)).flatten();
+        let slot =
+            (details.members.get() > 0).then(|| self.managed.members.find(&self.forest, id, user)).flatten();
         let role = slot.map_or(Role::None, |slot| Member::at(&self.forest, slot).role());
         match role {
             _ if is_admin => Ok(Actor { slot, role: Role::Owner }),
@@ -50,13 +51,23 @@ impl Chat {
     }
 
     /// Checks that a user has at least this role.
-    pub(in crate::chat) fn require_role(&self, turn: Turn, id: RoomId, user: &str, role: Role) -> Result<(), ErrorCode> {
+    pub(in crate::chat) fn require_role(
+        &self,
+        turn: Turn,
+        id: RoomId,
+        user: &str,
+        role: Role,
+    ) -> Result<(), ErrorCode> {
         let actor = self.reader(id, user, turn.context.is_admin)?;
         if actor.role >= role { Ok(()) } else { Err(ErrorCode::Forbidden) }
     }
 
     pub(in crate::chat) fn require_mutable(&self, id: RoomId) -> Result<(), ErrorCode> {
-        if rows::details(&self.forest, id).has(rows::IMMUTABLE) { Err(ErrorCode::RoomImmutable) } else { Ok(()) }
+        if rows::details(&self.forest, id).has(rows::IMMUTABLE) {
+            Err(ErrorCode::RoomImmutable)
+        } else {
+            Ok(())
+        }
     }
 
     /// The last check of a publish. A refusal for slow mode has the milliseconds to wait. A user who is not a
@@ -78,7 +89,8 @@ impl Chat {
             self.add_member(id, user);
             return Ok(());
         };
-        match (Member::at(&self.forest, slot).last_time.get().saturating_add(pause)).saturating_sub(turn.time) {
+        match (Member::at(&self.forest, slot).last_time.get().saturating_add(pause)).saturating_sub(turn.time)
+        {
             0 => Ok(()),
             wait => Err(Refusal(ErrorCode::SlowMode, wait.div_ceil(1_000_000))),
         }

@@ -18,8 +18,20 @@ pub(in crate::chat) const ANNOTATIONS: usize = 14;
 pub(in crate::chat) const REVOCATIONS: usize = 15;
 
 /// Up to `N` bytes, padded with zeros.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
-#[derive(PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    FromBytes,
+    IntoBytes,
+    Immutable,
+    KnownLayout,
+    Unaligned,
+    PartialOrd,
+    Ord,
+)]
 #[repr(C)]
 pub(in crate::chat) struct Text<const N: usize> {
     bytes: [u8; N],
@@ -183,7 +195,9 @@ pub(in crate::chat) struct Revocation {
     pub(in crate::chat) user: Name,
 }
 
-pub(in crate::chat) trait Row: FromBytes + IntoBytes + Immutable + KnownLayout + Sized {
+pub(in crate::chat) trait Row:
+    FromBytes + IntoBytes + Immutable + KnownLayout + Sized
+{
     const TABLE: usize;
 
     fn at(forest: &Forest, slot: u32) -> &Self {
@@ -191,7 +205,9 @@ pub(in crate::chat) trait Row: FromBytes + IntoBytes + Immutable + KnownLayout +
     }
 
     fn at_mut(forest: &mut Forest, slot: u32) -> &mut Self {
-        Self::mut_from_bytes(forest.slot_mut(Self::TABLE, slot)).ok().expect("rows have the size of their table")
+        Self::mut_from_bytes(forest.slot_mut(Self::TABLE, slot))
+            .ok()
+            .expect("rows have the size of their table")
     }
 
     fn clear(forest: &mut Forest, slot: u32) {

@@ -2,9 +2,9 @@
 //!
 //! Invariant: one answer scans at most [`RECORDS_MAX`] records in [`SCAN_BLOCKS`] blocks.
 
+use super::number;
 use super::queries::put;
 use super::rows::{self, Member, Row as _};
-use super::number;
 use crate::chat::answer::{BLOCKS_MAX, Few, Page, begin, refuse};
 use crate::chat::rooms::RoomId;
 use crate::chat::{Chat, history, tables};
@@ -27,7 +27,8 @@ fn scan(
     blocks: &mut dyn Blocks,
     mut sink: impl FnMut(&Record<'_>, MessageEvent<'_>) -> bool,
 ) -> Result<bool, Unanswered> {
-    let mut entries = reader::Page::new(number(&chat.forest, id), first, Direction::Up, RECORDS_MAX, first, last);
+    let mut entries =
+        reader::Page::new(number(&chat.forest, id), first, Direction::Up, RECORDS_MAX, first, last);
     let (mut few, mut wants_more) = (Few::new(blocks, SCAN_BLOCKS), Ok(true));
     let ended = entries.go_on(&chat.forest.view(), &mut few, &mut |record| {
         wants_more = history::event(&chat.forest, record).map(|entry| sink(record, entry));
@@ -88,7 +89,8 @@ pub(super) fn find_key(
 ) -> Result<(), Unanswered> {
     let (first, head) = (chat.first(id), tables::room(&chat.forest, id).head);
     // No entry was accepted later than the horizon allows.
-    let until = until.min(key.unix_ms().saturating_add(chat.limits.key_horizon_ms + 1).saturating_mul(1_000_000));
+    let until =
+        until.min(key.unix_ms().saturating_add(chat.limits.key_horizon_ms + 1).saturating_mul(1_000_000));
     let mut seek = Seek::new(number(&chat.forest, id), since, first, head);
     let from = match seek.look(&chat.forest.view(), blocks)? {
         Sought::Seq(position) => position,

@@ -12,6 +12,7 @@ use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects};
 use crate::types::ConnectionId;
 use crate::wire::chat::Command as ChatCommand;
+use crate::wire::rooms::Action;
 
 const HELP: &[&str] = &[
     "login TOKEN [FLOOR] log in; FLOOR is the number that `floor` printed on another connection",
@@ -93,10 +94,10 @@ impl Edge {
         user.require(room, Right::Read)?;
         if !is_joined && user.authorize(room, &RoomMethod::Open).is_err() {
             // A reader may join a room that exists.
-            self.subscribe(connection, 0, room, Since::Now, false, effects);
+            self.subscribe(connection, 0, room, (Since::Now, 0), false, effects);
         } else if !is_joined {
             let command = ChatCommand::RoomOpen { tenant: user.tenant, room, user: &user.name };
-            self.submit(connection, 0, Waiting::Join, &command)?;
+            self.submit(connection, 0, Waiting::Join, &user, Action::Plain(command))?;
         }
         if let Some(previous) = previous {
             self.leave(connection, 0, &previous, effects)?;

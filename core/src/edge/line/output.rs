@@ -11,6 +11,7 @@ use crate::chat::erased_seq;
 use crate::edge::envelope::Text;
 use crate::edge::text::{number, text};
 use crate::wire::chat::{JSON, KIND_ERASURE, MessageEvent};
+use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM};
 
 /// Writes `[general #7] ada: hello`, optionally after the time of its commit.
 pub(in crate::edge) fn message(out: &mut Vec<u8>, message: &MessageEvent<'_>, is_timed: bool) {
@@ -31,6 +32,15 @@ pub(in crate::edge) fn message(out: &mut Vec<u8>, message: &MessageEvent<'_>, is
         text(out, " erased #");
         return number(out, seq);
     }
+    let (what, parent) = match message.kind {
+        KIND_EDIT => (" edited #", Some(message.parent)),
+        KIND_REACTION => (" reacted to #", Some(message.parent)),
+        KIND_MEMBER => (" changed a member", None),
+        KIND_ROOM => (" changed the room", None),
+        _ => ("", None),
+    };
+    text(out, what);
+    parent.into_iter().for_each(|parent| number(out, parent));
     text(out, ": ");
     match Some(message.body).filter(|_| message.content_type == JSON).and_then(text_of) {
         Some(body) => text(out, &body),

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 
 pub(super) use self::push::{Batches, PresenceCursor};
 use self::roster::{Page, Roster};
-use super::reads::{Purpose, Question};
+use super::reads::{Asking, Purpose, Question};
 use super::{Edge, text};
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
@@ -23,6 +23,7 @@ use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::chat::{AnswerHead, Query};
 use crate::wire::codec::Reader;
 use crate::wire::presence::PresenceQuery;
+use crate::wire::rooms::Asker;
 
 /// The default for [`Edge::set_presence_counts_above`].
 pub const PRESENCE_COUNTS_ABOVE: u32 = 1_000;
@@ -85,6 +86,7 @@ impl RoomPresence {
 
 /// The tenant, room and start of a presence query of either kind, and whether it is the paged kind.
 fn subject(query: &[u8]) -> Option<(TenantId, &str, &str, bool)> {
+    let (_, query) = Asker::split(query);
     match (Query::decode(query), PresenceQuery::decode(query)) {
         (Ok(Query::Presence { tenant, room }), _) => Some((tenant, room, "", false)),
         (_, Ok(PresenceQuery { tenant, room, after, .. })) => Some((tenant, room, after, true)),
@@ -160,7 +162,14 @@ impl Edge {
             after => Question::Presence(PresenceQuery { tenant, room, after, limit: u32::MAX }),
         };
         let sees = (self.feed.cursor, false);
-        self.ask(None, Purpose::Roster { room: at }, question, sees, effects).is_ok()
+        self.ask(
+            None,
+            Purpose::Roster { room: at },
+            Asking { asker: Some(Asker::TRUSTED), ..question.into() },
+            sees,
+            effects,
+        )
+        .is_ok()
             && self.presence.to_load.remove(&at)
     }
 

@@ -7,7 +7,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Load, RoomPresence};
-use crate::edge::connection::{GATHER, SubscriptionState};
+use crate::edge::connection::{GATHER, Subscription, SubscriptionState};
 use crate::edge::rooms::write_live;
 use crate::edge::{Edge, text};
 use crate::io::{EdgeEffects, Transport};
@@ -112,10 +112,13 @@ impl Edge {
         batches: &mut Batches,
         effects: &mut EdgeEffects,
     ) {
+        // The ops that the feed has skipped may have ended the user's access.
+        let confirmed = if self.has_rooms() { self.feed.jumped_to } else { 0 };
         let (Some(client), Some(room)) = (self.connections.get_mut(&connection), self.rooms.get(at)) else {
             return;
         };
-        let Some(index) = client.subscriptions.iter().position(|one| one.room == at && one.is_open()) else {
+        let is_it = |one: &Subscription| one.room == at && one.is_open() && one.confirmed >= confirmed;
+        let Some(index) = client.subscriptions.iter().position(is_it) else {
             return;
         };
         let (roster, transport) = (&room.presence.roster, client.transport);

@@ -9,15 +9,27 @@ use crate::edge::Edge;
 use crate::edge::session::{Waiter, Waiting};
 use crate::types::{ConnectionId, TenantId};
 use crate::wire::chat::Command as ChatCommand;
+use crate::wire::rooms::{Action, RoomCommand};
 
 /// The waiter for presence commands whose outcome no client awaits.
 const NOBODY: Waiter = Waiter { connection: ConnectionId(0), id: 0, what: Waiting::Nobody };
 
-fn command<'a>(tenant: TenantId, room: &'a str, user: &'a str, enters: bool) -> ChatCommand<'a> {
-    if enters { ChatCommand::Enter { tenant, room, user } } else { ChatCommand::Leave { tenant, room, user } }
-}
-
 impl Edge {
+    fn report<'a>(
+        &self,
+        (tenant, room, user): (TenantId, &'a str, &'a str),
+        enters: bool,
+    ) -> RoomCommand<'a> {
+        if enters {
+            RoomCommand {
+                context: self.context(tenant, false),
+                action: Action::Plain(ChatCommand::Enter { tenant, room, user }),
+            }
+        } else {
+            ChatCommand::Leave { tenant, room, user }.into()
+        }
+    }
+
     /// Counts a user's connection into or out of a room. Only the first and the last are reported to the shard.
     pub(in crate::edge) fn count_user(
         &mut self,
@@ -38,7 +50,8 @@ impl Edge {
         if (before == 0) == (after == 0) {
             return;
         }
-        let command = command(room.tenant, &room.name, name, enters);
+        let room = self.rooms.get(at).expect("found");
+        let command = self.report((room.tenant, &room.name, name), enters);
         let client = self.connections.get_mut(&connection).filter(|client| enters && client.line.is_some());
         let waiter =
             if client.is_some() { Waiter { connection, id: 0, what: Waiting::Enter } } else { NOBODY };
@@ -64,7 +77,7 @@ impl Edge {
         while let Some((tenant, name, user)) = self.presence.unreported.first() {
             let room = self.rooms.find(*tenant, name).and_then(|at| self.rooms.get(at));
             let is_here = room.is_some_and(|room| room.presence.local.contains_key(user));
-            let command = command(*tenant, name, user, is_here);
+            let command = self.report((*tenant, name, user), is_here);
             if self.session.is_backlogged() || !self.session.push(&command, NOBODY, self.now.mono, &self.pool)
             {
                 return;

@@ -78,7 +78,8 @@ fn after(shape: &ForestShape, mut tables: Vec<TableShape>, steps: &[Step]) -> Op
         (table.slot_bytes == step.shape.slot_bytes && table.slots < step.shape.slots).then_some(())?;
         *table = step.shape;
     }
-    let grown = ForestShape { rooms: tables[CUTS].slots, tables: tables[CUTS + 1..].to_vec(), ..shape.clone() };
+    let grown =
+        ForestShape { rooms: tables[CUTS].slots, tables: tables[CUTS + 1..].to_vec(), ..shape.clone() };
     grown.is_sane().then_some(tables)
 }
 
@@ -119,7 +120,8 @@ impl Forest {
         self.growth.is_recorded = true;
         let wanted = [TableShape { slot_bytes: 8, slots: rooms }].into_iter().chain(tables.iter().copied());
         let steps = wanted.enumerate().map(|(table, shape)| Step { table, shape });
-        let steps: Vec<Step> = steps.filter(|step| self.pages.shape(step.table) != Some(step.shape)).collect();
+        let steps: Vec<Step> =
+            steps.filter(|step| self.pages.shape(step.table) != Some(step.shape)).collect();
         if steps.is_empty() {
             return true;
         }

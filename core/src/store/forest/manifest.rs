@@ -92,7 +92,11 @@ impl Forest {
         let runs = self.tree.runs().count() as u64 + u64::from(self.shape.fan_out) + 4;
         let index: u64 = self.tree.runs().map(|run| run.index.len() as u64).sum();
         let references = index + self.log.blocks() as u64 + blocks;
-        80 + self.growth.encoded_max() + keys + runs * 96 + references * (BLOCK_REF as u64 + 4) + self.tail.len() as u64
+        80 + self.growth.encoded_max()
+            + keys
+            + runs * 96
+            + references * (BLOCK_REF as u64 + 4)
+            + self.tail.len() as u64
     }
 }
 

@@ -4,7 +4,10 @@
 
 use alloc::vec::Vec;
 
-use super::{Capacity, Length, Role, RoomKind, flag, long_str, optional, put_optional};
+use super::{
+    Capacity, KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM, Length, Role, RoomKind, flag, long_str,
+    optional, put_optional,
+};
 use crate::pool::Full;
 use crate::types::TenantId;
 use crate::wire::chat::{Command, Erase, Publish};
@@ -64,14 +67,30 @@ pub enum Action<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change<'a> {
-    Create { kind: RoomKind, settings: Settings<'a>, members: MemberList<'a> },
+    Create {
+        kind: RoomKind,
+        settings: Settings<'a>,
+        members: MemberList<'a>,
+    },
     Update(Settings<'a>),
     /// Sets a user's role, or mutes them for some seconds: zero ends that, and `u32::MAX` is for ever.
-    Member { user: &'a str, role: Option<Role>, mute_s: Option<u32> },
+    Member {
+        user: &'a str,
+        role: Option<Role>,
+        mute_s: Option<u32>,
+    },
     /// The entry's user wrote the message `parent`, which was not erased when the room had this epoch and head.
-    Edit { epoch: u64, head: u64 },
+    Edit {
+        epoch: u64,
+        head: u64,
+    },
     /// As for an edit, but the message may be anyone's.
-    React { epoch: u64, head: u64, emoji: &'a str, is_on: bool },
+    React {
+        epoch: u64,
+        head: u64,
+        emoji: &'a str,
+        is_on: bool,
+    },
 }
 
 /// The settings of a room that a command changes.
@@ -125,7 +144,9 @@ impl<'a> MemberList<'a> {
 
     pub fn iter(self) -> impl Iterator<Item = (&'a str, Role)> {
         let mut fields = Reader::new(self.0);
-        core::iter::from_fn(move || Some((fields.short_str().ok()?, Role::from_code(fields.u8().ok()?).ok()?)))
+        core::iter::from_fn(move || {
+            Some((fields.short_str().ok()?, Role::from_code(fields.u8().ok()?).ok()?))
+        })
     }
 }
 
@@ -153,7 +174,9 @@ impl<'a> Action<'a> {
     #[must_use]
     pub fn subject(&self) -> Subject<'a> {
         match self.carrier() {
-            Command::Retain(retain) => Subject { tenant: retain.tenant, room: retain.room, user: retain.user },
+            Command::Retain(retain) => {
+                Subject { tenant: retain.tenant, room: retain.room, user: retain.user }
+            }
             Command::RoomOpen { tenant, room, user }
             | Command::Enter { tenant, room, user }
             | Command::Leave { tenant, room, user }
@@ -238,6 +261,17 @@ impl<'a> RoomCommand<'a> {
 }
 
 impl<'a> Change<'a> {
+    /// The kind of its entry.
+    #[must_use]
+    pub fn kind(&self) -> u8 {
+        match self {
+            Self::Create { .. } | Self::Update(_) => KIND_ROOM,
+            Self::Member { .. } => KIND_MEMBER,
+            Self::Edit { .. } => KIND_EDIT,
+            Self::React { .. } => KIND_REACTION,
+        }
+    }
+
     fn encode<P: Put>(&self, out: &mut P) -> Result<(), Full> {
         match *self {
             Self::Create { kind, settings, members } => {
@@ -335,14 +369,18 @@ mod tests {
         let (subject, key, salt) = (Subject { tenant, room, user }, Key([1; 16]), [2; 16]);
         let (kind, parent, expect_seq, content_type, body) = (5, 4, None, "t", &b"{}"[..]);
         let entry = Publish { tenant, room, user, key, kind, parent, expect_seq, salt, content_type, body };
-        let erase = Erase { tenant, room, user, key, epoch: 1, seq: 2, author: "b", of: key, salt, now: false };
+        let erase =
+            Erase { tenant, room, user, key, epoch: 1, seq: 2, author: "b", of: key, salt, now: false };
         let mut buffer = Vec::new();
         let members = MemberList::encode([("a", Role::Owner), ("bo", Role::Reader)], &mut buffer).unwrap();
         let settings = Settings { title: Some("é"), retain_until_read: Some(false), ..Settings::default() };
         for action in [
             Action::Plain(Command::Publish(entry)),
             Action::Entry(entry, Change::Create { kind: RoomKind::Direct, settings, members }),
-            Action::Entry(entry, Change::Update(Settings { slow_s: Some(0), is_immutable: true, ..settings })),
+            Action::Entry(
+                entry,
+                Change::Update(Settings { slow_s: Some(0), is_immutable: true, ..settings }),
+            ),
             Action::Entry(entry, Change::Member { user, role: Some(Role::None), mute_s: Some(7) }),
             Action::Entry(entry, Change::Edit { epoch: 1, head: 2 }),
             Action::Entry(entry, Change::React { epoch: 1, head: 2, emoji: "+1", is_on: true }),
@@ -359,7 +397,9 @@ mod tests {
                 assert_eq!(bytes.len(), command.size());
                 assert_eq!(RoomCommand::decode(&mut Reader::new(&bytes)), Ok(command));
                 assert_eq!(Command::decode(&mut Reader::new(&bytes)).ok(), command.plain().copied());
-                assert!((0..bytes.len()).all(|end| RoomCommand::decode(&mut Reader::new(&bytes[..end])).is_err()));
+                assert!(
+                    (0..bytes.len()).all(|end| RoomCommand::decode(&mut Reader::new(&bytes[..end])).is_err())
+                );
             }
         }
     }

@@ -46,12 +46,31 @@ impl Membership {
 #[non_exhaustive]
 pub enum ShardEvent<'a> {
     /// Precedes each entry of a room that is private or has members, with the author's state after it.
-    Activity { tenant: TenantId, room: &'a str, author: &'a str, state: Membership },
+    Activity {
+        tenant: TenantId,
+        room: &'a str,
+        author: &'a str,
+        state: Membership,
+    },
     /// A user's role, mute or read marker has changed. It follows the entry, if there is one.
-    Member { tenant: TenantId, room: &'a str, user: &'a str, state: Membership, may_read: bool },
-    Deleted { tenant: TenantId, room: &'a str, epoch: u64 },
+    Member {
+        tenant: TenantId,
+        room: &'a str,
+        user: &'a str,
+        state: Membership,
+        may_read: bool,
+    },
+    Deleted {
+        tenant: TenantId,
+        room: &'a str,
+        epoch: u64,
+    },
     /// Tokens issued before this time are invalid. An empty user stands for the whole tenant.
-    Revoked { tenant: TenantId, user: &'a str, before_ms: u64 },
+    Revoked {
+        tenant: TenantId,
+        user: &'a str,
+        before_ms: u64,
+    },
 }
 
 const ACTIVITY: u8 = 5;
@@ -87,7 +106,9 @@ impl<'a> ShardEvent<'a> {
                 state.encode(out)?;
                 out.put_u8(u8::from(may_read))
             }
-            Self::Deleted { epoch: number, .. } | Self::Revoked { before_ms: number, .. } => out.put_u64(number),
+            Self::Deleted { epoch: number, .. } | Self::Revoked { before_ms: number, .. } => {
+                out.put_u64(number)
+            }
         }
     }
 
@@ -102,9 +123,12 @@ impl<'a> ShardEvent<'a> {
         let mut fields = Reader::new(reader.long()?);
         let (kind, tenant, room) = (fields.u8()?, TenantId(fields.u32()?), fields.short_str()?);
         let event = match kind {
-            ACTIVITY => {
-                Self::Activity { tenant, room, author: fields.short_str()?, state: Membership::decode(&mut fields)? }
-            }
+            ACTIVITY => Self::Activity {
+                tenant,
+                room,
+                author: fields.short_str()?,
+                state: Membership::decode(&mut fields)?,
+            },
             MEMBER => {
                 let (user, state) = (fields.short_str()?, Membership::decode(&mut fields)?);
                 Self::Member { tenant, room, user, state, may_read: flag(&mut fields)? }

@@ -5,7 +5,9 @@ mod command;
 mod event;
 mod query;
 
-pub use self::command::{Action, Change, Context, Marker, MemberList, Quotas, RoomCommand, Settings, Subject};
+pub use self::command::{
+    Action, Change, Context, Marker, MemberList, Quotas, RoomCommand, Settings, Subject,
+};
 pub use self::event::{Membership, ShardEvent};
 pub use self::query::{Annotation, Asker, InboxItem, MemberItem, RoomInfo, RoomQuery};
 use super::chat::Key;
@@ -48,7 +50,8 @@ pub enum Role {
 }
 
 impl Role {
-    const ALL: [Self; 6] = [Self::None, Self::Banned, Self::Reader, Self::Member, Self::Moderator, Self::Owner];
+    const ALL: [Self; 6] =
+        [Self::None, Self::Banned, Self::Reader, Self::Member, Self::Moderator, Self::Owner];
 
     #[must_use]
     pub fn is_member(self) -> bool {
@@ -107,7 +110,8 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    pub const NAMES: [&str; 7] = ["rooms", "members", "keys", "threads", "present", "annotations", "revocations"];
+    pub const NAMES: [&str; 7] =
+        ["rooms", "members", "keys", "threads", "present", "annotations", "revocations"];
 
     /// The numbers in the order of [`Self::NAMES`].
     #[must_use]

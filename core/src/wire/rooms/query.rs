@@ -88,7 +88,9 @@ impl<'a> RoomQuery<'a> {
         out.put_u32(tenant.0)?;
         out.put_short(room.as_bytes())?;
         match *self {
-            Self::Members { after, limit, .. } => out.put_short(after.as_bytes()).and_then(|()| out.put_u32(limit)),
+            Self::Members { after, limit, .. } => {
+                out.put_short(after.as_bytes()).and_then(|()| out.put_u32(limit))
+            }
             Self::Inbox { before, limit, .. } => out.put_u64(before).and_then(|()| out.put_u32(limit)),
             Self::Memberships { from, .. } | Self::Revocations { from } => out.put_u32(from),
             Self::Marker { seq, .. } => out.put_u64(seq),
@@ -110,9 +112,13 @@ impl<'a> RoomQuery<'a> {
             (9, _, "") => Self::Memberships { tenant, from: fields.u32()? },
             (10, 0, "") => Self::Revocations { from: fields.u32()? },
             (11, ..) => Self::Marker { tenant, room, seq: fields.u64()? },
-            (12, ..) => {
-                Self::FindKey { tenant, room, key: Key(fields.array()?), since: fields.u64()?, until: fields.u64()? }
-            }
+            (12, ..) => Self::FindKey {
+                tenant,
+                room,
+                key: Key(fields.array()?),
+                since: fields.u64()?,
+                until: fields.u64()?,
+            },
             (13, ..) => Self::Info { tenant, room },
             (14, 0, "") => Self::Capacity,
             _ => return Err(Malformed),
@@ -191,7 +197,8 @@ impl<'a> InboxItem<'a> {
     }
 
     pub fn decode(fields: &mut Reader<'a>) -> Result<Self, Malformed> {
-        let (room, kind, title) = (fields.short_str()?, RoomKind::from_code(fields.u8()?)?, long_str(fields)?);
+        let (room, kind, title) =
+            (fields.short_str()?, RoomKind::from_code(fields.u8()?)?, long_str(fields)?);
         let (time, state) = (fields.u64()?, Membership::decode(fields)?);
         Ok(Self { room, kind, title, time, state, has_last: flag(fields)? })
     }

@@ -1,0 +1,325 @@
+//! The memberships of this edge's users, from which it pushes `room_changed`.
+//!
+//! Invariant: a push has the user's whole state in the room, so any number of changes coalesce into one, and a
+//! slow client costs one mark per room. Each state records its op, and the later op wins.
+//!
+//! A user's memberships are read when their first connection logs in, and again after the feed has skipped ops.
+//! In between, the feed keeps them current. A message costs the same however many members are connected.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::listings::write_state;
+use crate::edge::auth::{Right, User};
+use crate::edge::connection::GATHER;
+use crate::edge::reads::{Asking, Purpose, Question};
+use crate::edge::{Edge, text};
+use crate::io::{EdgeEffects, Transport};
+use crate::types::{ConnectionId, Instant, TenantId};
+use crate::wire::chat::AnswerHead;
+use crate::wire::codec::Reader;
+use crate::wire::rooms::{Asker, Membership, Role, RoomQuery, ShardEvent};
+
+/// The least time between two rounds of pushes, and the pause that each push adds.
+const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE_PER_PUSH: Duration = Duration::from_micros(50);
+/// Maximum pushes to one connection in a round.
+const PUSHES_MAX: usize = 128;
+
+type Name = Arc<str>;
+
+#[derive(Debug, Default)]
+pub(in crate::edge) struct Inboxes {
+    tenants: BTreeMap<TenantId, Tenant>,
+    /// Users whose next page of memberships waits for a read slot, with its cursor.
+    to_load: BTreeMap<(TenantId, Name), u32>,
+    /// The rooms about which each connection is owed a push.
+    owed: BTreeMap<ConnectionId, BTreeSet<Name>>,
+    has_changed_rooms: bool,
+    paused_until: Instant,
+    /// The last op that had an event about members. A page must include it, because that event may have been
+    /// ignored for a room that was not known yet.
+    pub(in crate::edge) floor: u64,
+}
+
+#[derive(Debug, Default)]
+struct Tenant {
+    users: BTreeMap<Name, Inbox>,
+    rooms: BTreeMap<Name, Watched>,
+    /// Rooms with new entries since the last round.
+    changed: BTreeSet<Name>,
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    connections: Vec<ConnectionId>,
+    rooms: BTreeMap<Name, (Membership, u64)>,
+    /// The client may have listed its rooms, so loading also pushes those without unread messages.
+    is_known: bool,
+}
+
+/// A room in which a connected user has a row. Only `first`, `head` and `ordinal` of its state count.
+#[derive(Debug, Default)]
+struct Watched {
+    state: (Membership, u64),
+    users: BTreeSet<Name>,
+}
+
+impl Tenant {
+    /// A user's state in a room, with the room's latest counts.
+    fn state(&self, user: &str, room: &str) -> Option<Membership> {
+        let (own, Membership { first, head, ordinal, .. }) =
+            (self.users.get(user)?.rooms.get(room)?.0, self.rooms.get(room)?.state.0);
+        Some(Membership { first, head, ordinal, ..own })
+    }
+
+    /// Records a user's state as of `op`, or that they have no row. Returns whether it is news to a member.
+    fn put(&mut self, user: &str, room: &str, state: Option<Membership>, op: u64) -> bool {
+        let before = self.state(user, room);
+        let Some((user, inbox)) = self.users.get_key_value(user) else { return false };
+        if inbox.rooms.get(room).is_some_and(|(_, known)| *known > op) {
+            return false;
+        }
+        let (user, name) = (
+            user.clone(),
+            self.rooms.get_key_value(room).map_or_else(|| room.into(), |(name, _)| name.clone()),
+        );
+        let (inbox, watched) =
+            (self.users.get_mut(&user).expect("found"), self.rooms.entry(name.clone()).or_default());
+        match state {
+            Some(state) => {
+                if watched.state.1 <= op {
+                    watched.state = (state, op);
+                }
+                watched.users.insert(user.clone());
+                inbox.rooms.insert(name, (state, op));
+            }
+            None => {
+                inbox.rooms.remove(room);
+                watched.users.remove(&user);
+                if watched.users.is_empty() {
+                    self.rooms.remove(room);
+                }
+            }
+        }
+        let of_member = |state: Option<Membership>| state.filter(|state| state.role.is_member());
+        of_member(before) != of_member(self.state(&user, room))
+    }
+
+    fn owe(&self, user: &str, room: &Name, owed: &mut BTreeMap<ConnectionId, BTreeSet<Name>>) {
+        for connection in self.users.get(user).into_iter().flat_map(|inbox| &inbox.connections) {
+            owed.entry(*connection).or_default().insert(room.clone());
+        }
+    }
+}
+
+impl Inboxes {
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        (self.has_changed_rooms || !self.owed.is_empty()).then_some(self.paused_until)
+    }
+
+    pub(super) fn listed(&mut self, user: &User) {
+        let inbox = self.tenants.get_mut(&user.tenant).and_then(|tenant| tenant.users.get_mut(&user.name));
+        inbox.into_iter().for_each(|inbox| inbox.is_known = true);
+    }
+
+    pub(super) fn reload(&mut self) {
+        for (id, tenant) in &self.tenants {
+            self.to_load.extend(tenant.users.keys().map(|user| ((*id, user.clone()), 0)));
+        }
+    }
+
+    /// A connected user's state in a room, as far as this edge knows it.
+    pub(in crate::edge) fn state(&self, user: &User, room: &str) -> Option<Membership> {
+        self.tenants.get(&user.tenant)?.state(&user.name, room)
+    }
+
+    pub(super) fn apply(&mut self, event: &ShardEvent<'_>, op: u64) {
+        let (ShardEvent::Activity { tenant, room, .. }
+        | ShardEvent::Member { tenant, room, .. }
+        | ShardEvent::Deleted { tenant, room, .. }) = *event
+        else {
+            return;
+        };
+        self.floor = op;
+        let Some(tenant) = self.tenants.get_mut(&tenant) else { return };
+        let has_row = |state: &Membership| state.role != Role::None || state.muted_until > 0;
+        match *event {
+            ShardEvent::Activity { author, state, .. } => {
+                let Some(watched) = tenant.rooms.get_mut(room) else { return };
+                if watched.state.1 <= op {
+                    watched.state = (state, op);
+                }
+                let own = tenant.users.get_mut(author).and_then(|inbox| inbox.rooms.get_mut(room));
+                own.filter(|own| own.1 <= op).into_iter().for_each(|own| *own = (state, op));
+                if !tenant.changed.contains(room) {
+                    tenant.changed.insert(room.into());
+                }
+                self.has_changed_rooms = true;
+            }
+            ShardEvent::Member { user, state, .. } => {
+                if tenant.put(user, room, Some(state).filter(has_row), op) {
+                    tenant.owe(user, &room.into(), &mut self.owed);
+                }
+            }
+            _ => {
+                for user in tenant.rooms.get(room).map(|watched| watched.users.clone()).unwrap_or_default() {
+                    if tenant.put(&user, room, None, op) {
+                        tenant.owe(&user, &room.into(), &mut self.owed);
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl Edge {
+    /// Starts following the memberships of a connection's user.
+    pub(in crate::edge) fn watch_inbox(&mut self, connection: ConnectionId) {
+        let client = self.connections.get(&connection).filter(|client| client.transport != Transport::Http);
+        let Some(user) = client.and_then(|client| client.user.as_ref()).filter(|user| !user.is_admin) else {
+            return;
+        };
+        let inboxes = &mut self.managed.inboxes;
+        let inbox =
+            inboxes.tenants.entry(user.tenant).or_default().users.entry(user.name.clone()).or_default();
+        if inbox.connections.is_empty() {
+            inbox.connections.reserve_exact(1);
+            if self.managed.support.has_members {
+                inboxes.to_load.insert((user.tenant, user.name.clone()), 0);
+            }
+        }
+        inbox.connections.push(connection);
+    }
+
+    /// Call before a connection ends or changes its user.
+    pub(in crate::edge) fn unwatch_inbox(&mut self, connection: ConnectionId) {
+        let Some(user) = self.connections.get(&connection).and_then(|client| client.user.as_ref()) else {
+            return;
+        };
+        let inboxes = &mut self.managed.inboxes;
+        inboxes.owed.remove(&connection);
+        let Some(tenant) = inboxes.tenants.get_mut(&user.tenant) else { return };
+        let Some(inbox) = tenant.users.get_mut(&user.name) else { return };
+        inbox.connections.retain(|other| *other != connection);
+        if inbox.connections.is_empty() {
+            for room in inbox.rooms.keys().cloned().collect::<Vec<Name>>() {
+                tenant.put(&user.name, &room, None, u64::MAX);
+            }
+            tenant.users.remove(&user.name);
+            inboxes.to_load.remove(&(user.tenant, user.name.clone()));
+        }
+    }
+
+    /// Requests one waiting page of memberships. Returns false if it requested none.
+    pub(in crate::edge) fn load_next_inbox(&mut self, effects: &mut EdgeEffects) -> bool {
+        let Some(((tenant, user), from)) = self.managed.inboxes.to_load.pop_first() else { return false };
+        let asker = Some(Asker { user: &user, ..Asker::default() });
+        let asking =
+            Asking { asker, question: Question::Rooms(RoomQuery::Memberships { tenant, from }), held: None };
+        let is_asked =
+            self.ask(None, Purpose::Memberships, asking, (self.feed.cursor, false), effects).is_ok();
+        if !is_asked {
+            self.managed.inboxes.to_load.insert((tenant, user), from);
+        }
+        is_asked
+    }
+
+    /// Merges a page of memberships that was answered at `op`, or asks for it again.
+    pub(in crate::edge) fn on_memberships(
+        &mut self,
+        query: &[u8],
+        answer: Option<(&AnswerHead, u64, Reader<'_>)>,
+    ) {
+        let (Some(Asker { user, .. }), query) = Asker::split(query) else { return };
+        let Ok(RoomQuery::Memberships { tenant: id, from }) = RoomQuery::decode(query) else { return };
+        let Inboxes { tenants, to_load, owed, .. } = &mut self.managed.inboxes;
+        let Some(tenant) = tenants.get_mut(&id) else { return };
+        let Some(is_known) = tenant.users.get(user).map(|inbox| inbox.is_known) else { return };
+        let Some((head, op, mut reader)) = answer else {
+            to_load.entry((id, user.into())).or_insert(from);
+            return;
+        };
+        while let (Ok(room), Ok(state)) = (reader.short_str(), Membership::decode(&mut reader)) {
+            if tenant.put(user, room, Some(state), op) && (is_known || state.unread() > 0) {
+                tenant.owe(user, &room.into(), owed);
+            }
+        }
+        if head.more {
+            to_load.entry((id, user.into())).or_insert(head.thread[0] as u32);
+            return;
+        }
+        let inbox = tenant.users.get_mut(user).expect("found");
+        inbox.is_known = true;
+        // What no page has confirmed ended in ops that the feed skipped.
+        let ended = inbox.rooms.iter().filter(|(_, (_, known))| *known < self.feed.jumped_to);
+        for room in ended.map(|(room, _)| room.clone()).collect::<Vec<Name>>() {
+            if tenant.put(user, &room, None, op) {
+                tenant.owe(user, &room, owed);
+            }
+        }
+    }
+
+    /// Sends a round of pushes, if one is due. A client that is behind stays owed.
+    pub(in crate::edge) fn push_inboxes(&mut self, effects: &mut EdgeEffects) {
+        let (now, inboxes) = (self.now.mono, &mut self.managed.inboxes);
+        if inboxes.deadline().is_none_or(|at| at > now) {
+            return;
+        }
+        inboxes.has_changed_rooms = false;
+        for tenant in inboxes.tenants.values_mut() {
+            for room in core::mem::take(&mut tenant.changed) {
+                let users = tenant.rooms.get(&room).into_iter().flat_map(|watched| &watched.users);
+                let members =
+                    users.filter(|user| tenant.state(user, &room).is_some_and(|it| it.role.is_member()));
+                members.for_each(|user| tenant.owe(user, &room, &mut inboxes.owed));
+            }
+        }
+        let (mut owed, mut pushes) = (core::mem::take(&mut inboxes.owed), 0);
+        owed.retain(|connection, rooms| {
+            pushes += self.push_inbox(*connection, rooms, effects);
+            !rooms.is_empty()
+        });
+        let inboxes = &mut self.managed.inboxes;
+        (inboxes.owed, inboxes.paused_until) = (owed, now.after(PAUSE.max(PAUSE_PER_PUSH * pushes)));
+    }
+
+    fn push_inbox(
+        &mut self,
+        connection: ConnectionId,
+        rooms: &mut BTreeSet<Name>,
+        effects: &mut EdgeEffects,
+    ) -> u32 {
+        let client =
+            self.connections.get(&connection).filter(|client| client.transport == Transport::WebSocket);
+        let Some((client, user)) = client.zip(client.and_then(|client| client.user.clone())) else {
+            rooms.clear();
+            return 0;
+        };
+        // A push takes at most 400 bytes.
+        let buffers = rooms.len().min(PUSHES_MAX) / (GATHER / 400) + 1;
+        let has_buffers = self.pool.has_plenty(if rooms.len() == 1 { 400 } else { GATHER }, buffers);
+        let (space, now) =
+            ((self.config.limits.send_queue as usize / 2).saturating_sub(client.queued), self.now.wall.0);
+        let count = if has_buffers { rooms.len().min(PUSHES_MAX).min(space.div_ceil(400)) } else { 0 };
+        for room in
+            core::iter::from_fn(|| rooms.pop_first()).take(count).filter(|room| user.may(room, Right::Read))
+        {
+            let state = self.managed.inboxes.state(&user, &room).filter(|state| state.role.is_member());
+            let write = |out: &mut Vec<u8>, _| {
+                text::text(out, "{\"push\":{");
+                text::string(text::member(out, "room"), &room);
+                text::member(out, "room_changed").push(b'{');
+                match state {
+                    Some(state) => write_state(out, &state, now),
+                    None => text::flag(text::member(out, "removed"), true),
+                }
+                text::text(out, "}}}");
+            };
+            self.frame_for(connection, write, effects);
+        }
+        count as u32
+    }
+}
