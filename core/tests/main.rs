@@ -8,6 +8,7 @@ mod forest;
 mod lifecycle;
 mod released_paths;
 mod replication;
+mod rooms;
 mod storage;
 mod store;
 mod support;

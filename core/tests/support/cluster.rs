@@ -70,7 +70,7 @@ pub(crate) struct Cluster {
     pub(crate) homes: Vec<(usize, Home)>,
     /// How often each initial voter was reformatted. It varies the random seed from one file to the next.
     pub(crate) formats: Vec<u8>,
-    /// The releases that each node's binary supports.
+    /// The releases that each node's binary supports. By default only the first, so that no upgrade takes an op.
     pub(crate) binaries: Vec<Releases>,
     /// Whether replicas ignore replayed frames. Frames that a test builds itself are not tracked.
     pub(crate) hears_once: bool,
@@ -105,6 +105,16 @@ impl Cluster {
     /// Three replicas that track at most `present` users.
     pub(crate) fn with_present(present: u32) -> Self {
         Self::with_limits(Limits { present, ..Limits::tiny() })
+    }
+
+    /// The same cluster on binaries that upgrade it to the newest release.
+    pub(crate) fn upgraded(mut self) -> Self {
+        for at in 0..self.nodes.len() {
+            self.crash(at);
+            self.binaries[at] = Releases::OURS;
+            self.start(at);
+        }
+        self
     }
 
     pub(crate) fn with_limits(limits: Limits) -> Self {
@@ -152,7 +162,7 @@ impl Cluster {
             clocks: Vec::new(),
             homes: Vec::new(),
             formats: vec![0; usize::from(replicas)],
-            binaries: vec![Releases::OURS; usize::from(replicas)],
+            binaries: vec![Releases { newest: FIRST_RELEASE, ..Releases::OURS }; usize::from(replicas)],
             hears_once: false,
             protocol_timeouts: ProtocolTimeouts::default(),
             counter: 0,
@@ -667,14 +677,26 @@ impl Cluster {
     pub(crate) fn again(&mut self, commands: &[ChatCommand<'_>]) -> Option<Vec<Outcome>> {
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| command.encode(&mut bytes).unwrap());
+        self.again_encoded(&bytes)
+    }
+
+    pub(crate) fn request_encoded(&mut self, commands: &[u8]) -> Option<Vec<Outcome>> {
+        self.number += 1;
+        self.again_encoded(commands)
+    }
+
+    fn again_encoded(&mut self, commands: &[u8]) -> Option<Vec<Outcome>> {
         self.to_edge.clear();
-        self.send_request(RequestKind::Commands, &bytes);
+        self.send_request(RequestKind::Commands, commands);
         let reply = self
             .to_edge
             .iter()
             .find(|frame| frame.header.command() == Command::Reply && frame.header.a.get() == self.number)?;
         let mut reader = Reader::new(reply.body());
-        Some((0..commands.len()).map(|_| Outcome::decode(&mut reader).unwrap()).collect())
+        Some(
+            std::iter::from_fn(|| (!reader.is_empty()).then(|| Outcome::decode(&mut reader).unwrap()))
+                .collect(),
+        )
     }
 
     pub(crate) fn key(&self, number: u64) -> Key {

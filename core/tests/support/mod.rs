@@ -5,3 +5,4 @@ pub(crate) mod cluster;
 pub(crate) mod gateway;
 mod outside;
 pub(crate) mod page_cache;
+pub(crate) mod users;

@@ -1,0 +1,99 @@
+//! The inbox, read markers and `room_changed`.
+
+use serde_json::json;
+
+use super::{restart_from_checkpoint, team, world};
+use crate::support::users::{column, column_of};
+
+#[test]
+fn only_the_messages_of_others_are_unread() {
+    let world = &mut world();
+    let (mut ada, mut bob) = team(world);
+    let first = ada.send(world, "team", "one");
+    bob.send(world, "team", "own");
+    ada.ok(world, "edit", json!({"room": "team", "seq": first, "body": "one!"}));
+    ada.ok(world, "react", json!({"room": "team", "seq": first, "emoji": "x"}));
+    ada.ok(world, "member_set", json!({"room": "team", "user": "cy"}));
+    let second = ada.send(world, "team", "two");
+    bob.send(world, "team", "own again");
+    ada.send(world, "team", "three");
+    restart_from_checkpoint(world);
+    let inbox = bob.ok(world, "rooms", json!({}));
+    let room = &inbox["rooms"][0];
+    assert_eq!((&inbox["unread"], &room["unread"]), (&json!(3), &json!(3)));
+    assert_eq!((&room["title"], &room["last"]["body"]), (&json!("Tëam 🐯"), &json!("three")));
+    assert_eq!(world.user(0, "cy").ok(world, "rooms", json!({}))["unread"], 3);
+    for (seq, unread) in
+        [(first, 2), (second - 1, 2), (second, 1), (first, 1), (second + 1, 1), (second + 2, 0)]
+    {
+        assert_eq!(bob.ok(world, "read", json!({"room": "team", "seq": seq}))["unread"], unread, "{seq}");
+    }
+    assert_eq!(bob.error(world, "read", json!({"room": "team", "seq": 99})), "position_ahead");
+    assert_eq!(ada.ok(world, "read", json!({"room": "team"}))["unread"], 0);
+}
+
+#[test]
+fn rooms_are_listed_by_activity_in_pages() {
+    let world = &mut world();
+    let (mut ada, mut bob) = (world.user(0, "ada"), world.user(1, "bob"));
+    for room in ["a", "b", "c", "d"] {
+        ada.ok(world, "room_create", json!({"room": room, "members": ["bob"]}));
+    }
+    ada.ok(world, "room_create", json!({"room": "without-bob"}));
+    ["c", "a", "a"].into_iter().for_each(|room| drop(ada.send(world, room, "hi")));
+    let page = bob.ok(world, "rooms", json!({"limit": 3}));
+    assert_eq!(
+        (column_of(&page["rooms"], "room"), column_of(&page["rooms"], "unread")),
+        (json!(["a", "c", "d"]), json!([2, 1, 0]))
+    );
+    let rest = bob.ok(world, "rooms", json!({"before": page["before"]}));
+    assert_eq!(
+        (column_of(&rest["rooms"], "room"), column_of(&rest["rooms"], "last")),
+        (json!(["b"]), json!([null]))
+    );
+    assert_eq!((&page["more"], &rest["more"], &rest["unread"]), (&json!(true), &json!(false), &json!(3)));
+}
+
+#[test]
+fn every_device_of_a_member_gets_coalesced_changes_without_subscribing() {
+    let world = &mut world();
+    let (mut ada, mut phone) = team(world);
+    world.pass(200);
+    assert_eq!(
+        phone.pushes(world, "room_changed"),
+        [json!({"head": "1", "role": "member", "read": "1", "unread": 0})]
+    );
+    (0..30).for_each(|_| drop(ada.send(world, "team", "hi")));
+    let mut laptop = world.user(0, "bob");
+    world.pass(200);
+    for device in [&mut phone, &mut laptop] {
+        let unread = column(&device.pushes(world, "room_changed"), "unread");
+        let unread = unread.as_array().unwrap();
+        assert!(unread.len() <= 2 && unread.last().unwrap() == 30, "{unread:?}");
+    }
+    laptop.ok(world, "read", json!({"room": "team", "seq": 21}));
+    world.pass(200);
+    assert_eq!(
+        phone.pushes(world, "room_changed"),
+        [json!({"head": "31", "role": "member", "read": "21", "unread": 10})]
+    );
+    ada.ok(world, "room_delete", json!({"room": "team"}));
+    world.pass(200);
+    assert_eq!(phone.all_pushes(world), [json!({"room": "team", "room_changed": {"removed": true}})]);
+}
+
+#[test]
+fn a_client_that_does_not_read_is_owed_one_push_per_room() {
+    let world = &mut world();
+    let (mut ada, mut bob) = team(world);
+    world.stuck.push(bob.connection);
+    for _ in 0..100 {
+        ada.send(world, "team", "hi");
+        world.pass(100);
+    }
+    world.resume_reading(1, bob.connection);
+    world.pass(200);
+    let pushes = bob.pushes(world, "room_changed");
+    assert!(pushes.len() < 80 && pushes.last().unwrap()["unread"] == 100, "{pushes:?}");
+    assert!(world.closed(1).is_empty());
+}

@@ -1,0 +1,100 @@
+//! WebSocket users of a [`World`], with JSON values for commands and replies.
+
+use serde_json::{Value, json};
+use tigerchat_core::io::Transport;
+use tigerchat_core::types::ConnectionId;
+
+use super::gateway::World;
+
+pub(crate) struct User {
+    pub(crate) edge: usize,
+    pub(crate) connection: ConnectionId,
+    pushes: Vec<Value>,
+}
+
+impl World {
+    /// Connects with a demo token. The name `server` gets a server token.
+    pub(crate) fn user(&mut self, edge: usize, name: &str) -> User {
+        let id = 1_000 + (0..self.edges.len()).map(|at| self.opened(at)).sum::<u64>();
+        let mut user =
+            User { edge, connection: self.open(edge, id, Transport::WebSocket), pushes: Vec::new() };
+        let token = format!("{}:{name}", if name == "server" { "demo-server" } else { "demo" });
+        user.ok(self, "connect", json!({"token": token}));
+        user
+    }
+
+    fn opened(&mut self, edge: usize) -> u64 {
+        self.edge(edge).stats().connections + self.closed(edge).len() as u64
+    }
+}
+
+impl User {
+    /// Returns the method's result, or else the error.
+    pub(crate) fn call(&mut self, world: &mut World, method: &str, members: Value) -> Result<Value, Value> {
+        world.say(self.edge, self.connection, &json!({"id": 7, method: members}).to_string());
+        for _ in 0..2_000 {
+            if let Some(mut reply) = self.receive(world) {
+                return reply.get(method).cloned().ok_or_else(|| reply["error"].take());
+            }
+            world.pass(1);
+        }
+        panic!("no reply to {method}");
+    }
+
+    #[track_caller]
+    pub(crate) fn ok(&mut self, world: &mut World, method: &str, members: Value) -> Value {
+        self.call(world, method, members).unwrap()
+    }
+
+    /// The name of the error.
+    #[track_caller]
+    pub(crate) fn error(&mut self, world: &mut World, method: &str, members: Value) -> String {
+        self.call(world, method, members).unwrap_err()["name"].as_str().unwrap().into()
+    }
+
+    /// Publishes, and returns the sequence.
+    #[track_caller]
+    pub(crate) fn send(&mut self, world: &mut World, room: &str, text: &str) -> u64 {
+        world.pass(1);
+        number(&self.ok(world, "publish", json!({"room": room, "body": text}))["seq"])
+    }
+
+    fn receive(&mut self, world: &mut World) -> Option<Value> {
+        let frames = world
+            .frames(self.connection)
+            .into_iter()
+            .map(|frame| serde_json::from_str::<Value>(&frame).unwrap());
+        let (replies, pushes): (Vec<_>, Vec<_>) = frames.partition(|frame| frame.get("id").is_some());
+        self.pushes.extend(pushes.into_iter().map(|frame| frame.get("push").cloned().unwrap_or(frame)));
+        replies.into_iter().next()
+    }
+
+    /// All pushes since the last call.
+    pub(crate) fn all_pushes(&mut self, world: &mut World) -> Vec<Value> {
+        self.receive(world);
+        std::mem::take(&mut self.pushes)
+    }
+
+    /// Removes and returns the pushes of one kind.
+    pub(crate) fn pushes(&mut self, world: &mut World, kind: &str) -> Vec<Value> {
+        self.receive(world);
+        self.pushes
+            .extract_if(.., |push| push.get(kind).is_some())
+            .map(|mut push| push[kind].take())
+            .collect()
+    }
+}
+
+pub(crate) fn number(value: &Value) -> u64 {
+    value.as_str().unwrap().parse().unwrap()
+}
+
+/// One member of each object in a list.
+pub(crate) fn column<'a>(items: impl IntoIterator<Item = &'a Value>, member: &str) -> Value {
+    items.into_iter().map(|item| item[member].clone()).collect()
+}
+
+/// The same for a list that is a JSON value.
+pub(crate) fn column_of(list: &Value, member: &str) -> Value {
+    column(list.as_array().unwrap(), member)
+}
