@@ -129,9 +129,11 @@ fn on_behalf<'a>(acting: Option<Cow<'a, str>>, method: Method<'a>) -> Result<Met
     match (acting, method) {
         (None, method) | (_, method @ Method::Ping) => Ok(method),
         // Tokens, subscriptions and presence belong to the connection.
-        (_, Method::Refresh { .. } | Method::InRoom(_, RoomMethod::Subscribe { .. } | RoomMethod::Unsubscribe)) => {
-            Err(Refusal::of_member("as", "does not apply to this method; give it in `connect`"))
-        }
+        (
+            _,
+            Method::Refresh { .. }
+            | Method::InRoom(_, RoomMethod::Subscribe { .. } | RoomMethod::Unsubscribe),
+        ) => Err(Refusal::of_member("as", "does not apply to this method; give it in `connect`")),
         (Some(name), method) => Ok(Method::As(name, Box::new(method))),
     }
 }

@@ -155,7 +155,11 @@ impl Connection {
         let user = self.user.as_ref();
         let tenant = user.map(|user| u64::from(user.tenant.0));
         // A server token sends the commands of many users.
-        Payer { user: user.filter(|user| !user.is_admin).map(|user| user.bucket), tenant, source: self.source }
+        Payer {
+            user: user.filter(|user| !user.is_admin).map(|user| user.bucket),
+            tenant,
+            source: self.source,
+        }
     }
 
     /// Whether messages are shown with their time.

@@ -88,10 +88,13 @@ impl<'a> Envelope<'a> {
     /// The user that `as` names, beside the method or among its members.
     pub(super) fn acting(&self) -> Result<Option<Cow<'a, str>>, Refusal> {
         let inner = self.method.as_ref().and_then(|members| members.acting);
-        let mut given = [self.acting, inner].into_iter().flatten().map(RawValue::get).filter(|json| *json != "null");
+        let mut given =
+            [self.acting, inner].into_iter().flatten().map(RawValue::get).filter(|json| *json != "null");
         match (given.next(), given.next()) {
             (Some(_), Some(_)) => Err(Refusal::of_member("as", "is given twice")),
-            (json, _) => json.map(|json| unquote(json).ok_or(Refusal::of_member("as", "must be a string"))).transpose(),
+            (json, _) => {
+                json.map(|json| unquote(json).ok_or(Refusal::of_member("as", "must be a string"))).transpose()
+            }
         }
     }
 }

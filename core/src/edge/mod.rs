@@ -407,7 +407,8 @@ impl Edge {
         let again = [self.session.deadline(), self.reads.deadline()].into_iter().flatten().min();
         let again = again.map(|at| (at, EdgeTimer::Resend));
         let drain = self.drain.as_ref().map(|drain| drain.next_step);
-        let clients = [self.checks.deadline(), self.wakeups.deadline(), drain, self.auth.holders.deadline(self.now)];
+        let clients =
+            [self.checks.deadline(), self.wakeups.deadline(), drain, self.auth.holders.deadline(self.now)];
         let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
         [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
             .into_iter()

@@ -56,7 +56,9 @@ impl Refusal {
     /// The close code that follows this refusal of an HTTP command, or of a token in a header.
     pub(super) fn close_code(&self) -> CloseCode {
         match self.error {
-            ErrorCode::Unauthenticated | ErrorCode::TokenExpired | ErrorCode::TokenRevoked => CloseCode::UNAUTHENTICATED,
+            ErrorCode::Unauthenticated | ErrorCode::TokenExpired | ErrorCode::TokenRevoked => {
+                CloseCode::UNAUTHENTICATED
+            }
             ErrorCode::SigningKeyPending => CloseCode::KEY_PENDING,
             ErrorCode::RateLimited => CloseCode::RATE_LIMITED,
             _ => CloseCode::DONE,

@@ -15,3 +15,4 @@ mod reordering;
 mod resend;
 mod shard_unavailable;
 mod timeouts;
+mod tokens;

@@ -24,7 +24,8 @@ pub fn run(args: &cli::Token, path: &Path) -> Result<(), Failure> {
     let config = Config::load(path, &Overrides::from_process(Vec::new()))?;
     let tenant = config.tenant(signed.tenant.as_deref().unwrap_or(tenants::DEFAULT))?;
     let is_fit = |key: &&TenantKey| {
-        signed.key.as_ref().is_none_or(|name| *name == key.name) && (key.rules.server_tokens || !signed.server)
+        signed.key.as_ref().is_none_or(|name| *name == key.name)
+            && (key.rules.server_tokens || !signed.server)
     };
     for key in tenant.keys.iter().filter(is_fit) {
         let KeySource::File { path, algorithm, kid } = &key.source else { continue };
@@ -46,7 +47,10 @@ pub fn run(args: &cli::Token, path: &Path) -> Result<(), Failure> {
 fn claims(user: &str, signed: &Signed, rules: &TokenRules) -> Result<Value, ConfigError> {
     let lifetime = signed.lifetime.map_or(LIFETIME.min(rules.max_lifetime), Into::into);
     if lifetime < Duration::from_secs(1) || lifetime > rules.max_lifetime {
-        let cause = format!("--lifetime: expected 1s to the key's max_lifetime, {}", show_duration(rules.max_lifetime));
+        let cause = format!(
+            "--lifetime: expected 1s to the key's max_lifetime, {}",
+            show_duration(rules.max_lifetime)
+        );
         return Err(Origin::Flag.error(ErrorCode::ConfigValueInvalid, cause));
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -72,14 +76,19 @@ fn claims(user: &str, signed: &Signed, rules: &TokenRules) -> Result<Value, Conf
 
 /// Merges the values of `--cap`, each either `PATTERN=RIGHTS` or the claim's JSON.
 fn patterns(flags: &[String]) -> Result<BTreeMap<String, Vec<String>>, ConfigError> {
-    let invalid = |cause: String| Origin::Flag.error(ErrorCode::ConfigValueInvalid, format!("--cap: {cause}"));
+    let invalid =
+        |cause: String| Origin::Flag.error(ErrorCode::ConfigValueInvalid, format!("--cap: {cause}"));
     let (mut all, mut checked) = (BTreeMap::<String, Vec<String>>::new(), Cap::default());
     for flag in flags {
         let short = flag.split_once('=').map(|(pattern, rights)| {
-            BTreeMap::from([(pattern.trim().to_owned(), rights.split(',').map(|right| right.trim().into()).collect())])
+            BTreeMap::from([(
+                pattern.trim().to_owned(),
+                rights.split(',').map(|right| right.trim().into()).collect(),
+            )])
         });
         let parsed: Option<BTreeMap<String, Vec<String>>> = short.or_else(|| serde_json::from_str(flag).ok());
-        let expected = || invalid(format!("expected PATTERN=RIGHTS, such as team.*=read,write, found {flag:?}"));
+        let expected =
+            || invalid(format!("expected PATTERN=RIGHTS, such as team.*=read,write, found {flag:?}"));
         for (pattern, rights) in parsed.ok_or_else(expected)? {
             checked.grant(&pattern, &rights).map_err(|cause| invalid(format!("{cause}, found {flag:?}")))?;
             all.entry(pattern).or_default().extend(rights);

@@ -81,7 +81,8 @@ impl Config {
         };
         let cluster = parse_cluster(values.text("cluster.id")).expect("checked against its kind");
         let tenants = tenants::read(&file, &root)?;
-        let config = Self { cluster, node, nodes, tenants, timeouts: AllTimeouts::from_values(&values)?, values };
+        let config =
+            Self { cluster, node, nodes, tenants, timeouts: AllTimeouts::from_values(&values)?, values };
         config.founders()?;
         config.check_edge()?;
         config.check_sizes()?;

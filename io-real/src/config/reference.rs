@@ -116,7 +116,11 @@ fn timeouts_page() -> String {
 
 #[test]
 fn the_reference_pages_are_current() {
-    for (name, page) in [("configuration.md", configuration_page()), ("timeouts.md", timeouts_page()), ("tenant-settings.md", tenants_page())] {
+    for (name, page) in [
+        ("configuration.md", configuration_page()),
+        ("timeouts.md", timeouts_page()),
+        ("tenant-settings.md", tenants_page()),
+    ] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference").join(name);
         if std::env::var_os("UPDATE_DOCS").is_some() {
             std::fs::write(&path, &page).unwrap();

@@ -105,12 +105,14 @@ impl Tenant {
             return Err(table.conflict("has the wrong id: the tenant `default`, and no other, has id 1"));
         }
         let rules = table.rules(TokenRules::new(id, name))?;
-        let keys = Table::all(table.file, &format!("{}.keys", table.path), table.fields.get("keys"), KEY_FIELDS)?;
+        let keys =
+            Table::all(table.file, &format!("{}.keys", table.path), table.fields.get("keys"), KEY_FIELDS)?;
         let keys = keys.into_iter().map(|(name, key)| {
             let (source, rules) = (key.source()?, key.rules(rules.clone())?);
             Ok(TenantKey { name: name.into(), source, rules, origin: key.origin })
         });
-        let (keys, tokens_file) = (keys.collect::<Result<_, ConfigError>>()?, table.file_path("tokens_file")?);
+        let (keys, tokens_file) =
+            (keys.collect::<Result<_, ConfigError>>()?, table.file_path("tokens_file")?);
         Ok(Self { name: name.into(), id, tokens_file, keys, origin: table.origin.clone() })
     }
 }
@@ -140,7 +142,9 @@ impl<'a> Table<'a> {
         let DeValue::Table(tables) = parent.value else { return Err(invalid(&parent.origin)) };
         let known = || own.iter().chain(RULE_FIELDS).map(|(name, ..)| *name);
         let read = |Entry { name, value, origin }: Entry<'a>| {
-            let (DeValue::Table(table), true) = (value, is_node_name(name)) else { return Err(invalid(&origin)) };
+            let (DeValue::Table(table), true) = (value, is_node_name(name)) else {
+                return Err(invalid(&origin));
+            };
             let entries = file.entries(table);
             if let Some(entry) = entries.iter().find(|entry| known().all(|known| known != entry.name)) {
                 return Err(unknown(&entry.origin, entry.name, known()));
@@ -163,20 +167,27 @@ impl<'a> Table<'a> {
 
     fn duration(&self, field: &str, least_s: u64, most: Duration) -> Result<Option<Duration>, ConfigError> {
         let range = Duration::from_secs(least_s)..=most;
-        self.get(field, |text| humantime::parse_duration(text).ok().filter(|duration| range.contains(duration)))
+        self.get(field, |text| {
+            humantime::parse_duration(text).ok().filter(|duration| range.contains(duration))
+        })
     }
 
     fn file_path(&self, field: &str) -> Result<Option<PathBuf>, ConfigError> {
         let is_key = |word: &str| word.len() >= 32 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let is_path = |text: &str| Kind::Path.accepts(text) && !text.contains("-----") && !text.split(' ').any(is_key);
+        let is_path =
+            |text: &str| Kind::Path.accepts(text) && !text.contains("-----") && !text.split(' ').any(is_key);
         let folder = self.file.path.parent().unwrap_or(Path::new(""));
         self.get(field, |text| is_path(text).then(|| folder.join(text)))
     }
 
     fn invalid(&self, entry: &Entry<'_>, detail: &str) -> ConfigError {
-        let field = [TENANT_FIELDS, KEY_FIELDS, RULE_FIELDS].concat().into_iter().find(|field| field.0 == entry.name);
+        let field =
+            [TENANT_FIELDS, KEY_FIELDS, RULE_FIELDS].concat().into_iter().find(|field| field.0 == entry.name);
         let (name, expected, _) = field.expect("unknown fields were refused");
-        entry.origin.error(ErrorCode::ConfigValueInvalid, format!("{}.{name}: expected {expected}{detail}", self.path))
+        entry.origin.error(
+            ErrorCode::ConfigValueInvalid,
+            format!("{}.{name}: expected {expected}{detail}", self.path),
+        )
     }
 
     fn missing(&self, field: &str) -> ConfigError {
@@ -190,7 +201,8 @@ impl<'a> Table<'a> {
     fn rules(&self, mut rules: TokenRules) -> Result<TokenRules, ConfigError> {
         rules.issuer = self.parsed("issuer")?.or(rules.issuer);
         rules.audience = self.parsed("audience")?.or(rules.audience);
-        rules.max_lifetime = self.duration("max_lifetime", 1, TOKEN_LIFETIME_MAX)?.unwrap_or(rules.max_lifetime);
+        rules.max_lifetime =
+            self.duration("max_lifetime", 1, TOKEN_LIFETIME_MAX)?.unwrap_or(rules.max_lifetime);
         rules.server_tokens = self.parsed("server_tokens")?.unwrap_or(rules.server_tokens);
         if let Some(entry) = self.fields.get("default_cap") {
             rules.default_cap = Some(Arc::new(self.cap(entry)?));
@@ -210,23 +222,30 @@ impl<'a> Table<'a> {
     }
 
     fn source(&self) -> Result<KeySource, ConfigError> {
-        let by_name = |text: &str| ALGORITHMS.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|it| it.1);
+        let by_name =
+            |text: &str| ALGORITHMS.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|it| it.1);
         let (algorithm, kid) = (self.get("algorithm", by_name)?, self.parsed("kid")?);
         let refresh = self.duration("jwks_refresh", 3, Duration::from_secs(86_400))?;
         let ca_file = self.file_path("ca_file")?;
         match (self.file_path("key_file")?, self.parsed("jwks_url")?) {
-            (Some(_), Some(_)) => Err(self.conflict("has both key_file and jwks_url: give each its own table")),
+            (Some(_), Some(_)) => {
+                Err(self.conflict("has both key_file and jwks_url: give each its own table"))
+            }
             (None, None) => Err(self.missing("key_file or jwks_url")),
             (Some(_), None) if refresh.is_some() || ca_file.is_some() => {
                 Err(self.conflict("has jwks_refresh or ca_file, which need jwks_url"))
             }
-            (Some(path), None) => {
-                Ok(KeySource::File { path, algorithm: algorithm.ok_or_else(|| self.missing("algorithm"))?, kid })
-            }
+            (Some(path), None) => Ok(KeySource::File {
+                path,
+                algorithm: algorithm.ok_or_else(|| self.missing("algorithm"))?,
+                kid,
+            }),
             (None, Some(_)) if kid.is_some() || algorithm == Some(Algorithm::HS256) => {
                 Err(self.conflict("has kid or HS256, which need key_file"))
             }
-            (None, Some(url)) => Ok(KeySource::Jwks { url, algorithm, refresh: refresh.unwrap_or(REFRESH), ca_file }),
+            (None, Some(url)) => {
+                Ok(KeySource::Jwks { url, algorithm, refresh: refresh.unwrap_or(REFRESH), ca_file })
+            }
         }
     }
 }

@@ -239,3 +239,45 @@ fn a_reload_refuses_a_new_identity_and_names_what_needs_a_restart() {
         assert_eq!(reload(base().replace(old, new)).unwrap_err().code, ConfigConflict, "{new}");
     }
 }
+
+#[test]
+fn a_mistake_in_a_tenant_is_named_with_its_line() {
+    const KEY: &str = "[tenants.default.keys.k]\n";
+    for (tables, code, line, cause) in [
+        ("[tenants.acme]", ConfigKeyMissing, 15, "tenants.acme.id is required"),
+        ("[tenants.acme]\nid = 1", ConfigConflict, 15, "has id 1"),
+        ("[tenants.7]\nid = 8", ConfigConflict, 15, "needs a letter"),
+        ("[tenants.a]\nid = 2\n[tenants.b]\nid = 2", ConfigConflict, 17, "the same id"),
+        ("[tenants.a]\nid = 2\naudiance = \"x\"", ConfigKeyUnknown, 17, "did you mean audience"),
+        ("[tenants.default]\nmax_lifetime = 60", ConfigValueInvalid, 16, "1s to 30d"),
+        (
+            "[tenants.default]\ndefault_cap = { \"*\" = [\"all\"] }",
+            ConfigValueInvalid,
+            16,
+            "read, write or manage",
+        ),
+        (&format!("{KEY}key_file = \"k\""), ConfigKeyMissing, 15, "algorithm is required"),
+        (&format!("{KEY}algorithm = \"none\""), ConfigValueInvalid, 16, "EdDSA, ES256"),
+        (&format!("{KEY}key_file = \"{}\"", secret(1)), ConfigValueInvalid, 16, "a path"),
+        (&format!("{KEY}jwks_url = \"http://id.example/keys\""), ConfigValueInvalid, 16, "https"),
+        (
+            &format!("{KEY}jwks_url = \"https://id.example\"\nalgorithm = \"HS256\""),
+            ConfigConflict,
+            15,
+            "need key_file",
+        ),
+    ] {
+        assert_refused(&format!("{}{tables}", base()), code, Some(line), cause);
+    }
+}
+
+#[test]
+fn a_reload_cannot_change_the_id_of_a_tenant() {
+    let with = |tables: &str| load(format!("{}{tables}", base())).unwrap();
+    let running = with("[tenants.acme]\nid = 2");
+    assert_eq!(
+        running.check_reload(&with("[tenants.renamed]\nid = 2\n[tenants.new]\nid = 3")),
+        Ok(Vec::new())
+    );
+    assert_eq!(running.check_reload(&with("[tenants.acme]\nid = 3")).unwrap_err().code, ConfigConflict);
+}

@@ -35,12 +35,14 @@ impl Config {
     /// The static tokens of all tenants.
     pub fn static_tokens(&self) -> Result<Vec<TokenEntry>, Failure> {
         let of_edge = self.values.path("edge.tokens_file").map(|path| (TenantId(1), path));
-        let of_tenants = self.tenants.iter().filter_map(|tenant| Some((tenant.id, tenant.tokens_file.clone()?)));
+        let of_tenants =
+            self.tenants.iter().filter_map(|tenant| Some((tenant.id, tenant.tokens_file.clone()?)));
         let (mut all, mut seen) = (Vec::new(), BTreeMap::new());
         for (tenant, path) in of_edge.into_iter().chain(of_tenants) {
             for entry in read_tokens(&path)? {
                 let owner = (tenant, entry.user.clone());
-                let (first_owner, first_path) = seen.entry(entry.digest).or_insert((owner.clone(), path.clone()));
+                let (first_owner, first_path) =
+                    seen.entry(entry.digest).or_insert((owner.clone(), path.clone()));
                 if *first_owner != owner {
                     let cause = format!(
                         "the token of {} is also in {}, for another user or tenant: give each a separate token",
@@ -57,24 +59,28 @@ impl Config {
 
     /// The keys of all tenants. Key sets that `previous` has fetched are kept.
     pub fn keyring(&self, previous: &Keyring) -> Result<Keyring, Failure> {
-        let (mut keyring, mut seen) = (Keyring::default(), Vec::new());
+        let (mut keyring, mut seen) = (Keyring::default(), Vec::<(Identity<'_>, &TenantKey)>::new());
         for key in self.tenants.iter().flat_map(|tenant| &tenant.keys) {
             let identity = match &key.source {
                 KeySource::File { path, algorithm, kid } => {
                     let verifying = key_file::read(path, *algorithm)?.verifying;
                     let digest = Digest::of(verifying.try_get_as_bytes()?);
-                    keyring.add_key(Key { algorithm: *algorithm, kid: kid.clone(), verifying }, key.rules.clone());
+                    keyring.add_key(
+                        Key { algorithm: *algorithm, kid: kid.clone(), verifying },
+                        key.rules.clone(),
+                    );
                     Identity::Key(digest)
                 }
                 KeySource::Jwks { url, algorithm, refresh, ca_file } => {
-                    let authorities = ca_file.as_deref().map(jwks::read_authorities).transpose()?.unwrap_or_default();
+                    let authorities =
+                        ca_file.as_deref().map(jwks::read_authorities).transpose()?.unwrap_or_default();
                     let source = Source { url: url.clone(), refresh: *refresh, authorities };
                     keyring.add_source(source, *algorithm, key.rules.clone(), previous);
                     Identity::Url(url)
                 }
             };
             let mut twins = seen.iter().filter(|(other, _)| *other == identity);
-            twins.try_for_each(|(_, other)| check_distinct(key, *other))?;
+            twins.try_for_each(|(_, other)| check_distinct(key, other))?;
             seen.push((identity, key));
         }
         Ok(keyring)
@@ -82,7 +88,8 @@ impl Config {
 
     /// A tenant whose id changed would see the rooms of another, or lose its own.
     pub(super) fn check_tenant_ids(&self, new: &Self) -> Result<(), ConfigError> {
-        let is_moved = |new: &&Tenant| self.tenants.iter().any(|old| old.name == new.name && old.id != new.id);
+        let is_moved =
+            |new: &&Tenant| self.tenants.iter().any(|old| old.name == new.name && old.id != new.id);
         new.tenants.iter().find(is_moved).map_or(Ok(()), |Tenant { name, origin, .. }| {
             let cause = format!("tenants.{name}.id cannot change: the tenant's rooms are stored under it");
             Err(origin.error(ErrorCode::ConfigConflict, cause))
@@ -94,7 +101,8 @@ impl Config {
 fn check_distinct(key: &TenantKey, other: &TenantKey) -> Result<(), ConfigError> {
     let (ours, theirs) = (&key.rules, &other.rules);
     let issuers_differ = ours.issuer.as_ref().zip(theirs.issuer.as_ref()).is_some_and(|(a, b)| a != b);
-    let [audience, other_audience] = [ours, theirs].map(|rules| rules.audience.as_deref().unwrap_or("tigerchat"));
+    let [audience, other_audience] =
+        [ours, theirs].map(|rules| rules.audience.as_deref().unwrap_or("tigerchat"));
     if ours.tenant == theirs.tenant || issuers_differ || audience != other_audience {
         return Ok(());
     }

@@ -28,21 +28,26 @@ fn each_node_gets_a_private_folder_that_works_anywhere_and_no_secret_is_printed(
     let printed = nodes.run(&format!("{THREE} --edge e=e.example")).unwrap();
     let files = files(&nodes);
     let of = |node: &str| -> Vec<&str> { files.keys().filter_map(|name| name.strip_prefix(node)).collect() };
-    assert_eq!(of("a/"), ["master.key", "node.key", "tigerchat.toml", "tls.key", "tls.pem", "tokens"]);
-    assert_eq!(of("e/"), ["node.key", "tigerchat.toml", "tls.key", "tls.pem", "tokens"]);
-    assert_eq!(of("operator/"), ["ca.key", "ca.pem", "node.key", "tigerchat.toml"]);
+    assert_eq!(
+        of("a/"),
+        ["master.key", "node.key", "tigerchat.toml", "tls.key", "tls.pem", "token.key", "tokens"]
+    );
+    assert_eq!(of("e/"), ["node.key", "tigerchat.toml", "tls.key", "tls.pem", "token.key", "tokens"]);
+    assert_eq!(of("operator/"), ["ca.key", "ca.pem", "node.key", "tigerchat.toml", "token.key"]);
     for step in [
         "tigerchat token ada --append-to cluster/a/tokens",
         "tigerchat serve --config cluster/c/tigerchat.toml",
     ] {
         assert!(printed.contains(step), "{printed}");
     }
-    for (_, key) in files.iter().filter(|(name, _)| name.ends_with(".key")) {
+    for (name, key) in files.iter().filter(|(name, _)| name.ends_with(".key")) {
         // The last word of the key itself, also in PEM.
         let mut lines = str::from_utf8(key).unwrap().lines().filter(|line| !line.starts_with("-----"));
         let digits = lines.next_back().unwrap().split_whitespace().last().unwrap();
         let holders = files.values().filter(|file| str::from_utf8(file).unwrap().contains(digits));
-        assert!(holders.count() == 1 && !printed.contains(digits));
+        // All edges and the operator share the key of tokens.
+        let expected = if name.ends_with("token.key") { 5 } else { 1 };
+        assert!(holders.count() == expected && !printed.contains(digits));
     }
 
     fs::rename(nodes.path("cluster/c"), nodes.path("elsewhere")).unwrap();

@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 use tigerchat_core::wire::entry::Digest;
 
 use crate::support::Folder;
+use crate::support::nodes::Nodes;
 use crate::support::process::tigerchat;
 
 fn token(folder: &Folder, args: &[&str]) -> Output {
@@ -73,4 +74,40 @@ fn no_file_changes_if_one_is_missing_invalid_or_full() {
 fn a_name_that_would_be_read_as_a_comment_is_refused() {
     let why = error(token(&Folder::new("token-comment"), &["#ops"]));
     assert!(why.contains("18006") && why.contains("cannot begin with #"), "{why}");
+}
+
+#[test]
+fn an_added_node_gets_the_tenants_and_their_keys() {
+    let nodes = Nodes::empty();
+    nodes.run("init cluster --node a=a.example").unwrap();
+    let operator = nodes.path("cluster/operator/tigerchat.toml");
+    let acme =
+        "[tenants.acme]\nid = 2\ntokens_file = \"acme.tokens\"\ndefault_cap = { \"a.*\" = [\"read\"] }\n";
+    fs::write(&operator, fs::read_to_string(&operator).unwrap() + acme).unwrap();
+    nodes.run("init cluster --add --edge e=e.example").unwrap();
+    let checked = nodes.run("check-config --config cluster/e/tigerchat.toml").unwrap();
+    assert!(
+        checked.contains("default: id 1, keys: 1") && checked.contains("acme: id 2, keys: 0"),
+        "{checked}"
+    );
+    let key = |node: &str| fs::read(nodes.path(&format!("cluster/{node}/token.key"))).unwrap();
+    assert_eq!(key("e"), key("a"));
+}
+
+#[test]
+fn a_signed_token_that_no_edge_would_accept_is_not_made() {
+    let nodes = Nodes::empty();
+    nodes.run("init cluster --node a=a.example").unwrap();
+    assert_eq!(nodes.operate("token ada").unwrap().trim().split('.').count(), 3);
+    for (options, cause) in [
+        ("--tenant acme", "18011 tenant_unknown"),
+        ("--lifetime 2d", "max_lifetime"),
+        ("--cap a*b=read", "pattern"),
+        ("--cap a=all", "read, write or manage"),
+        ("--key other", "18010 token_key_invalid"),
+        ("--append-to cluster/a/tokens", "cannot be used with"),
+    ] {
+        let error = nodes.operate(&format!("token ada {options}")).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
 }

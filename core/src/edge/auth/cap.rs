@@ -81,7 +81,8 @@ impl Cap {
     }
 
     pub(super) fn allows(&self, room: &str, right: Right) -> bool {
-        let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == room, |stem| room.starts_with(stem));
+        let matches =
+            |pattern: &str| pattern.strip_suffix('*').map_or(pattern == room, |stem| room.starts_with(stem));
         self.0.iter().any(|(pattern, bits)| bits & right as u8 != 0 && matches(pattern))
     }
 }

@@ -90,7 +90,9 @@ impl TokenRules {
     /// Checks that a token is meant for this tenant, issuer and audience. A verifier uses it to choose among keys.
     pub fn check_recipient(&self, claims: &Claims) -> Result<(), TokenError> {
         let has_audience = match &claims.audiences {
-            Some(audiences) => audiences.iter().any(|one| one == self.audience.as_deref().unwrap_or(AUDIENCE)),
+            Some(audiences) => {
+                audiences.iter().any(|one| one == self.audience.as_deref().unwrap_or(AUDIENCE))
+            }
             None => self.audience.is_none(),
         };
         if claims.tenant.as_ref().is_some_and(|name| *name != self.tenant_name) {
@@ -98,7 +100,9 @@ impl TokenRules {
         } else if self.issuer.is_some() && self.issuer != claims.issuer {
             Err(TokenError::Invalid("the token's `iss` is not the configured issuer"))
         } else if !has_audience {
-            Err(TokenError::Invalid("the token's `aud` lacks the configured audience (by default `tigerchat`)"))
+            Err(TokenError::Invalid(
+                "the token's `aud` lacks the configured audience (by default `tigerchat`)",
+            ))
         } else {
             Ok(())
         }
@@ -143,7 +147,8 @@ impl Claims {
         let raw = serde_json::from_slice(json).ok().filter(|_| json.trim_ascii_start().starts_with(b"{"));
         let raw: RawClaims<'_> = raw.ok_or("the token's payload is not a JSON object with unique claims")?;
         let audiences = typed(raw.aud, "").map(|one| one.map(|one| alloc::vec![one]));
-        let audiences = audiences.or_else(|_| typed(raw.aud, "`aud` must be a string or a list of strings"))?;
+        let audiences =
+            audiences.or_else(|_| typed(raw.aud, "`aud` must be a string or a list of strings"))?;
         let patterns: Option<BTreeMap<String, Vec<String>>> =
             typed(raw.cap, "`cap` must be an object from room patterns to lists of rights")?;
         let cap = patterns.map(|patterns| {
@@ -178,7 +183,9 @@ impl Claims {
         // Issuers may read the clock twice and round down, so the leeway applies here too.
         let earliest = self.expires.saturating_sub(lifetime + LEEWAY_MS);
         if self.issued.unwrap_or(now) < earliest {
-            return Err(invalid("the token's lifetime exceeds the configured maximum; `exp` is in Unix seconds"));
+            return Err(invalid(
+                "the token's lifetime exceeds the configured maximum; `exp` is in Unix seconds",
+            ));
         }
         if self.is_server && !rules.server_tokens {
             return Err(invalid("the token's signing key is not configured with server_tokens = true"));
@@ -199,7 +206,10 @@ impl Claims {
     }
 }
 
-fn typed<T: DeserializeOwned>(claim: Option<&RawValue>, cause: &'static str) -> Result<Option<T>, &'static str> {
+fn typed<T: DeserializeOwned>(
+    claim: Option<&RawValue>,
+    cause: &'static str,
+) -> Result<Option<T>, &'static str> {
     claim.map(|json| serde_json::from_str(json.get()).map_err(|_| cause)).transpose()
 }
 
@@ -214,7 +224,9 @@ fn time(claim: Option<&RawValue>) -> Result<Option<u64>, &'static str> {
         let mut digits = whole.chars().chain(fraction);
         digits.try_fold(0_u64, |sum, digit| sum.checked_mul(10)?.checked_add(digit.to_digit(10)?.into()))
     };
-    claim.map(|json| parse(json.get()).ok_or("`exp`, `iat` and `nbf` must be numbers of Unix seconds")).transpose()
+    claim
+        .map(|json| parse(json.get()).ok_or("`exp`, `iat` and `nbf` must be numbers of Unix seconds"))
+        .transpose()
 }
 
 #[cfg(test)]
@@ -224,7 +236,9 @@ mod tests {
     #[test]
     fn times_are_seconds_in_any_json_spelling() {
         let expiry = |json: &str| {
-            Claims::parse(alloc::format!(r#"{{"sub":"a","exp":{json}}}"#).as_bytes()).ok().map(|it| it.expires)
+            Claims::parse(alloc::format!(r#"{{"sub":"a","exp":{json}}}"#).as_bytes())
+                .ok()
+                .map(|it| it.expires)
         };
         for json in ["1798200000.25", "1798200000.2509", "1.79820000025E9", "1.79820000025e+9"] {
             assert_eq!(expiry(json), Some(1_798_200_000_250), "{json}");

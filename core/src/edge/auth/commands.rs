@@ -28,7 +28,9 @@ impl User {
         match method {
             RoomMethod::Unsubscribe => Ok(()),
             RoomMethod::Open if self.may(room, Right::Manage) => Ok(()),
-            RoomMethod::Open | RoomMethod::Publish(_) | RoomMethod::Erase { .. } => self.require(room, Right::Write),
+            RoomMethod::Open | RoomMethod::Publish(_) | RoomMethod::Erase { .. } => {
+                self.require(room, Right::Write)
+            }
             RoomMethod::Subscribe { .. } | RoomMethod::History { .. } | RoomMethod::Presence { .. } => {
                 self.require(room, Right::Read)
             }
@@ -88,14 +90,16 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         let subscriptions = self.connections.get(&connection).into_iter().flat_map(|it| &it.subscriptions);
-        let named = subscriptions.filter_map(|one| Some((one.room, one.state, self.rooms.get(one.room)?.name.clone())));
+        let named = subscriptions
+            .filter_map(|one| Some((one.room, one.state, self.rooms.get(one.room)?.name.clone())));
         let forbidden: Vec<_> = named.filter(|(.., name)| !user.may(name, Right::Read)).collect();
         for (room, state, name) in forbidden {
             self.unsubscribe(connection, room);
             if let SubscriptionState::Opening { id, .. } = state {
                 self.send_error(connection, id, ErrorCode::Forbidden, effects);
             } else {
-                let write = |out: &mut Vec<u8>, transport| write_lost(out, transport, &name, ErrorCode::Forbidden, 0);
+                let write =
+                    |out: &mut Vec<u8>, transport| write_lost(out, transport, &name, ErrorCode::Forbidden, 0);
                 self.frame_for(connection, write, effects);
             }
         }

@@ -32,7 +32,12 @@ pub(in crate::edge) struct Holders {
 
 impl Holders {
     /// An HTTP request is authorized once, when it arrives, so it is not tracked.
-    pub(in crate::edge) fn add(&mut self, connection: ConnectionId, transport: Transport, user: Option<&User>) {
+    pub(in crate::edge) fn add(
+        &mut self,
+        connection: ConnectionId,
+        transport: Transport,
+        user: Option<&User>,
+    ) {
         let user = user.filter(|_| transport != Transport::Http);
         let Some((user, validity)) = user.zip(user.and_then(User::validity)) else { return };
         self.by_expiry.insert((validity.expires, connection));
@@ -67,7 +72,9 @@ impl Revocations {
     pub(super) fn check(&self, tenant: TenantId, subject: &str, validity: Validity) -> Result<(), Refusal> {
         let before = self.tenants.get(&tenant).max(self.users.get(&(tenant, subject.into())));
         match before {
-            Some(before) if validity.issued < *before && validity.states_issue => Err(ErrorCode::TokenRevoked.into()),
+            Some(before) if validity.issued < *before && validity.states_issue => {
+                Err(ErrorCode::TokenRevoked.into())
+            }
             Some(before) if validity.issued < *before => Err(Refusal::because(
                 ErrorCode::TokenRevoked,
                 "the token has no `iat`, so it may have been issued before a revocation",

@@ -110,7 +110,10 @@ impl User {
     pub(super) fn acting_as(self, name: Option<&str>) -> Result<Self, Refusal> {
         let Some(name) = name else { return Ok(self) };
         if !self.is_admin {
-            return Err(Refusal::because(ErrorCode::Forbidden, "`as` needs a server token that acts as itself"));
+            return Err(Refusal::because(
+                ErrorCode::Forbidden,
+                "`as` needs a server token that acts as itself",
+            ));
         }
         check_new_user_name(name).map_err(|cause| Refusal::because(ErrorCode::UserNameInvalid, cause))?;
         Ok(Self { grant: self.grant, ..Self::new(self.tenant, name) })

@@ -46,7 +46,11 @@ fn token(tenant: u32, user: &str, issued: &str) -> String {
 
 fn open(edge: &mut Edge, id: u64, token: &str) {
     let (connection, token) = (ConnectionId(id), Some(token.as_bytes()));
-    edge.on_event(NOW, EdgeEvent::Opened { connection, transport: Transport::WebSocket, token }, &mut Vec::new());
+    edge.on_event(
+        NOW,
+        EdgeEvent::Opened { connection, transport: Transport::WebSocket, token },
+        &mut Vec::new(),
+    );
     assert!(edge.connections.contains_key(&connection));
 }
 
@@ -111,7 +115,8 @@ fn a_refresh_moves_a_connection_past_a_revocation_but_never_behind_one() {
 #[test]
 fn a_server_token_is_revoked_by_its_own_name_while_it_acts_as_a_user() {
     let (mut edge, connection) = (edge(), ConnectionId(1));
-    let connect = r#"{"id":1,"connect":{"token":"1.{\"sub\":\"app\",\"server\":true,\"exp\":1000100}","as":"ada"}}"#;
+    let connect =
+        r#"{"id":1,"connect":{"token":"1.{\"sub\":\"app\",\"server\":true,\"exp\":1000100}","as":"ada"}}"#;
     let opened = EdgeEvent::Opened { connection, transport: Transport::WebSocket, token: None };
     for event in [opened, EdgeEvent::Frame { connection, bytes: connect.as_bytes() }] {
         edge.on_event(NOW, event, &mut Vec::new());

@@ -36,7 +36,8 @@ pub(super) fn tenant_id(args: &cli::Shard, tenant: &str) -> Result<TenantId, Fai
         (_, Some(path)) => Ok(Config::load(path, &Overrides::from_process(Vec::new()))?.tenant(tenant)?.id),
         _ if tenant == tenants::DEFAULT => Ok(TenantId(1)),
         _ => {
-            let cause = format!("--tenant: expected an id, or a name together with --config, found {tenant:?}");
+            let cause =
+                format!("--tenant: expected an id, or a name together with --config, found {tenant:?}");
             Err(Origin::Flag.error(ErrorCode::TenantUnknown, cause).into())
         }
     }

@@ -10,7 +10,8 @@ use crate::crypto::keys;
 use crate::crypto::signing::Signer;
 
 const KEY_FILE: &str = "token.key";
-const COMMENT: &str = "# Tenants, and the keys that sign their tokens (docs/operating/tenants.md). The same on all edges.\n";
+const COMMENT: &str =
+    "# Tenants, and the keys that sign their tokens (docs/operating/tenants.md). The same on all edges.\n";
 
 #[derive(Debug)]
 pub struct Tenants {
@@ -32,13 +33,17 @@ impl Tenants {
     /// Files outside the operator's folder are not copied.
     pub fn of(operator: &Config) -> Result<Self, InitError> {
         let folder = operator.values.folder();
-        let mut root: toml::Table = ConfigFile::read(&folder.join(FILE_NAME))?.text().parse().unwrap_or_default();
+        let mut root: toml::Table =
+            ConfigFile::read(&folder.join(FILE_NAME))?.text().parse().unwrap_or_default();
         root.retain(|name, _| name == "tenants");
-        let relative = |path: &PathBuf| path.strip_prefix(folder).ok().filter(|path| !path.starts_with("..")).map(PathBuf::from);
-        let files = operator.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|key| match &key.source {
-            KeySource::File { path, .. } => Some(path),
-            KeySource::Jwks { ca_file, .. } => ca_file.as_ref(),
-        });
+        let relative = |path: &PathBuf| {
+            path.strip_prefix(folder).ok().filter(|path| !path.starts_with("..")).map(PathBuf::from)
+        };
+        let files =
+            operator.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|key| match &key.source {
+                KeySource::File { path, .. } => Some(path),
+                KeySource::Jwks { ca_file, .. } => ca_file.as_ref(),
+            });
         let tokens_files = operator.tenants.iter().filter_map(|tenant| tenant.tokens_file.as_ref());
         Ok(Self {
             toml: if root.is_empty() { String::new() } else { format!("\n{COMMENT}{root}") },
@@ -60,7 +65,8 @@ impl Tenants {
         };
         for file in &self.copied {
             let path = operator.join(file);
-            let text = fs::read(&path).and_then(|bytes| crate::cli::text::decode(&bytes).map_err(std::io::Error::other));
+            let text = fs::read(&path)
+                .and_then(|bytes| crate::cli::text::decode(&bytes).map_err(std::io::Error::other));
             write(file, &text.map_err(|error| InitError::Write(path, error))?)?;
         }
         self.tokens_files.iter().try_for_each(|file| write(file, template::TOKENS))

@@ -103,7 +103,9 @@ enum FetchError {
     Http(#[from] ureq::Error),
     #[error("expected status 200, found {0} (redirects are not followed)")]
     Status(u16),
-    #[error("expected a JSON object with a list `keys`: use the `jwks_uri` of the issuer's discovery document")]
+    #[error(
+        "expected a JSON object with a list `keys`: use the `jwks_uri` of the issuer's discovery document"
+    )]
     NotKeySet,
     #[error("expected at most {KEYS_MAX} signing keys, found {0}")]
     TooManyKeys(usize),
@@ -121,7 +123,10 @@ impl KeySet {
             return Ok(());
         };
         let (set, source) = (Arc::downgrade(self), self.source.clone());
-        std::thread::Builder::new().name("jwks".into()).spawn(move || keep_current(&set, &source, &requests)).map(drop)
+        std::thread::Builder::new()
+            .name("jwks".into())
+            .spawn(move || keep_current(&set, &source, &requests))
+            .map(drop)
     }
 
     pub(super) fn keys(&self) -> Arc<[Key]> {
@@ -167,7 +172,9 @@ fn keep_current(set: &Weak<KeySet>, source: &Source, requests: &Receiver<()>) {
                 (cache.keys, cache.fetched, retry) = (keys.into(), Some(began), PAUSE);
                 drop(cache);
                 match (is_news, count) {
-                    (true, 0) => tracing::warn!(url, "the issuer has no signing key for EdDSA, ES256 or RS256"),
+                    (true, 0) => {
+                        tracing::warn!(url, "the issuer has no signing key for EdDSA, ES256 or RS256");
+                    }
                     (true, _) => tracing::info!(url, keys = count, "fetched the issuer's keys"),
                     (false, _) => {}
                 }
@@ -198,7 +205,8 @@ fn agent(source: &Source) -> Agent {
     #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs only a C compiler")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(provider).build();
-    let config = Agent::config_builder().tls_config(tls).timeout_global(Some(TIMEOUT)).user_agent("tigerchat");
+    let config =
+        Agent::config_builder().tls_config(tls).timeout_global(Some(TIMEOUT)).user_agent("tigerchat");
     config.proxy(None).max_redirects(0).http_status_as_error(false).max_idle_connections(0).build().into()
 }
 
@@ -212,8 +220,10 @@ fn fetch(agent: &Agent, url: &JwksUrl) -> Result<Vec<Key>, FetchError> {
 
 /// Keys of other kinds are skipped, as RFC 7517 asks.
 fn parse(bytes: &[u8]) -> Result<Vec<Key>, FetchError> {
-    let set: Value = serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)).unwrap_or_default();
-    let keys: Vec<Key> = set["keys"].as_array().ok_or(FetchError::NotKeySet)?.iter().filter_map(signing_key).collect();
+    let set: Value = serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
+        .unwrap_or_default();
+    let keys: Vec<Key> =
+        set["keys"].as_array().ok_or(FetchError::NotKeySet)?.iter().filter_map(signing_key).collect();
     if keys.len() > KEYS_MAX { Err(FetchError::TooManyKeys(keys.len())) } else { Ok(keys) }
 }
 
@@ -230,9 +240,15 @@ fn signing_key(jwk: &Value) -> Option<Key> {
         && jwk["d"].is_null()
         && jwk["use"].as_str().is_none_or(|purpose| purpose == "sig")
         && jwk["alg"].as_str().is_none_or(|name| names.contains(&name));
-    let material = ["kty", "crv", "x", "y", "n", "e"].into_iter().filter_map(|name| Some((name, jwk.get(name)?.clone())));
+    let material = ["kty", "crv", "x", "y", "n", "e"]
+        .into_iter()
+        .filter_map(|name| Some((name, jwk.get(name)?.clone())));
     let parsed: Jwk = serde_json::from_value(material.collect()).ok().filter(|_| is_usable)?;
-    Some(Key { algorithm, kid: jwk["kid"].as_str().map(Into::into), verifying: DecodingKey::from_jwk(&parsed).ok()? })
+    Some(Key {
+        algorithm,
+        kid: jwk["kid"].as_str().map(Into::into),
+        verifying: DecodingKey::from_jwk(&parsed).ok()?,
+    })
 }
 
 #[cfg(test)]
@@ -241,10 +257,18 @@ mod tests {
 
     #[test]
     fn plain_http_is_limited_to_loopback() {
-        for url in ["https://id.example/keys?p=1", "http://127.0.0.1:81/", "http://[::1]/k", "http://localhost/k"] {
+        for url in
+            ["https://id.example/keys?p=1", "http://127.0.0.1:81/", "http://[::1]/k", "http://localhost/k"]
+        {
             assert!(url.parse::<JwksUrl>().is_ok(), "{url}");
         }
-        for url in ["http://id.example/", "http://localhost.example/", "https://a:b@id.example/", "id.example", "/keys"] {
+        for url in [
+            "http://id.example/",
+            "http://localhost.example/",
+            "https://a:b@id.example/",
+            "id.example",
+            "/keys",
+        ] {
             assert!(url.parse::<JwksUrl>().is_err(), "{url}");
         }
     }
@@ -252,8 +276,13 @@ mod tests {
     #[test]
     fn only_public_signing_keys_of_a_set_are_used() {
         let rsa = |extra: &str| format!(r#"{{"kty":"RSA","n":"AQAB","e":"AQAB",{extra}}}"#);
-        let unfit = [r#""use":"enc""#, r#""alg":"PS256""#, r#""d":"AQAB""#, r#""key_ops":["encrypt"]"#].map(rsa);
-        let set = format!(r#"{{"keys":[{},{{"kty":"oct","k":"AQAB"}},7,{}]}}"#, unfit.join(","), rsa(r#""kid":"a""#));
+        let unfit =
+            [r#""use":"enc""#, r#""alg":"PS256""#, r#""d":"AQAB""#, r#""key_ops":["encrypt"]"#].map(rsa);
+        let set = format!(
+            r#"{{"keys":[{},{{"kty":"oct","k":"AQAB"}},7,{}]}}"#,
+            unfit.join(","),
+            rsa(r#""kid":"a""#)
+        );
         let keys = parse(set.as_bytes()).unwrap();
         assert_eq!(keys.iter().map(|key| key.kid.as_deref()).collect::<Vec<_>>(), [Some("a")]);
         assert!(matches!(parse(br#"{"issuer":"x"}"#), Err(FetchError::NotKeySet)));

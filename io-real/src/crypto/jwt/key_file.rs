@@ -46,7 +46,9 @@ pub enum Cause {
     TooLarge,
     #[error("{0}")]
     Text(TextError),
-    #[error("expected an HS256 secret: one line of at least {SECRET_MIN} bytes, such as `openssl rand -hex 32` prints")]
+    #[error(
+        "expected an HS256 secret: one line of at least {SECRET_MIN} bytes, such as `openssl rand -hex 32` prints"
+    )]
     NotSecret,
     #[error("expected an HS256 secret, found a key of another algorithm: correct `algorithm`")]
     KeyAsSecret,
@@ -116,14 +118,18 @@ fn secret(text: &str) -> Result<KeyFile, Cause> {
     if text.contains("-----BEGIN") || text.contains("\"kty\"") || Signer::parse(text).is_some() {
         return Err(Cause::KeyAsSecret);
     }
-    let secret = Some(text.as_bytes()).filter(|secret| secret.len() >= SECRET_MIN && !secret.contains(&b'\n'));
-    let keys = secret.and_then(|secret| DecodingKey::from_secret(secret).ok().zip(EncodingKey::from_secret(secret).ok()));
+    let secret =
+        Some(text.as_bytes()).filter(|secret| secret.len() >= SECRET_MIN && !secret.contains(&b'\n'));
+    let keys = secret
+        .and_then(|secret| DecodingKey::from_secret(secret).ok().zip(EncodingKey::from_secret(secret).ok()));
     keys.map(|(verifying, signing)| KeyFile { verifying, signing: Some(signing) }).ok_or(Cause::NotSecret)
 }
 
 fn private_key(text: &str, algorithm: Algorithm) -> Option<KeyFile> {
-    let from_pem = || Some(Zeroizing::new(PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?.secret_der().to_vec()));
-    let der = from_pem().or_else(|| Some(Signer::parse(text).filter(|_| text.contains("secret"))?.to_pkcs8()))?;
+    let from_pem =
+        || Some(Zeroizing::new(PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?.secret_der().to_vec()));
+    let der =
+        from_pem().or_else(|| Some(Signer::parse(text).filter(|_| text.contains("secret"))?.to_pkcs8()))?;
     let signing = match algorithm {
         Algorithm::EdDSA => EncodingKey::from_ed_der(&der),
         Algorithm::ES256 => EncodingKey::from_ec_der(&der),
@@ -138,8 +144,12 @@ fn public_key(text: &str, algorithm: Algorithm) -> Option<DecodingKey> {
     }
     let der = SubjectPublicKeyInfoDer::from_pem_slice(text.as_bytes()).ok()?;
     match algorithm {
-        Algorithm::EdDSA => der.strip_prefix(ED25519_PREFIX).filter(|key| key.len() == 32).map(DecodingKey::from_ed_der),
-        Algorithm::ES256 => der.strip_prefix(P256_PREFIX).filter(|key| key.len() == 65).map(DecodingKey::from_ec_der),
+        Algorithm::EdDSA => {
+            der.strip_prefix(ED25519_PREFIX).filter(|key| key.len() == 32).map(DecodingKey::from_ed_der)
+        }
+        Algorithm::ES256 => {
+            der.strip_prefix(P256_PREFIX).filter(|key| key.len() == 65).map(DecodingKey::from_ec_der)
+        }
         _ => {
             let [0x30, 0x82, _, _, rest @ ..] = &der[..] else { return None };
             let [high, low, 0, key @ ..] = rest.strip_prefix(RSA_INFIX)? else { return None };

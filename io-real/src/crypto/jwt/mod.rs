@@ -52,7 +52,13 @@ impl Keyring {
     }
 
     /// A source that this keyring or `previous` has already keeps its cache and its thread.
-    pub fn add_source(&mut self, source: Source, algorithm: Option<Algorithm>, rules: TokenRules, previous: &Self) {
+    pub fn add_source(
+        &mut self,
+        source: Source,
+        algorithm: Option<Algorithm>,
+        rules: TokenRules,
+        previous: &Self,
+    ) {
         let known = self.sets().chain(previous.sets()).find(|set| set.source == source).cloned();
         let set = known.unwrap_or_else(|| Arc::new(KeySet::new(source)));
         self.0.push((Keys::Fetched(set, algorithm), Arc::new(rules)));
@@ -77,7 +83,9 @@ impl Keys {
     fn may_have(&self, algorithm: Algorithm) -> bool {
         match self {
             Self::Fixed(keys) => keys.iter().any(|key| key.algorithm == algorithm),
-            Self::Fetched(_, only) => algorithm != Algorithm::HS256 && only.is_none_or(|only| only == algorithm),
+            Self::Fetched(_, only) => {
+                algorithm != Algorithm::HS256 && only.is_none_or(|only| only == algorithm)
+            }
         }
     }
 
@@ -107,7 +115,8 @@ impl<'a> Token<'a> {
             kid: Option<String>,
             crit: Option<IgnoredAny>,
         }
-        let malformed = TokenError::Invalid("the token is not a signed JWT: three base64url parts, joined by dots");
+        let malformed =
+            TokenError::Invalid("the token is not a signed JWT: three base64url parts, joined by dots");
         let decode = |part: &str| BASE64URL_NOPAD.decode(part.as_bytes()).map_err(|_| malformed);
         let (message, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (header, payload) = message.split_once('.').ok_or(malformed)?;
@@ -143,7 +152,8 @@ impl TokenVerifier for Keyring {
         let all = current.iter().flat_map(|(keys, rules)| keys.iter().map(move |key| (key, *rules)));
         let mut candidates: Vec<_> = all.filter(|(key, _)| token.may_be_of(key)).collect();
         candidates.sort_by_key(|(key, _)| key.kid != token.kid);
-        let (meant, others): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|(_, rules)| is_meant(rules));
+        let (meant, others): (Vec<_>, Vec<_>) =
+            candidates.into_iter().partition(|(_, rules)| is_meant(rules));
         let mut attempts = meant.iter().take(ATTEMPTS_MAX).chain(others.iter().take(DIAGNOSES_MAX));
         if let Some((_, rules)) = attempts.find(|(key, _)| token.is_signed_by(key)) {
             return Ok((token.claims, Arc::clone(rules)));
@@ -156,15 +166,24 @@ impl TokenVerifier for Keyring {
         }
         Err(match meant.len() {
             _ if is_pending => TokenError::KeyPending,
-            0 => TokenError::Invalid("no configured key fits the token's `alg`, `kid`, `iss`, `aud` and `tenant`"),
-            1..=ATTEMPTS_MAX => TokenError::Invalid("the token's signature does not match any configured key"),
+            0 => TokenError::Invalid(
+                "no configured key fits the token's `alg`, `kid`, `iss`, `aud` and `tenant`",
+            ),
+            1..=ATTEMPTS_MAX => {
+                TokenError::Invalid("the token's signature does not match any configured key")
+            }
             _ => TokenError::Invalid("the token fits too many keys: give it a `kid` or a `tenant`"),
         })
     }
 }
 
 /// Makes a token. The key must come from [`key_file::read`] with the same algorithm.
-pub fn sign(algorithm: Algorithm, kid: Option<String>, key: &EncodingKey, claims: &serde_json::Value) -> String {
+pub fn sign(
+    algorithm: Algorithm,
+    kid: Option<String>,
+    key: &EncodingKey,
+    claims: &serde_json::Value,
+) -> String {
     provider::install();
     let mut header = Header::new(algorithm);
     header.kid = kid;

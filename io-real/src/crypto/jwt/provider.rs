@@ -41,7 +41,9 @@ impl Verifier<Vec<u8>> for PublicKey {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
         use DecodingKeyKind::{RsaModulusExponent, SecretOrDer};
         let verified = match (self.0, self.1.kind()) {
-            (Algorithm::EdDSA, SecretOrDer(key)) => UnparsedPublicKey::new(&ED25519, key).verify(message, signature),
+            (Algorithm::EdDSA, SecretOrDer(key)) => {
+                UnparsedPublicKey::new(&ED25519, key).verify(message, signature)
+            }
             (Algorithm::ES256, SecretOrDer(key)) => {
                 UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key).verify(message, signature)
             }
@@ -86,9 +88,12 @@ impl PrivateKey {
         let parsed = match algorithm {
             Algorithm::EdDSA => Ed25519KeyPair::from_pkcs8_maybe_unchecked(key).map(Self::Ed25519),
             Algorithm::ES256 => {
-                EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key, &SystemRandom::new()).map(Self::P256)
+                EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key, &SystemRandom::new())
+                    .map(Self::P256)
             }
-            Algorithm::RS256 => RsaKeyPair::from_pkcs8(key).or_else(|_| RsaKeyPair::from_der(key)).map(Self::Rsa),
+            Algorithm::RS256 => {
+                RsaKeyPair::from_pkcs8(key).or_else(|_| RsaKeyPair::from_der(key)).map(Self::Rsa)
+            }
             Algorithm::HS256 => Ok(Self::Secret(hmac::Key::new(hmac::HMAC_SHA256, key))),
             _ => return Err(ErrorKind::InvalidAlgorithm.into()),
         };
