@@ -59,7 +59,7 @@ impl Config {
 
     /// The keys of all tenants. Key sets that `previous` has fetched are kept.
     pub fn keyring(&self, previous: &Keyring) -> Result<Keyring, Failure> {
-        let (mut keyring, mut seen) = (Keyring::default(), Vec::new());
+        let (mut keyring, mut seen) = (Keyring::default(), Vec::<(Identity<'_>, &TenantKey)>::new());
         for key in self.tenants.iter().flat_map(|tenant| &tenant.keys) {
             let identity = match &key.source {
                 KeySource::File { path, algorithm, kid } => {
@@ -80,7 +80,7 @@ impl Config {
                 }
             };
             let mut twins = seen.iter().filter(|(other, _)| *other == identity);
-            twins.try_for_each(|(_, other)| check_distinct(key, *other))?;
+            twins.try_for_each(|(_, other)| check_distinct(key, other))?;
             seen.push((identity, key));
         }
         Ok(keyring)

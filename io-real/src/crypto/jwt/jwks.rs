@@ -173,7 +173,7 @@ fn keep_current(set: &Weak<KeySet>, source: &Source, requests: &Receiver<()>) {
                 drop(cache);
                 match (is_news, count) {
                     (true, 0) => {
-                        tracing::warn!(url, "the issuer has no signing key for EdDSA, ES256 or RS256")
+                        tracing::warn!(url, "the issuer has no signing key for EdDSA, ES256 or RS256");
                     }
                     (true, _) => tracing::info!(url, keys = count, "fetched the issuer's keys"),
                     (false, _) => {}
