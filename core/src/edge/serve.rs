@@ -157,7 +157,7 @@ impl Edge {
                 return Err(ErrorCode::Unsupported.into());
             }
             RoomMethod::Subscribe { since, counts } => {
-                self.subscribe(connection, id, room, since, counts, effects)
+                self.subscribe(connection, id, room, since, counts, effects);
             }
             RoomMethod::Unsubscribe => self.leave(connection, id, room, effects)?,
             RoomMethod::History { thread, span, limit, read } => {
