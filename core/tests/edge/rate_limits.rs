@@ -70,7 +70,7 @@ fn a_user_over_its_limit_does_not_spend_its_tenants_budget() {
     };
     world.edge(0).set_tokens(vec![token(1, "ada"), token(1, "bob"), token(2, "ada")]);
     limit(&mut world, |limits| {
-        (limits.user_commands, limits.tenant_commands) = (Rate::new(1, 4), Rate::new(1, 6))
+        (limits.user_commands, limits.tenant_commands) = (Rate::new(1, 4), Rate::new(1, 6));
     });
     for (id, token, expected) in [(1, "ada1", 4), (2, "bob1", 2), (3, "ada2", 4)] {
         let client = open(&mut world, id, "192.0.2.1", Transport::WebSocket, Some(token));

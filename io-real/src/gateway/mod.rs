@@ -17,7 +17,7 @@ mod sockets;
 mod tests;
 pub mod turn;
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub struct Gateway {
     workers: Vec<Worker>,
     arrivals: mpsc::Receiver<Arrival>,
     /// The requests that the edge is working on, each with its reply so far.
-    requests: HashMap<ConnectionId, (Vec<u8>, ReplySender)>,
+    requests: BTreeMap<ConnectionId, (Vec<u8>, ReplySender)>,
     /// Line connections that wait for the edge to accept more input.
     paused: Vec<ConnectionId>,
     next_id: u64,
@@ -114,7 +114,7 @@ impl Gateway {
             sockets: Sockets::new(registry.try_clone()?),
             workers: workers.collect::<io::Result<_>>()?,
             arrivals,
-            requests: HashMap::new(),
+            requests: BTreeMap::new(),
             paused: Vec::new(),
             next_id: FIRST_TOKEN as u64,
             slots,
@@ -157,7 +157,7 @@ impl Gateway {
         turn.events.push((id, ClientEvent::Opened { transport, token, address }));
         match (kind, self.worker(id)) {
             (ArrivalKind::Socket(handoff), Some(worker)) => {
-                worker.commands.push((id, Command::Adopt(handoff)))
+                worker.commands.push((id, Command::Adopt(handoff)));
             }
             (ArrivalKind::Socket(handoff), None) => self.sockets.adopt(id, *handoff, turn),
             (ArrivalKind::Request { command, reply }, _) => {

@@ -8,7 +8,7 @@ mod output;
 pub mod stream;
 pub mod worker;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
@@ -54,7 +54,7 @@ pub enum Command {
 #[derive(Debug)]
 pub struct Sockets {
     registry: Registry,
-    entries: HashMap<ConnectionId, Box<Entry>>,
+    entries: BTreeMap<ConnectionId, Box<Entry>>,
     /// Connections that may have input, in the order in which they are read.
     to_read: Vec<ConnectionId>,
     to_write: Vec<ConnectionId>,

@@ -209,7 +209,7 @@ fn stalled_and_idle_connections_are_closed_but_not_one_that_waits_for_the_edge()
 fn a_probe_is_answered_when_silent_sockets_fill_every_slot() {
     // Without displacement, the silent ones would stay for longer than the test waits.
     let mut harness = Harness::new(1, |settings| {
-        (settings.sockets_max, settings.handshake) = (8, Duration::from_secs(600))
+        (settings.sockets_max, settings.handshake) = (8, Duration::from_secs(600));
     });
     let (mut waiting, id) = harness.open(harness.http, RPC.as_bytes());
     let _websockets = [harness.websocket(), harness.websocket()];
