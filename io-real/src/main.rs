@@ -92,6 +92,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
             RetentionCommand::Set(args) => admin::retention::set(&args)?,
             RetentionCommand::Show(args) => admin::retention::show(&args)?,
         },
+        Command::Capacity(args) => admin::capacity::run(&args)?,
         Command::Inspect(args) => inspect::run(&args)?,
         Command::Key(args) => key::key(&args)?,
         Command::Moved(args) => moved::run(&args)?,

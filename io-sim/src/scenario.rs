@@ -88,6 +88,8 @@ pub fn play_with_clients(
     };
     let mut stage = Stage { world: World::new(drawn, seed, &mut observer), names: Vec::new() };
     stage.world.client_observer = Some(&mut client_observer);
+    // A scenario starts at the first release, whichever is the newest.
+    stage.world.processes.iter_mut().for_each(|process| process.binary = upgrade::OLD);
     if let Some(tell) = tell {
         stage.world.show(tell);
     }

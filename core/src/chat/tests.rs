@@ -3,6 +3,7 @@
 mod disk;
 mod erase;
 mod export;
+mod managed;
 mod model;
 mod pages;
 mod retention;
@@ -17,10 +18,7 @@ use super::*;
 use crate::store::grid::block::BlockRef;
 use crate::store::history;
 use crate::store::history::reader::NoBlocks;
-use crate::wire::chat::{
-    AnswerHead, Erase, KIND_MESSAGE, Key, MessageEvent, OUTCOME, Publish, Query, Thread,
-};
-use crate::wire::retention::Retain;
+use crate::wire::chat::{AnswerHead, KIND_MESSAGE, Key, MessageEvent, OUTCOME, Publish, Query, Thread};
 
 /// One-sector blocks and two runs per level, so that a few hundred messages exercise every path.
 pub(super) const LAYOUT: Layout =

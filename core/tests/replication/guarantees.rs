@@ -9,7 +9,7 @@ use tigerchat_core::io::DiskOp;
 use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::{Address, ReplicaId};
+use tigerchat_core::types::{Address, RELEASE, ReplicaId};
 use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::frame::{Command, Frame, FrameHeader};
 
@@ -277,7 +277,7 @@ fn the_list_of_members_says_who_lags_and_who_is_silent() {
     let mut ping = Frame { header: FrameHeader::new(Command::Ping, CLUSTER, SHARD), payload: None };
     ping.seal(replica(2), replica(0), 99, 1);
     cluster.deliver(replica(2), replica(0), ping);
-    assert_eq!(told(&mut cluster).0[2], (0, 1, 0));
+    assert_eq!(told(&mut cluster).0[2], (0, RELEASE, 0));
 }
 
 /// An acknowledgement counts only within the same configuration.

@@ -6,6 +6,7 @@ use super::{team, world};
 use crate::support::cluster::Cluster;
 use crate::support::gateway::World;
 use crate::support::users::{column, column_of, number};
+use tigerchat_core::shard::release::Releases;
 use tigerchat_core::wire::frame::Command;
 
 #[test]
@@ -78,7 +79,7 @@ fn h56_a_removal_that_the_feed_skipped_ends_the_subscription_too() {
     world.cluster.lost.push(Command::Committed);
     ada.ok(world, "member_remove", json!({"room": "team", "user": "bob"}));
     ada.ok(world, "subscribe", json!({"room": "team"}));
-    (0..60).for_each(|_| drop(ada.send(world, "team", "after")));
+    ada.send_many(world, "team", "after", 60);
     world.cluster.lost.clear();
     world.pass(2_000);
     assert_eq!(column(&bob.pushes(world, "resync"), "name"), json!(["not_member"]));
@@ -209,7 +210,7 @@ fn a_shard_of_release_1_refuses_the_new_methods_until_it_is_upgraded() {
     }
     for at in 0..3 {
         world.cluster.crash(at);
-        world.cluster.binaries[at] = tigerchat_core::shard::release::Releases::OURS;
+        world.cluster.binaries[at] = Releases::OURS;
         world.cluster.start(at);
         world.pass(1_500);
     }

@@ -66,6 +66,7 @@ fn erasing_a_message_erases_its_edits() {
     restart_from_checkpoint(world);
     ada.ok(world, "erase", json!({"room": "team", "seq": seq}));
     assert_eq!(bob.error(world, "edit", edit(6)), "message_erased");
+    world.pass(100);
     assert_eq!(world.cluster.replica(0).machine().occupancy().annotations, 0);
     for (method, members) in [
         ("history", json!({"room": "team"})),

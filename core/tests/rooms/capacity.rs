@@ -92,7 +92,10 @@ fn a_user_and_a_tenant_fill_only_their_share() {
     assert_eq!(bob.error(world, "room_create", json!({"room": "fourth"})), "quota_exceeded");
     let share = world.cluster.replica(0).machine().capacity().members.div_ceil(10);
     let add = |number: u32| json!({"room": "team", "user": format!("u{number}")});
-    (2..share).for_each(|number| drop((world.pass(1), ada.ok(world, "member_set", add(number)))));
+    for number in 2..share {
+        world.pass(1);
+        ada.ok(world, "member_set", add(number));
+    }
     assert_eq!(ada.error(world, "member_set", add(0)), "quota_exceeded");
     ada.ok(world, "room_delete", json!({"room": "team"}));
     bob.ok(world, "room_create", json!({"room": "fourth"}));

@@ -14,7 +14,7 @@ fn h45_a_forgotten_key_is_resolved_from_history() {
     let publish = |key: &str, body: &str| json!({"room": "team", "key": key, "body": body});
     let firsts = [&sent, &early].map(|key| ada.ok(world, "publish", publish(key, "once")));
     // More blocks than one read of a search covers.
-    (0..250).for_each(|_| drop(ada.send(world, "team", &"x".repeat(900))));
+    ada.send_many(world, "team", &"x".repeat(900), 250);
     restart_from_checkpoint(world);
     for (key, mut first) in [&sent, &early].into_iter().zip(firsts) {
         first["duplicate"] = true.into();
@@ -32,7 +32,7 @@ fn h45_a_key_is_not_called_uncommitted_where_retention_has_removed_messages() {
     let mut ada = team(world).0;
     let publish = json!({"room": "team", "key": world.key(1), "body": "once"});
     ada.ok(world, "publish", publish.clone());
-    (0..6).for_each(|_| drop(ada.send(world, "team", "later")));
+    ada.send_many(world, "team", "later", 6);
     let error = ada.call(world, "publish", publish).unwrap_err();
     assert_eq!((&error["name"], error.get("committed")), (&json!("key_too_old"), None));
 }
@@ -46,7 +46,7 @@ fn any_string_is_an_idempotency_key_while_the_table_holds_it() {
     restart_from_checkpoint(world);
     assert_eq!(ada.ok(world, "publish", publish("once"))["seq"], seq);
     assert_eq!(ada.error(world, "publish", publish("other")), "key_conflict");
-    (0..4).for_each(|_| drop(ada.send(world, "team", "later")));
+    ada.send_many(world, "team", "later", 4);
     assert_eq!(ada.ok(world, "publish", publish("once"))["duplicate"], false);
 }
 

@@ -40,7 +40,8 @@ fn rooms_are_listed_by_activity_in_pages() {
         ada.ok(world, "room_create", json!({"room": room, "members": ["bob"]}));
     }
     ada.ok(world, "room_create", json!({"room": "without-bob"}));
-    ["c", "a", "a"].into_iter().for_each(|room| drop(ada.send(world, room, "hi")));
+    ada.send(world, "c", "hi");
+    ada.send_many(world, "a", "hi", 2);
     let page = bob.ok(world, "rooms", json!({"limit": 3}));
     assert_eq!(
         (column_of(&page["rooms"], "room"), column_of(&page["rooms"], "unread")),
@@ -63,7 +64,7 @@ fn every_device_of_a_member_gets_coalesced_changes_without_subscribing() {
         phone.pushes(world, "room_changed"),
         [json!({"head": "1", "role": "member", "read": "1", "unread": 0})]
     );
-    (0..30).for_each(|_| drop(ada.send(world, "team", "hi")));
+    ada.send_many(world, "team", "hi", 30);
     let mut laptop = world.user(0, "bob");
     world.pass(200);
     for device in [&mut phone, &mut laptop] {
@@ -86,7 +87,7 @@ fn every_device_of_a_member_gets_coalesced_changes_without_subscribing() {
 fn a_client_that_does_not_read_is_owed_one_push_per_room() {
     let world = &mut world();
     let (mut ada, mut bob) = team(world);
-    world.stuck.push(bob.connection);
+    world.stop_reading(1, bob.connection);
     for _ in 0..100 {
         ada.send(world, "team", "hi");
         world.pass(100);

@@ -80,7 +80,7 @@ fn an_immutable_room_keeps_everything() {
     let world = &mut world_with(Limits { room_messages: 3, ..Limits::tiny() });
     let (mut ada, mut server) = (world.user(0, "ada"), world.user(0, "server"));
     ada.ok(world, "room_create", json!({"room": "audit", "immutable": true}));
-    (0..6).for_each(|_| drop(ada.send(world, "audit", "record")));
+    ada.send_many(world, "audit", "record", 6);
     let members = json!({"room": "audit", "seq": 2, "body": 1, "retain_bytes": 1});
     for method in ["edit", "erase", "room_update", "room_delete"] {
         assert_eq!(ada.error(world, method, members.clone()), "room_immutable", "{method}");

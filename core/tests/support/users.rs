@@ -59,6 +59,13 @@ impl User {
         number(&self.ok(world, "publish", json!({"room": room, "body": text}))["seq"])
     }
 
+    #[track_caller]
+    pub(crate) fn send_many(&mut self, world: &mut World, room: &str, text: &str, count: u32) {
+        for _ in 0..count {
+            self.send(world, room, text);
+        }
+    }
+
     fn receive(&mut self, world: &mut World) -> Option<Value> {
         let frames = world
             .frames(self.connection)

@@ -76,6 +76,11 @@ pub enum Command {
     Erase(Erase),
     /// Shows or changes how long a running shard keeps messages.
     Retention(Retention),
+    /// Shows how full a running shard's tables are, and raises their sizes.
+    ///
+    /// Sizes cannot be lowered again, and every replica needs the memory for them (docs/operating/sizing.md). The shard
+    /// pauses while it copies its tables.
+    Capacity(Capacity),
     /// Shows the content of a stopped replica's data file. Changes nothing.
     Inspect(Inspect),
     /// Creates master keys and signing keys, and rotates the keys of a data file.
@@ -457,6 +462,36 @@ pub struct RetentionSet {
     /// The maximum age of messages: 30s, 15m, 12h, 90d, 8w, `forever`, or `default` to inherit the rule.
     #[arg(long, value_name = "AGE")]
     pub age: Option<Age>,
+}
+
+#[derive(Debug, Args)]
+pub struct Capacity {
+    #[command(flatten)]
+    pub shard: Shard,
+    /// The new maximum of rooms.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub rooms: Option<u32>,
+    /// The new maximum of memberships, bans and mutes, in all rooms together.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub members: Option<u32>,
+    /// The new number of idempotency keys to remember.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub keys: Option<u32>,
+    /// The new maximum of threads that have replies.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub threads: Option<u32>,
+    /// The new maximum of presence entries.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub present: Option<u32>,
+    /// The new maximum of edits and reactions.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub annotations: Option<u32>,
+    /// The new maximum of users and tenants with revoked tokens.
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub revocations: Option<u32>,
+    /// Print one JSON object.
+    #[arg(long)]
+    pub json: bool,
 }
 
 #[derive(Debug, Args)]

@@ -41,6 +41,8 @@ use crate::server::startup::{self, EdgePlan, ReplicaPlan};
 /// Replicas of a development cluster.
 pub const REPLICAS: u16 = 3;
 const READY: Duration = Duration::from_secs(10);
+/// How long to wait for the shard to move to the newest release, which a full data file can delay.
+const UPGRADE: Duration = Duration::from_secs(3);
 
 /// The demo page.
 const PAGE: &str = include_str!("../../page/index.html");
@@ -197,9 +199,10 @@ impl Dev {
         startup::add_edge(&mut reactor, plan)?;
         self.handles.push(reactor.handle());
         let (ready, is_ready) = mpsc::channel();
-        let mut ready = Some(ready);
+        let (mut ready, began) = (Some(ready), Instant::now());
         let note = move |node: &Node| {
-            if let Some(ready) = ready.take_if(|_| node.edge().is_some_and(Edge::is_ready)) {
+            let is_ready = |edge: &Edge| edge.is_ready() && (edge.has_rooms() || began.elapsed() > UPGRADE);
+            if let Some(ready) = ready.take_if(|_| node.edge().is_some_and(is_ready)) {
                 let _ = ready.send(());
             }
         };

@@ -7,7 +7,7 @@ use tigerchat_core::edge::{EdgeLimits, Rate, RateLimits};
 use tigerchat_core::types::ReplicaId;
 
 use super::settings::{items, parse_network};
-use super::{Config, ConfigError};
+use super::{Config, ConfigError, tenants};
 use crate::gateway::http::origin::Origins;
 use crate::gateway::settings::Settings;
 use crate::net::sockets::{RESERVED_FOR_NODE, RESERVED_PER_LOOP, TooFewFiles};
@@ -43,6 +43,7 @@ impl Config {
             drain: self.duration("edge.shutdown_over"),
             loops,
             keyring: base.keyring,
+            quotas: tenants::quotas(&self.tenants),
             gateway,
         })
     }

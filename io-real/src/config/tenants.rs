@@ -10,6 +10,7 @@ use jsonwebtoken::Algorithm;
 use tigerchat_core::edge::{Cap, TOKEN_LIFETIME_MAX, TokenRules};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::rooms::Quotas;
 use toml::de::{DeTable, DeValue};
 
 use super::error::{ConfigError, Origin, unknown};
@@ -20,6 +21,9 @@ use crate::crypto::jwt::jwks::JwksUrl;
 
 /// The tenant that exists without being configured. Its id is 1.
 pub const DEFAULT: &str = "default";
+/// The default quotas of one of several tenants and of a user, in percent.
+const SHARED_QUOTA: u8 = 50;
+const USER_QUOTA: u8 = 10;
 const REFRESH: Duration = Duration::from_secs(300);
 
 /// A setting's name, values and help.
@@ -29,6 +33,8 @@ pub type Field = (&'static str, &'static str, &'static str);
 pub const TENANT_FIELDS: &[Field] = &[
     ("id", "1 to 4294967295", "The number that the tenant's data is stored under. Required, except that `default` is always 1. Never change or reuse it."),
     ("tokens_file", "a path", "The tenant's static tokens, in the format of `edge.tokens_file`."),
+    ("quota_percent", "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50."),
+    ("user_quota_percent", "1 to 100", "The share of one of its users in the tables of rooms, members, edits and reactions. The default is 10."),
     ("keys", "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
 ];
 
@@ -58,6 +64,8 @@ pub struct Tenant {
     pub id: TenantId,
     pub tokens_file: Option<PathBuf>,
     pub keys: Vec<TenantKey>,
+    quota_percent: Option<u8>,
+    user_quota_percent: Option<u8>,
     pub origin: Origin,
 }
 
@@ -89,9 +97,32 @@ pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, Config
     }
     if tenants.iter().all(|tenant| tenant.name != DEFAULT) {
         let (name, origin) = (DEFAULT.into(), Origin::file(&file.path));
-        tenants.insert(0, Tenant { name, id: TenantId(1), tokens_file: None, keys: Vec::new(), origin });
+        let (id, keys) = (TenantId(1), Vec::new());
+        tenants.insert(
+            0,
+            Tenant {
+                name,
+                id,
+                tokens_file: None,
+                keys,
+                quota_percent: None,
+                user_quota_percent: None,
+                origin,
+            },
+        );
     }
     Ok(tenants)
+}
+
+/// The quotas of all tenants.
+pub fn quotas(tenants: &[Tenant]) -> Vec<(TenantId, Quotas)> {
+    let limit = |percent: u8| if percent == 100 { 0 } else { percent };
+    let usual = if tenants.len() > 1 { SHARED_QUOTA } else { 100 };
+    let of = |tenant: &Tenant| Quotas {
+        tenant_percent: limit(tenant.quota_percent.unwrap_or(usual)),
+        user_percent: limit(tenant.user_quota_percent.unwrap_or(USER_QUOTA)),
+    };
+    tenants.iter().map(|tenant| (tenant.id, of(tenant))).collect()
 }
 
 impl Tenant {
@@ -113,7 +144,18 @@ impl Tenant {
         });
         let (keys, tokens_file) =
             (keys.collect::<Result<_, ConfigError>>()?, table.file_path("tokens_file")?);
-        Ok(Self { name: name.into(), id, tokens_file, keys, origin: table.origin.clone() })
+        let percent =
+            |field| table.get(field, |text| text.parse().ok().filter(|percent| (1..=100).contains(percent)));
+        let (quota_percent, user_quota_percent) = (percent("quota_percent")?, percent("user_quota_percent")?);
+        Ok(Self {
+            name: name.into(),
+            id,
+            tokens_file,
+            keys,
+            quota_percent,
+            user_quota_percent,
+            origin: table.origin.clone(),
+        })
     }
 }
 

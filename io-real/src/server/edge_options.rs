@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use tigerchat_core::edge::{Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, RateLimits};
 use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::types::TenantId;
+use tigerchat_core::wire::rooms::Quotas;
 
 use crate::crypto::jwt::Keyring;
 use crate::gateway::settings::Settings;
@@ -25,6 +27,7 @@ pub struct EdgeOptions {
     pub gateway: Settings,
     /// The keys of signed tokens.
     pub keyring: Arc<Keyring>,
+    pub quotas: Vec<(TenantId, Quotas)>,
 }
 
 impl EdgeOptions {
@@ -45,6 +48,7 @@ impl EdgeOptions {
             drain: Duration::ZERO,
             loops: 1,
             keyring: Arc::default(),
+            quotas: Vec::new(),
             gateway: Settings::new(&limits, capacity),
         })
     }
@@ -62,6 +66,7 @@ impl EdgeOptions {
         edge.set_limits(self.limits);
         edge.set_rate_limits(self.rates);
         edge.set_token_verifier((self.keyring.count() > 0).then(|| Arc::clone(&self.keyring) as _));
+        edge.set_quotas(self.quotas.iter().copied());
         edge.set_presence_counts_above(self.presence_counts_above);
     }
 }

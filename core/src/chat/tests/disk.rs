@@ -75,6 +75,14 @@ impl Blocks for Disk {
 /// Asserts that the forest's pages match the in-memory tables in every row and free slot.
 pub(super) fn assert_written(chat: &Chat) {
     let mut fresh = Forest::new(chat.forest.shape().clone());
+    assert!(chat.forest.steps().all(|(table, _)| table >= rows::DETAILS), "only new tables were added");
+    assert!(fresh.grow(chat.forest.rooms(), &chat.forest.tables().collect::<Vec<_>>(), 1));
+    for table in rows::DETAILS..chat.forest.tables().count() {
+        // These rows have no copy in memory.
+        chat.forest
+            .used_slots(table)
+            .for_each(|slot| fresh.slot_mut(table, slot).copy_from_slice(chat.forest.slot(table, slot)));
+    }
     tables::put_release(&mut fresh, chat.release);
     let counters = tables::counters(&chat.forest).expect("a row of ours");
     tables::put_hurry(&mut fresh, counters.hurry);

@@ -626,8 +626,10 @@ impl Pair {
                 done.run(&mut self.twin);
             }
         }
-        self.chat.forest_mut().freeze(op, &[]);
-        self.twin.forest_mut().freeze(op, &[]);
+        for forest in [self.chat.forest_mut(), self.twin.forest_mut()] {
+            forest.freeze(op, &[]);
+            forest.begin();
+        }
         (self.frozen, self.log) = (encoded(&self.chat), vec![]);
     }
 }

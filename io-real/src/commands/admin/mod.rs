@@ -4,6 +4,7 @@
 //! Invariant: a membership change names the config number that it is based on, so a retry after a lost reply cannot
 //! apply it twice.
 
+pub mod capacity;
 mod cluster;
 pub mod erase;
 mod error;

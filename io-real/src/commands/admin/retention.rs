@@ -13,7 +13,6 @@ use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::chat::{AnswerHead, Command as ChatCommand, Outcome, Query};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::RequestKind;
-use tigerchat_core::wire::frame::Command;
 use tigerchat_core::wire::retention::{FOREVER, INHERITED, Policy, Retain, Retained};
 
 use super::cluster::tenant_id;
@@ -118,7 +117,7 @@ fn show_with(operator: &mut Operator, tenant: TenantId, args: &cli::RetentionOf)
     let mut query = Vec::new();
     Query::Retention { tenant, room }.encode(&mut query).expect("a Vec is never full");
     let (head, retained) = operator.with_retries(tenant, args, |operator, session| {
-        let answer = operator.exchange(session, Command::Query, &query, Command::Answer)?;
+        let answer = operator.read_room(session, &query)?;
         let mut reader = Reader::new(answer.body());
         let malformed = |_| AdminError::Malformed;
         let head = AnswerHead::decode(&mut reader).map_err(malformed)?;
@@ -197,15 +196,25 @@ impl Operator {
         &mut self,
         tenant: TenantId,
         of: &cli::RetentionOf,
+        once: impl FnMut(&mut Self, &mut Session) -> Result<Result<T, ErrorCode>, AdminError>,
+    ) -> Result<T, AdminError> {
+        self.until_answered(
+            |error| AdminError::in_room(error, tenant.0, of.room.as_deref().unwrap_or("")),
+            once,
+        )
+    }
+
+    /// The same, with `refused` to describe a permanent refusal.
+    pub(super) fn until_answered<T>(
+        &mut self,
+        refused: impl Fn(ErrorCode) -> AdminError,
         mut once: impl FnMut(&mut Self, &mut Session) -> Result<Result<T, ErrorCode>, AdminError>,
     ) -> Result<T, AdminError> {
         let (end, mut last) = (Instant::now() + TIMEOUT, AdminError::NoPrimary);
         while Instant::now() < end {
             match self.open().and_then(|mut session| once(self, &mut session)) {
                 Ok(Ok(done)) => return Ok(done),
-                Ok(Err(error)) if !error.entry().temporary => {
-                    return Err(AdminError::in_room(error, tenant.0, of.room.as_deref().unwrap_or("")));
-                }
+                Ok(Err(error)) if !error.entry().temporary => return Err(refused(error)),
                 Ok(Err(error)) => last = AdminError::Busy(error),
                 Err(why) => last = why,
             }
