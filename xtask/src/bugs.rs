@@ -27,7 +27,7 @@ const HELP: &str = "\
 cargo xtask bugs [--only NAME] [--seeds N] [--deep] [--unasserted | --tests] [--list]
 
 Checks that the simulator finds each planted bug in vopr/bugs. Prints the checker and seed that found each
-one. Fails if a bug survives, or is found by a checker that its `Expected:` header does not list.
+one. Fails if a bug survives, or is found only by checkers that its `Expected:` header does not list.
 
 The patches are compiled as run-time switches into one build of a copy of the tracked files. A patch that
 changes more than function bodies gets its own build. A `Plan:` header selects the simulator plan (see
@@ -157,7 +157,9 @@ fn hunt_all(options: &Options) -> Outcome<bool> {
     println!("{:<34} {:<10} {:>6}  {:<16} {:>7}", "bug", "hazard", "seed", "found by", "seconds");
     let mut unknown = Vec::new();
     for bug in &hunted {
-        match report.known.get(bug, options.seeds).filter(|_| !options.tests) {
+        // Which finding counts depends on `Expected:`, which the cache does not cover.
+        let is_valid = |hunt: &Hunt| !matches!(hunt, Hunt::Found { checker, .. } if !bug.expects(checker));
+        match report.known.get(bug, options.seeds).filter(|hunt| !options.tests && is_valid(hunt)) {
             Some(hunt) => report.add(bug, &hunt, 0)?,
             None => unknown.push(*bug),
         }

@@ -5,7 +5,7 @@
 //! - A checker's module documentation cites its invariants, as in ``The `view` checker (I07, I10)``.
 //! - A planted bug names the invariants that it violates (`Invariant:`) and the checkers that find it (`Expected:`).
 //!
-//! Each invariant with checkers needs a bug that no other checker may find. `cargo xtask bugs` then shows that
+//! Each invariant with checkers needs a bug that expects no other checker. `cargo xtask bugs` then shows that
 //! its own checkers have the rule.
 
 use std::collections::{BTreeMap, BTreeSet};

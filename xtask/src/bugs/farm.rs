@@ -20,6 +20,9 @@ use crate::repository::{self, Outcome};
 const PLANTED: &str = "core/src/planted.rs";
 /// The CPU time limit for the tests of one hazard, in case a bug makes one loop forever.
 const TESTS_SECONDS: u32 = 300;
+/// How many seeds may fail with other checkers before the search for an expected one ends. Which checker reports a
+/// seed first changes with every change to the simulator.
+const UNEXPECTED_MAX: usize = 20;
 
 /// The builds that contain the planted bugs.
 #[derive(Debug)]
@@ -207,8 +210,8 @@ impl<'a> Farm<'a> {
             return Err("vopr was not built".into());
         };
         let (jobs, seeds) = (self.jobs.to_string(), self.options.seeds);
-        let mut start = 0;
-        while start < seeds {
+        let (mut start, mut unexpected) = (0, Vec::new());
+        while start < seeds && unexpected.len() < UNEXPECTED_MAX {
             let (from, many) = (start.to_string(), (seeds - start).to_string());
             let mut arguments = vec![
                 "--plan",
@@ -229,13 +232,16 @@ impl<'a> Farm<'a> {
             let failing = seed.to_string();
             let control: Vec<&str> =
                 ["--plan", &bug.plan, "--json", "--seed", &failing].into_iter().chain(twice).collect();
-            if first_failure(sound, None, &control)?.is_none() {
+            if first_failure(sound, None, &control)?.is_some() {
+                eprintln!("{}: seed {seed} also fails without this bug; ignored", bug.name);
+            } else if bug.expects(&checker) {
                 return Ok(Hunt::Found { seed, checker });
+            } else {
+                unexpected.push(Hunt::Found { seed, checker });
             }
-            eprintln!("{}: seed {seed} also fails without this bug; ignored", bug.name);
             start = seed + 1;
         }
-        Ok(Hunt::Survived)
+        Ok(unexpected.into_iter().next().unwrap_or(Hunt::Survived))
     }
 
     /// A subset of `bugs` that share a plan and can be active in one process.
