@@ -241,6 +241,47 @@ fn data_files_of_every_format_keep_their_content_and_serve() {
     }
 }
 
+#[test]
+fn data_files_of_every_format_gain_private_rooms_and_grow() {
+    let folder = Folder::new("upgraded");
+    let key = folder.key();
+    for name in ["v2", "v2-rules", "v2-erased", "v2-names", "v3", "v3-rules", "v3-names", "v4"] {
+        let (file, key) = (folder.unpacked(&format!("{name}/data")), (name >= "v3").then_some(key.as_str()));
+        let before = inspected(&file, key);
+        done(&["moved", "--stopped-before-copying", &file]);
+        let shard = Shard::start(&folder, &cluster_of(&before), &file, key);
+        let call = |shard: &Shard, method: &str, members: Value| shard.ask(&json!({"id": 1, method: members}), method);
+        // A file of release 1 does not record its spare space, so the tables may have to wait for a checkpoint.
+        let filler = |numbers: std::ops::Range<u64>| numbers.for_each(|number| drop(shard.publish("general", number)));
+        filler(100..140);
+        call(&shard, "member_set", json!({"room": "general", "user": "ada"}));
+        let capacity = ["capacity", "--cluster", &shard.cluster, "--replicas", &shard.replica, "--json"];
+        let sizes = &rows(&done(&[&capacity[..], &["--rooms", "40", "--threads", "70"]].concat()))[0];
+        assert_eq!((&sizes["rooms"]["size"], &sizes["threads"]["size"]), (&json!(40), &json!(70)), "{name}");
+        for room in ["gone", "team"] {
+            call(&shard, "room_create", json!({"room": room, "title": "Tëam"}));
+            shard.publish(room, 1);
+            if room == "gone" {
+                call(&shard, "room_delete", json!({"room": room}));
+            }
+        }
+        call(&shard, "edit", json!({"room": "team", "seq": 2, "body": "edited"}));
+        filler(200..240);
+        drop(shard);
+
+        let later = rows(&inspected(&file, key));
+        assert!(rows(&before).iter().filter(|row| row.get("body").is_some()).all(|row| later.contains(row)), "{name}");
+        let with_key: Vec<&str> = key.iter().flat_map(|key| ["--key", key]).collect();
+        done(&[&["verify", &file][..], &with_key].concat());
+        let export = folder.path(&format!("{name}.jsonl"));
+        done(&[&["export", "--room", "team", "--file", &file, "--out", &export][..], &with_key].concat());
+        assert_eq!(rows(&done(&["verify", "--json", &export]))[0]["head"], 3);
+        let shard = Shard::start(&folder, &cluster_of(&before), &file, key);
+        let inbox = call(&shard, "rooms", json!({"consistency": "linearizable"}));
+        assert_eq!((&inbox["rooms"][0]["room"], &inbox["rooms"][1]["last"]["body"]), (&json!("general"), &json!("edited")));
+    }
+}
+
 /// It is one of two voters, so it cannot serve alone.
 #[test]
 fn the_file_of_a_promoted_voter_keeps_its_content() {

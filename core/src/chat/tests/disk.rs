@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::LAYOUT;
+use crate::chat::managed::rows;
 use crate::chat::{Chat, tables};
 use crate::machine::Machine;
 use crate::store::forest::{Checkpoint, Forest, ForestShape, Opening};
