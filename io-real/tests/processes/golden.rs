@@ -250,9 +250,12 @@ fn data_files_of_every_format_gain_private_rooms_and_grow() {
         let before = inspected(&file, key);
         done(&["moved", "--stopped-before-copying", &file]);
         let shard = Shard::start(&folder, &cluster_of(&before), &file, key);
-        let call = |shard: &Shard, method: &str, members: Value| shard.ask(&json!({"id": 1, method: members}), method);
+        let call = |shard: &Shard, method: &str, members: Value| {
+            shard.ask(&json!({"id": 1, method: members}), method)
+        };
         // A file of release 1 does not record its spare space, so the tables may have to wait for a checkpoint.
-        let filler = |numbers: std::ops::Range<u64>| numbers.for_each(|number| drop(shard.publish("general", number)));
+        let filler =
+            |numbers: std::ops::Range<u64>| numbers.for_each(|number| drop(shard.publish("general", number)));
         filler(100..140);
         call(&shard, "member_set", json!({"room": "general", "user": "ada"}));
         let capacity = ["capacity", "--cluster", &shard.cluster, "--replicas", &shard.replica, "--json"];
@@ -270,7 +273,10 @@ fn data_files_of_every_format_gain_private_rooms_and_grow() {
         drop(shard);
 
         let later = rows(&inspected(&file, key));
-        assert!(rows(&before).iter().filter(|row| row.get("body").is_some()).all(|row| later.contains(row)), "{name}");
+        assert!(
+            rows(&before).iter().filter(|row| row.get("body").is_some()).all(|row| later.contains(row)),
+            "{name}"
+        );
         let with_key: Vec<&str> = key.iter().flat_map(|key| ["--key", key]).collect();
         done(&[&["verify", &file][..], &with_key].concat());
         let export = folder.path(&format!("{name}.jsonl"));
@@ -278,7 +284,10 @@ fn data_files_of_every_format_gain_private_rooms_and_grow() {
         assert_eq!(rows(&done(&["verify", "--json", &export]))[0]["head"], 3);
         let shard = Shard::start(&folder, &cluster_of(&before), &file, key);
         let inbox = call(&shard, "rooms", json!({"consistency": "linearizable"}));
-        assert_eq!((&inbox["rooms"][0]["room"], &inbox["rooms"][1]["last"]["body"]), (&json!("general"), &json!("edited")));
+        assert_eq!(
+            (&inbox["rooms"][0]["room"], &inbox["rooms"][1]["last"]["body"]),
+            (&json!("general"), &json!("edited"))
+        );
     }
 }
 
