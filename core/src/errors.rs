@@ -74,6 +74,7 @@ registry! {
     TooManyErasures = 11011, "too_many_erasures", true, "too many erasures are waiting for a checkpoint", "retry with the same key after a pause";
     TooManyPolicies = 11012, "too_many_policies", false, "the shard has reached its limit of tenants with retention defaults", "reset another tenant's rules to `default`, or set rules per room";
     RateLimited = 11013, "rate_limited", true, "the user, tenant or address has exceeded a rate limit; nothing was done", "retry after retry_after_ms";
+    SignalTooLarge = 11020, "signal_too_large", false, "the body of a signal is larger than 1024 bytes", "send a smaller body, or publish it";
     NoLeader = 12001, "no_leader", true, "the shard has no reachable primary right now", "retry with the same key";
     OutcomeUnknown = 12002, "outcome_unknown", true, "the command may or may not have been committed", "retry with the same key";
     Behind = 12003, "behind", true, "no reachable replica has caught up with your position", "retry after a pause";
@@ -143,6 +144,7 @@ registry! {
     CertificateInvalid = 18009, "certificate_invalid", false, "the TLS certificate or its private key cannot be read, or they do not match", "name a PEM certificate chain, leaf first, and its unencrypted PEM key";
     TokenKeyInvalid = 18010, "token_key_invalid", false, "a tenant's key cannot be read, does not fit its algorithm, or cannot sign", "correct the file or the setting that is named; docs/operating/tenants.md lists the formats";
     TenantUnknown = 18011, "tenant_unknown", false, "the configuration has no tenant of this name", "use a name under [tenants], with --config";
+    RedisSettingsInvalid = 18012, "redis_settings_invalid", false, "the password file or the certificates for Redis cannot be used", "correct the file that is named";
     PeerKeyUnknown = 19001, "peer_key_unknown", false, "the peer's key is not in this node's configuration", "if the peer belongs to the cluster, add its key under [nodes] and send SIGHUP";
     PeerOtherCluster = 19002, "peer_other_cluster", false, "the peer belongs to another cluster", "compare cluster.id and the addresses in both configurations";
     PeerDistrustsUs = 19003, "peer_distrusts_us", false, "the peer does not accept this node's key", "add this node's key under [nodes] in the peer's configuration and send it SIGHUP";

@@ -17,7 +17,7 @@ pub const FATES: [&str; 8] =
 /// wrong.
 pub const NEVER_SENT: &[(Command, &str)] = &[
     (Command::RequestReply, "a lost reply is resent when the request is retried"),
-    (Command::Signal, "signals do not use a frame yet"),
+    (Command::Signal, "simulated clients send no signals"),
 ];
 
 /// Commands that few runs send, with the swarm size from which their faults are required.

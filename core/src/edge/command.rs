@@ -44,6 +44,8 @@ pub(super) enum RoomMethod<'a> {
         counts: bool,
     },
     Unsubscribe,
+    /// An event for the live subscribers, with its JSON body.
+    Signal(&'a str),
     Publish(NewMessage<'a>),
     /// Erases a message's content.
     Erase {
@@ -172,6 +174,11 @@ fn room_method<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
         "room_open" => RoomMethod::Open,
         "subscribe" => subscribe(members)?,
         "unsubscribe" => RoomMethod::Unsubscribe,
+        "signal" => {
+            let body = members.json("body").ok_or(ErrorCode::BodyMissing)?;
+            check_portable(body)?;
+            RoomMethod::Signal(body)
+        }
         "erase" => RoomMethod::Erase { key: key()?, seq: members.required("seq", Members::number)? },
         "history" => page::parse_json(members)?,
         "presence" => {

@@ -26,6 +26,7 @@ const METHODS: &[Signature] = &[
     ("room_open", &["room"]),
     ("subscribe", &["room", "since", "last", "presence"]),
     ("unsubscribe", &["room"]),
+    ("signal", &["room", "body"]),
     ("erase", &["room", "key", "seq"]),
     (
         "history",

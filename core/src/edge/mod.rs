@@ -9,6 +9,7 @@
 //! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
 //! | `rooms` | subscriptions and fan-out |
 //! | `presence` | rosters, presence pushes, reports to the shard |
+//! | `signals` | events that bypass the log, and the external bus |
 //! | `serve`, `page`, `erase` | handling of client commands |
 //! | `envelope`, `command`, `body` | parsing of JSON commands |
 //! | `text`, `refusal` | encoding of replies and errors |
@@ -37,6 +38,7 @@ mod refusal;
 mod rooms;
 mod serve;
 mod session;
+mod signals;
 mod text;
 mod timeouts;
 mod timers;
@@ -64,6 +66,8 @@ use self::reads::Reads;
 use self::refusal::Refusal;
 use self::rooms::Rooms;
 use self::session::{Answered, Session};
+use self::signals::Signals;
+pub use self::signals::{Bus, SIGNALS_PER_SECOND};
 pub use self::timeouts::EdgeTimeouts;
 use self::timers::Timers;
 use crate::errors::ErrorCode;
@@ -249,6 +253,7 @@ pub struct Edge {
     busy: Busy,
     token_index: TokenIndex,
     auth: Auth,
+    signals: Signals,
     admission: Admission,
     rates: RateLimiter,
     drain: Option<Drain>,
@@ -303,6 +308,7 @@ impl Edge {
             wakeups: Timers::default(),
             busy: Busy::default(),
             auth: Auth::default(),
+            signals: Signals::default(),
             admission: Admission::default(),
             rates: RateLimiter::default(),
             drain: None,
@@ -377,6 +383,7 @@ impl Edge {
         for at in 0..self.touched.len() {
             self.run_lines(self.touched[at], effects);
         }
+        self.exchange_signals(effects);
         self.report_rest();
         self.session.turn_ended(now.mono, &self.pool, effects);
         self.resume_waiting_reads(effects);
@@ -409,7 +416,8 @@ impl Edge {
         let drain = self.drain.as_ref().map(|drain| drain.next_step);
         let clients =
             [self.checks.deadline(), self.wakeups.deadline(), drain, self.auth.holders.deadline(self.now)];
-        let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
+        let clients =
+            clients.into_iter().chain([self.signals.deadline()]).flatten().fold(self.sweep_at, Instant::min);
         [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
             .into_iter()
             .flatten()
@@ -493,7 +501,10 @@ impl Edge {
                 }
             }
             Command::Committed => match self.feed.on_committed(frame, self.now.mono) {
-                Step::Take => self.on_events(frame.body(), header.op.get(), effects),
+                Step::Take => {
+                    self.on_events(frame.body(), header.op.get(), effects);
+                    self.copy_events(frame.body());
+                }
                 Step::Reset => {
                     self.reload_rosters(cursor);
                     self.feed_was_reset();
@@ -502,6 +513,7 @@ impl Edge {
                 Step::Old => {}
             },
             Command::Answer => self.on_answer(frame, effects),
+            Command::Signal => self.on_signals(frame),
             Command::Members => self.on_members(frame),
             _ => self.stats.ignored += 1,
         }
@@ -580,6 +592,7 @@ impl Edge {
                     }
                     self.expire_tokens(effects);
                     self.check_clients(effects);
+                    self.send_signals(effects);
                     self.wake_lines();
                     self.drain_step(effects);
                 }

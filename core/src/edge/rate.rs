@@ -79,7 +79,7 @@ pub(super) struct Payer {
 /// A set-associative table of buckets. A bucket is stored as the time at which it is full again (GCRA), so
 /// nothing is refilled or expired periodically.
 #[derive(Debug, Default)]
-struct Buckets {
+pub(super) struct Buckets {
     rate: Option<Rate>,
     /// Keeps clients from choosing keys that compete with a given one.
     seed: u64,
@@ -88,7 +88,7 @@ struct Buckets {
 
 impl Buckets {
     /// Buckets keep their level unless the rate changes.
-    fn configure(&mut self, rate: Option<Rate>, seed: u64) {
+    pub(super) fn configure(&mut self, rate: Option<Rate>, seed: u64) {
         if rate != self.rate {
             let cells = alloc::vec![(0, Instant(0)); if rate.is_some() { BUCKETS } else { 0 }];
             *self = Self { rate, seed, cells };
@@ -109,14 +109,14 @@ impl Buckets {
     }
 
     /// The time until the bucket has a token.
-    fn wait(&self, key: Option<u64>, now: Instant) -> Duration {
+    pub(super) fn wait(&self, key: Option<u64>, now: Instant) -> Duration {
         let (Some(rate), Some(key)) = (self.rate, key) else { return Duration::ZERO };
         let (owner, full_at) = self.cells[self.cell(key)];
         let debt = if owner == key { full_at.since(now) } else { Duration::ZERO };
         debt.saturating_sub(rate.interval * (rate.burst - 1))
     }
 
-    fn take(&mut self, key: Option<u64>, now: Instant) {
+    pub(super) fn take(&mut self, key: Option<u64>, now: Instant) {
         let (Some(rate), Some(key)) = (self.rate, key) else { return };
         let at = self.cell(key);
         let (owner, full_at) = self.cells[at];

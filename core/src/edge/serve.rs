@@ -165,6 +165,7 @@ impl Edge {
             RoomMethod::Subscribe { since, counts } => {
                 self.subscribe(connection, id, room, since, counts, effects)
             }
+            RoomMethod::Signal(body) => self.signal(connection, id, &user, (room, body), effects)?,
             RoomMethod::Unsubscribe => self.leave(connection, id, room, effects)?,
             RoomMethod::History { thread, span, limit, read } => {
                 let query = Query::Page(PageQuery { tenant, room, thread, span, limit: limit.max(1) });

@@ -119,6 +119,7 @@ impl<M: Machine> Replica<M> {
             Command::Request => self.on_request(edge, frame, effects),
             Command::Follow => self.on_follow(edge, frame, effects),
             Command::Query => self.on_query(edge, frame, effects),
+            Command::Signal => self.on_signal(Some(edge), frame, effects),
             Command::Reconfigure => self.on_reconfigure(edge, frame, effects),
             Command::HandOver => self.on_hand_over_request(edge, frame, effects),
             _ => self.ignore(Ignored::NotNow),
@@ -143,6 +144,7 @@ impl<M: Machine> Replica<M> {
             Command::Block => self.on_block(from, &frame, effects),
             Command::HandOver => self.on_hand_over(from, &frame, effects),
             Command::Checkpoint => self.on_checkpoint(from, &frame, effects),
+            Command::Signal => self.on_signal(None, &frame, effects),
             Command::PingClient | Command::Request | Command::Query => self.on_forwarded(&frame, effects),
             Command::PongClient | Command::Eviction | Command::Answer => {
                 self.forward_to_edge(from, &frame, effects);

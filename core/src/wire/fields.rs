@@ -83,7 +83,7 @@ impl FrameHeader {
         /// The digest of the answered request's commands.
         request_digest, set_request_digest: u128 = nonce of Reply;
         /// The id that an edge chose for its subscription to the feed.
-        follow_id, set_follow_id: u128 = nonce of Follow | Committed;
+        follow_id, set_follow_id: u128 = nonce of Follow | Committed | Signal;
         /// The first op that a frame of the feed covers.
         first_op, set_first_op: u64 = a of Committed;
         /// The index of the frame among those that carry the events of one op.
@@ -306,7 +306,7 @@ mod tests {
         check(&[PongClient, Reply], (H::session, H::set_session), 7, b);
         check(&[Reply], (H::request_number, H::set_request_number), 7, a);
         check(&[Reply], (H::request_digest, H::set_request_digest), 7, nonce);
-        check(&[Follow, Committed], (H::follow_id, H::set_follow_id), 7, nonce);
+        check(&[Follow, Committed, Signal], (H::follow_id, H::set_follow_id), 7, nonce);
         check(&[Committed], (H::first_op, H::set_first_op), 7, a);
         check(&[Committed], (H::part, H::set_part), 7, b);
         check(&[StartView, Query, Members], (H::question_id, H::set_question_id), 7, nonce);

@@ -12,3 +12,4 @@ pub mod frame;
 pub mod page;
 pub mod presence;
 pub mod retention;
+pub(crate) mod signal;

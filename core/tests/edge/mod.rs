@@ -14,5 +14,6 @@ mod reload;
 mod reordering;
 mod resend;
 mod shard_unavailable;
+mod signals;
 mod timeouts;
 mod tokens;

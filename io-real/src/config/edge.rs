@@ -36,9 +36,14 @@ impl Config {
             serves_metrics: false,
             ..base.gateway
         };
+        let signals: u32 = values.parsed("limits.user_signals_per_second");
         Ok(EdgeOptions {
             limits: base.limits,
             rates: self.rate_limits(),
+            signal_rate: Rate::new(
+                signals,
+                values.optional("limits.user_signals_burst").unwrap_or(2 * signals),
+            ),
             presence_counts_above: values.parsed("edge.presence_counts_above"),
             drain: self.duration("edge.shutdown_over"),
             loops,

@@ -8,6 +8,7 @@ mod edge;
 mod error;
 mod file;
 pub mod nodes;
+mod redis;
 #[cfg(test)]
 mod reference;
 mod secrets;
@@ -85,6 +86,7 @@ impl Config {
             Self { cluster, node, nodes, tenants, timeouts: AllTimeouts::from_values(&values)?, values };
         config.founders()?;
         config.check_edge()?;
+        config.check_redis()?;
         config.check_sizes()?;
         config.check_addresses()?;
         Ok(config)

@@ -108,9 +108,10 @@ impl Values {
     fn set(&mut self, setting: &Setting, text: &str, origin: Origin) -> Result<(), ConfigError> {
         let Setting { key, kind, .. } = *setting;
         let is_key = |word: &str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if text.split_whitespace().any(is_key) {
+        let has_password = text.contains("://") && text.contains('@');
+        if text.split_whitespace().any(is_key) || has_password {
             let cause = format!(
-                "{key}: expected {kind}, found what looks like a key: keep secrets in files of their own"
+                "{key}: expected {kind}, found what looks like a key or password: keep secrets in files of their own"
             );
             return Err(origin.error(ErrorCode::ConfigValueInvalid, cause));
         }

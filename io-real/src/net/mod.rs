@@ -11,6 +11,7 @@ pub mod frame_decoder;
 mod link;
 mod output;
 pub mod peers;
+pub mod redis;
 pub mod rejections;
 pub mod sockets;
 pub mod tls;

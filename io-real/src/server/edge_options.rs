@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::edge::{Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, RateLimits};
+use tigerchat_core::edge::{Edge, EdgeLimits, PRESENCE_COUNTS_ABOVE, Rate, RateLimits, SIGNALS_PER_SECOND};
 use tigerchat_core::store::superblock::ShardConfig;
 
 use crate::crypto::jwt::Keyring;
@@ -17,6 +17,7 @@ const CONNECTIONS_DEFAULT: u32 = 100_000;
 pub struct EdgeOptions {
     pub limits: EdgeLimits,
     pub rates: RateLimits,
+    pub signal_rate: Option<Rate>,
     pub presence_counts_above: u32,
     /// The time over which a stopping edge disconnects its clients.
     pub drain: Duration,
@@ -28,7 +29,7 @@ pub struct EdgeOptions {
 }
 
 impl EdgeOptions {
-    /// Options without rate limits. `reserved` is the number of file descriptors that clients must leave free.
+    /// Options without rate limits, except that of signals. `reserved` is the number of file descriptors that clients must leave free.
     pub fn new(mut limits: EdgeLimits, connections: Option<u32>, reserved: u64) -> Result<Self, TooFewFiles> {
         let capacity = sockets::client_capacity(reserved)?;
         if connections.is_some_and(|connections| connections > capacity) {
@@ -41,6 +42,7 @@ impl EdgeOptions {
         Ok(Self {
             limits,
             rates: RateLimits::default(),
+            signal_rate: Rate::new(SIGNALS_PER_SECOND, 2 * SIGNALS_PER_SECOND),
             presence_counts_above: PRESENCE_COUNTS_ABOVE,
             drain: Duration::ZERO,
             loops: 1,
@@ -61,6 +63,7 @@ impl EdgeOptions {
     pub fn apply(&self, edge: &mut Edge) {
         edge.set_limits(self.limits);
         edge.set_rate_limits(self.rates);
+        edge.set_signal_rate(self.signal_rate);
         edge.set_token_verifier((self.keyring.count() > 0).then(|| Arc::clone(&self.keyring) as _));
         edge.set_presence_counts_above(self.presence_counts_above);
     }

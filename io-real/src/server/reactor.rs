@@ -11,7 +11,7 @@ use std::time::{Duration, Instant as StdInstant, SystemTime, UNIX_EPOCH};
 
 use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::chat::Chat;
-use tigerchat_core::edge::{Edge, TokenEntry};
+use tigerchat_core::edge::{Bus, Edge, TokenEntry};
 use tigerchat_core::io::{
     Clients, Clock, DiskOp, EdgeEvent, Effects, Event, Fatal, FileId, Io, Network, Storage,
 };
@@ -223,6 +223,13 @@ impl Reactor {
         self.outside.peers.add_receiver(receiver);
         self.node.set_edge(edge);
         Ok(())
+    }
+
+    /// Gives the edge an external bus, which wakes the loop with [`Self::waker`].
+    pub fn set_bus(&mut self, bus: Arc<dyn Bus>) {
+        if let Some(edge) = self.node.edge_mut() {
+            edge.set_bus(Some(bus));
+        }
     }
 
     /// Runs until it is stopped or fails.

@@ -33,9 +33,12 @@ def wait_until(what, is_true):
         time.sleep(0.02)
 
 
-def free_ports(count):
-    """The first of `count` consecutive free ports, below the range that the kernel gives to clients."""
-    for first in range(21000 + os.getpid() % 500 * 10, 32000, 10):
+def free_ports(count, offset=0):
+    """The first of `count` consecutive free ports, below the range that the kernel gives to clients.
+
+    With an `offset` from 5 to 9, the port is not one that a node will take before it is bound.
+    """
+    for first in range(21000 + offset + os.getpid() % 500 * 10, 32000, 10):
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
             for port in range(first, first + count):
                 stack.enter_context(socket.socket()).bind(("127.0.0.1", port))

@@ -26,7 +26,8 @@ impl User {
     /// Refuses a method that the token does not allow in the room.
     pub(in crate::edge) fn authorize(&self, room: &str, method: &RoomMethod<'_>) -> Result<(), Refusal> {
         match method {
-            RoomMethod::Unsubscribe => Ok(()),
+            // `may_signal` decides on signals.
+            RoomMethod::Unsubscribe | RoomMethod::Signal(_) => Ok(()),
             RoomMethod::Open if self.may(room, Right::Manage) => Ok(()),
             RoomMethod::Open | RoomMethod::Publish(_) | RoomMethod::Erase { .. } => {
                 self.require(room, Right::Write)

@@ -5,6 +5,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::io::{Effect, Effects};
 use crate::machine::Machine;
@@ -51,6 +52,12 @@ impl Feed {
     /// Numbers of followers and of kept frames.
     pub(in crate::vsr) fn holds(&self) -> (usize, usize) {
         (self.followers.len(), self.ring.len())
+    }
+
+    /// The edges whose lease is current, with their follow ids.
+    pub(super) fn followers(&self, now: Instant, lease: Duration) -> impl Iterator<Item = (EdgeId, u128)> {
+        let current = self.followers.iter().filter(move |follower| now.since(follower.heard) < lease);
+        current.map(|follower| (follower.edge, follower.nonce))
     }
 
     /// Drops all kept frames.

@@ -8,6 +8,7 @@ pub(crate) mod leases;
 pub(crate) mod reads;
 pub(crate) mod relay;
 pub mod sessions;
+mod signals;
 
 use alloc::vec::Vec;
 
@@ -29,6 +30,8 @@ pub(super) struct Edges {
     pub(super) announced: bool,
     /// Backup: the edges whose requests it forwards.
     pub(super) relay: Relay,
+    /// When the budget for forwarding signals is full again.
+    signals_paid_at: Instant,
 }
 
 impl<M: Machine> Replica<M> {

@@ -11,6 +11,7 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
     let config = Config::load(&args.config, &overrides)?;
     let Loaded { config, tokens, .. } = Loaded::new(config, &overrides, &Keyring::default())?;
+    let redis = config.redis()?;
     let file = config.node.replica.map(|replica| data_file::inspect(&config, replica)).transpose()?;
     println!("{} is valid", args.config.display());
     println!(
@@ -35,6 +36,9 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         }
         let certificate = config.certificate_files().map(|(chain, _)| chain.display().to_string());
         println!("  TLS        {}", certificate.as_deref().unwrap_or("off"));
+    }
+    if let Some(redis) = redis {
+        println!("  Redis      {}", redis.address);
     }
     if let Some((file, replica)) = file.zip(config.node.replica) {
         let state = if file.superblock.is_some() { "exists" } else { "is formatted on the first start" };

@@ -20,6 +20,7 @@ use crate::crypto::jwt::Keyring;
 use crate::gateway::{Listeners, certificate};
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::peers::{Identity, PeerOptions};
+use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
 use crate::server::admin::{self, SharedReport};
 use crate::server::edge_options::EdgeOptions;
@@ -71,7 +72,11 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default())?;
     let mut keyring = loaded.keyring();
     keyring.start()?;
-    let reactor = start(loaded)?;
+    let redis = config.redis()?;
+    let mut reactor = start(loaded)?;
+    if let Some(options) = redis {
+        reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));
+    }
     let (path, mut running, handle) = (args.config.clone(), config.clone(), reactor.handle());
     let on_hangup = move || {
         if let Err(error) = reload(&path, &overrides, &mut running, &mut keyring, &handle) {
