@@ -163,7 +163,7 @@ impl Edge {
                 return Err(ErrorCode::Unsupported.into());
             }
             RoomMethod::Subscribe { since, counts } => {
-                self.subscribe(connection, id, room, since, counts, effects)
+                self.subscribe(connection, id, room, since, counts, effects);
             }
             RoomMethod::Signal(body) => self.signal(connection, id, &user, (room, body), effects)?,
             RoomMethod::Unsubscribe => self.leave(connection, id, room, effects)?,
