@@ -16,6 +16,7 @@ use crate::chat::{self, Chat};
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
 use crate::machine::Machine as _;
 use crate::pool::Pool;
+use crate::shard::release::Releases;
 use crate::store::forest::Opening;
 use crate::store::grid::GridShape;
 use crate::store::grid::block::{self, BlockRef, Fault};
@@ -108,7 +109,9 @@ impl Stopped {
         let pool = Pool::lazy(&pool_classes(&superblock.config, 0));
         let mut effects = Effects::new();
         let machine = Chat::new(superblock.config.limits, &superblock.config.layout);
-        let start = StartOptions { sealing, ..StartOptions::with_seed([0; 32]) };
+        // The only replica of a shard leads it, and would append an upgrade that is in no file.
+        let binary = Releases { hold: true, ..Releases::OURS };
+        let start = StartOptions { sealing, binary, ..StartOptions::with_seed([0; 32]) };
         let opened = Replica::open(&zone, machine, pool, start, Now::default(), &mut effects);
         let mut replica = opened.map_err(ReadError::Open)?;
         // Suspend first, because ops that the superblock records as committed execute as soon as

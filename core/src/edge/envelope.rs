@@ -29,6 +29,7 @@ const METHODS: &[Signature] = &[
     ("subscribe", &["room", "since", "last", "presence", "thread"]),
     ("unsubscribe", &["room"]),
     ("erase", &["room", "key", "idempotency_key", "seq"]),
+    ("signal", &["room", "body"]),
     (
         "history",
         &[

@@ -10,6 +10,7 @@
 //! | `rooms` | subscriptions and fan-out |
 //! | `presence` | rosters, presence pushes, reports to the shard |
 //! | `managed` | private rooms, members, edits, reactions and the inbox |
+//! | `signals` | events that bypass the log, and the external bus |
 //! | `serve`, `page`, `erase` | handling of client commands |
 //! | `envelope`, `command`, `body` | parsing of JSON commands |
 //! | `text`, `refusal` | encoding of replies and errors |
@@ -39,6 +40,7 @@ mod refusal;
 mod rooms;
 mod serve;
 mod session;
+mod signals;
 mod text;
 mod timeouts;
 mod timers;
@@ -66,6 +68,8 @@ use self::reads::Reads;
 use self::refusal::Refusal;
 use self::rooms::Rooms;
 use self::session::{Answered, Session};
+use self::signals::Signals;
+pub use self::signals::{Bus, SIGNALS_PER_SECOND};
 pub use self::timeouts::EdgeTimeouts;
 use self::timers::Timers;
 use crate::errors::ErrorCode;
@@ -251,6 +255,7 @@ pub struct Edge {
     busy: Busy,
     token_index: TokenIndex,
     auth: Auth,
+    signals: Signals,
     admission: Admission,
     rates: RateLimiter,
     drain: Option<Drain>,
@@ -306,6 +311,7 @@ impl Edge {
             wakeups: Timers::default(),
             busy: Busy::default(),
             auth: Auth::default(),
+            signals: Signals::default(),
             admission: Admission::default(),
             rates: RateLimiter::default(),
             drain: None,
@@ -382,6 +388,7 @@ impl Edge {
         for at in 0..self.touched.len() {
             self.run_lines(self.touched[at], effects);
         }
+        self.exchange_signals(effects);
         self.report_rest();
         self.session.turn_ended(now.mono, &self.pool, effects);
         self.resume_waiting_reads(effects);
@@ -418,6 +425,7 @@ impl Edge {
             drain,
             self.auth.holders.deadline(self.now),
             self.managed.deadline(),
+            self.signals.deadline(),
         ];
         let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
         [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
@@ -505,7 +513,10 @@ impl Edge {
                 }
             }
             Command::Committed => match self.feed.on_committed(frame, self.now.mono) {
-                Step::Take => self.on_events(frame.body(), header.op.get(), effects),
+                Step::Take => {
+                    self.on_events(frame.body(), header.op.get(), effects);
+                    self.copy_events(frame.body());
+                }
                 Step::Reset => {
                     self.reload_rosters(cursor);
                     self.reload_managed();
@@ -515,6 +526,7 @@ impl Edge {
                 Step::Old => {}
             },
             Command::Answer => self.on_answer(frame, effects),
+            Command::Signal => self.on_signals(frame),
             Command::Members => self.on_members(frame),
             _ => self.stats.ignored += 1,
         }
@@ -593,6 +605,7 @@ impl Edge {
                     }
                     self.expire_tokens(effects);
                     self.check_clients(effects);
+                    self.send_signals(effects);
                     self.wake_lines();
                     self.drain_step(effects);
                     self.ask_for_revocations(effects);

@@ -179,6 +179,7 @@ impl Edge {
             RoomMethod::Subscribe { since, counts, thread } => {
                 self.subscribe(connection, id, room, (since, thread), counts, effects)
             }
+            RoomMethod::Signal(body) => self.signal(connection, id, &user, (room, body), effects)?,
             RoomMethod::Unsubscribe => self.leave(connection, id, room, effects)?,
             RoomMethod::History { thread, span, limit, is_current, read } => {
                 let query = Query::Page(PageQuery { tenant, room, thread, span, limit: limit.max(1) });
@@ -456,6 +457,7 @@ impl Edge {
                 self.stats.ignored += 1;
                 break;
             };
+            self.signals.acknowledged = self.signals.acknowledged.max(outcome.op);
             let command = commands.clone();
             commands.long().expect("this edge encoded one for each waiter");
             self.tell(*waiter, &outcome, command, effects);

@@ -13,3 +13,4 @@ pub mod page;
 pub mod presence;
 pub mod retention;
 pub mod rooms;
+pub(crate) mod signal;

@@ -219,3 +219,30 @@ fn a_shard_of_release_1_refuses_the_new_methods_until_it_is_upgraded() {
     ada.ok(world, "edit", json!({"room": "old", "seq": 1, "body": "from release 2"}));
     assert_eq!(ada.ok(world, "rooms", json!({}))["rooms"][0]["last"]["body"], "from release 2");
 }
+
+#[test]
+fn h56_signals_follow_the_rights_in_the_room() {
+    let world = &mut world();
+    let (mut ada, mut bob) = team(world);
+    let typing = json!({"room": "team", "body": "typing"});
+    for user in [&mut ada, &mut bob] {
+        user.ok(world, "subscribe", json!({"room": "team"}));
+    }
+    for (change, error) in [(json!({"muted": true}), "muted"), (json!({"role": "reader"}), "forbidden")] {
+        let members = json!({"room": "team", "user": "bob", "muted": change["muted"], "role": change["role"]});
+        ada.ok(world, "member_set", members);
+        world.pass(50);
+        assert_eq!(bob.error(world, "signal", typing.clone()), error);
+    }
+    ada.ok(world, "signal", typing.clone());
+    world.pass(50);
+    assert_eq!(column(&bob.pushes(world, "signal"), "user"), json!(["ada"]));
+    // The removal is acknowledged before any feed has it.
+    world.cluster.lost.push(Command::Committed);
+    ada.ok(world, "member_remove", json!({"room": "team", "user": "bob"}));
+    ada.ok(world, "signal", typing);
+    world.pass(50);
+    world.cluster.lost.clear();
+    world.pass(2_000);
+    assert!(bob.pushes(world, "signal").is_empty());
+}

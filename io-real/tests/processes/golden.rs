@@ -253,11 +253,11 @@ fn data_files_of_every_format_gain_private_rooms_and_grow() {
         let call = |shard: &Shard, method: &str, members: Value| {
             shard.ask(&json!({"id": 1, method: members}), method)
         };
-        // A file of release 1 does not record its spare space, so the tables may have to wait for a checkpoint.
+        // A file of release 1 does not record its spare space, so most growth has to wait for a checkpoint.
         let filler =
             |numbers: std::ops::Range<u64>| numbers.for_each(|number| drop(shard.publish("general", number)));
-        filler(100..140);
         call(&shard, "member_set", json!({"room": "general", "user": "ada"}));
+        filler(100..140);
         let capacity = ["capacity", "--cluster", &shard.cluster, "--replicas", &shard.replica, "--json"];
         let sizes = &rows(&done(&[&capacity[..], &["--rooms", "40", "--threads", "70"]].concat()))[0];
         assert_eq!((&sizes["rooms"]["size"], &sizes["threads"]["size"]), (&json!(40), &json!(70)), "{name}");

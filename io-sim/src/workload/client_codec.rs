@@ -148,6 +148,8 @@ pub(crate) struct Message<'a> {
     pub(crate) op: u64,
     #[serde(rename = "index")]
     _index: u32,
+    #[serde(rename = "shard")]
+    _shard: u32,
     #[serde(deserialize_with = "big")]
     time: u64,
     author: String,

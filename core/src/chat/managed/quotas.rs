@@ -26,9 +26,13 @@ pub(in crate::chat) enum Table {
 
 type Counts = [u32; 6];
 
+/// The tenants that are counted without allocation.
+const TENANTS: usize = 64;
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::chat) struct Usage {
-    tenants: BTreeMap<TenantId, Counts>,
+    /// Sorted by tenant.
+    tenants: Vec<(TenantId, Counts)>,
     users: BTreeMap<(TenantId, Name), Counts>,
     /// Each room's threads. Those of a deleted room are swept later, and no longer count.
     threads: Vec<u32>,
@@ -36,7 +40,11 @@ pub(in crate::chat) struct Usage {
 
 impl Usage {
     pub(super) fn new(rooms: u32) -> Self {
-        Self { threads: vec![0; rooms as usize], ..Self::default() }
+        Self { tenants: Vec::with_capacity(TENANTS), users: BTreeMap::new(), threads: vec![0; rooms as usize] }
+    }
+
+    fn find(&self, tenant: TenantId) -> Result<usize, usize> {
+        self.tenants.binary_search_by_key(&tenant, |(tenant, _)| *tenant)
     }
 
     /// Counts rows in or out. An empty `user` counts for the tenant only.
@@ -45,7 +53,11 @@ impl Usage {
             let count = &mut counts[table as usize];
             *count = count.checked_add_signed(rows).expect("only rows that were counted are removed");
         };
-        change(self.tenants.entry(tenant).or_default());
+        let at = self.find(tenant).unwrap_or_else(|at| {
+            self.tenants.insert(at, (tenant, Counts::default()));
+            at
+        });
+        change(&mut self.tenants[at].1);
         if !user.is_empty() {
             let key = (tenant, Name::new(user));
             let counts = self.users.entry(key).or_default();
@@ -89,7 +101,7 @@ impl Chat {
         };
         let has_user_quota = quotas.user_percent > 0 && !user.is_empty() && !turn.context.is_admin;
         let is_exceeded = (quotas.tenant_percent > 0
-            && exceeds(usage.tenants.get(&tenant), quotas.tenant_percent))
+            && exceeds(usage.find(tenant).ok().map(|at| &usage.tenants[at].1), quotas.tenant_percent))
             || (has_user_quota && exceeds(usage.users.get(&(tenant, Name::new(user))), quotas.user_percent));
         if is_exceeded { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
     }
