@@ -208,8 +208,10 @@ impl Edge {
         }
         self.signals.next_send = self.now.mono.after(PACE);
         for signals in core::mem::take(&mut self.signals.outgoing) {
-            let (batch, head) =
-                (&mut self.scratch, BatchHead { origin: self.config.edge, op: self.feed.cursor.max(self.signals.acknowledged) });
+            let (batch, head) = (
+                &mut self.scratch,
+                BatchHead { origin: self.config.edge, op: self.feed.cursor.max(self.signals.acknowledged) },
+            );
             batch.clear();
             head.encode(batch).expect("a Vec is never full");
             batch.extend_from_slice(&signals);

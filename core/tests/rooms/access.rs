@@ -229,7 +229,8 @@ fn h56_signals_follow_the_rights_in_the_room() {
         user.ok(world, "subscribe", json!({"room": "team"}));
     }
     for (change, error) in [(json!({"muted": true}), "muted"), (json!({"role": "reader"}), "forbidden")] {
-        let members = json!({"room": "team", "user": "bob", "muted": change["muted"], "role": change["role"]});
+        let members =
+            json!({"room": "team", "user": "bob", "muted": change["muted"], "role": change["role"]});
         ada.ok(world, "member_set", members);
         world.pass(50);
         assert_eq!(bob.error(world, "signal", typing.clone()), error);

@@ -127,6 +127,10 @@ impl Chat {
 
     /// Adds the tables of release 2, as large as the free space allows, up to sizes in proportion to the rooms.
     pub(in crate::chat) fn add_tables(&mut self) {
+        // The spare space is the same until the next checkpoint.
+        if self.managed.refused_at.replace(self.forest.number()) == Some(self.forest.number()) {
+            return;
+        }
         let rooms = self.limits.rooms;
         for halvings in 0..=HALVINGS {
             let size =

@@ -45,6 +45,8 @@ pub(super) struct Managed {
     annotations: Annotations,
     revocations: Revocations,
     settings: Slots,
+    /// The checkpoint after which the forest last had no space for these tables.
+    refused_at: Option<u64>,
     pub(super) usage: Usage,
 }
 
@@ -55,6 +57,7 @@ impl Managed {
             annotations: Annotations::new(forest.slots(rows::ANNOTATIONS), seed),
             revocations: Revocations::new(forest.slots(rows::REVOCATIONS)),
             settings: Slots::new(forest.slots(rows::SETTINGS)),
+            refused_at: None,
             usage: Usage::new(forest.slots(tables::ROOMS)),
         }
     }

@@ -40,7 +40,11 @@ pub(in crate::chat) struct Usage {
 
 impl Usage {
     pub(super) fn new(rooms: u32) -> Self {
-        Self { tenants: Vec::with_capacity(TENANTS), users: BTreeMap::new(), threads: vec![0; rooms as usize] }
+        Self {
+            tenants: Vec::with_capacity(TENANTS),
+            users: BTreeMap::new(),
+            threads: vec![0; rooms as usize],
+        }
     }
 
     fn find(&self, tenant: TenantId) -> Result<usize, usize> {

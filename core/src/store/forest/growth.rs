@@ -19,6 +19,8 @@ const STEPS_MAX: usize = 320;
 const ENCODED_MAX: u64 = 8 + 4 + 12 * STEPS_MAX as u64;
 /// Blocks that cover the rounding of a growth's cost, and the list of steps in two manifests.
 const ROUNDING: u64 = 6;
+/// Growth leaves at least one in this many blocks of the grid for history.
+const HISTORY_SHARE: u64 = 4;
 
 /// The steps so far, and the space for more.
 #[derive(Clone, Debug, Default)]
@@ -26,6 +28,8 @@ pub(super) struct Growth {
     steps: Vec<Step>,
     /// Blocks that the current interval may still add to the reserve.
     spare: u64,
+    /// Blocks that all steps together may add to it.
+    total_max: u64,
     /// A growth has been requested, so manifests record `spare`. Until then they keep version 1, and `spare` is
     /// only what `admits` implies.
     is_recorded: bool,
@@ -64,7 +68,7 @@ impl Growth {
         }
         let tables = after(shape, shape.all_tables(), &steps).ok_or(Malformed)?;
         require(blocks_of(shape, &tables) <= shape.grid.blocks_max)?;
-        Ok((Self { steps, spare, is_recorded: true, frozen: Some((count, spare)) }, tables[CUTS].slots))
+        Ok((Self { steps, spare, total_max: 0, is_recorded: true, frozen: Some((count, spare)) }, tables[CUTS].slots))
     }
 }
 
@@ -131,7 +135,8 @@ impl Forest {
         // The reserve has two copies of every page, and their references in the manifest.
         let added = blocks_of(&self.shape, &grown) - blocks;
         let cost = 2 * added + added / 8 + ROUNDING;
-        if cost > self.growth.spare / share || self.growth.steps.len() + steps.len() > STEPS_MAX {
+        let total = 2 * (blocks + added - blocks_of(&self.shape, &self.shape.all_tables()));
+        if cost > self.growth.spare / share || total > self.growth.total_max || self.growth.steps.len() + steps.len() > STEPS_MAX {
             return false;
         }
         self.growth.spare -= cost;
@@ -153,6 +158,7 @@ impl Forest {
     /// Sets the spare blocks of a forest without a checkpoint, whose blocks are all free.
     pub(super) fn begin_growth(&mut self) {
         self.growth.spare = self.shape.grid.blocks_max.saturating_sub(self.blocks_wanted(0));
+        self.growth.total_max = self.growth.spare.saturating_sub(self.shape.grid.blocks_max / HISTORY_SHARE);
     }
 
     /// Fixes which steps the checkpoint that is being frozen records.
@@ -177,7 +183,7 @@ impl Forest {
     pub(super) fn restore_growth(&mut self, growth: Growth) {
         if growth.is_in_manifest() {
             self.extend(&growth.steps);
-            self.growth = growth;
+            self.growth = Growth { total_max: self.growth.total_max, ..growth };
         } else {
             self.allow_growth(0);
         }
