@@ -68,7 +68,10 @@ impl Growth {
         }
         let tables = after(shape, shape.all_tables(), &steps).ok_or(Malformed)?;
         require(blocks_of(shape, &tables) <= shape.grid.blocks_max)?;
-        Ok((Self { steps, spare, total_max: 0, is_recorded: true, frozen: Some((count, spare)) }, tables[CUTS].slots))
+        Ok((
+            Self { steps, spare, total_max: 0, is_recorded: true, frozen: Some((count, spare)) },
+            tables[CUTS].slots,
+        ))
     }
 }
 
@@ -136,7 +139,10 @@ impl Forest {
         let added = blocks_of(&self.shape, &grown) - blocks;
         let cost = 2 * added + added / 8 + ROUNDING;
         let total = 2 * (blocks + added - blocks_of(&self.shape, &self.shape.all_tables()));
-        if cost > self.growth.spare / share || total > self.growth.total_max || self.growth.steps.len() + steps.len() > STEPS_MAX {
+        if cost > self.growth.spare / share
+            || total > self.growth.total_max
+            || self.growth.steps.len() + steps.len() > STEPS_MAX
+        {
             return false;
         }
         self.growth.spare -= cost;
