@@ -30,7 +30,9 @@ def test_a_team_chats_in_a_private_room(dev):
         pass
     assert "edit" in ada.call("edit", room="team", seq=seq, body={"text": "typo"})
     assert "react" in bob.call("react", room="team", seq=seq, emoji="👍")
-    (room,) = rpc(f"http://127.0.0.1:{port}", "demo:bob", {"rooms": {"consistency": "linearizable"}})[2]["rooms"]["rooms"]
+    (room,) = rpc(f"http://127.0.0.1:{port}", "demo:bob", {"rooms": {"consistency": "linearizable"}})[2]["rooms"][
+        "rooms"
+    ]
     assert (room["title"], room["unread"], room["last"]["body"]) == ("チーム 🐯", 1, {"text": "typo"})
     (message,) = bob.call("history", room="team", current=True)["history"]["messages"]
     assert message["reactions"] == [{"emoji": "👍", "count": 1, "own": True}]
