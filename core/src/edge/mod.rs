@@ -500,7 +500,7 @@ impl Edge {
                     self.report_presence();
                 }
                 Answered::Reply { waiters, since, request } => {
-                    self.answered(frame, (waiters, &request), since, effects)
+                    self.answered(frame, (waiters, &request), since, effects);
                 }
             },
             Command::PongClient => {

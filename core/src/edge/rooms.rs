@@ -385,11 +385,7 @@ impl Edge {
             };
             self.opened_subscription(connection, at, id, next, head, effects);
         } else if head.error.is_some() || is_replaced {
-            // Retention overtook this subscriber, the room is gone, or access has ended. Never skip silently.
-            let is_denied = |error: &ErrorCode| matches!(error, ErrorCode::NotMember | ErrorCode::Banned);
-            let lost = head.error.filter(|error| !is_replaced || is_denied(error));
-            let lost = lost.map_or((ErrorCode::RoomDeleted, 0), |error| (error, head.first));
-            return self.lost_subscription(connection, at, lost, effects);
+            return self.lost_subscription(connection, at, loss(head, is_replaced), effects);
         }
         let Some(client) = self.connections.get_mut(&connection) else { return };
         client.lags_presence |= was_unconfirmed;
@@ -537,6 +533,14 @@ fn write_subscribed(
     text::text(out, ",\"next\":");
     text::big(out, next);
     text::text(out, "}}");
+}
+
+/// Why an open subscription ends, and the first position that remains: retention overtook the subscriber, the
+/// room is gone, or access has ended. A subscription never skips messages silently.
+fn loss(head: &AnswerHead, is_replaced: bool) -> (ErrorCode, u64) {
+    let is_denied = |error: &ErrorCode| matches!(error, ErrorCode::NotMember | ErrorCode::Banned);
+    let error = head.error.filter(|error| !is_replaced || is_denied(error));
+    error.map_or((ErrorCode::RoomDeleted, 0), |error| (error, head.first))
 }
 
 pub(super) fn write_lost(out: &mut Vec<u8>, transport: Transport, room: &str, error: ErrorCode, first: u64) {

@@ -166,10 +166,10 @@ impl Edge {
             }
             RoomMethod::Publish(message) => self.publish(connection, id, &user, room, message)?,
             RoomMethod::Erase { key, seq } => {
-                self.erase((connection, id), user, (room, key, seq), effects)?
+                self.erase((connection, id), user, (room, key, seq), effects)?;
             }
             RoomMethod::Managed(method) => {
-                self.serve_managed((connection, id), user, room, *method, effects)?
+                self.serve_managed((connection, id), user, room, *method, effects)?;
             }
             RoomMethod::Subscribe { .. } | RoomMethod::Unsubscribe
                 if self.connections[&connection].transport == Transport::Http =>
@@ -177,7 +177,7 @@ impl Edge {
                 return Err(ErrorCode::Unsupported.into());
             }
             RoomMethod::Subscribe { since, counts, thread } => {
-                self.subscribe(connection, id, room, (since, thread), counts, effects)
+                self.subscribe(connection, id, room, (since, thread), counts, effects);
             }
             RoomMethod::Signal(body) => self.signal(connection, id, &user, (room, body), effects)?,
             RoomMethod::Unsubscribe => self.leave(connection, id, room, effects)?,

@@ -80,7 +80,7 @@ fn sizes_that_shrink_or_do_not_fit_are_refused_without_effect() {
 fn a_user_and_a_tenant_fill_only_their_share() {
     let world = &mut world_with(Limits { rooms: 20, ..Limits::tiny() });
     (0..2).for_each(|edge| {
-        world.edge(edge).set_quotas([(TenantId(1), Quotas { tenant_percent: 15, user_percent: 10 })])
+        world.edge(edge).set_quotas([(TenantId(1), Quotas { tenant_percent: 15, user_percent: 10 })]);
     });
     let (mut ada, mut bob) = team(world);
     ada.ok(world, "room_open", json!({"room": "second"}));

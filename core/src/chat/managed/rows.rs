@@ -201,13 +201,13 @@ pub(in crate::chat) trait Row:
     const TABLE: usize;
 
     fn at(forest: &Forest, slot: u32) -> &Self {
-        Self::ref_from_bytes(forest.slot(Self::TABLE, slot)).ok().expect("rows have the size of their table")
+        Self::ref_from_bytes(forest.slot(Self::TABLE, slot))
+            .unwrap_or_else(|_| panic!("rows have the size of their table"))
     }
 
     fn at_mut(forest: &mut Forest, slot: u32) -> &mut Self {
         Self::mut_from_bytes(forest.slot_mut(Self::TABLE, slot))
-            .ok()
-            .expect("rows have the size of their table")
+            .unwrap_or_else(|_| panic!("rows have the size of their table"))
     }
 
     fn clear(forest: &mut Forest, slot: u32) {
