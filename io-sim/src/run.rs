@@ -84,6 +84,7 @@ pub fn examine<'a>(
         world.verify_erasures();
         world.audit_disks();
         world.audit_keys();
+        world.audit_inboxes();
         if !world.has_settled() {
             // The checks take time, and the view may have changed meanwhile.
             let begun = world.now;

@@ -14,7 +14,7 @@ use tigerchat_core::store::history::reader::Blocks;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::sector::{Place, Zone};
-use tigerchat_core::types::{Address, EdgeId, ReplicaId};
+use tigerchat_core::types::{Address, EdgeId, ReplicaId, TenantId};
 use tigerchat_core::vsr::diagnostics::load::LOADS;
 use tigerchat_core::vsr::diagnostics::marks::Marks;
 use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, Status};
@@ -232,6 +232,16 @@ impl Blocks for AllBlocks<'_, '_> {
     fn get(&mut self, reference: &BlockRef) -> Option<&[u8]> {
         self.forest.under_way(reference).or_else(|| self.disks.get(reference))
     }
+}
+
+/// Passes a room's entries to `see`, as far as their blocks are on some disk.
+pub(crate) fn read_room(
+    chat: &Chat,
+    (tenant, room): (TenantId, &str),
+    disks: &mut DiskBlocks<'_>,
+    mut see: impl FnMut(MessageEvent<'_>),
+) {
+    let _ = chat.messages(tenant, room, &mut AllBlocks { forest: chat.forest(), disks }, &mut see);
 }
 
 /// What a replica holds at the end.

@@ -9,5 +9,6 @@ pub(crate) mod keys;
 pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod scripted;
+pub mod teams;
 pub mod tenants;
 pub mod users;

@@ -9,6 +9,7 @@ use tigerchat_core::wire::entry::Digest;
 
 use crate::TENANT;
 use crate::faults::Drawn;
+use crate::workload::teams::SECOND_TEAM;
 use crate::world::random::{Ppm, Random};
 
 /// The share of runs with several tenants.
@@ -70,7 +71,8 @@ pub(crate) fn token_entries() -> Vec<TokenEntry> {
         user,
     };
     let of_tenant = |index| (0..USERS_MAX).map(move |user| entry(nth(index), format!("user{user}")));
-    (1..TENANTS_MAX).flat_map(of_tenant).collect()
+    let team = SECOND_TEAM.map(|user| entry(nth(1), user.to_owned()));
+    (1..TENANTS_MAX).flat_map(of_tenant).chain(team).collect()
 }
 
 #[cfg(test)]

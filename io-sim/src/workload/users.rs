@@ -29,6 +29,7 @@ use crate::workload::erasures::{Erasers, Erasure};
 use crate::workload::keys::Keys;
 use crate::workload::presence::{Roster, Style};
 use crate::workload::reads::Readers;
+use crate::workload::teams::Teams;
 use crate::workload::tenants;
 use crate::world::clock::wall;
 use crate::world::connections::Connections;
@@ -70,6 +71,7 @@ pub struct Users {
     pub(crate) erasers: Erasers,
     pub(crate) keys: Keys,
     pub(crate) crowd: Option<Crowd>,
+    pub(crate) teams: Option<Teams>,
     pub(crate) edge_options: EdgeOptions,
     pub(crate) random: Random,
     pub operations: u64,
@@ -86,6 +88,8 @@ pub(crate) enum Kind {
     Hostile,
     /// Belongs to a crowd, and only subscribes.
     Visitor,
+    /// Belongs to the teams, which make their own calls.
+    Teammate,
 }
 
 #[derive(Debug)]
@@ -107,7 +111,7 @@ pub(crate) struct User {
     pub(crate) remembered: Vec<Message>,
     /// It knows that its rooms are open.
     opened: bool,
-    breaks_at: Option<Instant>,
+    pub(crate) breaks_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -251,7 +255,9 @@ impl Users {
         let crowd = Crowd::draw(drawn, seed, &mut users);
         let edge_options = EdgeOptions::draw(drawn, seed, crowd.is_some());
         Style::draw_all(seed, edge_options, &mut users);
+        let teams = if crowd.is_none() { Teams::draw(drawn, seed, &mut users) } else { None };
         Self {
+            teams,
             keys,
             crowd,
             edge_options,
@@ -288,6 +294,7 @@ impl Users {
         self.left == 0
             && self.users.iter().all(|user| self.is_served(user))
             && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
+            && self.teams.as_ref().is_none_or(Teams::are_done)
     }
 
     fn is_served(&self, user: &User) -> bool {
@@ -298,7 +305,7 @@ impl Users {
                 user.is_connected() && user.in_flight.is_empty() && user.subscriptions.iter().all(through)
             }
             Kind::Line => user.home.as_ref().is_some_and(|home| home.joined),
-            Kind::Hostile | Kind::Visitor => true,
+            Kind::Hostile | Kind::Visitor | Kind::Teammate => true,
         }
     }
 
@@ -312,7 +319,7 @@ impl Users {
             _ if !held(user) => false,
             Kind::App | Kind::Visitor => user.subscriptions.get(room).is_some_and(|it| it.live),
             Kind::Line => self.rooms.first() == Some(room) && user.home.as_ref().is_some_and(|it| it.joined),
-            Kind::Hostile => false,
+            Kind::Hostile | Kind::Teammate => false,
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
@@ -454,8 +461,10 @@ impl World<'_> {
 
     /// Handles a user's timer: reconnects, retries and makes new calls.
     pub(crate) fn wake_user(&mut self, user: usize) {
-        if self.users.users[user].kind == Kind::Visitor {
-            return self.wake_crowd();
+        match self.users.users[user].kind {
+            Kind::Visitor => return self.wake_crowd(),
+            Kind::Teammate => return self.wake_teammate(user),
+            _ => {}
         }
         let busy = self.users.left > 0;
         let think = self.users.work.think;
@@ -468,14 +477,14 @@ impl World<'_> {
         }
         match (&self.users.users[user].home, self.users.users[user].kind) {
             (None, _) => self.connect_to_any_edge(user),
-            (Some(Home { open: false, .. }), _) | (_, Kind::Visitor) => {}
+            (Some(Home { open: false, .. }), _) | (_, Kind::Visitor | Kind::Teammate) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
             (Some(_), Kind::Hostile) => self.send_garbage(user),
         }
     }
 
-    fn break_user_connection(&mut self, user: usize) {
+    pub(crate) fn break_user_connection(&mut self, user: usize) {
         let mean = self.drawn.breaks.filter(|_| !self.healed);
         let next = mean.map(|mean| self.now.after(self.users.random.waiting(mean)));
         self.users.users[user].breaks_at = next;
@@ -606,6 +615,7 @@ impl World<'_> {
                 self.type_line(user);
             }
             Kind::Hostile => self.send_garbage(user),
+            Kind::Teammate => self.greet_as_teammate(user, connection),
         }
     }
 

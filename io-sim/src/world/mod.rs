@@ -57,6 +57,7 @@ use crate::operator::retention::RetentionOperator;
 use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
 use crate::workload::users::Users;
+use crate::workload::{teams, tenants};
 use crate::world::cipher::Ledger;
 use crate::world::clock::{Skew, wall};
 use crate::world::connections::{Connections, Crossing};
@@ -394,11 +395,15 @@ impl<'a> World<'a> {
             Role::Replica(id) => Some(final_of(id, self.replica(*place)?, &mut blocks, &mut interner)),
             Role::Edge(_) => None,
         });
-        Final { replicas: replicas.collect(), connected: self.users.connected(&self.connections) }
+        let mut replicas: Vec<_> = replicas.collect();
+        for replica in replicas.iter_mut().filter(|_| self.users.teams.is_some()) {
+            replica.rooms.retain(|room| !teams::is_team_room(tenants::split(&room.room).1));
+        }
+        Final { replicas, connected: self.users.connected(&self.connections) }
     }
 
     /// A block source over all disks. A block is identical on each, but may be corrupt on some.
-    fn all_blocks(&self) -> DiskBlocks<'_> {
+    pub(crate) fn all_blocks(&self) -> DiskBlocks<'_> {
         let disk = |place: Place| {
             let process = &self.processes[place];
             Some((process.disk.as_ref()?, process.sealing()))

@@ -86,6 +86,7 @@ impl World<'_> {
             }
         }
         seen.into_iter().for_each(|what| self.observe(what));
+        self.inspect_team_rooms(place);
         self.watch_role(place);
         self.record_head(place);
         self.look_for_executed(place);

@@ -6,6 +6,7 @@
 pub mod client;
 pub mod ledger;
 pub mod replication;
+pub mod rooms;
 pub mod storage;
 #[cfg(test)]
 mod testing;
@@ -103,6 +104,9 @@ impl Suite {
                 Box::new(presence_view::PresenceView::default()),
                 Box::new(slow_consumer::SlowConsumer),
                 Box::new(rate_limit::RateLimit::default()),
+                Box::new(rooms::access::Access::default()),
+                Box::new(rooms::unread::Unread::default()),
+                Box::new(rooms::key_search::KeySearch::default()),
                 Box::new(bounds::Bounds),
                 Box::new(storms::Storms::default()),
                 Box::new(storage::Storage::default()),

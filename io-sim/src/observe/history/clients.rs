@@ -9,6 +9,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
 use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, TenantId};
 
+use super::teams::TeamEvent;
 use super::{CallId, UserId};
 use crate::world::World;
 
@@ -58,11 +59,14 @@ pub enum ClientEvent {
     /// A replica sent an edge the body of a message that some call tries to erase, in its feed or else in a
     /// page. It precedes the other observations of the replica's turn.
     BodyServed { replica: ReplicaId, room: String, seq: u64, in_feed: bool },
+    /// Something happened in a room of the teams.
+    Team(TeamEvent),
 }
 
 impl fmt::Display for ClientEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Team(event) => write!(f, "teams: {event:?}"),
             Self::Identified { user, tenant, name } => {
                 write!(f, "user {} is {name} of tenant {}", user.0, tenant.0)
             }

@@ -14,7 +14,7 @@ impl World<'_> {
     /// Handles all complete frames or lines, and returns the remaining bytes.
     pub(super) fn listen(&mut self, user: usize, mut heard: &[u8]) -> Vec<u8> {
         match self.users.users[user].kind {
-            Kind::App | Kind::Visitor => {
+            Kind::App | Kind::Visitor | Kind::Teammate => {
                 while let Some((text, end)) = client_codec::first_frame(heard) {
                     // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
                     if let Some(payload) = text {
@@ -45,6 +45,9 @@ impl World<'_> {
                 self.say(home.connection, b"{}".to_vec());
             }
             return;
+        }
+        if self.users.users[user].kind == Kind::Teammate {
+            return self.on_teammate_frame(user, payload);
         }
         if !self.users.users[user].tracks_presence && client_codec::is_lobby_presence(payload) {
             return;

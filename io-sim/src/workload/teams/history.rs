@@ -1,0 +1,68 @@
+//! The history of the teams' rooms, read from the first replica that executes each op.
+//!
+//! The final state is not enough, because retention and deletion remove the entries that granted access.
+
+use std::collections::BTreeMap;
+
+use tigerchat_core::wire::chat::MessageEvent;
+
+use super::is_team_room;
+use crate::observe::history::teams::{Entry, TeamEvent};
+use crate::observe::observer::read_room;
+use crate::workload::tenants;
+use crate::world::World;
+use crate::world::network::Place;
+
+/// What a room held when it was last inspected.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Known {
+    epoch: u64,
+    first: u64,
+    pub(super) head: u64,
+    pub(super) creator: String,
+}
+
+impl World<'_> {
+    /// Reports how the rooms have changed, if this replica has executed more than any before.
+    pub(crate) fn inspect_team_rooms(&mut self, place: Place) {
+        let Some(teams) = &self.users.teams else { return };
+        let info = self.watches[place].last().filter(|info| info.commit > teams.inspected && !info.state_lost);
+        let (Some(info), Some(replica)) = (info, self.replica(place)) else { return };
+        let (mut rooms, mut events) = (BTreeMap::new(), Vec::new());
+        for room in replica.machine().rooms().filter(|room| is_team_room(room.name)) {
+            let (name, epoch) = (tenants::qualified(room.tenant, room.name), room.epoch);
+            let before = teams.rooms.get(&name).filter(|known| known.epoch == epoch);
+            let mut known = before.cloned().unwrap_or(Known { epoch, first: 1, ..Known::default() });
+            if room.head > known.head {
+                let mut report = |message: MessageEvent<'_>| {
+                    if message.seq == 1 {
+                        message.author.clone_into(&mut known.creator);
+                    }
+                    if message.seq > known.head {
+                        events.push(appended(&name, &message));
+                    }
+                };
+                read_room(replica.machine(), (room.tenant, room.name), &mut self.all_blocks(), &mut report);
+            }
+            if room.first > known.first {
+                events.push(TeamEvent::Trimmed { room: name.clone(), epoch, first: room.first });
+            }
+            rooms.insert(name, Known { first: room.first, head: room.head, ..known });
+        }
+        for (room, Known { epoch, .. }) in &teams.rooms {
+            if rooms.get(room).is_none_or(|now| now.epoch != *epoch) {
+                let (room, epoch) = (room.clone(), *epoch);
+                events.push(TeamEvent::Deleted { room, epoch, after: teams.inspected, by: info.commit });
+            }
+        }
+        let teams = self.teams();
+        (teams.rooms, teams.inspected) = (rooms, info.commit);
+        events.into_iter().for_each(|event| self.observe_team(event));
+    }
+}
+
+fn appended(room: &str, message: &MessageEvent<'_>) -> TeamEvent {
+    let MessageEvent { epoch, seq, op, author, key, kind, parent, body, .. } = *message;
+    let entry = Entry { room: room.to_owned(), epoch, seq, op, author: author.to_owned(), key, kind, parent };
+    TeamEvent::Appended { entry, body: String::from_utf8_lossy(body).into_owned() }
+}
