@@ -26,7 +26,8 @@ impl World<'_> {
     /// Reports how the rooms have changed, if this replica has executed more than any before.
     pub(crate) fn inspect_team_rooms(&mut self, place: Place) {
         let Some(teams) = &self.users.teams else { return };
-        let info = self.watches[place].last().filter(|info| info.commit > teams.inspected && !info.state_lost);
+        let info =
+            self.watches[place].last().filter(|info| info.commit > teams.inspected && !info.state_lost);
         let (Some(info), Some(replica)) = (info, self.replica(place)) else { return };
         let (mut rooms, mut events) = (BTreeMap::new(), Vec::new());
         for room in replica.machine().rooms().filter(|room| is_team_room(room.name)) {

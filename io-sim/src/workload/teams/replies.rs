@@ -126,7 +126,10 @@ impl World<'_> {
         if let Some(event) = push.get("event") {
             subscription.next += 1;
             self.observe_entry(user, room, event, Some(epoch));
-            assert!(self.stopped || number(&event["seq"]) == next, "user {user} expects entry {next}: {push}");
+            assert!(
+                self.stopped || number(&event["seq"]) == next,
+                "user {user} expects entry {next}: {push}"
+            );
         } else if push.get("resync").is_some() {
             mate.subscriptions.remove(room);
         } else if push.get("presence").is_some() {

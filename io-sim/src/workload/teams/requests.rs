@@ -40,7 +40,8 @@ impl Teams {
         }
         let known = known.unwrap_or_default();
         if self.random.chance(if known.creator == one.name { 350_000 } else { 80_000 }) {
-            let other = if is_intruder && self.random.chance(500_000) { "eve" } else { self.random.pick(team) };
+            let other =
+                if is_intruder && self.random.chance(500_000) { "eve" } else { self.random.pick(team) };
             return self.administer(&room, &key, other);
         }
         if !self.mate(user).subscriptions.contains_key(&room) && self.random.chance(250_000) {

@@ -44,7 +44,8 @@ impl Access {
                 let Entry { room: name, epoch, seq, author, kind, .. } = entry;
                 let room = self.rooms.get(name, *epoch).filter(|room| room.head() + 1 == *seq);
                 if room.is_some_and(|room| !may_append(room, entry, &model::parse(entry, body))) {
-                    let what = format!("{author} had no right to add entry {seq} of {name}: kind {kind}, {body}");
+                    let what =
+                        format!("{author} had no right to add entry {seq} of {name}: kind {kind}, {body}");
                     return violated(NAME, what);
                 }
                 Ok(())
@@ -104,7 +105,8 @@ fn may_append(room: &Room, entry: &Entry, body: &Value) -> bool {
                 let user = body["user"].as_str().unwrap_or_default();
                 let old = room.role(user, head);
                 let new = body["role"].as_str().map_or(old, Role::named);
-                let steps_down_or_joins = (new < old && new != Role::Banned) || (old, new) == (Role::None, Role::Member);
+                let steps_down_or_joins =
+                    (new < old && new != Role::Banned) || (old, new) == (Role::None, Role::Member);
                 room.kind != "direct"
                     && (role == Role::Owner
                         || (role == Role::Moderator && old.max(new) < Role::Moderator)
@@ -139,8 +141,13 @@ mod tests {
     fn h56_a_read_needs_access_at_or_above_its_floor() {
         let mut team = Team::<Access>::new();
         let op = team.add("ada", MEMBER, r#"{"user":"bob","role":"banned"}"#).op;
-        let members =
-            |floor| TeamEvent::Disclosed { user: "bob".into(), room: "team".into(), what: "members".into(), floor, op };
+        let members = |floor| TeamEvent::Disclosed {
+            user: "bob".into(),
+            room: "team".into(),
+            what: "members".into(),
+            floor,
+            op,
+        };
         team.accepts(members(op - 1));
         team.rejects(members(op), "bob got members of team");
     }

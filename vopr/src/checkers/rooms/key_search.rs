@@ -47,7 +47,9 @@ impl KeySearch {
                     return violated(NAME, format!("entry {seq} of {room} was reported as not committed"));
                 }
                 match self.rooms.get(room, *epoch).and_then(|room| find(room, author, *key)) {
-                    Some(first) => violated(NAME, format!("entry {seq} of {room} repeats entry {}", first.seq)),
+                    Some(first) => {
+                        violated(NAME, format!("entry {seq} of {room} repeats entry {}", first.seq))
+                    }
                     None => Ok(()),
                 }
             }
@@ -56,8 +58,12 @@ impl KeySearch {
                 if self.is_right((user, room, *key), *floor, *result) {
                     return Ok(());
                 }
-                let stored = self.rooms.current(room).and_then(|room| find(room, user, *key)).map(|it| it.seq);
-                violated(NAME, format!("{user} got {result:?} in {room} for {key:?}, whose entry is {stored:?}"))
+                let stored =
+                    self.rooms.current(room).and_then(|room| find(room, user, *key)).map(|it| it.seq);
+                violated(
+                    NAME,
+                    format!("{user} got {result:?} in {room} for {key:?}, whose entry is {stored:?}"),
+                )
             }
             _ => Ok(()),
         }
@@ -104,7 +110,9 @@ mod tests {
         let entry = team.add("bob", MESSAGE, "1");
         team.accepts(answered(&entry, PublishResult::Stored { epoch: 1, seq: 2 }));
         let elsewhere = PublishResult::Stored { epoch: 1, seq: 3 };
-        for result in [elsewhere, PublishResult::Unknown, PublishResult::ReadOnly, PublishResult::NotCommitted] {
+        for result in
+            [elsewhere, PublishResult::Unknown, PublishResult::ReadOnly, PublishResult::NotCommitted]
+        {
             team.rejects(answered(&entry, result), "whose entry is Some(2)");
         }
         team.accepts(TeamEvent::Trimmed { room: "team".into(), epoch: 1, first: 3 });

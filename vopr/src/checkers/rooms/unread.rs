@@ -72,11 +72,13 @@ impl Unread {
             (None, _) => "is no member".to_owned(),
             (Some(_), None) => "is a member".to_owned(),
             (Some(room), Some(listed)) => {
-                let markers = self.markers.iter().filter(|it| it.0 == user && it.1 == name && it.3 > room.epoch);
+                let markers =
+                    self.markers.iter().filter(|it| it.0 == user && it.1 == name && it.3 > room.epoch);
                 let marker = markers.map(|it| it.2).max().unwrap_or(0);
                 let (least, most) = unread(room, user, listed.read);
                 let is_right = |it: &InboxRoom| {
-                    (Role::named(&it.role), it.head, it.read) == (room.role(user, room.head()), room.head(), listed.read)
+                    (Role::named(&it.role), it.head, it.read)
+                        == (room.role(user, room.head()), room.head(), listed.read)
                         && (least..=most).contains(&it.unread)
                 };
                 if listed.read < marker {
@@ -88,7 +90,10 @@ impl Unread {
                 }
             }
         };
-        violated(NAME, format!("in {name}, {user} {fault}, but `rooms` shows {listed:?} and the last push {pushed:?}"))
+        violated(
+            NAME,
+            format!("in {name}, {user} {fault}, but `rooms` shows {listed:?} and the last push {pushed:?}"),
+        )
     }
 }
 
@@ -108,7 +113,8 @@ mod tests {
 
     /// Bob's inbox, with the unread counts that are listed and pushed.
     fn inbox(listed: Option<u64>, pushed: Option<u64>) -> TeamEvent {
-        let room = |unread| ("team".to_owned(), InboxRoom { role: "member".into(), head: 5, read: 1, unread });
+        let room =
+            |unread| ("team".to_owned(), InboxRoom { role: "member".into(), head: 5, read: 1, unread });
         let [rooms, pushed] = [listed, pushed].map(|unread| unread.map(room).into_iter().collect());
         let total = listed.unwrap_or(0);
         TeamEvent::Inbox { user: "bob".into(), tenant: String::new(), listed: rooms, total, pushed }
