@@ -98,3 +98,14 @@ fn a_client_that_does_not_read_is_owed_one_push_per_room() {
     assert!(pushes.len() < 80 && pushes.last().unwrap()["unread"] == 100, "{pushes:?}");
     assert!(world.closed(1).is_empty());
 }
+
+#[test]
+fn a_second_connection_to_one_edge_is_pushed_the_unread_rooms() {
+    let world = &mut world();
+    let (mut ada, _phone) = team(world);
+    ada.send(world, "team", "hi");
+    world.pass(200);
+    let mut laptop = world.user(1, "bob");
+    world.pass(200);
+    assert_eq!(column(&laptop.pushes(world, "room_changed"), "unread"), json!([1]));
+}

@@ -192,6 +192,16 @@ impl Edge {
             }
         }
         inbox.connections.push(connection);
+        // The rooms that are loaded already have been pushed only to the user's other connections.
+        let tenant = &inboxes.tenants[&user.tenant];
+        for room in tenant.users[&user.name].rooms.keys() {
+            if tenant
+                .state(&user.name, room)
+                .is_some_and(|state| state.unread() > 0 && state.role.is_member())
+            {
+                inboxes.owed.entry(connection).or_default().insert(room.clone());
+            }
+        }
     }
 
     /// Call before a connection ends or changes its user.
