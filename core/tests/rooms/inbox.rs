@@ -1,6 +1,7 @@
 //! The inbox, read markers and `room_changed`.
 
 use serde_json::json;
+use tigerchat_core::wire::frame::Command;
 
 use super::{restart_from_checkpoint, team, world};
 use crate::support::users::{column, column_of};
@@ -108,4 +109,20 @@ fn a_second_connection_to_one_edge_is_pushed_the_unread_rooms() {
     let mut laptop = world.user(1, "bob");
     world.pass(200);
     assert_eq!(column(&laptop.pushes(world, "room_changed"), "unread"), json!([1]));
+}
+
+#[test]
+fn h51_every_member_on_an_edge_is_pushed_what_the_feed_skipped() {
+    let world = &mut world();
+    let (mut ada, mut bob) = team(world);
+    ada.ok(world, "member_set", json!({"room": "team", "user": "cy"}));
+    let mut cy = world.user(1, "cy");
+    world.pass(200);
+    world.cluster.lost.push(Command::Committed);
+    ada.send_many(world, "team", "hi", 60);
+    world.cluster.lost.clear();
+    world.pass(2_000);
+    for member in [&mut bob, &mut cy] {
+        assert_eq!(member.pushes(world, "room_changed").last().map(|push| &push["unread"]), Some(&json!(60)));
+    }
 }

@@ -75,6 +75,11 @@ impl Tenant {
         Some(Membership { first, head, ordinal, ..own })
     }
 
+    fn counts(&self, room: &str) -> Option<[u64; 3]> {
+        let Membership { first, head, ordinal, .. } = self.rooms.get(room)?.state.0;
+        Some([first, head, ordinal])
+    }
+
     /// Records a user's state as of `op`, or that they have no row. Returns whether it is news to a member.
     fn put(&mut self, user: &str, room: &str, state: Option<Membership>, op: u64) -> bool {
         let before = self.state(user, room);
@@ -153,7 +158,11 @@ impl Inboxes {
                     watched.state = (state, op);
                 }
                 let own = tenant.users.get_mut(author).and_then(|inbox| inbox.rooms.get_mut(room));
-                own.filter(|own| own.1 <= op).into_iter().for_each(|own| *own = (state, op));
+                let before = own.filter(|own| own.1 <= op).map(|own| core::mem::replace(own, (state, op)).0);
+                // The feed may have skipped the author's removal from an open room.
+                if before.is_some_and(|before| before.role != state.role) {
+                    tenant.owe(author, &room.into(), &mut self.owed);
+                }
                 if !tenant.changed.contains(room) {
                     tenant.changed.insert(room.into());
                 }
@@ -245,7 +254,7 @@ impl Edge {
     ) {
         let (Some(Asker { user, .. }), query) = Asker::split(query) else { return };
         let Ok(RoomQuery::Memberships { tenant: id, from }) = RoomQuery::decode(query) else { return };
-        let Inboxes { tenants, to_load, owed, .. } = &mut self.managed.inboxes;
+        let Inboxes { tenants, to_load, owed, has_changed_rooms, .. } = &mut self.managed.inboxes;
         let Some(tenant) = tenants.get_mut(&id) else { return };
         let Some(is_known) = tenant.users.get(user).map(|inbox| inbox.is_known) else { return };
         let Some((head, op, mut reader)) = answer else {
@@ -253,8 +262,14 @@ impl Edge {
             return;
         };
         while let (Ok(room), Ok(state)) = (reader.short_str(), Membership::decode(&mut reader)) {
-            if tenant.put(user, room, Some(state), op) && (is_known || state.unread() > 0) {
+            let (before, was_pushed) = (tenant.counts(room), tenant.state(user, room).is_some());
+            if tenant.put(user, room, Some(state), op) && (is_known || was_pushed || state.unread() > 0) {
                 tenant.owe(user, &room.into(), owed);
+            }
+            // The counts are news to the room's other members too, and their own pages will show no change.
+            if before.is_some() && before != tenant.counts(room) {
+                tenant.changed.insert(room.into());
+                *has_changed_rooms = true;
             }
         }
         if head.more {
