@@ -1,6 +1,7 @@
 //! The inbox, read markers and `room_changed`.
 
 use serde_json::json;
+use tigerchat_core::chat::Limits;
 use tigerchat_core::wire::frame::Command;
 
 use super::{restart_from_checkpoint, team, world};
@@ -125,4 +126,14 @@ fn h51_every_member_on_an_edge_is_pushed_what_the_feed_skipped() {
     for member in [&mut bob, &mut cy] {
         assert_eq!(member.pushes(world, "room_changed").last().map(|push| &push["unread"]), Some(&json!(60)));
     }
+}
+
+#[test]
+fn a_message_in_a_room_whose_history_has_expired_is_pushed_as_unread() {
+    let world = &mut super::world_with(Limits { room_age_s: 1, ..Limits::tiny() });
+    let (mut ada, mut bob) = team(world);
+    world.pass(4_000);
+    ada.send(world, "team", "hi");
+    world.pass(200);
+    assert_eq!(bob.pushes(world, "room_changed").last().map(|push| &push["unread"]), Some(&json!(1)));
 }

@@ -8,7 +8,7 @@ use super::rows::{self, Details, Member, Row as _};
 use crate::chat::rooms::RoomId;
 use crate::chat::{Chat, NEVER_FULL};
 use crate::wire::chat::{KIND_ERASURE, KIND_MESSAGE, MessageEvent};
-use crate::wire::rooms::{RoomKind, ShardEvent};
+use crate::wire::rooms::{Membership, RoomKind, ShardEvent};
 
 impl Chat {
     /// Counts an entry whose position has just become the room's head. Returns the room's number of entries that
@@ -47,6 +47,8 @@ impl Chat {
         }
         if has_members || before.kind() != RoomKind::Open {
             let (tenant, room, state) = (entry.tenant, entry.room, self.membership(id, author));
+            // The entry has no retention mark yet, so it would count as expired in a room whose others are.
+            let state = Membership { first: state.first.min(entry.seq), ..state };
             ShardEvent::Activity { tenant, room, author: entry.author, state }
                 .encode(feed)
                 .expect(NEVER_FULL);
