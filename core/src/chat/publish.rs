@@ -27,7 +27,12 @@ impl Chat {
         if let Some(first) = self.first_result(turn, id, publish) {
             return first;
         }
-        let actor = self.writer(turn, id, publish.user).map_err(|error| turn.refused(error))?;
+        let actor = self.writer(turn, id, publish.user).map_err(|error| {
+            // A forgotten key may have been committed before the user lost the right to write (H47).
+            let may_search = matches!(error, ErrorCode::Muted | ErrorCode::Forbidden)
+                && self.check_key(turn, publish) == Err(ErrorCode::KeyTooOld);
+            turn.refused(if may_search { ErrorCode::KeyTooOld } else { error })
+        })?;
         let (room, details) = (tables::room(&self.forest, id), rows::details(&self.forest, id));
         let head = room.head - details.base.get();
         let refused = |error| Outcome { epoch: room.epoch, ..turn.refused(error) };

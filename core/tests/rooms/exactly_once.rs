@@ -71,3 +71,16 @@ fn an_op_comes_with_its_shard_and_floors_name_theirs() {
         "floors"
     );
 }
+
+#[test]
+fn h47_a_forgotten_key_is_resolved_for_a_user_who_was_muted_since() {
+    let world = &mut world_with(Limits { keys: 16, ..Limits::tiny() });
+    let (mut ada, mut bob) = team(world);
+    let publish = json!({"room": "team", "key": world.key(1), "body": "once"});
+    let seq = bob.ok(world, "publish", publish.clone())["seq"].clone();
+    bob.send_many(world, "team", "later", 20);
+    ada.ok(world, "member_set", json!({"room": "team", "user": "bob", "muted": true}));
+    assert_eq!(bob.ok(world, "publish", publish)["seq"], seq);
+    world.pass(10);
+    assert_eq!(bob.error(world, "publish", json!({"room": "team", "body": "new"})), "muted");
+}
