@@ -1,6 +1,8 @@
 //! The inbox, read markers and `room_changed`.
 
 use serde_json::json;
+use tigerchat_core::chat::Limits;
+use tigerchat_core::wire::frame::Command;
 
 use super::{restart_from_checkpoint, team, world};
 use crate::support::users::{column, column_of};
@@ -97,4 +99,41 @@ fn a_client_that_does_not_read_is_owed_one_push_per_room() {
     let pushes = bob.pushes(world, "room_changed");
     assert!(pushes.len() < 80 && pushes.last().unwrap()["unread"] == 100, "{pushes:?}");
     assert!(world.closed(1).is_empty());
+}
+
+#[test]
+fn a_second_connection_to_one_edge_is_pushed_the_unread_rooms() {
+    let world = &mut world();
+    let (mut ada, _phone) = team(world);
+    ada.send(world, "team", "hi");
+    world.pass(200);
+    let mut laptop = world.user(1, "bob");
+    world.pass(200);
+    assert_eq!(column(&laptop.pushes(world, "room_changed"), "unread"), json!([1]));
+}
+
+#[test]
+fn h51_every_member_on_an_edge_is_pushed_what_the_feed_skipped() {
+    let world = &mut world();
+    let (mut ada, mut bob) = team(world);
+    ada.ok(world, "member_set", json!({"room": "team", "user": "cy"}));
+    let mut cy = world.user(1, "cy");
+    world.pass(200);
+    world.cluster.lost.push(Command::Committed);
+    ada.send_many(world, "team", "hi", 60);
+    world.cluster.lost.clear();
+    world.pass(2_000);
+    for member in [&mut bob, &mut cy] {
+        assert_eq!(member.pushes(world, "room_changed").last().map(|push| &push["unread"]), Some(&json!(60)));
+    }
+}
+
+#[test]
+fn a_message_in_a_room_whose_history_has_expired_is_pushed_as_unread() {
+    let world = &mut super::world_with(Limits { room_age_s: 1, ..Limits::tiny() });
+    let (mut ada, mut bob) = team(world);
+    world.pass(4_000);
+    ada.send(world, "team", "hi");
+    world.pass(200);
+    assert_eq!(bob.pushes(world, "room_changed").last().map(|push| &push["unread"]), Some(&json!(1)));
 }
