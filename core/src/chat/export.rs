@@ -19,7 +19,7 @@ use crate::sha256::Sha256;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{chain, is_room_name};
+use super::{chain, is_room_id};
 use crate::store::history::record::SEQ_MAX;
 use crate::types::{ClusterId, ShardId, TenantId};
 use crate::wire::chat::{Key, MessageEvent, Thread};
@@ -300,10 +300,10 @@ impl Links {
     fn new(head: Head) -> Result<Self, Wrong> {
         let wrong =
             |what, expected: &str, found: String| Wrong { line: 1, what, expected: expected.into(), found };
-        if !is_room_name(&head.room) {
+        if !is_room_id(&head.room) {
             return Err(wrong(
                 "room",
-                "1 to 128 characters from A-Z a-z 0-9 . _ : -",
+                "1 to 128 characters from A-Z a-z 0-9 . _ : -, or the id of a direct room",
                 format!("{:?}", head.room),
             ));
         }

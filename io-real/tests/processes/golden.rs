@@ -3,6 +3,8 @@
 #[path = "../golden/sparse.rs"]
 mod sparse;
 
+mod rooms;
+
 use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;

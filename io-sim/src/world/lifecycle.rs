@@ -43,7 +43,12 @@ impl World<'_> {
             Role::Edge(_) => {
                 let process = &mut self.processes[place];
                 let config = edge_config(edge, &self.drawn);
-                node.set_edge(Edge::with_timeouts(config, edge_timeouts(), process.pool.clone(), seed, now));
+                let mut started =
+                    Edge::with_timeouts(config, edge_timeouts(), process.pool.clone(), seed, now);
+                if process.binary == crate::operator::upgrade::OLD {
+                    started.use_first_release();
+                }
+                node.set_edge(started);
                 process.address = Some(Address::Edge(edge));
                 self.users.edge_options.apply(node.edge_mut().expect("just set"));
                 Vec::new()

@@ -54,7 +54,7 @@ pub struct Process {
     /// The cipher of its disk, if that is encrypted.
     pub sealing: Option<Arc<StandIn>>,
     pub skew: Skew,
-    /// The releases that its binary supports, if it is a replica.
+    /// The releases that its binary supports.
     pub binary: Releases,
     /// The number of starts, which identifies events meant for an earlier life.
     pub life: u64,

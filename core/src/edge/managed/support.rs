@@ -28,6 +28,8 @@ pub(super) struct Support {
     /// The op of the last negative answer, until the feed passes it.
     denied_at: Option<u64>,
     pause: Duration,
+    /// The edge uses only release 1, and never asks.
+    is_disabled: bool,
 }
 
 impl Support {
@@ -43,6 +45,12 @@ impl Edge {
         self.managed.support.has_rooms == Some(true)
     }
 
+    /// Makes a new edge use only release 1, whichever release the shard runs. The simulator runs edges of an older
+    /// binary this way. Such an edge loads no revocations, so it must not accept signed tokens.
+    pub fn use_first_release(&mut self) {
+        self.managed.support = Support { has_rooms: Some(false), is_disabled: true, ..Support::default() };
+    }
+
     /// Whether the edge knows the shard's features, and has loaded its revocations once.
     pub(in crate::edge) fn knows_shard(&self) -> bool {
         self.managed.support.has_rooms.is_some()
@@ -50,6 +58,9 @@ impl Edge {
 
     /// Reads revocations and memberships again, because the feed has started or skipped ops.
     pub(in crate::edge) fn reload_managed(&mut self) {
+        if self.managed.support.is_disabled {
+            return;
+        }
         self.reads.forget(|_, purpose| matches!(purpose, Purpose::Revocations { .. } | Purpose::Memberships));
         (self.managed.support.wanted, self.managed.support.denied_at) = (Some((0, self.now.mono)), None);
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use tigerchat_core::chat::is_room_name;
+use tigerchat_core::chat::is_room_id;
 
 /// The query parameters whose numbers are JSON strings in the command.
 const NUMBERS: [&str; 7] = ["thread", "from", "before", "around", "since_time", "until_time", "floor"];
@@ -16,7 +16,7 @@ pub enum Invalid {
 /// `room` is already percent-decoded. Unknown parameters are ignored, like unknown members of a command. Conflicting or
 /// repeated positions are left for the edge to refuse.
 pub fn command(room: &str, query: &str) -> Result<String, Invalid> {
-    if !is_room_name(room) {
+    if !is_room_id(room) {
         return Err(Invalid::Room);
     }
     let mut command = format!(r#"{{"id":1,"history":{{"room":"{room}""#);
@@ -54,6 +54,7 @@ mod tests {
     #[test]
     fn an_invalid_value_is_refused_by_name() {
         assert_eq!(command("a\"b", ""), Err(Invalid::Room));
+        assert!(command("@50a1624a20175c33c9e2890958e3222e", "").is_ok());
         for wrong in
             ["from=x", "from=-1", "limit=99999999999", "consistency=a\"", "from", "before=+", "floor="]
         {
