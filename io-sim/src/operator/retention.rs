@@ -19,6 +19,7 @@ use tigerchat_core::types::{EdgeId, Instant};
 use tigerchat_core::wire::chat::{Command as ChatCommand, Outcome};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::retention::{FOREVER, INHERITED, Retain};
+use tigerchat_core::wire::rooms::{Action, Capacity, Context, RoomCommand};
 
 use crate::faults::Shape;
 use crate::nemesis::Trouble;
@@ -40,6 +41,9 @@ const SMALL: Ppm = 300_000;
 const SPARE: [u32; 3] = [60, 70, 85];
 /// The chance that an idle step changes a rule.
 const STEPS: Ppm = 400_000;
+/// In a run with teams, the chance that an idle step raises the capacity, and how often it may.
+const GROWS: Ppm = 200_000;
+const GROWTHS_MAX: u32 = 3;
 /// The values of rules: messages to keep, and their maximum age in seconds.
 const MOST: [u32; 6] = [INHERITED, 5, 20, 50, 100, FOREVER];
 const AGES: [u32; 5] = [INHERITED, 1, 2, 4, FOREVER];
@@ -84,6 +88,9 @@ pub(crate) struct RetentionOperator {
     random: Random,
     /// The pending command.
     wanted: Option<Vec<u8>>,
+    /// The pending command raises the capacity.
+    is_growing: bool,
+    growths: u32,
     /// The room to trim next.
     next: usize,
 }
@@ -94,6 +101,8 @@ impl RetentionOperator {
             errand: OperatorSession::of(CLIENT),
             random: Random::new(seed, "keeper", 0),
             wanted: None,
+            is_growing: false,
+            growths: 0,
             next: 0,
         }
     }
@@ -109,6 +118,7 @@ impl World<'_> {
     pub(crate) fn step_retention_operator(&mut self) {
         let Some(every) = self.drawn.keeping else { return };
         self.schedule_fault(every, Trouble::Keep);
+        self.consider_growth();
         if !self.free_space()
             && self.retention_operator.wanted.is_none()
             && self.retention_operator.random.chance(STEPS)
@@ -118,12 +128,33 @@ impl World<'_> {
         self.poll_retention_request();
     }
 
-    /// Takes one step after healing, which only frees space.
+    /// Takes one step after healing, which changes rules only to free space.
     pub(crate) fn step_retention_after_healing(&mut self) {
         if self.drawn.keeping.is_some() {
+            self.consider_growth();
             self.free_space();
             self.poll_retention_request();
         }
+    }
+
+    /// Sometimes raises the sizes of some tables, while the teams are at work.
+    fn consider_growth(&mut self) {
+        let primary = self.primary().and_then(|place| self.replica(place));
+        let sizes = primary.map(|replica| replica.machine().capacity()).filter(|sizes| sizes.members > 0);
+        let operator = &mut self.retention_operator;
+        let is_due = self.users.teams.as_ref().is_some_and(|teams| !teams.are_done())
+            && operator.wanted.is_none()
+            && operator.growths < GROWTHS_MAX;
+        let Some(sizes) = sizes.filter(|_| is_due && operator.random.chance(GROWS)) else { return };
+        // Zero leaves a size as it is. A table of an earlier layout may be absent.
+        let raise = |size: u32| if size == 0 { 0 } else { *operator.random.pick(&[0, size + 1, size + 40]) };
+        let action = Action::Grow(Capacity::from_array(sizes.to_array().map(raise)));
+        let mut command = Vec::new();
+        RoomCommand { context: Context::default(), action }
+            .encode(&mut command)
+            .expect("a Vec is never full");
+        (operator.wanted, operator.is_growing) = (Some(command), true);
+        operator.growths += 1;
     }
 
     /// If the shard is full, trims the next room to its newest messages. Returns whether it is full.
@@ -179,7 +210,9 @@ impl World<'_> {
             // A room may not be open yet.
             let time = outcome.error.is_none().then_some(outcome.time);
             self.retention_operator.wanted = None;
-            self.observe(What::Retained { time });
+            if !std::mem::take(&mut self.retention_operator.is_growing) {
+                self.observe(What::Retained { time });
+            }
         }
     }
 
