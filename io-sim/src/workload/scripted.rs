@@ -2,6 +2,7 @@
 
 use tigerchat_core::wire::chat::{Key, Query};
 use tigerchat_core::wire::frame::{Command, FrameHeader};
+use tigerchat_core::wire::rooms::Asker;
 use zerocopy::FromBytes;
 
 use crate::observe::history::{Asked, CallId};
@@ -20,7 +21,9 @@ impl World<'_> {
         let (0, Inbound::Frame { bytes, .. }) = (self.drawn.work.users, inbound) else { return false };
         let Ok((header, body)) = FrameHeader::ref_from_prefix(bytes) else { return false };
         match Command::from_code(header.command) {
-            Some(Command::Query) if matches!(Query::decode(body), Ok(Query::Presence { .. })) => {
+            Some(Command::Query)
+                if matches!(Query::decode(Asker::split(body).1), Ok(Query::Presence { .. })) =>
+            {
                 self.presence_queries.insert(header.question_id());
                 true
             }
