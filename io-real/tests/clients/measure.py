@@ -37,6 +37,9 @@ def connect(node, count, tls):
 def run(count, uses_tls):
     with tempfile.TemporaryDirectory() as folder, Node(Path(folder), NO_RATE_LIMITS) as node:
         tls = node.tls() if uses_tls else None
+        if tls:
+            # The client chooses the key exchange, and OpenSSL's default differs between systems.
+            tls.set_ecdh_curve("X25519")
         opener = Chat(f"ws://localhost:{node.port}/v1/ws", node.tokens["ada"])
         for room in range(ROOMS):
             opener.call("room_open", room=f"r{room}")

@@ -36,7 +36,7 @@ impl Authority {
         let key = if key_file.exists() || folder.join(AUTHORITY).exists() {
             KeyPair::from_pem(&Zeroizing::new(keys::read_secret(&key_file, "init")?))?
         } else {
-            let key = KeyPair::generate()?;
+            let key = new_key()?;
             write(&key_file, key.serialize_pem())?;
             write(&folder.join(AUTHORITY), params.self_signed(&key)?.pem())?;
             key
@@ -56,13 +56,18 @@ impl Authority {
             names.sort();
             names.dedup();
         }
-        let (mut params, key) = (params("TigerChat edge", names)?, KeyPair::generate()?);
+        let (mut params, key) = (params("TigerChat edge", names)?, new_key()?);
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         write(&folder.join(KEY), key.serialize_pem())?;
         write(&folder.join(CERTIFICATE), params.signed_by(&key, &self.0)?.pem())
     }
+}
+
+/// A key on P-256. The library's default, P-384, adds about a millisecond of CPU time to each handshake.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn params(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, rcgen::Error> {
