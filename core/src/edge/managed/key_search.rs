@@ -1,6 +1,6 @@
 //! The search of a room's history for a publish whose key the shard has refused as too old.
 //!
-//! Invariant: "not committed" is said only after every entry that could have the key has been seen (H45). Horizons
+//! Invariant: "not committed" is sent only after every entry that could have the key has been seen (H45). Horizons
 //! never move back, so after the refusal the key cannot commit any more, and each read is at or above that op.
 
 use alloc::vec::Vec;

@@ -105,7 +105,7 @@ pub struct Settings<'a> {
     pub retain_bytes: Option<u64>,
     /// Remove what every member has read.
     pub retain_until_read: Option<bool>,
-    /// Makes the room immutable, for good.
+    /// Makes the room immutable permanently.
     pub is_immutable: bool,
 }
 
