@@ -1,0 +1,225 @@
+package tigerchat
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// keyAheadMax is how far a key's time may be ahead of the commit of its message.
+const keyAheadMax = time.Minute
+
+// lane sends one room's messages in order. Its goroutine ends when it has none left.
+//
+// Invariant: a message is sent only under a key that is in the store, and its key is replaced only when the old one
+// was not committed and never can be.
+type lane struct {
+	outbox *outbox
+	room   string
+	wake   chan struct{}
+	// queue has the messages that are not in flight. The outbox's lock guards it.
+	queue []*Pending
+	// window is the most messages in flight. It is 1 after a refusal, and grows with each success.
+	window int
+	pauses backoff
+}
+
+type attempt struct {
+	pending *Pending
+	replied <-chan reply
+	refusal *Error
+}
+
+func (l *lane) run() {
+	client := l.outbox.client
+	for !l.retire() {
+		conn, err := client.connection(client.ctx)
+		if err != nil {
+			return
+		}
+		failed, err := l.send(conn)
+		if err == nil {
+			err = l.prepareRetry(conn, failed)
+		}
+		if err != nil {
+			client.fail(err)
+			return
+		}
+	}
+}
+
+func (l *lane) retire() bool {
+	l.outbox.mu.Lock()
+	defer l.outbox.mu.Unlock()
+	if len(l.queue) == 0 {
+		delete(l.outbox.lanes, l.room)
+	}
+	return len(l.queue) == 0
+}
+
+func (l *lane) take() *Pending {
+	l.outbox.mu.Lock()
+	defer l.outbox.mu.Unlock()
+	if len(l.queue) == 0 {
+		return nil
+	}
+	next := l.queue[0]
+	l.queue[0], l.queue = nil, l.queue[1:]
+	return next
+}
+
+// send works through the queue until it is empty or a message needs a retry. It returns those messages once nothing is
+// in flight.
+func (l *lane) send(conn *conn) (failed []attempt, err error) {
+	var flight []attempt
+	for {
+		for len(failed) == 0 && len(flight) < l.window && (len(flight) == 0 || len(flight[0].replied) == 0) {
+			pending := l.take()
+			if pending == nil {
+				break
+			}
+			if pending.message.Key == "" {
+				if err := l.setKey(pending, newKey(conn.now())); err != nil {
+					return nil, err
+				}
+			}
+			replied, err := conn.start(context.Background(), conn.publishSlots, "publish", pending.message.wire())
+			if err != nil {
+				l.outbox.finish(pending, Receipt{}, err)
+				continue
+			}
+			flight = append(flight, attempt{pending: pending, replied: replied})
+		}
+		if len(flight) == 0 {
+			return failed, nil
+		}
+		select {
+		case <-l.wake:
+		case answer := <-flight[0].replied:
+			if !l.settle(flight[0].pending, answer) {
+				failed = append(failed, attempt{pending: flight[0].pending, refusal: answer.err})
+			}
+			flight = flight[1:]
+		}
+	}
+}
+
+// settle finishes a message if the answer is its outcome.
+func (l *lane) settle(pending *Pending, answer reply) bool {
+	switch refusal := answer.err; {
+	case refusal == nil:
+		var receipt Receipt
+		err := json.Unmarshal(answer.result, &receipt)
+		l.outbox.finish(pending, receipt, err)
+		l.window, l.pauses = min(l.window+1, l.outbox.client.config.Pipeline), backoff{}
+	case refusal.Temporary, refusal.Code == ErrKeyTooOld, refusal.Code == ErrKeyFromFuture:
+		pending.uncertain = pending.uncertain || refusal.mayHaveCommitted()
+		return false
+	default:
+		l.outbox.finish(pending, Receipt{}, refusal)
+	}
+	return true
+}
+
+// prepareRetry resolves refused keys, puts the messages back at the front of the queue, and pauses.
+func (l *lane) prepareRetry(conn *conn, failed []attempt) error {
+	var again []*Pending
+	var pause time.Duration
+	for _, attempt := range failed {
+		isFinished := false
+		if !attempt.refusal.Temporary {
+			var err error
+			if isFinished, err = l.resolveKey(attempt.pending, attempt.refusal); err != nil {
+				return err
+			}
+		}
+		if isFinished {
+			continue
+		}
+		again = append(again, attempt.pending)
+		if pause == 0 && (attempt.refusal.Temporary || attempt.pending.newKeys > 1) {
+			pause = l.pauses.after(attempt.refusal)
+		}
+	}
+	if len(again) == 0 {
+		return nil
+	}
+	l.outbox.mu.Lock()
+	l.queue, l.window = append(again, l.queue...), 1
+	l.outbox.mu.Unlock()
+	// A lost connection ends the pause, because the reconnect has its own.
+	sleep(conn.ctx, pause)
+	return nil
+}
+
+// resolveKey handles a key that was refused for its time: it finishes the message, or drops the key for a new one.
+func (l *lane) resolveKey(pending *Pending, refusal *Error) (isFinished bool, err error) {
+	isAbsent := refusal.allowsNewKey(pending.uncertain)
+	if !isAbsent && refusal.Code == ErrKeyTooOld {
+		var found *Event
+		found, isAbsent, err = l.search(pending.message.Key)
+		if errors.Is(err, ErrClosed) {
+			return false, err
+		}
+		if found != nil {
+			receipt := Receipt{found.Commit, found.Seq, found.Epoch, found.Index, found.Time, found.Chain, true}
+			l.outbox.finish(pending, receipt, nil)
+			return true, nil
+		}
+	}
+	if !isAbsent || pending.newKeys >= newKeysMax {
+		l.outbox.finish(pending, Receipt{}, refusal)
+		return true, nil
+	}
+	pending.uncertain, pending.newKeys = false, pending.newKeys+1
+	// The store keeps the old key until the new one is made. That is safe, because it can only be refused again.
+	l.outbox.mu.Lock()
+	defer l.outbox.mu.Unlock()
+	pending.message.Key = ""
+	return false, nil
+}
+
+func (l *lane) setKey(pending *Pending, key string) error {
+	client, message := l.outbox.client, pending.message
+	message.Key = key
+	if err := client.config.Store.Put(client.ctx, message); err != nil {
+		return fmt.Errorf("storing a message's key: %w", err)
+	}
+	l.outbox.mu.Lock()
+	defer l.outbox.mu.Unlock()
+	pending.message.Key = key
+	return nil
+}
+
+// search looks for a key in the history, up to the head of its first page: the key was refused before that, so it
+// cannot commit later. isAbsent means that every entry that could have the key was seen.
+func (l *lane) search(key string) (found *Event, isAbsent bool, err error) {
+	client := l.outbox.client
+	made, err := keyTime(key)
+	if err != nil {
+		return nil, false, err
+	}
+	since := UnixNano(max(made.Add(-keyAheadMax).UnixNano(), 1))
+	page, err := client.History(client.ctx, l.room, HistoryQuery{SinceTime: since, Limit: 200, Consistency: Linearizable})
+	user, epoch, head := client.State().Session.User, page.Epoch, page.Head
+	// Retention cannot have removed it if it has removed nothing, or has left an entry that is older than the key.
+	isComplete := page.First <= 1 || page.Older
+	for err == nil && page.Epoch == epoch {
+		for at, event := range page.Messages {
+			if event.Key == key && event.Author == user {
+				return &page.Messages[at], false, nil
+			}
+		}
+		if len(page.Messages) == 0 {
+			return nil, isComplete && !page.Newer, nil
+		}
+		last := page.Messages[len(page.Messages)-1].Seq
+		if last >= head {
+			return nil, isComplete, nil
+		}
+		page, err = client.History(client.ctx, l.room, HistoryQuery{From: last + 1, Limit: 200})
+	}
+	return nil, false, err
+}

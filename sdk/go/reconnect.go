@@ -1,0 +1,208 @@
+package tigerchat
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/coder/websocket"
+)
+
+const (
+	// connectTimeout limits the token callback, and separately the handshake with the login.
+	connectTimeout = 15 * time.Second
+	// stableAfter is how long a connection must last to reset the backoff.
+	stableAfter = time.Second
+	// refusedTokensMax is how many tokens in a row may be refused before the client closes.
+	refusedTokensMax = 3
+	refreshPauseMin  = 250 * time.Millisecond
+	// closeTokenExpired and the codes from closeFinal to 3999 are the edge's WebSocket close codes.
+	closeTokenExpired    = 3005
+	closeFinal           = 3500
+	closeUnauthenticated = 3500
+	closeTokenRevoked    = 3502
+)
+
+// credentials keeps a token across reconnects, so that a failed edge does not send all its clients to the backend.
+// The goroutines that use it never run at the same time.
+type credentials struct {
+	token string
+	// renewAt is zero if the token does not expire.
+	renewAt time.Time
+	// refusals counts the tokens refused since the last login. refused is the last of them, and refusal its error.
+	refusals int
+	refused  string
+	refusal  error
+}
+
+func (k *credentials) accept(token string, lifetime time.Duration, expires bool) {
+	*k = credentials{token: token}
+	if expires {
+		k.renewAt = time.Now().Add(max(lifetime*2/3, refreshPauseMin))
+	}
+}
+
+// run connects again and again until the client closes.
+func (c *Client) run() {
+	var keys credentials
+	var pauses backoff
+	for edge := rand.N(len(c.config.Edges)); ; edge = (edge + 1) % len(c.config.Edges) {
+		asked := time.Duration(0)
+		conn, err := c.connect(c.config.Edges[edge], &keys)
+		if conn != nil {
+			if err == nil {
+				err = c.serve(conn, c.config.Edges[edge], &keys)
+				if time.Since(conn.since) > stableAfter {
+					pauses = backoff{}
+				}
+			}
+			conn.close(err)
+			asked = conn.pause
+		}
+		c.judge(err, &keys)
+		if c.ctx.Err() != nil {
+			break
+		}
+		c.setDisconnected(Connecting, err)
+		if sleep(c.ctx, max(asked, pauses.next())) != nil {
+			break
+		}
+	}
+	c.setDisconnected(Closed, context.Cause(c.ctx))
+}
+
+func (c *Client) setDisconnected(status Status, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.conn, c.state.Status, c.state.Err = nil, status, err
+	c.stateChanged.notify()
+}
+
+// judge draws the consequences from the error that ended a connection or an attempt.
+func (c *Client) judge(err error, keys *credentials) {
+	var refusal *Error
+	status := websocket.CloseStatus(err)
+	switch {
+	case errors.Is(err, ErrUnauthenticated), errors.Is(err, ErrTokenExpired), errors.Is(err, ErrTokenRevoked),
+		status == closeTokenExpired, status == closeUnauthenticated, status == closeTokenRevoked:
+		*keys = credentials{refusals: keys.refusals + 1, refused: keys.token, refusal: err}
+		if keys.refusals >= refusedTokensMax {
+			c.fail(err)
+		}
+	case errors.Is(err, ErrClusterReplaced):
+		// Each subscription sees the new cluster's id when it resumes, and reports the discontinuity.
+		c.mu.Lock()
+		c.cluster = ""
+		clear(c.floors)
+		c.mu.Unlock()
+	case errors.Is(err, ErrUserChanged), status >= closeFinal && status < 4000,
+		errors.As(err, &refusal) && !refusal.Temporary:
+		c.fail(err)
+	}
+}
+
+func (c *Client) fetchToken(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	token, err := c.config.Token(ctx)
+	if err != nil {
+		// Not wrapped: the callback's error must not be taken for the edge's.
+		return "", fmt.Errorf("getting a token: %v", err)
+	}
+	return token, nil
+}
+
+// connect dials and logs in. If the login fails it returns the connection too, for the caller to close.
+func (c *Client) connect(edge string, keys *credentials) (*conn, error) {
+	if keys.token == "" || !keys.renewAt.IsZero() && time.Now().After(keys.renewAt) {
+		token, err := c.fetchToken(c.ctx)
+		if err != nil {
+			return nil, err
+		}
+		keys.token, keys.renewAt = token, time.Time{}
+		if keys.refusal != nil && token == keys.refused {
+			return nil, keys.refusal
+		}
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, connectTimeout)
+	defer cancel()
+	conn, err := dial(ctx, c, edge)
+	if err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	user := c.state.Session.User
+	login := object{"token": keys.token, "floors": maps.Clone(c.floors)}
+	if c.cluster != "" {
+		login["cluster"] = c.cluster
+	}
+	c.mu.Unlock()
+	if c.config.As != "" {
+		login["as"] = c.config.As
+	}
+	raw, err := conn.roundTrip(ctx, nil, "connect", login)
+	if conn.ctx.Err() != nil && errors.Is(err, ErrOutcomeUnknown) {
+		err = context.Cause(conn.ctx)
+	}
+	if err != nil {
+		return conn, err
+	}
+	var session Session
+	if err := json.Unmarshal(raw, &session); err != nil {
+		return conn, fmt.Errorf("decoding the reply to connect: %w", err)
+	}
+	// Keys belong to a user, so another user would send the outbox a second time.
+	if user != "" && user != session.User {
+		return conn, fmt.Errorf("%w: %q instead of %q", ErrUserChanged, session.User, user)
+	}
+	conn.begin(session)
+	keys.accept(keys.token, session.ExpiresAt.Time().Sub(conn.now()), session.ExpiresAt != 0)
+	return conn, nil
+}
+
+// serve uses a connection until it ends, and returns why it did.
+func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
+	c.mu.Lock()
+	c.conn, c.cluster = conn, conn.session.Cluster
+	c.state = State{Status: Connected, Edge: edge, Session: conn.session}
+	for room := range c.subscriptions {
+		conn.reconcile(room)
+	}
+	c.stateChanged.notify()
+	c.mu.Unlock()
+
+	var refreshing sync.WaitGroup
+	refreshing.Add(1)
+	go func() {
+		defer refreshing.Done()
+		c.refresh(conn, keys)
+	}()
+	conn.watch()
+	refreshing.Wait()
+	return context.Cause(conn.ctx)
+}
+
+// refresh renews the token until the connection ends. If it keeps failing, the edge ends the connection at the expiry.
+func (c *Client) refresh(conn *conn, keys *credentials) {
+	var pauses backoff
+	for pause := time.Until(keys.renewAt); !keys.renewAt.IsZero() && sleep(conn.ctx, pause) == nil; {
+		pause = max(pauses.next(), refreshPauseMin)
+		token, err := c.fetchToken(conn.ctx)
+		if err != nil {
+			continue
+		}
+		var identity Identity
+		raw, err := conn.roundTrip(conn.ctx, nil, "refresh", object{"token": token})
+		if err == nil && json.Unmarshal(raw, &identity) == nil {
+			keys.accept(token, identity.ExpiresAt.Time().Sub(conn.now()), identity.ExpiresAt != 0)
+			pause, pauses = time.Until(keys.renewAt), backoff{}
+		} else if refusal := (*Error)(nil); errors.As(err, &refusal) {
+			pause = max(pause, refusal.retryAfter())
+		}
+	}
+}

@@ -1,0 +1,248 @@
+package tigerchat
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"iter"
+)
+
+// Update is what a subscription yields: an [*Event], [Live], [Discontinuity], [Signal], [Presence] or [PresenceCount].
+type Update interface{ isUpdate() }
+
+func (*Event) isUpdate()        {}
+func (Live) isUpdate()          {}
+func (Discontinuity) isUpdate() {}
+func (Signal) isUpdate()        {}
+func (Presence) isUpdate()      {}
+func (PresenceCount) isUpdate() {}
+
+// Live says that the subscription has caught up, at first or after an interruption.
+type Live struct {
+	Seq uint64 `json:"seq,string"`
+}
+
+// Signal is a transient message from a subscriber. It is dropped if the application reads slowly.
+type Signal struct {
+	User string          `json:"user"`
+	Body json.RawMessage `json:"body"`
+}
+
+// Reason is the cause of a [Discontinuity].
+type Reason string
+
+const (
+	// Retention removed entries before they were delivered. The subscription continues at the oldest that is left.
+	Retention Reason = "retention"
+	// Deleted means that the room is gone, or was replaced by a new one of its name. The subscription ends with
+	// [ErrRoomDeleted].
+	Deleted Reason = "deleted"
+	// Restored means that the cluster was restored from a backup, so delivered entries may be gone and their numbers
+	// used again. Drop your copy of the room. The subscription starts over, as if it had no [SubscribeOptions.Since].
+	Restored Reason = "restored"
+)
+
+// Discontinuity says that the next event does not follow the previous one. Nothing else breaks the sequence.
+type Discontinuity struct {
+	Reason Reason
+	// First is the oldest entry that is left after [Retention].
+	First uint64
+}
+
+// Position is a place in a room. Store [Subscription.Position] to resume there in another process. The zero value is
+// the start of any room, and Position{Seq: n} is the place after entry n.
+type Position struct {
+	Cluster string `json:"cluster,omitzero"`
+	Epoch   uint64 `json:"epoch,string,omitzero"`
+	Seq     uint64 `json:"seq,string"`
+	// Chain is the chain value at Seq, if it is known.
+	Chain string `json:"chain,omitzero"`
+}
+
+// SubscribeOptions say where a subscription starts and what it reports. By default it starts at the room's head.
+type SubscribeOptions struct {
+	// Since starts after this position.
+	Since *Position
+	// Last starts with up to this many of the newest entries, at most 200.
+	Last int
+	// Thread follows only the replies to this message, with the edits, reactions and erasures of it and of any later
+	// message. Sequence numbers then have gaps.
+	Thread uint64
+	// Verify checks each entry against the hash chain, and ends the subscription with [ErrChainBroken] in place of one
+	// that does not match. The first entry is taken on trust, unless it is the room's first or Since has a Chain.
+	Verify bool
+	// Presence reports who is in the room.
+	Presence PresenceMode
+	// Buffer is how many updates may wait for the application. The default is 1,024. When it is full the client leaves
+	// the room, and resumes without a gap once half of them are read.
+	Buffer int
+}
+
+type queued struct {
+	update Update
+	after  Position
+}
+
+// Subscription delivers a room's entries in order, without gap or duplicate. It is safe for concurrent use, and each
+// update goes to one reader.
+type Subscription struct {
+	client  *Client
+	room    string
+	options SubscribeOptions
+
+	// The client's lock guards the rest. cursor is after the last queued entry, and nil before it is known.
+	cursor    *Position
+	delivered Position
+	queue     []queued
+	roster    roster
+	changed   notifier
+	// isOpen is whether an edge has ever accepted it, and isFull whether it waits for the application.
+	isOpen, isFull bool
+	err            error
+}
+
+// Subscribe follows a room, and returns when the server has accepted that. ctx limits only this wait. options may be
+// nil. A client can have one subscription to each room.
+func (c *Client) Subscribe(ctx context.Context, room string, options *SubscribeOptions) (*Subscription, error) {
+	s := &Subscription{client: c, room: room, options: *cmp.Or(options, &SubscribeOptions{})}
+	if err := s.options.check(); err != nil {
+		return nil, err
+	}
+	s.options.Buffer = cmp.Or(s.options.Buffer, 1024)
+	if since := s.options.Since; since != nil {
+		s.cursor, s.delivered = Ptr(*since), *since
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.subscriptions[room] != nil {
+		return nil, ErrAlreadySubscribed.because("this client is already subscribed to %q", room)
+	}
+	c.subscriptions[room] = s
+	s.reconcile()
+	for !s.isOpen && s.err == nil {
+		if err := s.wait(ctx); err != nil {
+			s.end(err)
+			s.reconcile()
+			return nil, err
+		}
+	}
+	if !s.isOpen {
+		return nil, s.err
+	}
+	return s, nil
+}
+
+func (o *SubscribeOptions) check() error {
+	switch {
+	case o.Last < 0 || o.Buffer < 0:
+		return errors.New("tigerchat: Last and Buffer must not be negative")
+	case o.Last > 0 && (o.Since != nil || o.Thread != 0):
+		return errors.New("tigerchat: Last cannot be combined with Since or Thread")
+	case o.Verify && o.Thread != 0:
+		return errors.New("tigerchat: Verify needs every entry of the room, so it cannot be combined with Thread")
+	}
+	return nil
+}
+
+// wait releases the client's lock until the subscription may have changed.
+func (s *Subscription) wait(ctx context.Context) error {
+	changed := s.changed.wait()
+	s.client.mu.Unlock()
+	defer s.client.mu.Lock()
+	return s.client.wait(ctx, changed)
+}
+
+// Next waits for the next update. When the subscription has ended and its updates are read, it returns the cause, such
+// as [ErrNotMember] or [ErrClosed]. If ctx ends first, the subscription continues.
+func (s *Subscription) Next(ctx context.Context) (Update, error) {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	for {
+		if err := context.Cause(ctx); err != nil {
+			return nil, err
+		}
+		if update := s.roster.next(); update != nil {
+			return update, nil
+		}
+		if len(s.queue) > 0 {
+			return s.pop(), nil
+		}
+		if s.err != nil {
+			return nil, s.err
+		}
+		if err := s.wait(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (s *Subscription) pop() Update {
+	next := s.queue[0]
+	s.queue[0], s.queue, s.delivered = queued{}, s.queue[1:], next.after
+	if s.isFull && len(s.queue) <= s.options.Buffer/2 {
+		s.isFull = false
+		s.reconcile()
+	}
+	return next.update
+}
+
+// Updates yields the results of [Subscription.Next], up to and including the first error.
+func (s *Subscription) Updates(ctx context.Context) iter.Seq2[Update, error] {
+	return func(yield func(Update, error) bool) {
+		for {
+			if update, err := s.Next(ctx); !yield(update, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// Position returns the place after the last update that was read.
+func (s *Subscription) Position() Position {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	return s.delivered
+}
+
+// Signal sends a transient message, such as "typing", to the room's live subscribers. It is sent at most once, and
+// fails with [ErrNotSubscribed] while the subscription is interrupted.
+func (s *Subscription) Signal(ctx context.Context, body any) error {
+	conn, _ := s.client.current()
+	if conn == nil {
+		return ErrNotSubscribed.because("the client is not connected")
+	}
+	_, err := conn.roundTrip(ctx, conn.callSlots, "signal", object{"room": s.room, "body": body})
+	return err
+}
+
+// Close ends the subscription and drops its unread updates. The error is always nil.
+func (s *Subscription) Close() error {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	s.end(ErrClosed)
+	s.queue, s.roster = nil, roster{}
+	s.reconcile()
+	return nil
+}
+
+func (s *Subscription) reconcile() {
+	if conn := s.client.conn; conn != nil {
+		conn.reconcile(s.room)
+	}
+}
+
+func (s *Subscription) end(err error) {
+	if s.err == nil {
+		s.err = err
+		delete(s.client.subscriptions, s.room)
+		s.changed.notify()
+	}
+}
+
+func (s *Subscription) enqueue(update Update) {
+	s.queue = append(s.queue, queued{update, *cmp.Or(s.cursor, &Position{})})
+	// Before the subscription is open, nobody can read from it to make space.
+	s.isFull = s.isFull || s.isOpen && len(s.queue) >= s.options.Buffer
+	s.changed.notify()
+}
