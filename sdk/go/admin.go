@@ -98,7 +98,7 @@ func (t httpTransport) attempt(ctx context.Context, method string, members param
 	if err != nil && ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if refusal := (*Error)(nil); errors.As(err, &refusal) && refusal.mayHaveCommitted() {
+	if refusal, ok := errors.AsType[*Error](err); ok && refusal.mayHaveCommitted() {
 		t.edge.CompareAndSwap(edge, edge+1)
 	}
 	return result, err

@@ -126,7 +126,7 @@ func New(ctx context.Context, config Config) (*Client, error) {
 	c.API = API{transport: c}
 	c.ctx, c.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	c.outbox = newOutbox(c, stored)
-	c.spawn(c.run)
+	c.workers.Go(c.run)
 	return c, nil
 }
 
@@ -156,14 +156,6 @@ func (c *Client) Close() error {
 // fail closes the client because of an error that no retry can overcome.
 func (c *Client) fail(err error) { c.cancel(fmt.Errorf("%w: %w", ErrClosed, err)) }
 
-func (c *Client) spawn(work func()) {
-	c.workers.Add(1)
-	go func() {
-		defer c.workers.Done()
-		work()
-	}()
-}
-
 // State returns the current state of the connection.
 func (c *Client) State() State {
 	c.mu.Lock()
@@ -192,8 +184,8 @@ func (c *Client) States(ctx context.Context) iter.Seq[State] {
 }
 
 // InboxChanges yields the latest state of each room of the inbox that has changed, until the client is closed or ctx
-// ends. Each change goes to one reader. After a reconnect the server reports only rooms with unread messages, so call
-// [API.Inbox] again then.
+// ends. Each change goes to one reader, and those of up to 10,000 rooms wait for it. After a reconnect the server
+// reports only rooms with unread messages, so call [API.Inbox] again then.
 func (c *Client) InboxChanges(ctx context.Context) iter.Seq[InboxChange] {
 	return func(yield func(InboxChange) bool) {
 		for ctx.Err() == nil && c.ctx.Err() == nil {
@@ -254,11 +246,8 @@ func (c *Client) now(ctx context.Context) (time.Time, error) {
 }
 
 func (c *Client) attempt(ctx context.Context, method string, members params) (json.RawMessage, error) {
-	if err := context.Cause(ctx); err != nil {
-		return nil, err
-	}
 	conn, err := c.connection(ctx)
-	if err != nil {
+	if err := cmp.Or(err, context.Cause(ctx)); err != nil {
 		return nil, err
 	}
 	return conn.roundTrip(ctx, conn.callSlots, method, members)

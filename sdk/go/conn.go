@@ -22,6 +22,8 @@ const (
 	silenceGrace = 3 * time.Second
 	// closeGrace is how long the reader may still look for the edge's reason after a write has failed.
 	closeGrace = time.Second
+	// inboxChangesMax limits the rooms whose change waits for an application that may never ask for it.
+	inboxChangesMax = 10_000
 )
 
 type reply struct {
@@ -75,9 +77,13 @@ func dial(ctx context.Context, client *Client, edge string) (*conn, error) {
 		requests: map[uint64]request{}, rooms: map[string]*wireRoom{},
 	}
 	c.ctx, c.cancel = context.WithCancelCause(client.ctx)
-	c.loops.Add(2)
-	go c.read()
-	go c.write()
+	c.loops.Go(c.read)
+	c.loops.Go(c.write)
+	c.loops.Go(func() {
+		// Closing the socket stops a blocked read or write.
+		<-c.ctx.Done()
+		socket.CloseNow()
+	})
 	return c, nil
 }
 
@@ -165,12 +171,7 @@ func (c *conn) roundTrip(ctx context.Context, slots chan struct{}, method string
 	}
 }
 
-// write also closes the socket when the connection ends, which stops the reader.
 func (c *conn) write() {
-	defer c.loops.Done()
-	defer c.socket.CloseNow()
-	stop := context.AfterFunc(c.ctx, func() { c.socket.CloseNow() })
-	defer stop()
 	for {
 		select {
 		case <-c.wake:
@@ -192,7 +193,6 @@ func (c *conn) write() {
 }
 
 func (c *conn) read() {
-	defer c.loops.Done()
 	var err error
 	for err == nil {
 		var frame []byte
@@ -304,6 +304,9 @@ func (c *conn) onPush(push *push) error {
 		return ErrGoingAway.asError()
 	case push.RoomChanged != nil:
 		push.RoomChanged.Room = push.Room
+		if delete(c.client.inbox, push.Room); len(c.client.inbox) >= inboxChangesMax {
+			takeAny(c.client.inbox)
+		}
 		c.client.inbox[push.Room] = *push.RoomChanged
 		c.client.inboxChanged.notify()
 	default:

@@ -209,7 +209,8 @@ type outbox struct {
 
 func newOutbox(client *Client, stored []Message) *outbox {
 	o := &outbox{client: client, turn: make(chan struct{}, 1), lanes: map[string]*lane{}}
-	for _, message := range slices.SortedFunc(slices.Values(stored), func(a, b Message) int { return cmp.Compare(a.ID, b.ID) }) {
+	byID := func(a, b Message) int { return cmp.Compare(a.ID, b.ID) }
+	for _, message := range slices.SortedFunc(slices.Values(stored), byID) {
 		o.lastID = message.ID
 		o.recovered = append(o.recovered, o.add(message, message.Key != ""))
 	}
@@ -230,7 +231,7 @@ func (o *outbox) add(message Message, uncertain bool) *Pending {
 	if l == nil {
 		l = &lane{outbox: o, room: message.Room, window: o.client.config.Pipeline, wake: make(chan struct{}, 1)}
 		o.lanes[message.Room] = l
-		o.client.spawn(l.run)
+		o.client.workers.Go(l.run)
 	}
 	l.queue = append(l.queue, pending)
 	select {

@@ -177,11 +177,7 @@ func (c *Client) serve(conn *conn, edge string, keys *credentials) error {
 	c.mu.Unlock()
 
 	var refreshing sync.WaitGroup
-	refreshing.Add(1)
-	go func() {
-		defer refreshing.Done()
-		c.refresh(conn, keys)
-	}()
+	refreshing.Go(func() { c.refresh(conn, keys) })
 	conn.watch()
 	refreshing.Wait()
 	return context.Cause(conn.ctx)
@@ -201,7 +197,7 @@ func (c *Client) refresh(conn *conn, keys *credentials) {
 		if err == nil && json.Unmarshal(raw, &identity) == nil {
 			keys.accept(token, identity.ExpiresAt.Time().Sub(conn.now()), identity.ExpiresAt != 0)
 			pause, pauses = time.Until(keys.renewAt), backoff{}
-		} else if refusal := (*Error)(nil); errors.As(err, &refusal) {
+		} else if refusal, ok := errors.AsType[*Error](err); ok {
 			pause = max(pause, refusal.retryAfter())
 		}
 	}

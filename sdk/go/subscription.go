@@ -70,7 +70,8 @@ type SubscribeOptions struct {
 	// message. Sequence numbers then have gaps.
 	Thread uint64
 	// Verify checks each entry against the hash chain, and ends the subscription with [ErrChainBroken] in place of one
-	// that does not match. The first entry is taken on trust, unless it is the room's first or Since has a Chain.
+	// that does not match. An entry is taken on trust if its predecessor's chain value is unknown: after [Retention],
+	// and at the start, unless that is the room's start or Since has a Chain.
 	Verify bool
 	// Presence reports who is in the room.
 	Presence PresenceMode
@@ -111,7 +112,7 @@ func (c *Client) Subscribe(ctx context.Context, room string, options *SubscribeO
 	}
 	s.options.Buffer = cmp.Or(s.options.Buffer, 1024)
 	if since := s.options.Since; since != nil {
-		s.cursor, s.delivered = Ptr(*since), *since
+		s.cursor, s.delivered = new(*since), *since
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -133,7 +133,7 @@ type Room struct {
 	Chain string `json:"chain"`
 }
 
-// RoomSettings are the settings to give a room. A nil field changes nothing; see [Ptr].
+// RoomSettings are the settings to give a room. A nil field changes nothing: write Title: new("Team").
 type RoomSettings struct {
 	Title *string `json:"title,omitzero"`
 	// Meta is any JSON of up to 1 KiB. `null` removes it.
@@ -144,9 +144,6 @@ type RoomSettings struct {
 	// Immutable cannot be turned off again.
 	Immutable bool `json:"immutable,omitzero"`
 }
-
-// Ptr returns a pointer to value, for optional fields.
-func Ptr[T any](value T) *T { return &value }
 
 // NewRoom describes a room to create. It is private by default.
 type NewRoom struct {

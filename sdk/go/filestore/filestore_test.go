@@ -1,0 +1,49 @@
+package filestore
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"tigerchat"
+)
+
+func TestMessagesSurviveReopening(t *testing.T) {
+	ctx, path := t.Context(), filepath.Join(t.TempDir(), "outbox")
+	store, err := Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	kept := tigerchat.Message{ID: 2, Room: "r", Body: "{ \"a\": \"<é\u2028>\" }", Key: "new", ExpectSeq: new(uint64(0))}
+	err = errors.Join(
+		store.Put(ctx, tigerchat.Message{ID: 1}), store.Put(ctx, tigerchat.Message{ID: 2, Key: "old"}),
+		store.Put(ctx, kept), store.Delete(ctx, 1),
+	)
+	if _, second := Open(path); !errors.Is(second, ErrInUse) {
+		t.Errorf("a second Open gave %v", second)
+	}
+	if err := errors.Join(err, store.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if store, err = Open(path); err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	if loaded, err := store.Load(ctx); err != nil || !reflect.DeepEqual(loaded, []tigerchat.Message{kept}) {
+		t.Errorf("loaded %+v, %v", loaded, err)
+	}
+}
+
+func TestAnotherFileIsLeftAlone(t *testing.T) {
+	path, text := filepath.Join(t.TempDir(), "notes"), strings.Repeat("notes ", 5000)
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err := Open(path)
+	if after, _ := os.ReadFile(path); err == nil || string(after) != text {
+		t.Errorf("Open gave %v, and left %d bytes", err, len(after))
+	}
+}
