@@ -1,0 +1,156 @@
+import { Api, type CallOptions } from "./api.js";
+import { Calls, closedError, snapshot, timeoutError } from "./calls.js";
+import { verifyEvent } from "./chain.js";
+import { Connection, type ConnectionOptions, type ConnectionState } from "./connection.js";
+import { Emitter } from "./emitter.js";
+import { ClientError, refusal } from "./errors.js";
+import { Outbox, type OutboxChange } from "./outbox/outbox.js";
+import { memoryStore, type OutboxEntry, type OutboxStore } from "./outbox/store.js";
+import type { Committed, HistoryOptions, HistoryPage, Method, Params, PublishOptions, Result, RoomChange } from "./protocol.js";
+import { DEADLINE_MS } from "./retry.js";
+import { RoomSubscription, type Subscription } from "./subscription.js";
+import type { SubscribeOptions } from "./updates.js";
+
+const OUTBOX_LIMIT = 10_000;
+const DEFAULT_TENANT = 1;
+
+export interface ClientOptions extends ConnectionOptions {
+  /** Where pending messages are kept. By default, in memory only. */
+  store?: OutboxStore;
+  /** The most entries that the outbox accepts. The default is 10,000. */
+  outboxLimit?: number;
+  /**
+   * How many messages to one room may be unanswered at once. The default, 1, keeps their order in every case. More are
+   * faster and keep it across reconnects, but a message that is refused temporarily, as by a rate limit, may be overtaken.
+   */
+  pipeline?: number;
+  /** The time for a call or for the start of a subscription, with retries. The default is 30 s. The outbox has no deadline. */
+  deadlineMs?: number;
+}
+
+export interface ClientEvents {
+  state: ConnectionState;
+  /** Also reports the entries of an earlier run, which have no promise. */
+  outbox: OutboxChange;
+  /** The user's state in a room of their inbox has changed. */
+  room_changed: RoomChange;
+}
+
+/** A user's connection to a cluster. It connects at once, and reconnects until it is closed. */
+export class Client extends Api {
+  readonly #events = new Emitter<ClientEvents>();
+  readonly #connection: Connection;
+  readonly #calls: Calls;
+  readonly #outbox: Outbox;
+  readonly #subscriptions = new Map<string, RoomSubscription>();
+  readonly #deadline: number;
+  /** The tenant's id, if chains are verified. */
+  readonly #tenant: number | undefined;
+  #storeClosed?: Promise<void>;
+
+  constructor(options: ClientOptions) {
+    super();
+    const { verify, store = memoryStore(), outboxLimit = OUTBOX_LIMIT, pipeline = 1, deadlineMs = DEADLINE_MS } = options;
+    this.#tenant = verify === true ? DEFAULT_TENANT : verify ? verify.tenant : undefined;
+    for (const [name, value] of Object.entries({ outboxLimit, pipeline, deadlineMs, tenant: verify ? this.#tenant : 1 })) {
+      if (!(value! >= 1 && value! < 2 ** 31)) throw new ClientError("invalid_argument", `${name} must be a positive number below 2^31`);
+    }
+    if (!options.token) throw new ClientError("invalid_argument", "token must be a string or a function");
+    if (verify && !crypto.subtle) throw new ClientError("invalid_argument", "verify needs a page on HTTPS or localhost");
+    this.#deadline = deadlineMs;
+    this.#connection = new Connection(options);
+    this.#calls = new Calls(this.#connection, deadlineMs);
+    const onChange = (change: OutboxChange): void => this.#events.emit("outbox", change);
+    this.#outbox = new Outbox(this.#connection, this.#calls, { store, limit: outboxLimit, pipeline, onChange });
+    this.#connection.on("state", (state) => this.#onState(state));
+    this.#connection.on("push", (push) => {
+      const { room = "", room_changed } = push;
+      if (room_changed) this.#events.emit("room_changed", { ...room_changed, room });
+      else this.#subscriptions.get(room)?.feed.onPush(push);
+    });
+  }
+
+  get state(): ConnectionState {
+    return this.#connection.state;
+  }
+
+  /** The outbox's entries, oldest first. */
+  get pending(): OutboxEntry[] {
+    return this.#outbox.entries;
+  }
+
+  /** Adds a listener, and returns a function that removes it. */
+  on<Name extends keyof ClientEvents>(name: Name, listener: (value: ClientEvents[Name]) => void): () => void {
+    return this.#events.on(name, listener);
+  }
+
+  /**
+   * Sends a message through the outbox, and resolves when it is committed, however long that takes. `onQueued` is
+   * called when it is in the store.
+   */
+  publish(room: string, body: unknown, options: PublishOptions & { onQueued?: (entry: OutboxEntry) => void } = {}): Promise<Committed> {
+    const { parent, expect_seq, onQueued } = options;
+    return this.#outbox.add("publish", { room, body, parent, expect_seq }, onQueued);
+  }
+
+  /** Resolves when the outbox is empty, including what an earlier run has left in the store. */
+  flush(): Promise<void> {
+    return this.#outbox.flush();
+  }
+
+  /** Subscribes to a room. A client has at most one subscription to each room. */
+  async subscribe(room: string, options: SubscribeOptions = {}): Promise<Subscription> {
+    if (options.since && !/^\d+$/.test(String(options.since.seq))) throw new ClientError("invalid_argument", "since.seq must be a whole number");
+    for (let old; (old = this.#subscriptions.get(room)); await old.released) {
+      if (!old.feed.stopped) throw refusal("already_subscribed", `this client is already subscribed to ${room}`);
+    }
+    if (this.state.status === "closed") throw closedError(this.state.error);
+    const subscription = new RoomSubscription(this.#connection, room, snapshot(options), this.#tenant);
+    this.#subscriptions.set(room, subscription);
+    void subscription.released.then(() => this.#subscriptions.delete(room));
+    const timer = setTimeout(() => subscription.fail(timeoutError("subscribe", this.#connection)), this.#deadline);
+    subscription.feed.setPaused(false);
+    await subscription.started.finally(() => clearTimeout(timer));
+    return subscription;
+  }
+
+  /** Tells a room's current subscribers something that is not stored, such as typing. It is sent at most once, and only while subscribed. */
+  async signal(room: string, body: unknown): Promise<void> {
+    if (!this.#connection.link) throw new ClientError("connection_lost", "a signal is not sent without a connection");
+    await this.call("signal", { room, body });
+  }
+
+  /** With `verify`, a page of a whole room without `current` is verified from its second entry on. */
+  override async history(room: string, options: HistoryOptions = {}): Promise<HistoryPage> {
+    const page = await super.history(room, options);
+    const tenant = this.#tenant;
+    if (tenant !== undefined && !options.current && options.thread === undefined) {
+      await Promise.all(page.messages.map((event, index) => verifyEvent(tenant, room, event, page.messages[index - 1]?.chain)));
+    }
+    return page;
+  }
+
+  call<M extends Method>(method: M, params: Params<M>, options?: CallOptions): Promise<Result<M>> {
+    return this.#calls.call(method, params, options);
+  }
+
+  /** Disconnects at once. Pending messages stay in the store, and their promises reject: call `flush` first to wait for them. */
+  async close(): Promise<void> {
+    this.#connection.close();
+    await this.#storeClosed;
+  }
+
+  protected write<M extends "edit" | "react" | "erase">(method: M, params: Params<M>): Promise<Committed> {
+    return this.#outbox.add(method, params);
+  }
+
+  #onState(state: ConnectionState): void {
+    for (const subscription of this.#subscriptions.values()) {
+      if (state.status === "closed") subscription.fail(state.error);
+      subscription.feed.onStateChange();
+    }
+    // A store that fails to close has lost nothing, and the client may have closed by itself, with no caller to tell.
+    if (state.status === "closed") this.#storeClosed = this.#outbox.closeStore().catch(() => {});
+    this.#events.emit("state", state);
+  }
+}

@@ -1,0 +1,233 @@
+// The series of links of one client: login, token renewal, floors, the server's clock, and reconnects.
+import { Emitter } from "./emitter.js";
+import { endpoints, onWake } from "./environment.js";
+import { ClientError, isError, isTemporary, ServerError, TigerChatError } from "./errors.js";
+import { Link, type OpenSocket, openStandardSocket, TICK_MS } from "./link.js";
+import type { Identity, Op, Push, Session } from "./protocol.js";
+import { backoff, retryDelay } from "./retry.js";
+
+export type ConnectionState =
+  /** The first attempt is in progress. */
+  | { status: "connecting" }
+  | { status: "connected"; user: string; edge: string }
+  /** `error` ended the last connection or attempt. */
+  | { status: "reconnecting"; error: TigerChatError }
+  /** Final. It has an `error` unless the application closed the client. */
+  | { status: "closed"; error?: TigerChatError };
+
+export interface ConnectionOptions {
+  /** The address of an edge, such as `https://chat.example.com`, or those of several. */
+  url: string | string[];
+  /** A token, or a function that gets a fresh one. It is called for each connection, and before each expiry. */
+  token: string | (() => string | Promise<string>);
+  /** With a server token: the user to connect as. */
+  as?: string;
+  /** Verifies hash chains. `true` is for the default tenant; for another, give its id. */
+  verify?: boolean | { tenant: number };
+  /** Replaces the platform's WebSocket. */
+  socket?: OpenSocket;
+}
+
+/** A token callback that has not returned after this many ticks has failed. */
+const TOKEN_TICKS = 12;
+/** The client gives up when this many fresh tokens in a row have already expired. */
+const EXPIRED_TOKENS_MAX = 3;
+/** The part of a token's remaining life after which it is renewed, and the least lead: a hidden tab's timers run once a minute. */
+const RENEW_AFTER = 0.75;
+const RENEW_LEAD_MS = 90_000;
+const RENEW_PAUSE_MS = 250;
+
+export class Connection extends Emitter<{ state: ConnectionState; push: Push }> {
+  state: ConnectionState = { status: "connecting" };
+  /** The link, while it is logged in. */
+  link?: Link;
+  readonly #options: ConnectionOptions;
+  readonly #urls: string[];
+  readonly #stopTicks: () => void;
+  readonly #stopWake: () => void;
+  #edge: number;
+  /** The link, also during its handshake. */
+  #current?: Link;
+  #failures = 0;
+  #renewFailures = 0;
+  #expiredTokens = 0;
+  #user?: string;
+  #cluster?: string;
+  #floors: Record<string, string> = {};
+  #clockOffset = 0;
+  #retryTimer?: ReturnType<typeof setTimeout>;
+  #renewTimer?: ReturnType<typeof setTimeout>;
+  #renewAt = Infinity;
+  /** The wait that `going_away` or a refusal asked for. */
+  #nextDelay?: number;
+  #tokenRequest?: { ticks: number; fail(error: Error): void };
+
+  constructor(options: ConnectionOptions) {
+    super();
+    this.#options = options;
+    this.#urls = endpoints(options.url, "ws");
+    this.#edge = Math.floor(Math.random() * this.#urls.length);
+    const ticker = setInterval(() => this.#tick(), TICK_MS);
+    this.#stopTicks = () => clearInterval(ticker);
+    this.#stopWake = onWake(() => this.#wake());
+    // Deferred, so that the caller can add listeners first.
+    queueMicrotask(() => this.#attempt());
+  }
+
+  /** The server's time in Unix milliseconds. It is valid while connected, and does not depend on the device's clock. */
+  now(): number {
+    return this.#clockOffset + performance.now();
+  }
+
+  close(error?: TigerChatError): void {
+    if (this.state.status === "closed") return;
+    this.#stopTicks();
+    this.#stopWake();
+    clearTimeout(this.#retryTimer);
+    this.link = undefined;
+    this.#setState(error ? { status: "closed", error } : { status: "closed" });
+    this.#current?.drop("was closed");
+  }
+
+  #setState(state: ConnectionState): void {
+    this.emit("state", (this.state = state));
+  }
+
+  #requestToken(onToken: (token: string) => void, onError: (error: TigerChatError) => void): void {
+    const finish = (action: () => void): void => {
+      if (this.#tokenRequest !== request || this.state.status === "closed") return;
+      this.#tokenRequest = undefined;
+      action();
+    };
+    const fail = (cause: unknown): void => finish(() => onError(new ClientError("connection_lost", "the token callback failed", cause)));
+    const request = (this.#tokenRequest = { ticks: 0, fail });
+    const { token } = this.#options;
+    new Promise<unknown>((resolve) => resolve(typeof token === "function" ? token() : token)).then(
+      (value) => (typeof value === "string" ? finish(() => onToken(value)) : fail(new TypeError("it did not return a string"))),
+      fail,
+    );
+  }
+
+  #attempt(): void {
+    clearTimeout(this.#retryTimer);
+    this.#retryTimer = undefined;
+    if (this.state.status === "closed") return;
+    this.#requestToken((token) => this.#open(token), (error) => this.#retry(error));
+  }
+
+  #open(token: string): void {
+    const edge = this.#urls[this.#edge++ % this.#urls.length]!;
+    try {
+      const link: Link = (this.#current = new Link(edge, this.#options.socket ?? openStandardSocket, Boolean(this.#options.verify), {
+        open: () => this.#login(link, edge, token),
+        frame: (position) => this.#onFrame(position),
+        push: (push) => this.#onPush(link, push),
+        close: (code, error) => this.#onClose(code, error),
+      }));
+    } catch (cause) {
+      this.close(new ClientError("invalid_argument", `cannot open a WebSocket to ${edge}`, cause));
+    }
+  }
+
+  #login(link: Link, edge: string, token: string): void {
+    const params = { token, as: this.#options.as, cluster: this.#cluster, floors: this.#cluster && this.#floors };
+    link.send<Session>("connect", params, (session) => {
+      if (link !== this.#current) return;
+      if (session instanceof TigerChatError) return this.#onRefused(link, session);
+      if (session.user !== (this.#user ??= session.user)) {
+        return this.close(new ClientError("invalid_argument", "the token callback returned a token of another user"));
+      }
+      link.session = session;
+      this.link = link;
+      this.#cluster = session.cluster;
+      this.#clockOffset = Number(session.server_time) - performance.now();
+      this.#failures = this.#expiredTokens = 0;
+      this.#planRenewal(session);
+      this.#setState({ status: "connected", user: session.user, edge });
+    });
+  }
+
+  #onRefused(link: Link, error: TigerChatError): void {
+    if (isError(error, "cluster_replaced")) {
+      this.#cluster = undefined;
+      this.#floors = {};
+    } else if (!isTemporary(error) && !(isError(error, "token_expired") && ++this.#expiredTokens < EXPIRED_TOKENS_MAX)) {
+      return this.close(error);
+    }
+    if (error instanceof ServerError && error.temporary) this.#nextDelay = retryDelay(error, 0) + backoff(this.#failures);
+    link.drop("was refused", 0, error);
+  }
+
+  #onClose(code: number, error: TigerChatError): void {
+    this.#current = this.link = this.#tokenRequest = undefined;
+    this.#renewAt = Infinity;
+    clearTimeout(this.#renewTimer);
+    if (code >= 3500 && code < 4000) this.close(error);
+    else if (this.state.status !== "closed") this.#retry(error);
+  }
+
+  #retry(error: TigerChatError): void {
+    const asked = error instanceof ServerError ? (error.details.retry_after_ms ?? 0) : 0;
+    const delay = this.#nextDelay ?? asked + backoff(this.#failures);
+    this.#failures++;
+    this.#nextDelay = undefined;
+    this.#retryTimer = setTimeout(() => this.#attempt(), delay);
+    this.#setState({ status: "reconnecting", error });
+  }
+
+  #onFrame({ op, shard = 1 }: Partial<Op> = {}): void {
+    if (op !== undefined) {
+      const floor = this.#floors[shard] ?? "";
+      if (op.length > floor.length || (op.length === floor.length && op > floor)) this.#floors[shard] = op;
+    }
+    // Frames arrive on time when timers do not.
+    if (this.now() >= this.#renewAt) this.#renew();
+  }
+
+  #onPush(link: Link, push: Push): void {
+    if (!push.going_away) return this.emit("push", push);
+    this.#nextDelay = push.going_away.delay_ms + Math.random() * push.going_away.jitter_ms;
+    link.drop("is going away");
+  }
+
+  #planRenewal({ expires_at }: Identity): void {
+    if (expires_at === undefined || typeof this.#options.token === "string") return;
+    const left = Number(expires_at) - this.now();
+    this.#renewIn(Math.max(left / 2, Math.min(left * RENEW_AFTER, left - RENEW_LEAD_MS)));
+  }
+
+  #renewIn(delay: number): void {
+    const wait = Math.max(delay, RENEW_PAUSE_MS);
+    this.#renewAt = this.now() + wait;
+    // A longer delay overflows the timer, which then fires at once.
+    this.#renewTimer = setTimeout(() => this.#renew(), Math.min(wait, 2 ** 31 - 1));
+  }
+
+  /** A failure leaves the old token in force. If that expires, the edge closes the connection and the client reconnects. */
+  #renew(): void {
+    const { link } = this;
+    this.#renewAt = Infinity;
+    clearTimeout(this.#renewTimer);
+    if (!link) return;
+    const onOutcome = (outcome: Identity | TigerChatError): void => {
+      if (link !== this.link) return;
+      if (outcome instanceof TigerChatError) this.#renewIn(retryDelay(outcome, this.#renewFailures++));
+      else {
+        this.#renewFailures = 0;
+        this.#planRenewal(outcome);
+      }
+    };
+    this.#requestToken((token) => link.send("refresh", { token }, onOutcome), onOutcome);
+  }
+
+  #tick(): void {
+    if (this.#tokenRequest && ++this.#tokenRequest.ticks > TOKEN_TICKS) this.#tokenRequest.fail(new Error("it took too long"));
+    this.#current?.tick();
+  }
+
+  /** The page is visible or online again: its socket may be dead, or its backoff needlessly long. */
+  #wake(): void {
+    if (this.#retryTimer === undefined) this.link?.probe();
+    else this.#attempt();
+  }
+}

@@ -1,0 +1,26 @@
+import { ClientError } from "./errors.js";
+
+/** The URLs of one route on each edge. An address may have a path prefix, and may already end with `/v1/ws`. */
+export function endpoints(addresses: string | string[], route: "ws" | "rpc"): string[] {
+  const list = [addresses].flat();
+  if (list.length === 0) throw new ClientError("invalid_argument", "url must name at least one edge");
+  return list.map((address) => {
+    const parts = /^(?:http|ws)(s?:\/\/[^/?#@\s]+(?:\/[^?#\s]*?)??)(?:\/v1\/ws)?\/?$/.exec(address);
+    if (!parts) {
+      throw new ClientError("invalid_argument", "url must begin with http://, https://, ws:// or wss://, and have no password, query or fragment");
+    }
+    return `${route === "ws" ? "ws" : "http"}${parts[1]}/v1/${route}`;
+  });
+}
+
+/** Calls `listener` when a page becomes visible, is unfrozen or goes online. Returns a function that stops that. */
+export function onWake(listener: () => void): () => void {
+  const stop = new AbortController();
+  if (typeof document !== "undefined") {
+    const wake = (): unknown => document.hidden || listener();
+    document.addEventListener("visibilitychange", wake, stop);
+    document.addEventListener("resume", listener, stop);
+    addEventListener("online", listener, stop);
+  }
+  return () => stop.abort();
+}

@@ -1,0 +1,81 @@
+import { ErrorCode, type ErrorName } from "./error-codes.js";
+
+/** An error as the server sends it. */
+export interface WireError {
+  code: number;
+  name: string;
+  temporary?: boolean;
+  message?: string;
+  action?: string;
+  retry_after_ms?: number;
+  seq?: string;
+  member?: string;
+  committed?: boolean;
+}
+
+/** The base of every error of this package. */
+export class TigerChatError extends Error {}
+
+/** A refusal by the server. Compare `code` with {@link ErrorCode}, or call {@link isError}. */
+export class ServerError extends TigerChatError {
+  override readonly name = "ServerError";
+  readonly code: number;
+  /** The name of `code`. A newer server may send one that is not listed. */
+  readonly reason: ErrorName | (string & {});
+  readonly temporary: boolean;
+  /** The error as it arrived, with members such as `action`, `seq` and `retry_after_ms`. */
+  readonly details: WireError;
+
+  constructor(details: WireError) {
+    super(`${details.message ?? details.name} (${details.code})`);
+    this.code = details.code;
+    this.reason = details.name;
+    this.temporary = details.temporary ?? false;
+    this.details = details;
+  }
+}
+
+export type ClientErrorReason =
+  /** The client was closed. A message that was in the outbox stays in its store. */
+  | "closed"
+  /** The connection failed or was lost. The command may have been executed. */
+  | "connection_lost"
+  /** The deadline passed; `cause` is the last failure. The command may have been executed. */
+  | "timeout"
+  /** The outbox, or the list of unanswered calls, is at its limit. Nothing was sent. */
+  | "queue_full"
+  /** The outbox's store failed. */
+  | "store_failed"
+  /** Nothing can tell any more whether the message was committed. It is not sent again. */
+  | "outcome_unknown"
+  /** An entry does not match its chain value. */
+  | "chain_mismatch"
+  /** A webhook is not authentic, or too old. */
+  | "webhook_invalid"
+  | "invalid_argument";
+
+/** A failure that the SDK found by itself. */
+export class ClientError extends TigerChatError {
+  override readonly name = "ClientError";
+  readonly reason: ClientErrorReason;
+
+  constructor(reason: ClientErrorReason, message: string, cause?: unknown) {
+    super(cause instanceof Error ? `${message}: ${cause.message}` : message, cause === undefined ? {} : { cause });
+    this.reason = reason;
+  }
+}
+
+/** Whether `error` is the server's error of this name. */
+export function isError<Name extends ErrorName>(error: unknown, name: Name): error is ServerError & { reason: Name } {
+  return error instanceof ServerError && error.code === ErrorCode[name];
+}
+
+/** Whether the same command may succeed later. */
+export function isTemporary(error: TigerChatError): boolean {
+  return error instanceof ServerError ? error.temporary : error instanceof ClientError && error.reason === "connection_lost";
+}
+
+/** An error of the registry for a condition that the SDK sees before the server would. */
+export function refusal(name: ErrorName, message: string): ServerError {
+  return new ServerError({ code: ErrorCode[name], name, message });
+}

@@ -1,0 +1,13 @@
+export type { CallOptions } from "./api.js";
+export { Client, type ClientEvents, type ClientOptions } from "./client.js";
+export type { ConnectionState } from "./connection.js";
+export { ErrorCode, type ErrorName } from "./error-codes.js";
+export { ClientError, type ClientErrorReason, isError, ServerError, TigerChatError, type WireError } from "./errors.js";
+export type { OpenSocket, Socket, SocketEvents } from "./link.js";
+export { browserStore } from "./outbox/browser-store.js";
+export type { OutboxChange } from "./outbox/outbox.js";
+export { memoryStore, type OutboxEntry, type OutboxStore } from "./outbox/store.js";
+export type { Presence } from "./presence.js";
+export * from "./protocol.js";
+export type { Subscription } from "./subscription.js";
+export type { Discontinuity, Position, SubscribeOptions, Update } from "./updates.js";

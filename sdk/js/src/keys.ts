@@ -1,0 +1,34 @@
+const KEYED = new Set(["publish", "edit", "react", "erase", "room_create", "room_update", "member_set", "member_remove"]);
+
+export function toHex(bytes: Uint8Array): string {
+  let hex = "";
+  for (const byte of bytes) hex += (byte < 16 ? "0" : "") + byte.toString(16);
+  return hex;
+}
+
+// One call of the generator costs as much as the rest of a publish, so it fills a pool.
+const pool = new Uint8Array(1000);
+let used = pool.length;
+
+/** A UUIDv7 in 32 hexadecimal digits, for a time in Unix milliseconds. */
+export function makeKey(now: number): string {
+  if (used === pool.length) {
+    crypto.getRandomValues(pool);
+    used = 0;
+  }
+  const random = pool.subarray(used, (used += 10));
+  random[0] = 0x70 | (random[0]! & 0x0f);
+  random[2] = 0x80 | (random[2]! & 0x3f);
+  return Math.floor(now).toString(16).padStart(12, "0") + toHex(random);
+}
+
+/** The Unix milliseconds of a key from {@link makeKey}. */
+export function keyTime(key: string): number {
+  return parseInt(key.slice(0, 12), 16);
+}
+
+/** Adds a key if the method takes one and the caller gave none. */
+export function withKey(method: string, params: object, now: number): object {
+  const { key, idempotency_key } = params as { key?: string; idempotency_key?: string };
+  return KEYED.has(method) && (key ?? idempotency_key) === undefined ? { ...params, key: makeKey(now) } : params;
+}

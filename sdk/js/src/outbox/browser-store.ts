@@ -1,0 +1,77 @@
+import type { OutboxEntry, OutboxStore } from "./store.js";
+
+/** The number of removed entries whose keys are kept for tabs that still hold them. */
+const DONE_MAX = 10_000;
+
+type Done = Pick<OutboxEntry, "id" | "key">;
+
+/**
+ * An outbox in IndexedDB. Use one `name` for each user.
+ *
+ * Tabs may share it. A new tab sends all that it finds, also what another tab is sending. That is safe, because a
+ * transaction decides each entry's key, and the server commits a key once. No tab holds a lock, so a frozen one blocks nothing.
+ */
+export function browserStore(name: string): OutboxStore {
+  let database: Promise<IDBDatabase> | undefined;
+
+  const open = (): Promise<IDBDatabase> =>
+    new Promise((resolve, reject) => {
+      const request = indexedDB.open(`tigerchat-outbox:${name}`);
+      request.onupgradeneeded = () => {
+        for (const table of ["pending", "done"]) request.result.createObjectStore(table, { autoIncrement: true }).createIndex("id", "id");
+      };
+      request.onsuccess = () => {
+        // The browser may close it, for example when the user clears the site's data.
+        request.result.onclose = () => (database = undefined);
+        resolve(request.result);
+      };
+      request.onerror = () => reject(request.error ?? new Error("IndexedDB is not available"));
+    });
+
+  /** Runs `work` in a transaction, and resolves with what it has passed to `give` once that has committed. */
+  async function transact<T>(work: (pending: IDBObjectStore, done: IDBObjectStore, give: (value: T) => void) => void): Promise<T> {
+    const transaction = (await (database ??= open())).transaction(["pending", "done"], "readwrite", { durability: "strict" });
+    return new Promise((resolve, reject) => {
+      let result: T;
+      transaction.oncomplete = () => resolve(result);
+      transaction.onabort = () => reject(transaction.error ?? new Error("the transaction was aborted"));
+      work(transaction.objectStore("pending"), transaction.objectStore("done"), (value) => (result = value));
+    });
+  }
+
+  return {
+    load: () => transact((pending, _done, give) => then(pending.getAll() as IDBRequest<OutboxEntry[]>, give)),
+
+    add: (entry) => transact((pending) => pending.add(entry)),
+
+    swapKey: (id, expected, key) =>
+      transact((pending, done, give) => {
+        then(pending.index("id").openCursor(id), (cursor) => {
+          if (!cursor) return then(done.index("id").get(id) as IDBRequest<Done | undefined>, (last) => give(last?.key));
+          const entry = cursor.value as OutboxEntry;
+          if (entry.key !== expected) return give(entry.key);
+          cursor.update({ ...entry, key });
+          give(key);
+        });
+      }),
+
+    remove: (id) =>
+      transact((pending, done) => {
+        then(pending.index("id").openCursor(id), (cursor) => {
+          if (!cursor) return;
+          const last: Done = { id, key: (cursor.value as OutboxEntry).key };
+          cursor.delete();
+          then(done.add(last), (count) => done.delete(IDBKeyRange.upperBound(Number(count) - DONE_MAX)));
+        });
+      }),
+
+    close: async () => {
+      (await database)?.close();
+      database = undefined;
+    },
+  };
+}
+
+function then<T>(request: IDBRequest<T>, next: (result: T) => unknown): void {
+  request.onsuccess = () => next(request.result);
+}

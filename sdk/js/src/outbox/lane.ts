@@ -1,0 +1,135 @@
+// The outbox's entries for one room, sent in order.
+import type { Calls } from "../calls.js";
+import type { Connection } from "../connection.js";
+import { ClientError, isError, isTemporary, type ServerError, TigerChatError } from "../errors.js";
+import type { Link } from "../link.js";
+import type { Committed, HistoryPage } from "../protocol.js";
+import { backoff, retryDelay } from "../retry.js";
+import { searchKey } from "./key-search.js";
+import type { OutboxEntry } from "./store.js";
+
+/** An entry fails when this many of its keys were refused for their time. */
+const REKEYS_MAX = 5;
+
+export interface Item {
+  entry: OutboxEntry;
+  stored: boolean;
+  /** The refusal of its key as too old or too new, until it has another. */
+  refused?: ServerError;
+  rekeys: number;
+  /** Absent for an entry of an earlier run. */
+  settle?: (outcome: Committed | TigerChatError) => void;
+}
+
+export interface LaneContext {
+  connection: Connection;
+  calls: Calls;
+  pipeline: number;
+  swapKey: (entry: OutboxEntry) => Promise<string | undefined>;
+  finish: (item: Item, outcome: Committed | TigerChatError) => void;
+}
+
+export class Lane {
+  readonly items = new Set<Item>();
+  readonly #context: LaneContext;
+  #inFlight = 0;
+  /** The next item to send, and the rest. It is dropped after a failure, so that sending restarts from the oldest. */
+  #cursor?: { next?: Item; rest: Iterator<Item, undefined> };
+  #last?: Item;
+  /** A key is being stored or searched for. */
+  #busy = false;
+  #failures = 0;
+  #pause?: ReturnType<typeof setTimeout>;
+
+  constructor(context: LaneContext) {
+    this.#context = context;
+  }
+
+  stop(): void {
+    clearTimeout(this.#pause);
+  }
+
+  pump(): void {
+    const { link } = this.#context.connection;
+    if (!link || this.#busy || this.#pause !== undefined) return;
+    if (this.#inFlight === 0) this.#cursor = { rest: this.items.values() };
+    const cursor = this.#cursor;
+    // The size check keeps the iterator from ending: it must still see items that are added later.
+    while (cursor && this.#inFlight < Math.min(this.#context.pipeline, this.items.size)) {
+      const item = cursor.next && this.items.has(cursor.next) ? cursor.next : cursor.rest.next().value;
+      cursor.next = item;
+      if (!item?.stored) return;
+      if (item.refused || item.entry.key === undefined) return void this.#renewKey(item, link);
+      // The edge reads before it commits an edit, reaction or erasure, so a later command could overtake it.
+      if (this.#inFlight > 0 && (item.entry.method !== "publish" || this.#last?.entry.method !== "publish")) return;
+      cursor.next = undefined;
+      this.#send(item, link);
+    }
+  }
+
+  #send(item: Item, link: Link): void {
+    const { method, params, key } = item.entry;
+    this.#inFlight++;
+    this.#last = item;
+    link.send<Committed>(method, { ...params, key }, (outcome) => {
+      this.#inFlight--;
+      if (!(outcome instanceof TigerChatError)) {
+        this.#failures = 0;
+        return this.#context.finish(item, outcome);
+      }
+      if (isError(outcome, "key_too_old") || isError(outcome, "key_from_future")) item.refused = outcome;
+      else if (!isTemporary(outcome)) return this.#context.finish(item, outcome);
+      else if (link === this.#context.connection.link) this.#wait(retryDelay(outcome, this.#failures++));
+      this.#cursor = undefined;
+      this.pump();
+    });
+  }
+
+  #wait(delay: number): void {
+    if (this.items.size === 0) return;
+    this.#pause ??= setTimeout(() => {
+      this.#pause = undefined;
+      this.pump();
+    }, delay);
+  }
+
+  /** Gives the item its first key, or a new one if it is certain that the old one was never committed. */
+  async #renewKey(item: Item, link: Link): Promise<void> {
+    const { connection, finish } = this.#context;
+    this.#busy = true;
+    try {
+      const found = item.refused ? await this.#search(item, item.refused, link) : "absent";
+      if (found === "unknown") finish(item, unknownOutcome(item.refused));
+      else if (found !== "absent") finish(item, found);
+      else if (item.refused && item.rekeys >= REKEYS_MAX) finish(item, item.refused);
+      else if (connection.link) await this.#swapKey(item, link);
+    } catch (error) {
+      // A timeout or a failed store may pass. A refusal of the search will not.
+      if (error instanceof ClientError || isError(error, "position_gone")) this.#wait(backoff(this.#failures++));
+      else finish(item, unknownOutcome(error));
+    }
+    this.#busy = false;
+    this.pump();
+  }
+
+  async #search({ entry }: Item, refusal: ServerError, link: Link): Promise<Committed | "absent" | "unknown"> {
+    if (refusal.details.committed === false) return "absent";
+    const { room } = entry.params;
+    const history = (options: object): Promise<HistoryPage> => this.#context.calls.call("history", { ...options, room });
+    return searchKey(history, entry.key!, link.session!.user);
+  }
+
+  async #swapKey(item: Item, link: Link): Promise<void> {
+    // A fresh key was refused too, so the estimate of the server's time is wrong, as after a device's sleep.
+    if (item.refused && item.rekeys++ % 2 === 1) return link.drop("must read the server's time again");
+    const key = await this.#context.swapKey(item.entry);
+    // Another tab has finished the entry with the refused key, or so long ago that its key is forgotten.
+    if (key === undefined || key === item.entry.key) return this.#context.finish(item, unknownOutcome(item.refused));
+    item.entry.key = key;
+    item.refused = undefined;
+  }
+}
+
+function unknownOutcome(cause: unknown): ClientError {
+  return new ClientError("outcome_unknown", "it can no longer be determined whether this was committed", cause);
+}

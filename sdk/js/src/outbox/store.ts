@@ -1,0 +1,38 @@
+import type { Params } from "../protocol.js";
+
+export type WriteMethod = "publish" | "edit" | "react" | "erase";
+
+/** A command that waits for its outcome. It is plain JSON. */
+export type OutboxEntry = {
+  /** Identifies the entry in its store. Unlike `key`, it never changes. */
+  id: string;
+  /** The key of the committed event. It is absent until the client knows the server's time. */
+  key?: string;
+  /** The author, if the client had connected by then. No client of another user sends the entry. */
+  user?: string;
+} & { [M in WriteMethod]: { method: M; params: Params<M> } }[WriteMethod];
+
+/** Keeps the outbox across restarts. Operations must take effect in the order of their calls. */
+export interface OutboxStore {
+  /** The entries, oldest first. Called once, before any other method. */
+  load(): Promise<OutboxEntry[]>;
+  /** Resolves when the entry is durable. */
+  add(entry: OutboxEntry): Promise<void>;
+  /**
+   * Durably replaces the entry's key with `key` if it still is `expected`, and returns the key that it then has. Where clients
+   * share a store this must be atomic, and return the last key of a removed entry, or undefined if that is forgotten.
+   */
+  swapKey(id: string, expected: string | undefined, key: string): Promise<string | undefined>;
+  remove(id: string): Promise<void>;
+  close?(): Promise<void>;
+}
+
+/** The default store. It keeps nothing, so pending messages end with the client. */
+export function memoryStore(): OutboxStore {
+  return {
+    load: () => Promise.resolve([]),
+    add: () => Promise.resolve(),
+    swapKey: (_id, _expected, key) => Promise.resolve(key),
+    remove: () => Promise.resolve(),
+  };
+}

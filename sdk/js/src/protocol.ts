@@ -1,0 +1,237 @@
+// The client protocol's types. Members have the names and forms of the wire, so docs/clients/ describes them.
+
+/** A 64-bit number, which the server writes in decimal digits. */
+export type U64 = string;
+/** A 64-bit number as a parameter. */
+export type U64Like = string | number;
+export type Json = null | boolean | number | string | Json[] | { [member: string]: Json };
+
+export type RoomKind = "open" | "private" | "direct";
+export type Role = "banned" | "reader" | "member" | "moderator" | "owner";
+
+/** The kinds of a room's entries. Skip those that you do not know. */
+export const Kind = { message: 1, erasure: 2, edit: 3, reaction: 4, member: 5, room: 6 } as const;
+
+/** A position in a shard's log. */
+export interface Op {
+  op: U64;
+  shard: number;
+}
+
+/** An entry of a room: a message, or a change. */
+export interface RoomEvent extends Op {
+  seq: U64;
+  epoch: U64;
+  index: number;
+  /** Unix nanoseconds. */
+  time: U64;
+  author: string;
+  key: string;
+  /** One of {@link Kind}. */
+  kind: number;
+  chain: string;
+  content_type: string;
+  /** Absent if the entry is erased. Any user can publish any JSON, so check its shape. */
+  body?: Json;
+  salt?: string;
+  erased?: true;
+  /** For an erased entry, the hash of its salt and body. */
+  content?: string;
+  /** The message that this entry replies to, edits or reacts to. */
+  parent?: U64;
+  thread_seq?: U64;
+  /** In history only. */
+  replies?: U64;
+  last_reply?: U64;
+  /** In history with `current` only. */
+  edited?: { seq: U64; time: U64 };
+  reactions?: { emoji: string; count: number; own?: boolean }[];
+  /** Set by the SDK if it has computed the same chain value from this entry and the one before it. */
+  verified?: true;
+}
+
+/** Where an entry was committed. */
+export interface Committed extends Op {
+  seq: U64;
+  epoch: U64;
+  index: number;
+  time: U64;
+  chain: string;
+  /** It had been committed before, by an earlier attempt. */
+  duplicate: boolean;
+}
+
+export interface Identity {
+  user: string;
+  /** Unix milliseconds, if the token expires. */
+  expires_at?: U64;
+}
+
+export interface Session extends Identity {
+  session: U64;
+  cluster: string;
+  ping_ms: number;
+  server_time: U64;
+  limits: { frame: number; body: number; inflight: number; questions: number; rooms: number };
+}
+
+export interface ReadOptions {
+  consistency?: "local" | "linearizable";
+  floor?: U64Like;
+  floors?: Record<string, U64Like>;
+}
+
+export interface HistoryOptions extends ReadOptions {
+  limit?: number;
+  thread?: U64Like;
+  /** Only messages, each with its latest body and its reactions. */
+  current?: boolean;
+  from?: U64Like;
+  before?: U64Like;
+  around?: U64Like;
+  since_time?: U64Like;
+  until_time?: U64Like;
+}
+
+export interface HistoryPage extends Op {
+  epoch: U64;
+  first: U64;
+  head: U64;
+  chain: string;
+  older: boolean;
+  newer: boolean;
+  messages: RoomEvent[];
+  /** With `current`: the positions that the page covers. */
+  from?: U64;
+  to?: U64;
+  thread?: { parent: U64; first: U64; head: U64 };
+}
+
+export interface RoomSettings {
+  title?: string;
+  meta?: unknown;
+  slow_mode?: number;
+  retain_bytes?: U64Like;
+  retain_until_read?: boolean;
+  immutable?: boolean;
+}
+
+export interface NewRoom extends RoomSettings {
+  /** `private` by default. */
+  kind?: "open" | "private";
+  members?: (string | { user: string; role?: Role })[];
+}
+
+export interface RoomInfo extends Op {
+  kind: RoomKind;
+  title: string;
+  meta: Json;
+  slow_mode: number;
+  retain_bytes: U64;
+  retain_until_read: boolean;
+  immutable: boolean;
+  epoch: U64;
+  first: U64;
+  head: U64;
+  role: Role | "none";
+  read?: U64;
+  unread?: number;
+}
+
+export interface MemberChange {
+  role?: Role;
+  /** Seconds, `true` for no end, or `false`. */
+  muted?: number | boolean;
+}
+
+export interface Member {
+  user: string;
+  role: Role | "none";
+  read?: U64;
+  muted?: boolean;
+  muted_until?: U64;
+}
+
+/** The user's state in a room of their inbox. */
+export interface InboxState {
+  head: U64;
+  role: Role;
+  read: U64;
+  unread: number;
+}
+
+export interface InboxRoom extends InboxState {
+  room: string;
+  kind: RoomKind;
+  title: string;
+  time: U64;
+  last: RoomEvent | null;
+}
+
+export type RoomChange = { room: string } & ((InboxState & { removed?: undefined }) | { removed: true });
+
+export interface PageOptions extends ReadOptions {
+  after?: string;
+  limit?: number;
+}
+
+export interface PublishOptions {
+  /** The message that this one replies to. */
+  parent?: U64Like;
+  /** The head that the room must have. */
+  expect_seq?: U64Like;
+}
+
+interface InRoom {
+  room: string;
+}
+interface Keyed extends InRoom {
+  key?: string;
+}
+interface Opened extends Op {
+  epoch: U64;
+  head: U64;
+}
+type Empty = Record<string, never>;
+
+/** The parameters and the result of each method. */
+export interface Methods {
+  ping: [Empty, Empty];
+  whoami: [Empty, Identity];
+  status: [Empty, { view?: U64; primary?: number; replicas: number; commit?: U64 }];
+  revoke: [{ user: string } | { all: true }, Op & { before: U64 }];
+  publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string }, Committed];
+  edit: [Keyed & { seq: U64Like; body: unknown }, Committed];
+  react: [Keyed & { seq: U64Like; emoji: string; remove?: boolean }, Committed];
+  erase: [Keyed & { seq: U64Like }, Committed];
+  history: [InRoom & HistoryOptions, HistoryPage];
+  presence: [InRoom & PageOptions, { users: string[]; more: boolean; count?: number }];
+  signal: [InRoom & { body: unknown }, Empty];
+  room_open: [InRoom, Opened & { chain: string }];
+  room_create: [Keyed & NewRoom, Opened & InRoom];
+  room_update: [Keyed & RoomSettings, Committed];
+  room_delete: [InRoom, Op & InRoom & { epoch: U64 }];
+  room_info: [InRoom & ReadOptions, RoomInfo];
+  direct_open: [{ users: string[] }, Opened & InRoom];
+  member_set: [Keyed & MemberChange & { user: string }, Committed];
+  member_remove: [Keyed & { user: string }, Committed];
+  members: [InRoom & PageOptions, Op & { members: Member[]; more: boolean; count: number }];
+  rooms: [ReadOptions & { before?: U64Like; limit?: number }, Op & { rooms: InboxRoom[]; unread: number; more: boolean; before?: U64 }];
+  read: [InRoom & { seq?: U64Like }, Op & InRoom & { seq: U64; unread: number }];
+}
+
+export type Method = keyof Methods;
+export type Params<M extends Method> = Methods[M][0];
+export type Result<M extends Method> = Methods[M][1];
+
+export interface Push {
+  room?: string;
+  event?: RoomEvent;
+  live?: { seq: U64 };
+  resync?: { code: number; name: string; first?: U64 };
+  presence?: { user: string; present: boolean };
+  presence_count?: { users: number; counts_only: boolean };
+  signal?: { user: string; body: Json };
+  room_changed?: InboxState | { removed: true };
+  going_away?: { delay_ms: number; jitter_ms: number };
+}

@@ -1,0 +1,25 @@
+import { isError, isTemporary, ServerError, type TigerChatError } from "./errors.js";
+
+const BACKOFF_FIRST_MS = 250;
+const BACKOFF_MAX_MS = 10_000;
+
+/** The default time for a call, with all of its retries. */
+export const DEADLINE_MS = 30_000;
+
+/** Full jitter: a random wait below a limit that doubles with each failure. */
+export function backoff(failures: number): number {
+  return Math.random() * Math.min(BACKOFF_MAX_MS, BACKOFF_FIRST_MS * 2 ** failures);
+}
+
+/** The wait before a retry: what the server asks for, or else the backoff. */
+export function retryDelay(error: unknown, failures: number): number {
+  const asked = error instanceof ServerError ? error.details.retry_after_ms : undefined;
+  return asked === undefined ? backoff(failures) : asked + backoff(0) / 5;
+}
+
+/** Whether a call may be sent again after this error. */
+export function mayRetry(method: string, error: TigerChatError): boolean {
+  if (!isTemporary(error) || method === "signal") return false;
+  // A deletion has no key, so it is repeated only if the first attempt certainly did nothing.
+  return method !== "room_delete" || isError(error, "rate_limited") || isError(error, "too_many_in_flight");
+}

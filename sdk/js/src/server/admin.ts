@@ -1,0 +1,117 @@
+import { setTimeout as sleep } from "node:timers/promises";
+import { Api, type CallOptions } from "../api.js";
+import { snapshot } from "../calls.js";
+import { endpoints } from "../environment.js";
+import { ErrorCode } from "../error-codes.js";
+import { ClientError, isError, ServerError, TigerChatError, type WireError } from "../errors.js";
+import { withKey } from "../keys.js";
+import type { Committed, Method, Op, Params, PublishOptions, Result } from "../protocol.js";
+import { DEADLINE_MS, mayRetry, retryDelay } from "../retry.js";
+
+/** The time for one request, so that a silent edge leaves time to try another. */
+const ATTEMPT_MS = 12_000;
+const READS = new Set(["history", "presence", "room_info", "members", "rooms"]);
+
+export interface AdminOptions {
+  /** The address of an edge, such as `https://chat.example.com`, or those of several. */
+  url: string | string[];
+  /** A server token, or a function that is called for each request. */
+  token: string | (() => string | Promise<string>);
+  /** The time for a call, with retries. The default is 30 s. */
+  deadlineMs?: number;
+}
+
+/**
+ * A backend's access to a cluster, over HTTP. Reads see the writes that were made through the same object. Keys take
+ * their time from this machine's clock, which must be as accurate as minting tokens needs it.
+ */
+export class Admin extends Api {
+  readonly #options: AdminOptions;
+  readonly #urls: string[];
+  #shared = { edge: 0, floors: {} as Record<string, string> };
+  #user?: string;
+
+  constructor(options: AdminOptions) {
+    super();
+    this.#options = options;
+    this.#urls = endpoints(options.url, "rpc");
+  }
+
+  /** The same access, acting as one user. */
+  as(user: string): Admin {
+    const admin = new Admin(this.#options);
+    admin.#shared = this.#shared;
+    admin.#user = user;
+    return admin;
+  }
+
+  /** Sends a message, at most once. With your own `idempotency_key`, a later call can repeat it safely. */
+  publish(room: string, body: unknown, options?: PublishOptions & { idempotency_key?: string }): Promise<Committed> {
+    return this.call("publish", { ...options, room, body });
+  }
+
+  async call<M extends Method>(method: M, params: Params<M>, { signal, as = this.#user }: CallOptions = {}): Promise<Result<M>> {
+    const { floors } = this.#shared;
+    const full = { ...(READS.has(method) && !("floor" in params) && { floors }), ...withKey(method, params, Date.now()) };
+    const envelope = JSON.stringify(snapshot({ id: 1, as, [method]: full }));
+    const deadline = performance.now() + (this.#options.deadlineMs ?? DEADLINE_MS);
+    for (let failures = 0; ; failures++) {
+      const outcome = await this.#post(method, envelope, Math.min(ATTEMPT_MS, deadline - performance.now()), signal);
+      if (!(outcome instanceof TigerChatError)) {
+        const { op, shard = 1 } = outcome;
+        if (op !== undefined && BigInt(op) > BigInt(floors[shard] ?? 0)) floors[shard] = op;
+        return outcome as Result<M>;
+      }
+      signal?.throwIfAborted();
+      if (!mayRetry(method, outcome)) throw outcome;
+      const delay = retryDelay(outcome, failures);
+      if (performance.now() + delay >= deadline) {
+        // A cluster that was restored from a backup may never reach these floors.
+        if (isError(outcome, "behind")) this.#shared.floors = {};
+        throw new ClientError("timeout", `${method} timed out`, outcome);
+      }
+      await sleep(delay, undefined, { signal });
+    }
+  }
+
+  protected write<M extends "edit" | "react" | "erase">(method: M, params: Params<M>): Promise<Committed> {
+    return this.call(method, params);
+  }
+
+  async #post(method: string, body: string, timeout: number, signal?: AbortSignal): Promise<Partial<Op> | TigerChatError> {
+    const { edge } = this.#shared;
+    const url = this.#urls[edge % this.#urls.length]!;
+    const { token } = this.#options;
+    const bearer = typeof token === "function" ? await token() : token;
+    // Checked here, because the error of fetch would quote the token.
+    if (!/^\S+$/.test(bearer)) throw new ClientError("invalid_argument", "a token must not be empty or contain white space");
+    const headers = { Authorization: `Bearer ${Buffer.from(bearer).toString("latin1")}`, "Content-Type": "application/json" };
+    const timer = AbortSignal.timeout(Math.max(1, Math.ceil(timeout)));
+    let outcome;
+    try {
+      const response = await fetch(url, { method: "POST", headers, body, redirect: "manual", signal: signal ? AbortSignal.any([signal, timer]) : timer });
+      outcome = interpret(method, url, response.status, await response.text());
+    } catch (error) {
+      outcome = new ClientError("connection_lost", `the request to ${url} failed`, (error as Error).cause ?? error);
+    }
+    if (outcome instanceof ClientError || (outcome instanceof ServerError && outcome.temporary)) this.#shared.edge = edge + 1;
+    return outcome;
+  }
+}
+
+function interpret(method: string, url: string, status: number, text: string): Partial<Op> | TigerChatError {
+  let reply: Record<string, unknown> | null = null;
+  try {
+    reply = JSON.parse(text) as typeof reply;
+  } catch {
+    // The answer is a line of text from the edge, or a proxy's page.
+  }
+  const { error, [method]: result } = (reply ?? {}) as { error?: Partial<WireError> } & Record<string, Partial<Op> | undefined>;
+  if (typeof error?.code === "number") return new ServerError(error as WireError);
+  if (result && status === 200) return result;
+  const code = Number(/^1\d{4}\b/.exec(text)?.[0]);
+  const temporary = status >= 500 || status === 408 || status === 429;
+  const name = Object.entries(ErrorCode).find((entry) => entry[1] === code)?.[0];
+  if (name) return new ServerError({ code, name, temporary, message: text.slice(5).replace(/^ \w+:/, "").trim() });
+  return new ClientError(temporary ? "connection_lost" : "invalid_argument", `${url} answered with HTTP status ${status}`);
+}

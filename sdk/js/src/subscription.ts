@@ -1,0 +1,120 @@
+// The application's side of a subscription: a bounded queue of updates, verified as they are taken.
+import { verifyEvent } from "./chain.js";
+import type { Connection } from "./connection.js";
+import type { TigerChatError } from "./errors.js";
+import { Feed } from "./feed.js";
+import type { RoomEvent } from "./protocol.js";
+import type { Position, SubscribeOptions, Update } from "./updates.js";
+
+/** With this many updates untaken, the subscription pauses. It resumes when a quarter is left. */
+const QUEUE_MAX = 1024;
+
+/**
+ * A room's updates, for `for await`. Entries arrive in order, each once, across reconnects. The loop throws if the
+ * subscription ends, as when the user is removed from the room. Leaving the loop unsubscribes.
+ */
+export interface Subscription extends AsyncIterable<Update> {
+  readonly room: string;
+  /** The position of the last entry that the loop has received, or else where the subscription started. */
+  readonly position: Position;
+  /** Unsubscribes, and ends the loop without an error. */
+  close(): void;
+}
+
+export class RoomSubscription implements Subscription {
+  readonly room: string;
+  readonly feed: Feed;
+  position: Position;
+  /** Resolves when there is something to iterate, and rejects if the subscription is refused before that. */
+  readonly started: Promise<void>;
+  /** Resolves when the room is free for another subscription. */
+  readonly released: Promise<void>;
+  readonly #tenant: number | undefined;
+  /** "presence" stands for the list at the time when it is taken, so that changes are coalesced. */
+  #queue: (Update | "presence")[] = [];
+  #hasPresence = false;
+  #end?: { error: TigerChatError | undefined };
+  #waiters: (() => void)[] = [];
+  #start!: (error?: TigerChatError) => void;
+
+  constructor(connection: Connection, room: string, options: SubscribeOptions, tenant: number | undefined) {
+    this.room = room;
+    this.position = options.since ?? { seq: 0 };
+    this.#tenant = options.thread === undefined ? tenant : undefined;
+    this.started = new Promise((resolve, reject) => (this.#start = (error) => (error ? reject(error) : resolve())));
+    let release: () => void;
+    this.released = new Promise((resolve) => (release = resolve));
+    let isFirst = true;
+    this.feed = new Feed(connection, room, options, {
+      update: (update) => this.#push(update),
+      presenceChanged: () => {
+        if (!this.#hasPresence) this.#push("presence");
+        this.#hasPresence = true;
+      },
+      attached: (position) => {
+        if (isFirst) this.position = { ...position, ...(options.since && this.position), epoch: position.epoch };
+        isFirst = false;
+        this.#start();
+      },
+      failed: (error) => this.fail(error),
+      released: () => release(),
+    });
+  }
+
+  close(): void {
+    this.#queue = [];
+    this.#end = { error: undefined };
+    this.fail();
+  }
+
+  /** Ends the subscription. The loop first receives what is queued, and then the error if there is one. */
+  fail(error?: TigerChatError): void {
+    this.#end ??= { error };
+    this.#start(error);
+    this.feed.stop();
+    this.#wake();
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<Update, void> {
+    try {
+      for (;;) {
+        const next = this.#queue.shift();
+        if (this.#queue.length <= QUEUE_MAX / 4 && next) this.feed.setPaused(false);
+        if (next === "presence") {
+          this.#hasPresence = false;
+          yield { type: "presence", ...this.feed.presence!.current };
+        } else if (next) {
+          if (next.type === "event") await this.#advance(next.event);
+          if (next.type === "discontinuity" && next.reason === "retention") {
+            this.position = { ...this.position, seq: String(BigInt(next.first) - 1n), chain: undefined };
+          }
+          yield next;
+        } else if (this.#end) {
+          if (this.#end.error) throw this.#end.error;
+          return;
+        } else {
+          await new Promise<void>((resolve) => this.#waiters.push(resolve));
+        }
+      }
+    } finally {
+      this.close();
+    }
+  }
+
+  async #advance(event: RoomEvent): Promise<void> {
+    if (this.#tenant !== undefined) await verifyEvent(this.#tenant, this.room, event, this.position.chain);
+    this.position = { seq: event.seq, epoch: event.epoch, chain: event.chain, cluster: this.position.cluster };
+  }
+
+  #push(update: Update | "presence"): void {
+    if (this.#end) return;
+    this.#queue.push(update);
+    this.#start();
+    if (this.#queue.length >= QUEUE_MAX) this.feed.setPaused(true);
+    this.#wake();
+  }
+
+  #wake(): void {
+    for (const wake of this.#waiters.splice(0)) wake();
+  }
+}

@@ -1,0 +1,39 @@
+import type { Presence } from "./presence.js";
+import type { Json, RoomEvent, U64, U64Like } from "./protocol.js";
+
+/** A place in a room. Store it as JSON, and pass it as `since` to resume in a later run. */
+export interface Position {
+  seq: U64Like;
+  epoch?: U64Like;
+  /** Lets the entry after this one be verified. */
+  chain?: string;
+  /** Lets a restored cluster be recognized. */
+  cluster?: string;
+}
+
+export interface SubscribeOptions {
+  /** Start after this position. */
+  since?: Position;
+  /** Start with this many of the newest entries, at most 200. Without `since` and `last`, start from now. */
+  last?: number;
+  /** Follow only the replies to this message, and later edits, reactions and erasures. These cannot be verified. */
+  thread?: U64Like;
+  /** Report who is present. With "counts", a large room reports only how many. */
+  presence?: boolean | "counts";
+}
+
+/** A break in a room's entries that no retry can repair. */
+export type Discontinuity =
+  /** Retention removed entries before they were delivered. The subscription continues at `first`. */
+  | { reason: "retention"; first: U64 }
+  /** The room was deleted, or the cluster was restored from a backup. Drop your copy. The subscription then ends with an error. */
+  | { reason: "deleted" | "restored" };
+
+export type Update =
+  /** The room's next entry. */
+  | { type: "event"; event: RoomEvent }
+  /** The subscription has caught up: at first, and after each resume. */
+  | { type: "live" }
+  | ({ type: "discontinuity" } & Discontinuity)
+  | ({ type: "presence" } & Presence)
+  | { type: "signal"; user: string; body: Json };

@@ -1,0 +1,105 @@
+// Every method against a real cluster. Faults are the conformance suite's part.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect } from "node:net";
+import { after, before, test } from "node:test";
+import { Client, isError, Kind } from "tigerchat";
+import { Admin } from "tigerchat/server";
+import { startDev } from "./dev-server.js";
+
+let dev;
+before(async () => (dev = await startDev()));
+after(() => dev?.stop());
+
+function user(t, name, options) {
+  const client = new Client({ url: dev.url, token: `demo:${name}`, verify: true, ...options });
+  t.after(() => client.close());
+  return client;
+}
+
+/** Returns a function that takes updates until one matches. */
+function reader(subscription) {
+  const updates = subscription[Symbol.asyncIterator]();
+  return async (matches) => {
+    for (;;) {
+      const { value } = await updates.next();
+      if (matches(value)) return value;
+    }
+  };
+}
+
+test("a private room's life, verified", async (t) => {
+  const [ada, bob] = [user(t, "ada"), user(t, "bob")];
+  await ada.roomCreate("team", { title: "Team 🐯", members: ["bob"] });
+  const until = reader(await bob.subscribe("team", { since: { seq: 0 }, presence: true }));
+  await until(({ users }) => users?.includes("bob"));
+  const unread = new Promise((resolve) => bob.on("room_changed", (change) => change.unread === 2 && resolve(change.room)));
+  const { seq } = await ada.publish("team", { text: "é".repeat(5000) });
+  const reply = await ada.publish("team", null, { parent: seq });
+  assert.equal(await unread, "team");
+  await Promise.all([ada.edit("team", seq, { body: "new" }), ada.react("team", seq, "👍"), ada.unreact("team", seq, "👍"), ada.erase("team", reply.seq)]);
+  await ada.roomUpdate("team", { meta: { topic: "launch" } });
+  const kinds = [];
+  await until(({ event }) => event?.verified && kinds.push(event.kind) === 7);
+  assert.deepEqual(kinds, [Kind.message, Kind.message, Kind.edit, Kind.reaction, Kind.reaction, Kind.erasure, Kind.room]);
+
+  await bob.signal("team", { typing: true });
+  assert.deepEqual(await until(({ type }) => type === "signal"), { type: "signal", user: "bob", body: { typing: true } });
+  assert.equal((await bob.history("team")).messages.filter(({ verified }) => verified).length, 8);
+  assert.deepEqual((await bob.history("team", { current: true })).messages[0].body, { body: "new" });
+  assert.deepEqual((await bob.roomInfo("team")).meta, { topic: "launch" });
+  assert.deepEqual((await bob.presence("team")).users, ["bob"]);
+  assert.equal((await bob.read("team")).unread, 0);
+  assert.equal((await bob.rooms()).rooms[0].title, "Team 🐯");
+  await ada.memberSet("team", "cy", { role: "reader" });
+  assert.equal((await ada.members("team")).count, 3);
+  await ada.memberRemove("team", "bob");
+  await assert.rejects(until(() => false), (error) => isError(error, "not_member"));
+  await ada.roomDelete("team");
+  await assert.rejects(ada.subscribe("team"), { code: 13001, reason: "room_unknown", temporary: false });
+});
+
+test("a stored position resumes in a new client, and verifies the next entry", async (t) => {
+  const ada = user(t, "ada", { pipeline: 64 });
+  const { room } = await ada.directOpen(["bob"]);
+  const first = await ada.subscribe(room, { last: 1 });
+  await reader(first)(({ event }) => event);
+  await Promise.all(Array.from({ length: 500 }, (_, index) => ada.publish(room, index)));
+  const bodies = [];
+  const until = reader(await user(t, "bob").subscribe(room, { since: JSON.parse(JSON.stringify(first.position)) }));
+  await until(({ type, event }) => type === "live" || !bodies.push(event.verified && event.body));
+  assert.deepEqual(bodies, Array.from({ length: 500 }, (_, index) => index));
+});
+
+test("a backend administers rooms and acts as a user", async (t) => {
+  const admin = new Admin({ url: dev.url, token: "demo-server:bäckend" });
+  await admin.roomCreate("orders", { members: ["ada"] });
+  const send = () => admin.as("ada").publish("orders", "shipped", { idempotency_key: "order-1" });
+  assert.deepEqual([(await send()).duplicate, (await send()).duplicate], [false, true]);
+  assert.equal((await admin.history("orders")).messages.at(-1).author, "ada");
+  await assert.rejects(admin.as("bob").history("orders"), { reason: "not_member" });
+  assert.match((await admin.revoke({ user: "cy" })).before, /^\d+$/);
+  assert.equal((await admin.status()).replicas, 3);
+  assert.equal((await user(t, "", { token: "demo-server:backend", as: "dee" }).whoami()).user, "dee");
+});
+
+test("text from the line protocol verifies", async (t) => {
+  const ada = user(t, "ada");
+  await ada.roomOpen("lines");
+  const until = reader(await ada.subscribe("lines"));
+  const line = connect(dev.linePort, "127.0.0.1").resume();
+  t.after(() => line.destroy());
+  await once(line, "connect");
+  line.write('login demo:bob\njoin lines\nsend "cafe" \\\nsend cafe\n');
+  for (const body of ['"cafe" \\', "cafe"]) {
+    const { event } = await until(({ event }) => event);
+    assert.deepEqual([event.body, event.verified], [body, true]);
+  }
+});
+
+test("a refused token and a wrong address are named", async (t) => {
+  await assert.rejects(user(t, "", { token: "nonsense" }).whoami(), { reason: "unauthenticated" });
+  const lost = user(t, "ada", { url: `${dev.url}/prefix` });
+  const { error } = await new Promise((resolve) => lost.on("state", resolve));
+  assert.match(error.message, /\/prefix\/v1\/ws failed: .* status 404/);
+});
