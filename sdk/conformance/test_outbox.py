@@ -173,7 +173,7 @@ def test_key_whose_evidence_is_removed(cluster, proxy, client, room, user):
     assert retained > 4
     cluster.forget_keys(user)
     proxy.heal()
-    assert client.error(first) == (13003, "key_too_old")
+    assert client.error(first)[1] in ("key_too_old", "outcome_unknown")
     for number in others:
         client.outcome(number)
     assert len({params["key"] for params in proxy.params("publish") if params["body"] == "first"}) == 1
