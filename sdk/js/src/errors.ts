@@ -46,7 +46,7 @@ export type ClientErrorReason =
   | "queue_full"
   /** The outbox's store failed. */
   | "store_failed"
-  /** Nothing can tell any more whether the message was committed. It is not sent again. */
+  /** Another tab finished the message so long ago that its outcome is forgotten. It is not sent again. */
   | "outcome_unknown"
   /** An entry does not match its chain value. */
   | "chain_mismatch"

@@ -179,7 +179,9 @@ export class Feed {
       return this.#events.update({ type: "discontinuity", reason: "retention", first });
     }
     const isGone = isError(error, "room_deleted") || isError(error, "epoch_mismatch") || isError(error, "room_unknown");
-    if (isGone && this.#seq !== undefined) this.#events.update({ type: "discontinuity", reason: "deleted" });
+    // A new room of the same name may have a lower head, and the edge checks that before the epoch.
+    const isReplaced = isError(error, "position_ahead") && this.#epoch !== undefined;
+    if ((isGone && this.#seq !== undefined) || isReplaced) this.#events.update({ type: "discontinuity", reason: "deleted" });
     this.#events.failed(error);
   }
 

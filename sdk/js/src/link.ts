@@ -113,7 +113,10 @@ export class Link {
     this.#ticks++;
     const silence = this.#ticks - this.#heardAt;
     const [oldest] = this.#sent.values();
-    if (this.#ticks - (this.#probedAt ?? (this.session ? this.#ticks : this.#heardAt)) >= SILENT_TICKS) return this.drop("is silent");
+    // An edge that pings more often than the default expects failures to be found sooner.
+    const allowed = Math.min(SILENT_TICKS, 1 + (this.session?.ping_ms ?? Infinity) / TICK_MS);
+    const waitingSince = this.session ? this.#probedAt : this.#heardAt;
+    if (waitingSince !== undefined && this.#ticks - waitingSince >= allowed) return this.drop("is silent");
     if (oldest && this.#ticks - oldest.sentAt > REPLY_TICKS) return this.drop(`did not answer ${oldest.method}`);
     if (this.session && (oldest ? silence > 1 : silence * TICK_MS >= this.session.ping_ms)) this.probe();
   }

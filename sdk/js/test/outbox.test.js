@@ -101,7 +101,7 @@ for (const [name, first, lastPage, expected] of [
     await rest.reply({ first, head: "6", newer: false, messages: lastPage });
     if (expected === "resent") return assert.equal(timeOf(socket.take("publish").params.key), SERVER_TIME);
     assert.deepEqual([changes[0].type, socket.commands], [expected, []]);
-    assert.equal(changes[0].result?.seq ?? changes[0].error.reason, expected === "sent" ? "6" : "outcome_unknown");
+    assert.equal(changes[0].result?.seq ?? changes[0].error.reason, expected === "sent" ? "6" : "key_too_old");
   });
 }
 

@@ -99,14 +99,14 @@ export class Lane {
     this.#busy = true;
     try {
       const found = item.refused ? await this.#search(item, item.refused, link) : "absent";
-      if (found === "unknown") finish(item, unknownOutcome(item.refused));
+      if (found === "unknown") finish(item, item.refused!);
       else if (found !== "absent") finish(item, found);
       else if (item.refused && item.rekeys >= REKEYS_MAX) finish(item, item.refused);
       else if (connection.link) await this.#swapKey(item, link);
     } catch (error) {
       // A timeout or a failed store may pass. A refusal of the search will not.
       if (error instanceof ClientError || isError(error, "position_gone")) this.#wait(backoff(this.#failures++));
-      else finish(item, unknownOutcome(error));
+      else finish(item, item.refused ?? (error as ServerError));
     }
     this.#busy = false;
     this.pump();
@@ -124,12 +124,10 @@ export class Lane {
     if (item.refused && item.rekeys++ % 2 === 1) return link.drop("must read the server's time again");
     const key = await this.#context.swapKey(item.entry);
     // Another tab has finished the entry with the refused key, or so long ago that its key is forgotten.
-    if (key === undefined || key === item.entry.key) return this.#context.finish(item, unknownOutcome(item.refused));
+    if (key === undefined || key === item.entry.key) {
+      return this.#context.finish(item, item.refused ?? new ClientError("outcome_unknown", "another tab has sent this, and its outcome is forgotten"));
+    }
     item.entry.key = key;
     item.refused = undefined;
   }
-}
-
-function unknownOutcome(cause: unknown): ClientError {
-  return new ClientError("outcome_unknown", "it can no longer be determined whether this was committed", cause);
 }
