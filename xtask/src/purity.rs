@@ -13,6 +13,7 @@ use crate::repository::{Outcome, root, verdict};
 const ALLOWED: &[&str] = &[
     "block-buffer",
     "branches",
+    "bytes",
     "cfg-if",
     "cpufeatures",
     "crossbeam-queue",
@@ -24,6 +25,7 @@ const ALLOWED: &[&str] = &[
     "itoa",
     "memchr",
     "ppv-lite86",
+    "prost",
     "rand_chacha",
     "rand_core",
     "serde",

@@ -68,7 +68,7 @@ fn judge(name: &str, text: &str) -> Vec<String> {
 fn too_long(name: &str, text: &str, complaints: &mut Vec<String>) {
     let is_code = ["rs", "js", "mjs", "html", "sh"].iter().any(|end| name.ends_with(&format!(".{end}")));
     let lines = text.lines().count();
-    if is_code && lines > MAX_FILE_LINES {
+    if is_code && lines > MAX_FILE_LINES && !text.starts_with("// This file is @generated") {
         complaints.push(format!("{name}: {lines} lines; the limit is {MAX_FILE_LINES}"));
     }
 }

@@ -115,6 +115,13 @@ impl Chat {
         self.first_at(id, self.retention.clock)
     }
 
+    /// An upper bound on the time of a room's newest entry, in Unix nanoseconds.
+    pub(super) fn latest_time(&self, id: RoomId) -> u64 {
+        let newest =
+            (self.retention.marks > 0).then(|| tables::marks(&self.forest, id).first().copied()).flatten();
+        newest.map(|mark| u64::from(mark.until.get()) * SECOND).filter(|until| *until > 0).unwrap_or(u64::MAX)
+    }
+
     /// Whether any room would have messages to cut once the shard clock reaches `time` (Unix nanoseconds).
     pub(super) fn has_expired_messages(&self, time: u64) -> bool {
         let clock = self.retention.clock.max(seconds(time));

@@ -12,6 +12,7 @@ use rand_chacha::rand_core::Rng;
 use super::Edge;
 use super::auth::User;
 use super::connection::Connection;
+use super::framing::Encoding;
 use super::rate::{Payer, RateLimits, Source};
 use super::refusal::Refusal;
 use crate::errors::ErrorCode;
@@ -23,11 +24,18 @@ const UNAUTHENTICATED_RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Admission {
-    /// The addresses of connections that open in this turn.
-    pub(super) arriving: BTreeMap<ConnectionId, Source>,
+    /// What is known of the connections that open in this turn.
+    pub(super) arriving: BTreeMap<ConnectionId, Arriving>,
     unauthenticated: u32,
     /// Has at most one entry per unauthenticated connection.
     unauthenticated_by_source: BTreeMap<Source, u32>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Arriving {
+    source: Option<Source>,
+    encoding: Encoding,
+    commands: u16,
 }
 
 impl Admission {
@@ -64,7 +72,18 @@ impl Edge {
     /// Gives the address of a connection whose `Opened` event comes in the next turn. Without an address, the
     /// limits per address do not apply to it.
     pub fn set_client_address(&mut self, connection: ConnectionId, address: IpAddr) {
-        self.admission.arriving.insert(connection, address.into());
+        self.admission.arriving.entry(connection).or_default().source = Some(address.into());
+    }
+
+    /// Gives the encoding of a [`Transport::WebSocket`] connection whose `Opened` event comes in the next turn.
+    pub fn set_client_encoding(&mut self, connection: ConnectionId, encoding: Encoding) {
+        self.admission.arriving.entry(connection).or_default().encoding = encoding;
+    }
+
+    /// Gives the number of commands of a [`Transport::Http`] connection whose `Opened` event comes in the next turn.
+    /// It is closed when all are answered, or when its token is refused. The default is one.
+    pub fn set_client_commands(&mut self, connection: ConnectionId, commands: u16) {
+        self.admission.arriving.entry(connection).or_default().commands = commands;
     }
 
     /// Replaces the rate limits. The buckets of a rate that has changed start full.
@@ -81,10 +100,11 @@ impl Edge {
     ) {
         // A detached connection may still have this id.
         self.remove_connection(connection);
-        let source = self.admission.arriving.remove(&connection);
+        let Arriving { source, encoding, commands } =
+            self.admission.arriving.remove(&connection).unwrap_or_default();
         let admitted = self.admit(transport, source, token);
         let mut client = Connection::new(transport, &self.config.limits, self.now.mono);
-        client.source = source;
+        (client.source, client.encoding, client.replies_left) = (source, encoding, commands);
         match admitted {
             Ok(user) => {
                 if user.is_none() && transport != Transport::Http {

@@ -9,6 +9,7 @@ use core::time::Duration;
 
 use super::EdgeLimits;
 use super::auth::User;
+use super::framing::{Encoding, Format};
 use super::line::LineState;
 use super::presence::PresenceCursor;
 use super::rate::{Payer, Source};
@@ -25,6 +26,9 @@ const HANDED: u32 = 8;
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) transport: Transport,
+    pub(super) encoding: Encoding,
+    /// The commands of an HTTP request that are not answered yet.
+    pub(super) replies_left: u16,
     pub(super) user: Option<User>,
     /// The user is one that the demo made up, so a login may replace it at any time.
     pub(super) is_guest: bool,
@@ -125,6 +129,8 @@ impl Connection {
     pub(super) fn new(transport: Transport, limits: &EdgeLimits, now: Instant) -> Self {
         Self {
             transport,
+            encoding: Encoding::Json,
+            replies_left: 1,
             user: None,
             is_guest: false,
             awaits_login: false,
@@ -155,6 +161,10 @@ impl Connection {
             lags_presence: false,
             unread_batches: 0,
         }
+    }
+
+    pub(super) fn format(&self) -> Format {
+        Format { transport: self.transport, encoding: self.encoding }
     }
 
     pub(super) fn payer(&self) -> Payer {
@@ -275,6 +285,13 @@ impl Connection {
     pub(super) fn subscription(&mut self, room: usize) -> Option<&mut Subscription> {
         self.subscriptions.iter_mut().find(|subscription| subscription.room == room)
     }
+}
+
+/// Copies bytes into a buffer for several clients. Returns `None` while buffers are scarce.
+pub(super) fn share(bytes: &[u8], pool: &Pool) -> Option<SharedBuffer> {
+    let mut draft = pool.draft_of_plenty(bytes.len())?;
+    draft.extend(bytes).expect("measured");
+    Some(draft.seal())
 }
 
 #[cfg(test)]

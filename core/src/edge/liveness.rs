@@ -6,15 +6,13 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::Edge;
-use super::connection::Connection;
+use super::connection::{Connection, share};
+use super::{Edge, Encoding};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
 use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, Instant};
 
-/// The text frame `{}`, which scripts in a browser can see, and a ping frame, which browsers answer.
-const HEARTBEAT: &[u8] = b"\x81\x02{}\x89\x00";
 /// Time beyond two ping intervals for which a client may be silent.
 const GRACE: Duration = Duration::from_secs(5);
 /// Longest delay of a connection's check, for batching.
@@ -49,7 +47,11 @@ impl Edge {
         let Some(client) = self.connections.get_mut(&connection) else { return };
         let login = client.user.is_none().then(|| client.opened.after(self.timeouts.client_login));
         let ping = client.heard.max(client.pinged).after(client.ping);
-        let silence = ping.min(client.heard.after(client.ping * 2 + GRACE));
+        let silence = if client.encoding.is_stream() {
+            ping
+        } else {
+            ping.min(client.heard.after(client.ping * 2 + GRACE))
+        };
         let silence = (client.transport == Transport::WebSocket).then_some(silence);
         self.checks.set(connection, &mut client.check_at, login.into_iter().chain(silence).min());
     }
@@ -60,10 +62,7 @@ impl Edge {
         if self.checks.deadline().is_none_or(|at| at > now) {
             return;
         }
-        let heartbeat = self.pool.draft_of_plenty(HEARTBEAT.len()).map(|mut draft| {
-            draft.extend(HEARTBEAT).expect("measured");
-            draft.seal()
-        });
+        let heartbeat = share(Encoding::Json.heartbeat(), &self.pool);
         let mut pause = CHECK_PAUSE;
         for _ in 0..CHECKS_MAX {
             let Some(connection) = self.checks.pop(now) else { return self.checks.pause(now, pause) };
@@ -87,15 +86,15 @@ impl Edge {
         if client.user.is_none() && now.since(client.opened) >= self.timeouts.client_login {
             self.send_error(connection, 0, ErrorCode::Unauthenticated, effects);
             self.close(connection, CloseCode::UNAUTHENTICATED, effects);
-        } else if is_pinged && silent >= client.ping * 2 + GRACE {
+        } else if is_pinged && !client.encoding.is_stream() && silent >= client.ping * 2 + GRACE {
             self.close(connection, CloseCode::IDLE, effects);
         } else if is_pinged && silent >= client.ping && now.since(client.pinged) >= client.ping {
             client.pinged = now;
             self.busy.note(connection, client, now);
-            match shared.filter(|_| !client.is_behind()) {
+            match shared.filter(|_| !client.is_behind() && client.encoding == Encoding::Json) {
                 Some(heartbeat) => client.share(connection, heartbeat, effects),
                 None => {
-                    client.say(connection, HEARTBEAT, &self.pool, effects);
+                    client.say(connection, client.encoding.heartbeat(), &self.pool, effects);
                     self.touch(connection);
                 }
             }

@@ -13,11 +13,12 @@
 //! | `signals` | events that bypass the log, and the external bus |
 //! | `serve`, `page`, `erase` | handling of client commands |
 //! | `envelope`, `command`, `body` | parsing of JSON commands |
-//! | `text`, `refusal` | encoding of replies and errors |
+//! | `text`, `refusal`, `framing` | replies and errors as JSON, and their other encodings |
+//! | `webhooks` | delivery of entries to a tenant's backend |
 //! | `line` | the line protocol |
 //! | `admission`, `auth`, `rate`, `drain` | new connections, tokens, rate limits, shutdown |
 //! | `connection`, `liveness`, `timers` | per-client state and buffering, heartbeats and timeouts |
-//! | `timeouts`, `loads` | timeout settings, queue occupancy |
+//! | `limits`, `timeouts`, `loads` | settings, queue occupancy |
 
 mod admission;
 mod auth;
@@ -28,6 +29,8 @@ mod drain;
 mod envelope;
 mod erase;
 mod feed;
+mod framing;
+mod limits;
 mod line;
 mod liveness;
 pub mod loads;
@@ -44,6 +47,7 @@ mod signals;
 mod text;
 mod timeouts;
 mod timers;
+mod webhooks;
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -59,6 +63,8 @@ pub use self::auth::{Cap, Claims, InvalidCap, TOKEN_LIFETIME_MAX, TokenError, To
 use self::connection::Connection;
 use self::drain::Drain;
 use self::feed::{Feed, Step};
+pub use self::framing::{Encoding, Record};
+pub use self::limits::EdgeLimits;
 use self::liveness::Busy;
 pub use self::presence::PRESENCE_COUNTS_ABOVE;
 use self::presence::{Batches, Presence};
@@ -72,9 +78,11 @@ use self::signals::Signals;
 pub use self::signals::{Bus, SIGNALS_PER_SECOND};
 pub use self::timeouts::EdgeTimeouts;
 use self::timers::Timers;
+use self::webhooks::Webhooks;
+pub use self::webhooks::{Delivery, DeliveryOutcome, WEBHOOK_EVENTS, Webhook, WebhookStatus};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
-use crate::pool::{Class, Pool, SharedBuffer};
+use crate::pool::Pool;
 use crate::replay::Windows;
 use crate::shard::membership::{MEMBERS_MAX, Members};
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId};
@@ -87,11 +95,6 @@ use crate::wire::frame::{Command, Frame};
 pub(crate) use crate::wire::chat::JSON;
 /// Content type of a body published through the line protocol.
 const PLAIN: &str = "text/plain";
-
-/// The number of connections that the smallest pool is sized for.
-const POOL_CONNECTIONS: u32 = 10_000;
-/// The number of connections beyond which the pool does not grow. Its free lists are allocated up front.
-const POOL_CONNECTIONS_MAX: u32 = 2_000_000;
 
 /// An edge's startup configuration.
 #[derive(Clone, Debug)]
@@ -124,81 +127,6 @@ pub struct TokenEntry {
 impl core::fmt::Debug for TokenEntry {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         write!(f, "TokenEntry({})", self.user)
-    }
-}
-
-/// An edge's resource limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EdgeLimits {
-    pub connections: u32,
-    /// Maximum bytes of one client frame or line.
-    pub frame: u32,
-    pub body: u32,
-    /// Maximum commands in flight per connection.
-    pub inflight: u32,
-    /// Maximum concurrent reads (history, presence, erasure lookups) per connection.
-    pub questions: u32,
-    /// Maximum subscriptions per connection.
-    pub subscriptions: u32,
-    /// Bytes queued for one connection above which its subscriptions fall back to reading from history.
-    pub send_queue: u32,
-    /// Maximum bytes of one request to the shard: the shard's entry size minus headers.
-    pub request: u32,
-    /// Maximum requests in flight to the shard: the session's window.
-    pub window: u8,
-    pub ping: Duration,
-}
-
-impl EdgeLimits {
-    /// Bytes queued for one connection above which it is closed. This leaves space for pages requested before
-    /// the send queue filled up, but not for a client that keeps requesting and never reads.
-    #[must_use]
-    pub fn unread(&self) -> usize {
-        16 * self.send_queue as usize
-    }
-
-    /// Default limits for a shard with entries of at most `entry_max` bytes and this session window.
-    #[must_use]
-    pub fn for_shard(entry_max: usize, window: u8) -> Self {
-        let request = u32::try_from(entry_max - crate::wire::entry::ENTRY_HEADER).unwrap_or(u32::MAX);
-        Self {
-            connections: 10_000,
-            frame: 64 * 1024,
-            body: 16 * 1024,
-            inflight: 1024,
-            questions: 16,
-            subscriptions: 200,
-            send_queue: 256 * 1024,
-            request,
-            window,
-            ping: Duration::from_secs(25),
-        }
-    }
-
-    /// The buffer pool classes that an edge with these limits needs.
-    ///
-    /// The classes for client output grow in proportion to `connections`, from 10,000 up to two million. Each
-    /// class has `frames` extra buffers for shard frames that the network holds. Short replies use the
-    /// smallest class, which has enough for one per client; pages use 4 KiB buffers. The sizes are closely
-    /// spaced so that unread output pins little more memory than its length.
-    #[must_use]
-    pub fn pool_classes(&self, frames: usize) -> Vec<Class> {
-        let requests = 4 * usize::from(self.window) + 8;
-        let request = self.request as usize + crate::wire::entry::ENTRY_HEADER;
-        let slot = request.next_multiple_of(4096);
-        let connections = self.connections.clamp(POOL_CONNECTIONS, POOL_CONNECTIONS_MAX);
-        let scaled = |count: u64| (count * u64::from(connections) / u64::from(POOL_CONNECTIONS)) as usize;
-        let mut classes = alloc::vec![
-            Class { size: 512, count: scaled(16 * 1024) + frames },
-            Class { size: 1024, count: scaled(4096) + frames },
-            Class { size: 2048, count: scaled(2048) + frames },
-            Class { size: connection::GATHER, count: scaled(4096) + frames },
-            Class { size: 8 * 1024, count: scaled(512) + frames },
-            Class { size: 20 * 1024, count: scaled(256) + frames },
-        ];
-        classes.retain(|class| class.size < slot);
-        classes.push(Class { size: slot, count: requests + 64 + frames });
-        classes
     }
 }
 
@@ -261,6 +189,7 @@ pub struct Edge {
     drain: Option<Drain>,
     presence: Presence,
     managed: managed::State,
+    webhooks: Webhooks,
     /// Connections that need attention at the end of the turn.
     touched: Vec<ConnectionId>,
     /// Reusable encoding buffers.
@@ -317,6 +246,7 @@ impl Edge {
             drain: None,
             presence: Presence::default(),
             managed: managed::State::default(),
+            webhooks: Webhooks::default(),
             touched: Vec::new(),
             scratch: Vec::new(),
             shared: Vec::new(),
@@ -390,6 +320,7 @@ impl Edge {
         }
         self.exchange_signals(effects);
         self.report_rest();
+        self.run_webhooks(effects);
         self.session.turn_ended(now.mono, &self.pool, effects);
         self.resume_waiting_reads(effects);
         let mut touched = core::mem::take(&mut self.touched);
@@ -404,6 +335,8 @@ impl Edge {
             client.flush(connection, effects);
             if client.broken || client.queued > client.unread_max {
                 self.close(connection, CloseCode::SLOW_CONSUMER, effects);
+            } else if client.encoding.is_stream() && client.subscriptions.is_empty() {
+                self.close(connection, CloseCode::DONE, effects);
             }
         }
         // Keep the allocation for the next turn, and any connections touched during the loop.
@@ -426,6 +359,7 @@ impl Edge {
             self.auth.holders.deadline(self.now),
             self.managed.deadline(),
             self.signals.deadline(),
+            self.webhooks.deadline(),
         ];
         let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
         [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
@@ -518,6 +452,7 @@ impl Edge {
                     self.copy_events(frame.body());
                 }
                 Step::Reset => {
+                    self.rescan_webhooks();
                     self.reload_rosters(cursor);
                     self.reload_managed();
                     self.feed_was_reset();
@@ -610,6 +545,7 @@ impl Edge {
                     self.drain_step(effects);
                     self.ask_for_revocations(effects);
                     self.push_inboxes(effects);
+                    self.run_webhooks(effects);
                 }
             }
         }
@@ -660,9 +596,8 @@ impl Edge {
         self.touch(connection);
         let Some(client) = self.connections.get_mut(&connection) else { return };
         self.busy.note(connection, client, self.now.mono);
-        text::begin(&mut self.scratch);
-        write(&mut self.scratch, client.transport);
-        let bytes = text::end(&mut self.scratch, client.transport);
+        let bytes =
+            client.format().frame(&mut self.scratch, self.config.cluster, |out| write(out, client.transport));
         client.say(connection, bytes, &self.pool, effects);
     }
 
@@ -689,22 +624,4 @@ impl Edge {
             self.remove_connection(connection);
         }
     }
-}
-
-/// A shared frame in each encoding: JSON in a WebSocket frame, a text line, and a line with a timestamp.
-type Encoded = [Option<SharedBuffer>; 3];
-
-/// Encodes a frame for sharing. Returns `None` while buffers are scarce.
-fn encode(
-    scratch: &mut Vec<u8>,
-    transport: Transport,
-    pool: &Pool,
-    write: impl FnOnce(&mut Vec<u8>),
-) -> Option<SharedBuffer> {
-    text::begin(scratch);
-    write(scratch);
-    let bytes = text::end(scratch, transport);
-    let mut draft = pool.draft_of_plenty(bytes.len())?;
-    draft.extend(bytes).expect("measured");
-    Some(draft.seal())
 }

@@ -14,10 +14,10 @@ use core::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
-use super::Edge;
 use super::auth::User;
 use super::connection::GATHER;
 use super::managed::Held;
+use super::{Edge, webhooks};
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects};
 use crate::pool::SharedBuffer;
@@ -71,6 +71,10 @@ pub(super) enum Purpose {
     /// The next page of a room's roster.
     Roster {
         room: usize,
+    },
+    Webhook {
+        hook: u32,
+        reading: webhooks::Reading,
     },
     /// Learns the shard's commit number for the suspended reads.
     Barrier,
@@ -410,6 +414,9 @@ impl Edge {
             (None, Purpose::Roster { room }) => {
                 self.presence.to_load.insert(room);
             }
+            (None, Purpose::Webhook { hook, reading }) => {
+                self.on_webhook_answer((hook, reading), &read.query, None, effects);
+            }
             (None, Purpose::Memberships) => self.on_memberships(&read.query, None),
             (None, Purpose::Revocations { from }) => self.retry_revocations(from),
             (None, _) => {
@@ -545,6 +552,9 @@ impl Edge {
             }
             (Some(connection), Purpose::Presence { id }) => {
                 self.list_presence((connection, id), &read.query, head, commit, reader, effects);
+            }
+            (_, Purpose::Webhook { hook, reading }) => {
+                self.on_webhook_answer((hook, reading), &read.query, Some((head, commit, reader)), effects);
             }
             (_, Purpose::Memberships) => self.on_memberships(&read.query, Some((head, commit, reader))),
             (_, Purpose::Revocations { .. }) => self.on_revocations(head, commit, reader, effects),

@@ -9,14 +9,16 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::command::Since;
-use super::connection::{Subscription, SubscriptionState};
+use super::connection::{Subscription, SubscriptionState, share};
+use super::framing::Format;
 use super::presence::{PresenceCursor, RoomPresence};
 use super::reads::{Purpose, Question};
 use super::refusal::Refusal;
-use super::{Edge, Encoded, encode, line, text};
+use super::{Edge, line, text};
 use crate::chat::erased_seq;
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffects, Transport};
+use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, ShardId, TenantId};
 use crate::wire::chat::{AnswerHead, KIND_ERASURE, KIND_MESSAGE, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
@@ -240,15 +242,16 @@ impl Edge {
 
     /// Delivers a live message to every subscriber whose cursor is at it. It is encoded once per encoding.
     fn deliver(&mut self, message: &MessageEvent<'_>, op: u64, effects: &mut EdgeEffects) {
+        self.webhooks.note(message, self.config.shard);
         let Some(at) = self.rooms.find(message.tenant, message.room) else { return };
         let room = self.rooms.get_mut(at).expect("found");
         (room.epoch, room.seen) = (room.epoch, room.seen).max((message.epoch, message.seq));
         let shard = self.config.shard;
-        let mut encoded = Encoded::default();
+        let mut encoded: [Option<SharedBuffer>; Format::SHARED] = Default::default();
         let budget = self.config.limits.send_queue as usize;
         for connection in &room.subscribers {
             let Some(client) = self.connections.get_mut(connection) else { continue };
-            let (transport, queued, is_timed) = (client.transport, client.queued, client.is_timed());
+            let (format, queued, is_timed) = (client.format(), client.queued, client.is_timed());
             let Some(subscription) = client.subscription(at) else { continue };
             let (position, cursor) = ((message.epoch, message.seq), (subscription.epoch, subscription.next));
             if subscription.state != SubscriptionState::Live || position < cursor {
@@ -258,10 +261,11 @@ impl Edge {
                 subscription.next += 1;
                 continue;
             }
-            let slot = &mut encoded[usize::from(transport == Transport::Line) + usize::from(is_timed)];
+            let slot = &mut encoded[format.index(is_timed)];
             if slot.is_none() {
-                let write = |out: &mut Vec<u8>| write_event(out, (transport, shard), message, is_timed);
-                *slot = encode(&mut self.shared, transport, &self.pool, write);
+                let write =
+                    |out: &mut Vec<u8>| write_event(out, (format.transport, shard), message, is_timed);
+                *slot = share(format.frame(&mut self.shared, self.config.cluster, write), &self.pool);
                 self.is_short |= slot.is_none();
             }
             let (Some(bytes), true, true) = (slot.as_ref(), position == cursor, queued < budget) else {

@@ -11,6 +11,7 @@ use rand_chacha::rand_core::Rng;
 use super::auth::{User, write_expiry};
 use super::command::{self, Method, NewMessage, Reading, RoomMethod, Since};
 use super::connection::SubscriptionState;
+use super::framing::Encoding;
 use super::reads::{Asking, Purpose, Question};
 use super::refusal::Refusal;
 use super::session::{Waiter, Waiting};
@@ -24,6 +25,7 @@ use crate::wire::entry::REQUEST_HEADER;
 use crate::wire::frame::Frame;
 use crate::wire::page::PageQuery;
 use crate::wire::presence::PresenceQuery;
+use crate::wire::proto;
 use crate::wire::rooms::{Action, Quotas, RoomCommand};
 
 const _: () = assert!(COMMANDS_MAX > 0);
@@ -37,9 +39,17 @@ impl Edge {
         }
     }
 
+    /// Call after each reply. An HTTP request ends with its last.
     pub(super) fn close_if_http(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) {
-        if self.connections.get(&connection).is_some_and(|client| client.transport == Transport::Http) {
-            self.close(connection, CloseCode::DONE, effects);
+        self.count_reply(connection, CloseCode::DONE, effects);
+    }
+
+    fn count_reply(&mut self, connection: ConnectionId, why: CloseCode, effects: &mut EdgeEffects) {
+        let client = self.connections.get_mut(&connection);
+        let Some(client) = client.filter(|client| client.transport == Transport::Http) else { return };
+        client.replies_left = client.replies_left.saturating_sub(1);
+        if client.replies_left == 0 || why == CloseCode::UNAUTHENTICATED {
+            self.close(connection, why, effects);
         }
     }
 
@@ -53,7 +63,7 @@ impl Edge {
         let now = self.now.mono;
         let Some(client) = self.connections.get_mut(&connection) else { return };
         client.heard = now;
-        let (transport, payer) = (client.transport, client.payer());
+        let (transport, encoding, payer) = (client.transport, client.encoding, client.payer());
         if transport == Transport::Line {
             return self.on_line(connection, bytes, effects);
         }
@@ -64,7 +74,15 @@ impl Edge {
             return self.close(connection, why, effects);
         };
         // An oversized frame is parsed too, so that the client learns which command failed.
-        let (id, mut method) = command::parse_for(self.config.shard, bytes);
+        let translated = (encoding == Encoding::Protobuf).then(|| proto::command_to_json(bytes));
+        let (id, mut method) = match &translated {
+            None => command::parse_for(self.config.shard, bytes),
+            Some(Ok(json)) => command::parse_for(self.config.shard, json),
+            Some(Err(invalid)) => {
+                let (id, field, cause) = invalid.explain();
+                (id, Err(field.map_or(Refusal::malformed(cause), |field| Refusal::of_member(field, cause))))
+            }
+        };
         if bytes.len() > self.config.limits.frame as usize {
             method = Err(ErrorCode::FrameTooLarge.into());
         }
@@ -79,9 +97,7 @@ impl Edge {
             return;
         };
         self.send_error(connection, id, refusal, effects);
-        if transport == Transport::Http {
-            self.close(connection, refusal.close_code(), effects);
-        }
+        self.count_reply(connection, refusal.close_code(), effects);
     }
 
     /// The connection's user, or the error for a command that needs one.

@@ -38,6 +38,9 @@ pub(super) struct Waiter {
     pub(super) what: Waiting,
 }
 
+/// The waiter for commands whose outcome no client awaits.
+pub(super) const NOBODY: Waiter = Waiter { connection: ConnectionId(0), id: 0, what: Waiting::Nobody };
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Waiting {
     Publish,

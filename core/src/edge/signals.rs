@@ -15,7 +15,7 @@ use serde_json::value::RawValue;
 
 use super::auth::{Right, User};
 use super::body::check_portable;
-use super::connection::{GATHER, SubscriptionState};
+use super::connection::{GATHER, SubscriptionState, share};
 use super::rate::{Buckets, Rate};
 use super::refusal::Refusal;
 use super::{Edge, text};
@@ -225,7 +225,7 @@ impl Edge {
         }
     }
 
-    /// Sends and delivers the signals of a turn. Those of one room are encoded once, into one shared buffer.
+    /// Sends and delivers the signals of a turn. Those of one room share one buffer for each encoding.
     pub(super) fn exchange_signals(&mut self, effects: &mut EdgeEffects) {
         self.send_signals(effects);
         if let Some(bus) = &self.signals.bus {
@@ -241,38 +241,48 @@ impl Edge {
             self.signals.arrived.push(Arrived { op: self.signals.acknowledged, at: now, signals: own });
         }
         self.signals.arrived.retain(|batch| now.since(batch.at) < FEED_WAIT);
-        let ready =
-            self.signals.arrived.extract_if(.., |batch| batch.op <= cursor).map(|batch| batch.signals);
-        let mut pushes = BTreeMap::<usize, Vec<u8>>::new();
-        for signals in ready {
-            let mut reader = Reader::new(&signals);
+        let ready = self.signals.arrived.extract_if(.., |batch| batch.op <= cursor);
+        let ready: Vec<Vec<u8>> = ready.map(|batch| batch.signals).collect();
+        let mut by_room = BTreeMap::<usize, Vec<Signal<'_>>>::new();
+        for signals in &ready {
+            let mut reader = Reader::new(signals);
             while let Ok(signal) = Signal::decode(&mut reader) {
-                let Some(at) = self.rooms.find(signal.tenant, signal.room) else { continue };
-                let Some(push) = encode_push(&mut self.shared, &signal) else { continue };
-                let frames = pushes.entry(at).or_default();
-                if frames.len() + push.len() <= ROOM_TURN_MAX {
-                    frames.extend_from_slice(push);
-                }
+                let at = self.rooms.find(signal.tenant, signal.room).filter(|_| has_portable_body(&signal));
+                at.into_iter().for_each(|at| by_room.entry(at).or_default().push(signal));
             }
         }
-        for (at, frames) in pushes {
-            self.push_signals(at, &frames, effects);
+        for (at, signals) in by_room {
+            self.push_signals(at, &signals, effects);
         }
     }
 
-    fn push_signals(&mut self, at: usize, frames: &[u8], effects: &mut EdgeEffects) {
-        let draft = self.pool.has_plenty(frames.len(), 1).then(|| self.pool.draft(frames.len())).flatten();
-        let Some((room, mut draft)) = self.rooms.get(at).zip(draft) else { return };
-        draft.extend(frames).expect("measured");
-        let (bytes, budget) = (draft.seal(), self.config.limits.send_queue as usize / 2);
+    fn push_signals(&mut self, at: usize, signals: &[Signal<'_>], effects: &mut EdgeEffects) {
+        let Some(room) = self.rooms.get(at) else { return };
+        let (mut encoded, budget) = (BTreeMap::new(), self.config.limits.send_queue as usize / 2);
         for connection in &room.subscribers {
             let Some(client) = self.connections.get_mut(connection) else { continue };
             let is_live = client.subscription(at).is_some_and(|one| one.state == SubscriptionState::Live);
             let keeps_up = client.queued < budget && client.unread_batches < UNREAD_MAX;
-            if is_live && keeps_up && client.transport == Transport::WebSocket {
+            if !is_live || !keeps_up || client.transport != Transport::WebSocket {
+                continue;
+            }
+            let format = client.format();
+            let encode = || {
+                let mut frames = Vec::new();
+                for signal in signals {
+                    let push =
+                        format.frame(&mut self.shared, self.config.cluster, |out| write_push(out, signal));
+                    if frames.len() + push.len() > ROOM_TURN_MAX {
+                        break;
+                    }
+                    frames.extend_from_slice(push);
+                }
+                self.pool.has_plenty(frames.len(), 1).then(|| share(&frames, &self.pool)).flatten()
+            };
+            if let Some(bytes) = encoded.entry(format).or_insert_with(encode) {
                 client.unread_batches += 1;
                 self.busy.note(*connection, client, self.now.mono);
-                client.share(*connection, &bytes, effects);
+                client.share(*connection, bytes, effects);
             }
         }
     }
@@ -298,17 +308,17 @@ impl Edge {
     }
 }
 
-/// A signal as a WebSocket frame. The body is checked again, because others may write to an external bus.
-fn encode_push<'a>(out: &'a mut Vec<u8>, signal: &Signal<'_>) -> Option<&'a [u8]> {
-    let body = serde_json::from_slice::<&RawValue>(signal.body).ok()?.get();
-    check_portable(body).ok()?;
-    text::begin(out);
+/// The body is checked again, because others may write to an external bus.
+fn has_portable_body(signal: &Signal<'_>) -> bool {
+    serde_json::from_slice::<&RawValue>(signal.body).is_ok_and(|body| check_portable(body.get()).is_ok())
+}
+
+fn write_push(out: &mut Vec<u8>, signal: &Signal<'_>) {
     text::text(out, "{\"push\":{\"room\":");
     text::string(out, signal.room);
     text::text(out, ",\"signal\":{\"user\":");
     text::string(out, signal.user);
     text::text(out, ",\"body\":");
-    text::text(out, body);
+    out.extend_from_slice(signal.body.trim_ascii());
     text::text(out, "}}}");
-    Some(text::end(out, Transport::WebSocket))
 }

@@ -1,17 +1,12 @@
-//! Encoding of output to clients: JSON in WebSocket frames or HTTP bodies, and plain lines.
+//! Writing of JSON and plain text for clients.
 //!
 //! The encoders write directly into a reusable buffer. An event is encoded once per encoding and shared, so a
 //! warm edge does not allocate. 64-bit numbers are JSON strings; digests and keys are hexadecimal.
 
 use alloc::vec::Vec;
 
-use super::line;
-use crate::io::Transport;
 use crate::types::ShardId;
 use crate::wire::chat::{MessageEvent, Outcome};
-
-/// Bytes reserved before the payload for the longest WebSocket frame header.
-const WS_HEADER_MAX: usize = 10;
 
 pub(super) fn text(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
@@ -62,56 +57,6 @@ pub(super) fn string(out: &mut Vec<u8>, value: &str) {
         }
     }
     out.push(b'"');
-}
-
-/// Starts a frame by reserving space for a WebSocket header, which [`end`] fills in.
-pub(super) fn begin(out: &mut Vec<u8>) {
-    out.clear();
-    out.extend_from_slice(&[0; WS_HEADER_MAX]);
-}
-
-/// Finishes a frame started by [`begin`] and returns the bytes to send.
-pub(super) fn end(out: &mut Vec<u8>, transport: Transport) -> &[u8] {
-    match transport {
-        Transport::WebSocket => {
-            let len = out.len() - WS_HEADER_MAX;
-            let (header, used) = ws_header(len);
-            let start = WS_HEADER_MAX - used;
-            out[start..WS_HEADER_MAX].copy_from_slice(&header[..used]);
-            &out[start..]
-        }
-        Transport::Http => {
-            out.push(b'\n');
-            &out[WS_HEADER_MAX..]
-        }
-        Transport::Line => {
-            line::output::blank_controls(out, WS_HEADER_MAX);
-            out.push(b'\n');
-            &out[WS_HEADER_MAX..]
-        }
-    }
-}
-
-/// The header of an unmasked, unfragmented text frame, and its length.
-fn ws_header(len: usize) -> ([u8; WS_HEADER_MAX], usize) {
-    let mut header = [0; WS_HEADER_MAX];
-    header[0] = 0x81;
-    match len {
-        0..126 => {
-            header[1] = u8::try_from(len).expect("below 126");
-            (header, 2)
-        }
-        126..=0xFFFF => {
-            header[1] = 126;
-            header[2..4].copy_from_slice(&u16::try_from(len).expect("in range").to_be_bytes());
-            (header, 4)
-        }
-        _ => {
-            header[1] = 127;
-            header[2..].copy_from_slice(&(len as u64).to_be_bytes());
-            (header, 10)
-        }
-    }
 }
 
 pub(super) fn id(out: &mut Vec<u8>, id: u64) {

@@ -11,6 +11,7 @@ pub mod flags;
 pub mod frame;
 pub mod page;
 pub mod presence;
+pub mod proto;
 pub mod retention;
 pub mod rooms;
 pub(crate) mod signal;

@@ -15,5 +15,7 @@ mod reordering;
 mod resend;
 mod shard_unavailable;
 mod signals;
+mod streams;
 mod timeouts;
 mod tokens;
+mod webhooks;

@@ -85,7 +85,7 @@ pub fn edge(args: cli::Edge) -> Result<(), Failure> {
         replicas,
         tokens: read_tokens(&args.tokens)?,
         demo: false,
-        listeners: Listeners { http, line: line.map(|(listener, _)| listener), line_tls: None },
+        listeners: Listeners { line: line.map(|(listener, _)| listener), ..Listeners::new(http) },
         options,
         timeouts: EdgeTimeouts::default(),
     };

@@ -11,14 +11,17 @@ use super::{Config, ConfigError, tenants};
 use crate::gateway::http::origin::Origins;
 use crate::gateway::settings::Settings;
 use crate::net::sockets::{RESERVED_FOR_NODE, RESERVED_PER_LOOP, TooFewFiles};
+use crate::net::webhooks;
 use crate::server::edge_options::EdgeOptions;
 
 impl Config {
-    /// Everything but what comes from files: [`Self::certificate_files`] and [`Self::keyring`].
+    /// Everything but what comes from files: [`Self::certificate_files`], [`Self::keyring`] and [`Self::webhooks`].
     pub fn edge_options(&self) -> Result<EdgeOptions, TooFewFiles> {
         let values = &self.values;
         let loops: usize = values.parsed("edge.loops");
-        let reserved = RESERVED_FOR_NODE + RESERVED_PER_LOOP * (loops as u64 - 1);
+        let outbound =
+            webhooks::CONNECTIONS_MAX * self.tenants.iter().map(|it| it.webhooks.len()).sum::<usize>();
+        let reserved = RESERVED_FOR_NODE + RESERVED_PER_LOOP * (loops as u64 - 1) + outbound as u64;
         let base = EdgeOptions::new(self.edge_limits(), values.optional("edge.max_connections"), reserved)?;
         let checked = "checked against its kind";
         let gateway = Settings {
@@ -34,6 +37,7 @@ impl Config {
             path_prefix: values.text("http.path_prefix").trim_end_matches('/').into(),
             plaintext: values.choice("tls.plaintext"),
             serves_metrics: false,
+            http3_port: values.optional("http.http3_public_port"),
             ..base.gateway
         };
         let signals: u32 = values.parsed("limits.user_signals_per_second");
@@ -49,6 +53,7 @@ impl Config {
             loops,
             keyring: base.keyring,
             quotas: tenants::quotas(&self.tenants),
+            webhooks: base.webhooks,
             gateway,
         })
     }
@@ -107,7 +112,8 @@ impl Config {
         let never_plain = (self.values.text("tls.plaintext") == "never").then_some("tls.plaintext");
         let needs_certificate =
             ["tls.key_file", "listen.line_tls"].into_iter().find(|key| self.values.is_given(key));
-        match needs_certificate.or(never_plain).filter(|_| self.certificate_files().is_none()) {
+        let http3 = self.values.parsed::<bool>("http.http3").then_some("http.http3");
+        match needs_certificate.or(never_plain).or(http3).filter(|_| self.certificate_files().is_none()) {
             Some(key) => Err(self.values.conflict(&[key], format!("{key} needs tls.certificate_file"))),
             None => Ok(()),
         }

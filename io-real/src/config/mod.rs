@@ -13,12 +13,14 @@ mod redis;
 mod reference;
 mod secrets;
 pub mod settings;
+mod table;
 pub mod tenants;
 #[cfg(test)]
 mod tests;
 mod timeouts;
 mod tokens;
 mod values;
+mod webhooks;
 
 use std::path::{Path, PathBuf};
 

@@ -8,6 +8,7 @@ use super::nodes::FIELDS;
 use super::settings::{Kind, SETTINGS, Setting, Unset, show_duration};
 use super::tenants::{KEY_FIELDS, RULE_FIELDS, TENANT_FIELDS};
 use super::timeouts::{ORDER, TIMEOUTS};
+use super::webhooks::WEBHOOK_FIELDS;
 
 const GENERATED: &str = "<!-- Generated from io-real/src/config by `UPDATE_DOCS=1 cargo test --workspace reference`. Do not edit. -->\n\n";
 
@@ -88,6 +89,7 @@ fn tenants_page() -> String {
         ("`[tenants.NAME]`", TENANT_FIELDS),
         ("`[tenants.NAME.keys.NAME]`", KEY_FIELDS),
         ("In either table", RULE_FIELDS),
+        ("`[tenants.NAME.webhooks.NAME]`", WEBHOOK_FIELDS),
     ] {
         writeln!(page, "\n## {title}\n\n| setting | values | meaning |\n|---|---|---|").unwrap();
         for (name, values, help) in fields {

@@ -111,6 +111,8 @@ const GENERAL: &[Setting] = &[
     setting("http.origins", Kind::Origins, Value("*"), "The origins whose pages may connect, by WebSocket or CORS. `*` may also stand for subdomains or the port."),
     setting("http.trusted_proxies", Kind::Networks, Derived("none"), "Proxies whose `X-Forwarded-For` header is believed."),
     setting("http.path_prefix", Kind::PathPrefix, Value("/"), "Serve all routes under this path too, for a proxy that does not strip it."),
+    setting("http.http3", BOOLEAN, Value("false"), "Also serve HTTP/3, on the UDP port of `listen.clients`. It needs a certificate."),
+    setting("http.http3_public_port", Kind::Integer(1, 65_535), Derived("that of `listen.clients`"), "The UDP port that `Alt-Svc` announces, if clients reach the edge through another one."),
     setting("http.keep_alive", Kind::Duration(Duration::from_secs(1), Duration::from_secs(3_600)), Value("75s"), "How long a connection may wait for its next request. Keep it above the idle timeout of a proxy."),
     setting("limits.user_commands_per_second", RATE, Value("200"), "Commands of one user. In this section, 0 turns a limit off, and each edge counts alone."),
     setting("limits.user_commands_burst", BURST, TEN_SECONDS, "How many of them may come at once."),
@@ -165,7 +167,8 @@ impl Setting {
     pub fn reloads(&self) -> bool {
         let is_of_edge =
             ["edge.", "tls.", "http.", "limits."].iter().any(|section| self.key.starts_with(section));
-        (is_of_edge && self.key != "edge.loops") || matches!(self.key, "node.key_file" | "log.level")
+        (is_of_edge && !matches!(self.key, "edge.loops" | "http.http3"))
+            || matches!(self.key, "node.key_file" | "log.level")
     }
 }
 

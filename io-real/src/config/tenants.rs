@@ -1,8 +1,6 @@
 //! The `[tenants]` section: each tenant's id, and the keys and files that authenticate its users.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::str::FromStr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +11,10 @@ use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::rooms::Quotas;
 use toml::de::{DeTable, DeValue};
 
-use super::error::{ConfigError, Origin, unknown};
+use super::error::{ConfigError, Origin};
 use super::file::{ConfigFile, Entry, scalar};
-use super::settings::{Kind, is_node_name};
+use super::table::{Field, Table};
+use super::webhooks::{WEBHOOK_FIELDS, WebhookSettings};
 use crate::crypto::jwt::ALGORITHMS;
 use crate::crypto::jwt::jwks::JwksUrl;
 
@@ -26,9 +25,6 @@ const SHARED_QUOTA: u8 = 50;
 const USER_QUOTA: u8 = 10;
 const REFRESH: Duration = Duration::from_secs(300);
 
-/// A setting's name, values and help.
-pub type Field = (&'static str, &'static str, &'static str);
-
 #[rustfmt::skip]
 pub const TENANT_FIELDS: &[Field] = &[
     ("id", "1 to 4294967295", "The number that the tenant's data is stored under. Required, except that `default` is always 1. Never change or reuse it."),
@@ -36,6 +32,7 @@ pub const TENANT_FIELDS: &[Field] = &[
     ("quota_percent", "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50."),
     ("user_quota_percent", "1 to 100", "The share of one of its users in the tables of rooms, members, edits and reactions. The default is 10."),
     ("keys", "tables such as `[tenants.NAME.keys.main]`", "The keys that sign its tokens."),
+    ("webhooks", "tables such as `[tenants.NAME.webhooks.push]`", "The receivers of its events."),
 ];
 
 #[rustfmt::skip]
@@ -64,6 +61,7 @@ pub struct Tenant {
     pub id: TenantId,
     pub tokens_file: Option<PathBuf>,
     pub keys: Vec<TenantKey>,
+    pub webhooks: Vec<WebhookSettings>,
     quota_percent: Option<u8>,
     user_quota_percent: Option<u8>,
     pub origin: Origin,
@@ -87,7 +85,7 @@ pub enum KeySource {
 pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, ConfigError> {
     let section = file.entries(root).into_iter().find(|section| section.name == "tenants");
     let mut tenants: Vec<Tenant> = Vec::new();
-    for (name, table) in Table::all(file, "tenants", section.as_ref(), TENANT_FIELDS)? {
+    for (name, table) in Table::all(file, "tenants", section.as_ref(), &[TENANT_FIELDS, RULE_FIELDS])? {
         let tenant = Tenant::read(name, &table)?;
         if let Some(other) = tenants.iter().find(|other| other.id == tenant.id) {
             let cause = format!("tenants {} and {name} have the same id: each needs its own", other.name);
@@ -105,6 +103,7 @@ pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, Config
                 id,
                 tokens_file: None,
                 keys,
+                webhooks: Vec::new(),
                 quota_percent: None,
                 user_quota_percent: None,
                 origin,
@@ -136,14 +135,20 @@ impl Tenant {
             return Err(table.conflict("has the wrong id: the tenant `default`, and no other, has id 1"));
         }
         let rules = table.rules(TokenRules::new(id, name))?;
-        let keys =
-            Table::all(table.file, &format!("{}.keys", table.path), table.fields.get("keys"), KEY_FIELDS)?;
+        let keys = Table::all(
+            table.file,
+            &format!("{}.keys", table.path),
+            table.fields.get("keys"),
+            &[KEY_FIELDS, RULE_FIELDS],
+        )?;
         let keys = keys.into_iter().map(|(name, key)| {
             let (source, rules) = (key.source()?, key.rules(rules.clone())?);
             Ok(TenantKey { name: name.into(), source, rules, origin: key.origin })
         });
         let (keys, tokens_file) =
             (keys.collect::<Result<_, ConfigError>>()?, table.file_path("tokens_file")?);
+        let path = format!("{}.webhooks", table.path);
+        let webhooks = Table::all(table.file, &path, table.fields.get("webhooks"), &[WEBHOOK_FIELDS])?;
         let percent =
             |field| table.get(field, |text| text.parse().ok().filter(|percent| (1..=100).contains(percent)));
         let (quota_percent, user_quota_percent) = (percent("quota_percent")?, percent("user_quota_percent")?);
@@ -152,6 +157,10 @@ impl Tenant {
             id,
             tokens_file,
             keys,
+            webhooks: webhooks
+                .iter()
+                .map(|(name, table)| WebhookSettings::read(name, table))
+                .collect::<Result<_, _>>()?,
             quota_percent,
             user_quota_percent,
             origin: table.origin.clone(),
@@ -159,87 +168,7 @@ impl Tenant {
     }
 }
 
-/// The table of a tenant or of a key. Its errors do not quote values, which may be secrets that were pasted by mistake.
-struct Table<'a> {
-    file: &'a ConfigFile,
-    /// Such as `tenants.acme`.
-    path: String,
-    origin: Origin,
-    fields: BTreeMap<&'a str, Entry<'a>>,
-}
-
-impl<'a> Table<'a> {
-    /// The named tables in `parent`, which may have the fields `own` and those of the rules.
-    fn all(
-        file: &'a ConfigFile,
-        path: &str,
-        parent: Option<&Entry<'a>>,
-        own: &[Field],
-    ) -> Result<Vec<(&'a str, Self)>, ConfigError> {
-        let invalid = |origin: &Origin| {
-            let cause = format!("expected a table [{path}.NAME] with a name of {}", Kind::NodeName);
-            origin.error(ErrorCode::ConfigValueInvalid, cause)
-        };
-        let Some(parent) = parent else { return Ok(Vec::new()) };
-        let DeValue::Table(tables) = parent.value else { return Err(invalid(&parent.origin)) };
-        let known = || own.iter().chain(RULE_FIELDS).map(|(name, ..)| *name);
-        let read = |Entry { name, value, origin }: Entry<'a>| {
-            let (DeValue::Table(table), true) = (value, is_node_name(name)) else {
-                return Err(invalid(&origin));
-            };
-            let entries = file.entries(table);
-            if let Some(entry) = entries.iter().find(|entry| known().all(|known| known != entry.name)) {
-                return Err(unknown(&entry.origin, entry.name, known()));
-            }
-            let fields = entries.into_iter().map(|entry| (entry.name, entry)).collect();
-            Ok((name, Self { file, path: format!("{path}.{name}"), origin, fields }))
-        };
-        file.entries(tables).into_iter().map(read).collect()
-    }
-
-    fn get<T>(&self, field: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, ConfigError> {
-        let Some(entry) = self.fields.get(field) else { return Ok(None) };
-        let parsed = scalar(entry.value).filter(|text| !text.is_empty()).and_then(|text| parse(&text));
-        parsed.map(Some).ok_or_else(|| self.invalid(entry, ""))
-    }
-
-    fn parsed<T: FromStr>(&self, field: &str) -> Result<Option<T>, ConfigError> {
-        self.get(field, |text| text.parse().ok())
-    }
-
-    fn duration(&self, field: &str, least_s: u64, most: Duration) -> Result<Option<Duration>, ConfigError> {
-        let range = Duration::from_secs(least_s)..=most;
-        self.get(field, |text| {
-            humantime::parse_duration(text).ok().filter(|duration| range.contains(duration))
-        })
-    }
-
-    fn file_path(&self, field: &str) -> Result<Option<PathBuf>, ConfigError> {
-        let is_key = |word: &str| word.len() >= 32 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let is_path =
-            |text: &str| Kind::Path.accepts(text) && !text.contains("-----") && !text.split(' ').any(is_key);
-        let folder = self.file.path.parent().unwrap_or(Path::new(""));
-        self.get(field, |text| is_path(text).then(|| folder.join(text)))
-    }
-
-    fn invalid(&self, entry: &Entry<'_>, detail: &str) -> ConfigError {
-        let field =
-            [TENANT_FIELDS, KEY_FIELDS, RULE_FIELDS].concat().into_iter().find(|field| field.0 == entry.name);
-        let (name, expected, _) = field.expect("unknown fields were refused");
-        entry.origin.error(
-            ErrorCode::ConfigValueInvalid,
-            format!("{}.{name}: expected {expected}{detail}", self.path),
-        )
-    }
-
-    fn missing(&self, field: &str) -> ConfigError {
-        self.origin.error(ErrorCode::ConfigKeyMissing, format!("{}.{field} is required", self.path))
-    }
-
-    fn conflict(&self, cause: &str) -> ConfigError {
-        self.origin.error(ErrorCode::ConfigConflict, format!("{} {cause}", self.path))
-    }
-
+impl Table<'_> {
     fn rules(&self, mut rules: TokenRules) -> Result<TokenRules, ConfigError> {
         rules.issuer = self.parsed("issuer")?.or(rules.issuer);
         rules.audience = self.parsed("audience")?.or(rules.audience);

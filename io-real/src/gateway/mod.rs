@@ -1,15 +1,17 @@
 //! The sockets of clients.
 //!
 //! `http` accepts every connection on a side thread, and does TLS handshakes and HTTP there. It hands WebSocket and line
-//! connections over to `sockets`, which runs on the edge's own loop or on threads beside it. [`Gateway`] is the edge loop's
-//! end of both.
+//! connections over to `sockets`, which runs on the edge's own loop or on threads beside it. Requests and streams stay on the
+//! side thread, and reach the edge as `exchanges`. [`Gateway`] is the edge loop's end of all of them.
 //!
 //! Invariant: the edge receives only complete messages, of at most twice the announced limit, and a connection's `Opened`
 //! event comes before its others.
 
 pub mod certificate;
 pub mod decode;
+mod exchanges;
 pub mod http;
+mod schema;
 pub mod settings;
 mod slots;
 mod sockets;
@@ -17,19 +19,21 @@ mod sockets;
 mod tests;
 pub mod turn;
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, TcpListener};
+use std::net::{IpAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
 use mio::{Events, Poll, Registry, Waker};
+use tigerchat_core::edge::Encoding;
 use tigerchat_core::io::{Clients, CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
+use self::exchanges::{Exchange, Exchanges, Kind};
 use self::settings::Settings;
 use self::slots::Slots;
 use self::sockets::worker::Worker;
@@ -48,6 +52,13 @@ pub struct Listeners {
     pub http: TcpListener,
     pub line: Option<TcpListener>,
     pub line_tls: Option<TcpListener>,
+    pub http3: Option<UdpSocket>,
+}
+
+impl Listeners {
+    pub fn new(http: TcpListener) -> Self {
+        Self { http, line: None, line_tls: None, http3: None }
+    }
 }
 
 /// A client that the HTTP thread passes to the edge.
@@ -61,14 +72,8 @@ struct Arrival {
 #[derive(Debug)]
 enum ArrivalKind {
     Socket(Box<Handoff>),
-    /// One command. To the edge it is a connection of its own, which the edge closes after the reply.
-    Request {
-        command: Vec<u8>,
-        reply: ReplySender,
-    },
+    Exchange(Exchange),
 }
-
-type ReplySender = oneshot::Sender<(Vec<u8>, CloseCode)>;
 
 #[derive(Debug)]
 pub struct Gateway {
@@ -76,8 +81,9 @@ pub struct Gateway {
     sockets: Sockets,
     workers: Vec<Worker>,
     arrivals: mpsc::Receiver<Arrival>,
-    /// The requests that the edge is working on, each with its reply so far.
-    requests: BTreeMap<ConnectionId, (Vec<u8>, ReplySender)>,
+    exchanges: Exchanges,
+    /// The HTTP thread has woken the loop since the last turn began.
+    is_woken: Arc<AtomicBool>,
     /// Line connections that wait for the edge to accept more input.
     paused: Vec<ConnectionId>,
     next_id: u64,
@@ -98,12 +104,22 @@ impl Gateway {
         waker: &Arc<Waker>,
     ) -> io::Result<Self> {
         let workers = (1..loops).map(|number| Worker::spawn(number, Arc::clone(waker)));
-        let slots = Arc::new(Slots::default());
+        let (slots, is_woken) = (Arc::new(Slots::default()), Arc::default());
         slots.set_max(settings.sockets_max);
         let (settings, is_stopping) = (watch::Sender::new(Arc::new(settings)), watch::Sender::new(false));
         let (sender, arrivals) = mpsc::channel(ARRIVALS_MAX);
+        let (progress, reports) = mpsc::unbounded_channel();
         let shared = http::Shared {
             arrivals: sender,
+            progress,
+            is_woken: Arc::clone(&is_woken),
+            requests: http::Meter::default(),
+            http3_port: listeners
+                .http3
+                .as_ref()
+                .map(UdpSocket::local_addr)
+                .transpose()?
+                .map(|socket| socket.port()),
             waker: Arc::clone(waker),
             settings: settings.subscribe(),
             is_stopping: is_stopping.subscribe(),
@@ -114,7 +130,8 @@ impl Gateway {
             sockets: Sockets::new(registry.try_clone()?),
             workers: workers.collect::<io::Result<_>>()?,
             arrivals,
-            requests: BTreeMap::new(),
+            exchanges: Exchanges::new(reports),
+            is_woken,
             paused: Vec::new(),
             next_id: FIRST_TOKEN as u64,
             slots,
@@ -137,6 +154,8 @@ impl Gateway {
 
     /// Collects the input of the next turn.
     pub fn begin_turn(&mut self, turn: &mut Turn) {
+        self.is_woken.swap(false, Ordering::SeqCst);
+        self.exchanges.collect(turn);
         for _ in 0..ARRIVALS_MAX {
             let Ok(arrival) = self.arrivals.try_recv() else { break };
             self.open(arrival, turn);
@@ -152,19 +171,22 @@ impl Gateway {
     fn open(&mut self, Arrival { address, token, kind }: Arrival, turn: &mut Turn) {
         let id = ConnectionId(self.next_id);
         self.next_id += 1;
-        let transport =
-            if let ArrivalKind::Socket(handoff) = &kind { handoff.transport } else { Transport::Http };
-        turn.events.push((id, ClientEvent::Opened { transport, token, address }));
+        let (transport, encoding, commands) = match &kind {
+            ArrivalKind::Socket(handoff) => (handoff.transport, handoff.encoding, 0),
+            ArrivalKind::Exchange(Exchange { kind: Kind::Stream { encoding, .. }, .. }) => {
+                (Transport::WebSocket, *encoding, 0)
+            }
+            ArrivalKind::Exchange(Exchange { commands, .. }) => {
+                (Transport::Http, Encoding::Json, u16::try_from(commands.len()).expect("a batch is limited"))
+            }
+        };
+        turn.events.push((id, ClientEvent::Opened { transport, token, address, encoding, commands }));
         match (kind, self.worker(id)) {
             (ArrivalKind::Socket(handoff), Some(worker)) => {
                 worker.commands.push((id, Command::Adopt(handoff)));
             }
             (ArrivalKind::Socket(handoff), None) => self.sockets.adopt(id, *handoff, turn),
-            (ArrivalKind::Request { command, reply }, _) => {
-                let event = ClientEvent::Text(turn.store(&command));
-                turn.events.push((id, event));
-                self.requests.insert(id, (Vec::new(), reply));
-            }
+            (ArrivalKind::Exchange(exchange), _) => self.exchanges.open(id, exchange, turn),
         }
     }
 
@@ -237,9 +259,7 @@ impl Gateway {
 
 impl Clients for Gateway {
     fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
-        if let Some((body, _)) = self.requests.get_mut(&to) {
-            return body.extend_from_slice(&bytes);
-        }
+        let Some(bytes) = self.exchanges.send(to, bytes) else { return };
         match self.worker(to) {
             Some(worker) => worker.commands.push((to, Command::Send(bytes))),
             None => self.sockets.send(to, bytes),
@@ -247,9 +267,8 @@ impl Clients for Gateway {
     }
 
     fn close(&mut self, to: ConnectionId, why: CloseCode) {
-        if let Some((body, reply)) = self.requests.remove(&to) {
-            // The client may have left.
-            return drop(reply.send((body, why)));
+        if self.exchanges.close(to, why) {
+            return;
         }
         match self.worker(to) {
             Some(worker) => worker.commands.push((to, Command::Close(why))),

@@ -40,6 +40,10 @@ pub struct Settings {
     /// The page at `/`, if there is one.
     pub page: Option<&'static str>,
     pub serves_metrics: bool,
+    /// The routes under `/dev/`.
+    pub extra_routes: Option<axum::Router>,
+    /// Replaces the port of HTTP/3 in `Alt-Svc`.
+    pub http3_port: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -68,6 +72,8 @@ impl Settings {
             plaintext: Plaintext::Local,
             page: None,
             serves_metrics: true,
+            extra_routes: None,
+            http3_port: None,
         }
     }
 

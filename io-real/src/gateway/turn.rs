@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::ops::Range;
 
+use tigerchat_core::edge::{Edge, Encoding};
 use tigerchat_core::io::{EdgeEvent, Transport};
 use tigerchat_core::types::ConnectionId;
 
@@ -12,9 +13,13 @@ pub enum ClientEvent {
         transport: Transport,
         token: Option<Vec<u8>>,
         address: IpAddr,
+        encoding: Encoding,
+        /// The number of commands in an HTTP request.
+        commands: u16,
     },
-    /// A text message, a line or the body of a request. It is a range of [`Turn::arena`], so it needs no allocation.
+    /// A message in the connection's encoding, a line or a request's command. It is a range of [`Turn::arena`], so it needs no allocation.
     Text(Range<usize>),
+    /// A WebSocket message of the other kind.
     Binary(Range<usize>),
     /// A WebSocket ping or pong.
     Heartbeat,
@@ -53,6 +58,17 @@ impl Turn {
         }
     }
 
+    /// Tells the edge what it must know about the connections that open in this turn.
+    pub fn announce(&self, edge: &mut Edge) {
+        for (connection, event) in &self.events {
+            if let ClientEvent::Opened { address, encoding, commands, .. } = *event {
+                edge.set_client_address(*connection, address);
+                edge.set_client_encoding(*connection, encoding);
+                edge.set_client_commands(*connection, commands);
+            }
+        }
+    }
+
     pub fn edge_events(&self) -> impl Iterator<Item = EdgeEvent<'_>> {
         self.events.iter().filter_map(|(connection, event)| {
             let connection = *connection;
@@ -63,7 +79,7 @@ impl Turn {
                 ClientEvent::Text(range) => {
                     EdgeEvent::Frame { connection, bytes: &self.arena[range.clone()] }
                 }
-                // A binary message is not a command. Invalid UTF-8 makes the edge report that.
+                // It is not a command. A byte that is invalid in either encoding makes the edge report that.
                 ClientEvent::Binary(_) => EdgeEvent::Frame { connection, bytes: b"\xFF" },
                 ClientEvent::Heartbeat => EdgeEvent::Frame { connection, bytes: b"{}" },
                 ClientEvent::TooLarge => EdgeEvent::TooLarge { connection },

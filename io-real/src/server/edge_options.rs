@@ -11,6 +11,7 @@ use tigerchat_core::wire::rooms::Quotas;
 use crate::crypto::jwt::Keyring;
 use crate::gateway::settings::Settings;
 use crate::net::sockets::{self, TooFewFiles};
+use crate::net::webhooks;
 
 /// The connection limit when none is given and the limit on open files is higher.
 const CONNECTIONS_DEFAULT: u32 = 100_000;
@@ -29,6 +30,7 @@ pub struct EdgeOptions {
     /// The keys of signed tokens.
     pub keyring: Arc<Keyring>,
     pub quotas: Vec<(TenantId, Quotas)>,
+    pub webhooks: Vec<webhooks::Target>,
 }
 
 impl EdgeOptions {
@@ -51,6 +53,7 @@ impl EdgeOptions {
             loops: 1,
             keyring: Arc::default(),
             quotas: Vec::new(),
+            webhooks: Vec::new(),
             gateway: Settings::new(&limits, capacity),
         })
     }

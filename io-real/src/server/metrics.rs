@@ -4,7 +4,7 @@ use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
 use tigerchat_core::chat::Chat;
-use tigerchat_core::edge::Edge;
+use tigerchat_core::edge::{Edge, Webhook, WebhookStatus};
 use tigerchat_core::node::Node;
 use tigerchat_core::vsr::replica::{Replica, Status};
 
@@ -79,6 +79,7 @@ pub fn write(out: &mut String, node: &Node, peers: &Peers) {
         let seconds = [(String::new(), Duration::from_nanos(stats.request_nanos).as_secs_f64())];
         family(out, "edge_request_seconds_total", "Time that answered requests to the shard took.", seconds);
     }
+    node.edge().into_iter().for_each(|edge| webhooks(out, edge));
     let counters = peers.counters();
     let lost = [
         ("unroutable", counters.unroutable),
@@ -90,6 +91,26 @@ pub fn write(out: &mut String, node: &Node, peers: &Peers) {
     let rejections =
         counters.rejections.by_reason().map(|(reason, count)| (format!("{{reason=\"{reason}\"}}"), count));
     family(out, "peer_rejections_total", "Peer links that one side refused.", rejections);
+}
+
+/// Names of tenants and webhooks need no escapes.
+fn webhooks(out: &mut String, edge: &Edge) {
+    let all: Vec<WebhookStatus<'_>> = edge.webhook_status().collect();
+    if all.is_empty() {
+        return;
+    }
+    let mut metric = |name, help, value: fn(&WebhookStatus<'_>) -> f64| {
+        let labels = |it: &Webhook| format!("{{tenant=\"{}\",webhook=\"{}\"}}", it.tenant_name, it.name);
+        family(out, name, help, all.iter().map(|status| (labels(status.webhook), value(status))));
+    };
+    metric("webhook_is_sender", "1 if this edge sends the webhook.", |it| u8::from(it.is_sender).into());
+    metric("webhook_lag_seconds", "The age of the oldest event that the sender has not delivered.", |it| {
+        it.lag.as_secs_f64()
+    });
+    metric("webhook_accepted_total", "Events that the receiver accepted from this edge.", |it| {
+        it.accepted as f64
+    });
+    metric("webhook_failed_total", "Attempts of this edge that failed.", |it| it.failed as f64);
 }
 
 fn family(

@@ -31,6 +31,7 @@ use crate::net::dialer::Target;
 use crate::net::frame_decoder::Receiver;
 use crate::net::peers::{self, Arrived, PeerOptions, Peers};
 use crate::net::tls::Credentials;
+use crate::net::webhooks::Senders;
 
 const WAKE: Token = Token(0);
 const PEERS: Token = Token(1);
@@ -45,6 +46,7 @@ const LEAVING: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub struct Handle {
     stop: Arc<AtomicBool>,
+    abort: Arc<AtomicBool>,
     reload: Arc<Mutex<Option<Reload>>>,
     waker: Arc<Waker>,
 }
@@ -60,6 +62,12 @@ pub struct Reload {
 impl Handle {
     pub fn stop(&self) {
         self.stop.store(true, Ordering::SeqCst);
+        let _ = self.waker.wake();
+    }
+
+    /// Ends the loop at once, without a leader transfer or a drain.
+    pub fn abort(&self) {
+        self.abort.store(true, Ordering::SeqCst);
         let _ = self.waker.wake();
     }
 
@@ -90,6 +98,7 @@ pub struct Reactor {
     files: BTreeMap<Address, FileId>,
     arrived: Vec<Arrived>,
     turn: Turn,
+    webhooks: Senders,
     /// How often replicas ping each other.
     ping: Duration,
     /// The time over which a stopping edge disconnects its clients.
@@ -167,8 +176,9 @@ impl Reactor {
         Ok(Self {
             poll,
             node: Node::new(),
+            webhooks: Senders::new(Arc::clone(&waker)),
             outside: Outside { started, now, disks: BTreeMap::new(), peers, gateway: None, stopped: None },
-            handle: Handle { stop: Arc::default(), reload: Arc::default(), waker },
+            handle: Handle { stop: Arc::default(), abort: Arc::default(), reload: Arc::default(), waker },
             files: BTreeMap::new(),
             arrived: Vec::new(),
             turn: Turn::default(),
@@ -216,6 +226,7 @@ impl Reactor {
         options: EdgeOptions,
     ) -> io::Result<()> {
         options.apply(&mut edge);
+        self.webhooks.configure(&options.webhooks, &mut edge);
         let (report, registry, waker) = (Arc::clone(&self.report), self.poll.registry(), &self.handle.waker);
         self.outside.gateway =
             Some(Gateway::start(listeners, options.gateway, options.loops, report, registry, waker)?);
@@ -241,7 +252,7 @@ impl Reactor {
 
     fn turns(&mut self, mut events: Events, mut every_turn: impl FnMut(&Node)) -> Result<(), LoopError> {
         let mut leaving: Option<StdInstant> = None;
-        while leaving.is_none_or(|end| self.is_leaving(end)) {
+        while leaving.is_none_or(|end| self.is_leaving(end)) && !self.handle.abort.load(Ordering::SeqCst) {
             self.poll(&mut events, self.timeout())?;
             self.apply_reload();
             self.gather(&events);
@@ -304,6 +315,7 @@ impl Reactor {
             edge.set_tokens(tokens);
             if let Some(options) = options {
                 options.apply(edge);
+                self.webhooks.configure(&options.webhooks, edge);
                 gateway.reconfigure(options.gateway);
                 self.drain = options.drain;
             }
@@ -325,11 +337,8 @@ impl Reactor {
         peers.take_arrived(&mut self.arrived);
         if let Some((gateway, edge)) = gateway.as_mut().zip(self.node.edge_mut()) {
             gateway.begin_turn(&mut self.turn);
-            for (connection, event) in &self.turn.events {
-                if let ClientEvent::Opened { address, .. } = event {
-                    edge.set_client_address(*connection, *address);
-                }
-            }
+            self.turn.announce(edge);
+            self.webhooks.collect(edge);
         }
     }
 
@@ -350,6 +359,7 @@ impl Reactor {
             let ended = self.turn.events.iter().filter(|(_, event)| *event == ClientEvent::InputEnded);
             ended.for_each(|(connection, _)| edge.input_ended(*connection));
             gateway.end_turn(&mut self.turn, |connection| edge.accepts_input(connection));
+            self.webhooks.start(edge);
         }
     }
 

@@ -182,6 +182,12 @@ pub fn random_edge_id() -> EdgeId {
     EdgeId(u64::from_le_bytes(entropy()) | 1)
 }
 
+/// The UDP socket on the address of the client port.
+pub fn bind_http3(socket: SocketAddr) -> Result<std::net::UdpSocket, StartError> {
+    let address = Endpoint::Socket(socket);
+    std::net::UdpSocket::bind(socket).map_err(|error| StartError::Listen { what: "HTTP/3", address, error })
+}
+
 pub fn add_edge(reactor: &mut Reactor, plan: EdgePlan) -> Result<(), StartError> {
     let EdgePlan { cluster, id, replicas, tokens, demo, listeners, options, timeouts } = plan;
     let limits = options.limits;

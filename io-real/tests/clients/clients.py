@@ -24,7 +24,7 @@ def rpc(url, token, command, *arguments):
 
 def node_script(name, **parameters):
     """Runs a script of this folder. Parameters go through standard input, because some are tokens."""
-    command = ["node", Path(__file__).with_name(name)]
+    command = ["node", Path(__file__).parent / name]
     return json.loads(subprocess.check_output(command, input=json.dumps(parameters), text=True, timeout=2 * PATIENCE))
 
 

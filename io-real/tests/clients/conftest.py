@@ -4,6 +4,7 @@ import functools
 import pytest
 
 import servers
+from receiver import Receiver
 
 
 def starter(kind):
@@ -18,4 +19,5 @@ def starter(kind):
     return fixture
 
 
+cluster, receiver = starter(servers.Cluster), starter(Receiver)
 dev, serve, nginx = starter(servers.Dev), starter(servers.Node), starter(servers.Nginx)

@@ -1,4 +1,4 @@
-"""The processes under test, on loopback: `tigerchat dev`, a one-node cluster, and nginx."""
+"""The processes under test, on loopback: `tigerchat dev`, clusters of one and three nodes, and nginx."""
 
 import contextlib
 import os
@@ -12,7 +12,8 @@ import time
 import urllib.request
 from pathlib import Path
 
-BINARY = os.environ.get("TIGERCHAT", str(Path(__file__).parents[3] / "target/release/tigerchat"))
+ROOT = Path(__file__).parents[3]
+BINARY = os.environ.get("TIGERCHAT", str(ROOT / "target/release/tigerchat"))
 # Generous: a loaded machine is slow, not wrong.
 PATIENCE = 60
 NO_RATE_LIMITS = {
@@ -36,7 +37,7 @@ def wait_until(what, is_true):
 def free_ports(count, offset=0):
     """The first of `count` consecutive free ports, below the range that the kernel gives to clients.
 
-    With an `offset` from 5 to 9, the port is not one that a node will take before it is bound.
+    With an `offset` from 5 to 9, or above 4,000 for clusters, the port is not one that a node will take before it is bound.
     """
     for first in range(21000 + offset + os.getpid() % 500 * 10, 32000, 10):
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
@@ -71,15 +72,19 @@ class Dev(Process):
                 break
 
 
+def init(folder, **first_ports):
+    nodes = [f"--node={name}=127.0.0.1:{port}" for name, port in first_ports.items()]
+    subprocess.run([BINARY, "init", folder, "--size", "dev", *nodes], check=True, stdout=subprocess.DEVNULL)
+
+
 class Node(Process):
     """A cluster of one node as `init` makes it, with tokens for ada and bob."""
 
     def __init__(self, folder, settings=()):
         first = free_ports(5)
-        self.port, self.line_port, self.admin_port, self.line_tls_port = range(first + 1, first + 5)
-        self.folder, self.ca, self.log = folder / "a", folder / "operator/ca.pem", folder / "node.log"
-        init = [BINARY, "init", folder, "--size", "dev", "--node", f"a=127.0.0.1:{first}"]
-        subprocess.run(init, check=True, stdout=subprocess.DEVNULL)
+        init(folder, a=first)
+        self.locate(folder, "a", first)
+        self.line_port, self.line_tls_port = first + 2, first + 4
         self.tokens = {user: self.add_token(user) for user in ("ada", "bob")}
         self.settings = {
             "listen.line": f"127.0.0.1:{self.line_port}",
@@ -88,15 +93,42 @@ class Node(Process):
         }
         self.start()
 
+    def locate(self, folder, name, first_port):
+        self.port, self.admin_port = first_port + 1, first_port + 3
+        self.folder, self.ca, self.log = folder / name, folder / "operator/ca.pem", folder / f"{name}.log"
+
+    def mint(self, user, *flags):
+        """A signed token."""
+        command = [BINARY, "token", user, "--config", self.folder.parent / "operator/tigerchat.toml", *flags]
+        return subprocess.check_output(command, text=True).strip()
+
+    def configure(self, tables, **files):
+        """Adds tables to the configuration, and private files beside it."""
+        for name, text in files.items():
+            (self.folder / name).write_text(text)
+            (self.folder / name).chmod(0o600)
+        with (self.folder / "tigerchat.toml").open("a") as config:
+            config.write(tables)
+
+    def metric(self, name):
+        """The sum of its samples."""
+        return sum(map(float, re.findall(rf"^tigerchat_{name}(?:{{.*}})? (.*)$", self.admin("/metrics") or "", re.M)))
+
     def add_token(self, user):
         printed = subprocess.check_output([BINARY, "token", user, "--append-to", self.folder / "tokens"], text=True)
         return printed.split()[1]
 
     def start(self):
+        self.spawn()
+        self.wait()
+
+    def spawn(self):
         flags = [f"--set={key}={value}" for key, value in self.settings.items()]
         with self.log.open("a") as log:
             command = [BINARY, "serve", "--config", self.folder / "tigerchat.toml", *flags]
             self.process = subprocess.Popen(command, stderr=log)
+
+    def wait(self):
         wait_until("the node is ready", lambda: self.process.poll() is not None or self.admin("/readyz"))
         assert self.process.poll() is None, self.log.read_text()
 
@@ -116,11 +148,52 @@ class Node(Process):
         return context
 
 
+class Member(Node):
+    """A node of a `Cluster`."""
+
+    def __init__(self, folder, name, first_port, settings):
+        self.locate(folder, name, first_port)
+        self.settings = settings
+
+
+class Cluster(contextlib.ExitStack):
+    """Three nodes, each with a replica and an edge. `prepare` is called with each before it starts."""
+
+    def __init__(self, folder, settings=(), prepare=lambda node: None):
+        super().__init__()
+        first = free_ports(12)
+        ports = {name: first + 4 * at for at, name in enumerate("abc")}
+        init(folder, **ports)
+        self.nodes = [Member(folder, name, port, dict(settings)) for name, port in ports.items()]
+        with contextlib.ExitStack() as started:
+            for node in self.nodes:
+                prepare(node)
+                node.spawn()
+                started.enter_context(node)
+            for node in self.nodes:
+                node.wait()
+            self.push(started.pop_all())
+
+    def running(self):
+        return [node for node in self.nodes if node.process.poll() is None]
+
+    def the_one(self, metric):
+        """The node on which a gauge is 1, once there is exactly one."""
+        found = []
+
+        def is_decided():
+            found[:] = [node for node in self.running() if node.metric(metric) == 1]
+            return len(found) == 1
+
+        wait_until(f"one node has {metric}", is_decided)
+        return found[0]
+
+
 class Nginx(Process):
     """nginx with the `location` block of the manual, in front of `port`."""
 
     def __init__(self, folder, port, strips_prefix=True):
-        manual = (Path(__file__).parents[3] / "docs/operating/gateway.md").read_text()
+        manual = (ROOT / "docs/operating/gateway.md").read_text()
         location = re.search(r"```nginx\n(.*?)```", manual, re.DOTALL)[1]
         location = location.replace("127.0.0.1:7878/", f"127.0.0.1:{port}" + "/" * strips_prefix)
         self.port = free_ports(1)

@@ -19,11 +19,7 @@ ALGORITHMS = ["EdDSA", "ES256", "RS256", "HS256"]
 
 def configure(node, tables, **files):
     """Adds tables and files to a running node, and returns what it logs about the reload."""
-    for name, text in files.items():
-        (node.folder / name).write_text(text)
-        (node.folder / name).chmod(0o600)
-    with (node.folder / "tigerchat.toml").open("a") as config:
-        config.write(tables)
+    node.configure(tables, **files)
     return node.reload()
 
 

@@ -15,6 +15,9 @@ use crate::types::TenantId;
 use crate::wire::codec::Put as _;
 use crate::wire::rooms::{Asker, MemberItem, Role, RoomInfo, RoomQuery, Settings, ShardEvent};
 
+/// The room slots that one answer examines, so that it does not delay commits.
+const SLOTS_MAX: u32 = 4096;
+
 pub(in crate::chat) fn answer(
     chat: &Chat,
     asker: Option<Asker<'_>>,
@@ -31,6 +34,7 @@ pub(in crate::chat) fn answer(
         RoomQuery::Members { tenant, room, .. }
         | RoomQuery::Marker { tenant, room, .. }
         | RoomQuery::FindKey { tenant, room, .. }
+        | RoomQuery::Offline { tenant, room, .. }
         | RoomQuery::Info { tenant, room } => {
             let Some(id) = readable(chat, asker, (tenant, room), answer) else { return Ok(()) };
             Some(id)
@@ -52,6 +56,8 @@ pub(in crate::chat) fn answer(
         (RoomQuery::Info { .. }, Some(id)) => info(chat, id, user, page),
         (RoomQuery::Memberships { tenant, from }, _) => memberships(chat, (tenant, user), from, page),
         (RoomQuery::Revocations { from }, _) => revocations(chat, from, page),
+        (RoomQuery::Changed { tenant, since, from }, _) => changed(chat, tenant, (since, from), page),
+        (RoomQuery::Offline { limit, .. }, Some(id)) => offline(chat, id, limit, page),
         _ => capacity(chat, page),
     }
     Ok(())
@@ -121,6 +127,37 @@ fn revocations(chat: &Chat, from: u32, mut page: Page<'_>) {
     });
     page.of_thread([next.unwrap_or(0).into(), chat.managed.members.len().into()]);
     page.finish(next.is_some());
+}
+
+fn changed(chat: &Chat, tenant: TenantId, (since, from): (u64, u32), mut page: Page<'_>) {
+    let end = chat.rooms.len().min(from.saturating_add(SLOTS_MAX));
+    let has_changed = |id: &RoomId| {
+        let (room, details) = (tables::room(&chat.forest, *id), rows::details(&chat.forest, *id));
+        let is_empty = room.head == details.base.get();
+        // The time of the last message is kept while a room has members. Retention has a bound for all rooms.
+        let is_exact = details.last_message.get() == room.head && details.members.get() > 0;
+        let latest = || if is_exact { details.last_time.get() } else { chat.latest_time(*id) };
+        room.tenant == tenant && !is_empty && latest() >= since
+    };
+    let name = |id: RoomId| tables::room_name(&chat.forest, id).as_bytes();
+    let next = (from..end).filter(has_changed).find(|id| !put(&mut page, |out| out.put_short(name(*id))));
+    let next = next.unwrap_or(end);
+    page.of_thread([next.into(), 0]);
+    page.finish(next < chat.rooms.len());
+}
+
+fn offline(chat: &Chat, id: RoomId, limit: u32, mut page: Page<'_>) {
+    let (details, all) = (rows::details(&chat.forest, id), chat.managed.members.in_room(id, 0));
+    page.of_thread([details.members.get().into(), 0]);
+    let mut absent = all
+        .map(|slot| Member::at(&chat.forest, slot))
+        .filter(|row| row.role().is_member() && !chat.presence.has(id, row.user.get()));
+    let more = absent.any(|row| {
+        let (user, role, muted_until) = (row.user.get(), row.role(), row.muted_until.get());
+        let item = MemberItem { user, role, muted_until, read: row.read.get() - details.base.get() };
+        page.count == limit || !put(&mut page, |out| item.encode(out))
+    });
+    page.finish(more);
 }
 
 fn capacity(chat: &Chat, mut page: Page<'_>) {

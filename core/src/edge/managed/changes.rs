@@ -148,7 +148,7 @@ impl Edge {
 }
 
 /// The body of a change's entry, which has the members of the request. An edit has the client's own.
-pub(super) fn body_of(change: &Change<'_>) -> Vec<u8> {
+pub(in crate::edge) fn body_of(change: &Change<'_>) -> Vec<u8> {
     let mut body = alloc::vec![b'{'];
     let out = &mut body;
     match *change {

@@ -187,7 +187,9 @@ impl Inboxes {
 impl Edge {
     /// Starts following the memberships of a connection's user.
     pub(in crate::edge) fn watch_inbox(&mut self, connection: ConnectionId) {
-        let client = self.connections.get(&connection).filter(|client| client.transport != Transport::Http);
+        let client = self.connections.get(&connection);
+        let client =
+            client.filter(|client| client.transport != Transport::Http && !client.encoding.is_stream());
         let Some(user) = client.and_then(|client| client.user.as_ref()).filter(|user| !user.is_admin) else {
             return;
         };

@@ -26,6 +26,7 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+pub(super) use self::changes::body_of;
 use self::inbox::Inboxes;
 use self::key_search::KeySearch;
 use self::parse::{Managed, TenantMethod};

@@ -45,6 +45,10 @@ impl Edge {
         self.managed.support.has_rooms == Some(true)
     }
 
+    pub(in crate::edge) fn has_members(&self) -> bool {
+        self.managed.support.has_members
+    }
+
     /// Makes a new edge use only release 1, whichever release the shard runs. The simulator runs edges of an older
     /// binary this way. Such an edge loads no revocations, so it must not accept signed tokens.
     pub fn use_first_release(&mut self) {

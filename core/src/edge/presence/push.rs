@@ -7,12 +7,13 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::{Load, RoomPresence};
-use crate::edge::connection::{GATHER, Subscription, SubscriptionState};
+use crate::edge::connection::{GATHER, Subscription, SubscriptionState, share};
+use crate::edge::framing::Format;
 use crate::edge::rooms::write_live;
 use crate::edge::{Edge, text};
 use crate::io::{EdgeEffects, Transport};
 use crate::pool::{Pool, SharedBuffer};
-use crate::types::ConnectionId;
+use crate::types::{ClusterId, ConnectionId};
 
 /// Maximum bytes of one shared buffer of changes.
 const BATCH_MAX: usize = 16 * 1024;
@@ -72,7 +73,7 @@ struct Batch {
 /// The batches of one pass over subscribers, during which no roster changes. `None` means that the pool had no
 /// buffer.
 #[derive(Debug, Default)]
-pub(in crate::edge) struct Batches(BTreeMap<(usize, Update, Transport), Option<Batch>>);
+pub(in crate::edge) struct Batches(BTreeMap<(usize, Update, Format), Option<Batch>>);
 
 impl Edge {
     /// Sends this turn's changes to the subscribers of every room that had any.
@@ -121,7 +122,7 @@ impl Edge {
         let Some(index) = client.subscriptions.iter().position(is_it) else {
             return;
         };
-        let (roster, transport) = (&room.presence.roster, client.transport);
+        let (roster, format, cluster) = (&room.presence.roster, client.format(), self.config.cluster);
         let budget = self.config.limits.send_queue as usize / 2;
         while let Some(update) =
             client.subscriptions[index].presence.next(&room.presence, self.presence.counts_above)
@@ -144,9 +145,10 @@ impl Edge {
                 }
                 return;
             }
-            let encode =
-                || encode(update, &room.name, &room.presence, transport, &self.pool, &mut self.shared);
-            let Some(batch) = batches.0.entry((at, update, transport)).or_insert_with(encode) else {
+            let encode = || {
+                encode(update, &room.name, &room.presence, (format, cluster), &self.pool, &mut self.shared)
+            };
+            let Some(batch) = batches.0.entry((at, update, format)).or_insert_with(encode) else {
                 (client.lags_presence, self.is_short) = (true, true);
                 return self.touch(connection);
             };
@@ -166,24 +168,24 @@ fn encode(
     update: Update,
     name: &str,
     room: &RoomPresence,
-    transport: Transport,
+    (format, cluster): (Format, ClusterId),
     pool: &Pool,
     scratch: &mut Vec<u8>,
 ) -> Option<Batch> {
     let (mut frames, mut version, mut op) = (Vec::new(), room.roster.version, 0);
     match update {
         Update::Count { counts_only } => {
-            text::begin(scratch);
-            write_count(scratch, name, room.roster.count, counts_only);
-            frames.extend_from_slice(text::end(scratch, transport));
+            let write = |out: &mut Vec<u8>| write_count(out, name, room.roster.count, counts_only);
+            frames.extend_from_slice(format.frame(scratch, cluster, write));
             op = room.roster.changes(version.saturating_sub(1)).last().map_or(0, |(_, change)| change.op);
         }
         Update::Changes(after) => {
             let most = if pool.has_plenty(BATCH_MAX, 1) { BATCH_MAX } else { GATHER };
             for (next, change) in room.roster.changes(after) {
-                text::begin(scratch);
-                write_change(scratch, transport, name, &change.user, change.present);
-                let frame = text::end(scratch, transport);
+                let write = |out: &mut Vec<u8>| {
+                    write_change(out, format.transport, name, &change.user, change.present)
+                };
+                let frame = format.frame(scratch, cluster, write);
                 if frames.len() + frame.len() > most {
                     version = next - 1;
                     break;
@@ -193,9 +195,7 @@ fn encode(
             }
         }
     }
-    let mut draft = pool.draft_of_plenty(frames.len())?;
-    draft.extend(&frames).expect("measured");
-    Some(Batch { bytes: draft.seal(), version, op })
+    Some(Batch { bytes: share(&frames, pool)?, version, op })
 }
 
 fn write_change(out: &mut Vec<u8>, transport: Transport, room: &str, user: &str, present: bool) {

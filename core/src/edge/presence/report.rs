@@ -6,13 +6,10 @@
 use alloc::sync::Arc;
 
 use crate::edge::Edge;
-use crate::edge::session::{Waiter, Waiting};
+use crate::edge::session::{NOBODY, Waiter, Waiting};
 use crate::types::{ConnectionId, TenantId};
 use crate::wire::chat::Command as ChatCommand;
 use crate::wire::rooms::{Action, RoomCommand};
-
-/// The waiter for presence commands whose outcome no client awaits.
-const NOBODY: Waiter = Waiter { connection: ConnectionId(0), id: 0, what: Waiting::Nobody };
 
 impl Edge {
     fn report<'a>(

@@ -70,6 +70,12 @@ pub enum RoomQuery<'a> {
     Info { tenant: TenantId, room: &'a str },
     /// The sizes of the tables and their use, as two [`Capacity`](super::Capacity) items.
     Capacity,
+    /// The names of the tenant's rooms that may have entries from time `since` on, from cursor `from`. The head's
+    /// first thread field is the next cursor. A page may be empty and still have `more`.
+    Changed { tenant: TenantId, since: u64, from: u32 },
+    /// A [`MemberItem`] for each member who is not present. The head's first thread field is the number of rows
+    /// that the room has.
+    Offline { tenant: TenantId, room: &'a str, limit: u32 },
 }
 
 impl<'a> RoomQuery<'a> {
@@ -83,6 +89,8 @@ impl<'a> RoomQuery<'a> {
             Self::FindKey { tenant, room, .. } => (12, tenant, room),
             Self::Info { tenant, room } => (13, tenant, room),
             Self::Capacity => (14, TenantId(0), ""),
+            Self::Changed { tenant, .. } => (15, tenant, ""),
+            Self::Offline { tenant, room, .. } => (16, tenant, room),
         };
         out.put_u8(kind)?;
         out.put_u32(tenant.0)?;
@@ -100,6 +108,8 @@ impl<'a> RoomQuery<'a> {
                 out.put_u64(until)
             }
             Self::Info { .. } | Self::Capacity => Ok(()),
+            Self::Changed { since, from, .. } => out.put_u64(since).and_then(|()| out.put_u32(from)),
+            Self::Offline { limit, .. } => out.put_u32(limit),
         }
     }
 
@@ -121,6 +131,8 @@ impl<'a> RoomQuery<'a> {
             },
             (13, ..) => Self::Info { tenant, room },
             (14, 0, "") => Self::Capacity,
+            (15, _, "") => Self::Changed { tenant, since: fields.u64()?, from: fields.u32()? },
+            (16, ..) => Self::Offline { tenant, room, limit: fields.u32()? },
             _ => return Err(Malformed),
         };
         fields.finish()?;

@@ -10,7 +10,7 @@ use crate::server::capacity;
 pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
     let config = Config::load(&args.config, &overrides)?;
-    let Loaded { config, tokens, .. } = Loaded::new(config, &overrides, &Keyring::default())?;
+    let Loaded { config, tokens, edge, .. } = Loaded::new(config, &overrides, &Keyring::default())?;
     let redis = config.redis()?;
     let file = config.node.replica.map(|replica| data_file::inspect(&config, replica)).transpose()?;
     println!("{} is valid", args.config.display());
@@ -36,6 +36,9 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         }
         let certificate = config.certificate_files().map(|(chain, _)| chain.display().to_string());
         println!("  TLS        {}", certificate.as_deref().unwrap_or("off"));
+    }
+    for target in edge.iter().flat_map(|edge| &edge.webhooks) {
+        println!("  webhook    {} of {}: {:?}", target.webhook.name, target.webhook.tenant_name, target.url);
     }
     if let Some(redis) = redis {
         println!("  Redis      {}", redis.address);

@@ -50,6 +50,7 @@ impl Loaded {
         }
         if let Some(edge) = &mut edge {
             edge.keyring = Arc::new(config.keyring(keyring)?);
+            edge.webhooks = config.webhooks()?;
         }
         Ok(Self { config, credentials, tokens, edge })
     }
@@ -97,6 +98,8 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
     let has_tls = config.certificate_files().is_some();
     let bind_clients = if has_tls { startup::bind } else { startup::bind_clients };
     let clients = listen.clients.map(|address| bind_clients(&address, "clients")).transpose()?;
+    let http3 = clients.as_ref().filter(|_| config.values.parsed("http.http3"));
+    let http3 = http3.map(|(_, socket)| startup::bind_http3(*socket)).transpose()?;
     let line_tls =
         listen.line_tls.map(|address| startup::bind(&address, "the line protocol over TLS")).transpose()?;
     let line = listen.line.map(|address| startup::bind_clients(&address, "the line protocol")).transpose()?;
@@ -142,7 +145,7 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
             replicas: config.nodes.iter().filter_map(|node| node.replica).collect(),
             tokens,
             demo: false,
-            listeners: Listeners { http, line, line_tls },
+            listeners: Listeners { http, line, line_tls, http3 },
             options,
             timeouts: timeouts.edge,
         };

@@ -18,12 +18,10 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use tigerchat_core::wire::entry::Digest;
 use ureq::Agent;
-use ureq::http::Uri;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use super::Key;
 use super::key_file::{self, Cause, KeyFileError};
-use crate::net::endpoint::{self, Endpoint};
+use crate::net::outbound::{self, Url};
 
 /// The shortest time between two fetches of one URL.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -39,27 +37,20 @@ const UNKNOWN_MAX: usize = 256;
 
 /// An `https` URL, or an `http` one on loopback, without credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JwksUrl(Uri);
+pub struct JwksUrl(Url);
 
 impl FromStr for JwksUrl {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let uri: Uri = text.parse().map_err(drop)?;
-        let authority = uri.authority().filter(|authority| !authority.as_str().contains('@')).ok_or(())?;
-        let endpoint = Endpoint::with_default_port(authority.as_str(), 443).map_err(drop)?;
-        match uri.scheme_str() {
-            Some("https") => Ok(Self(uri)),
-            Some("http") if endpoint.is_loopback() => Ok(Self(uri)),
-            _ => Err(()),
-        }
+        text.parse().ok().filter(Url::is_private).map(Self).ok_or(())
     }
 }
 
 impl JwksUrl {
     /// Without the query, for logs.
     fn shown(&self) -> String {
-        self.0.to_string().split('?').next().unwrap_or_default().into()
+        format!("{:?}", self.0)
     }
 }
 
@@ -159,7 +150,8 @@ impl KeySet {
 }
 
 fn keep_current(set: &Weak<KeySet>, source: &Source, requests: &Receiver<()>) {
-    let (agent, url, mut retry) = (agent(source), source.url.shown(), PAUSE);
+    let (agent, url, mut retry) =
+        (outbound::agent(&source.authorities, TIMEOUT, 0), source.url.shown(), PAUSE);
     loop {
         let began = Instant::now();
         let result = fetch(&agent, &source.url);
@@ -198,20 +190,8 @@ fn keep_current(set: &Weak<KeySet>, source: &Source, requests: &Receiver<()>) {
     }
 }
 
-fn agent(source: &Source) -> Agent {
-    endpoint::use_builtin_name_services();
-    let given = source.authorities.iter().map(|der| Certificate::from_der(der).to_owned());
-    let roots = if source.authorities.is_empty() { RootCerts::WebPki } else { given.into() };
-    #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs only a C compiler")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = TlsConfig::builder().root_certs(roots).unversioned_rustls_crypto_provider(provider).build();
-    let config =
-        Agent::config_builder().tls_config(tls).timeout_global(Some(TIMEOUT)).user_agent("tigerchat");
-    config.proxy(None).max_redirects(0).http_status_as_error(false).max_idle_connections(0).build().into()
-}
-
 fn fetch(agent: &Agent, url: &JwksUrl) -> Result<Vec<Key>, FetchError> {
-    let mut response = agent.get(&url.0).call()?;
+    let mut response = agent.get(url.0.uri()).call()?;
     if response.status() != 200 {
         return Err(FetchError::Status(response.status().as_u16()));
     }

@@ -85,7 +85,7 @@ pub fn read(path: &Path, algorithm: Algorithm) -> Result<KeyFile, KeyFileError> 
 }
 
 /// The text of a file without blank lines and without blanks around its lines, and the file's mode.
-pub(super) fn read_text(path: &Path) -> Result<(Zeroizing<String>, u32), KeyFileError> {
+pub fn read_text(path: &Path) -> Result<(Zeroizing<String>, u32), KeyFileError> {
     let mut bytes = Zeroizing::new(Vec::new());
     let mode = File::open(path).and_then(|file| {
         (&file).take(FILE_MAX + 1).read_to_end(&mut bytes)?;

@@ -25,6 +25,9 @@ pub fn command(room: &str, query: &str) -> Result<String, Invalid> {
         let json = match (&*name, &*value) {
             ("limit", _) => value.parse::<u32>().map_err(|_| invalid("a number of messages"))?.to_string(),
             ("consistency", "local" | "linearizable") => format!("\"{value}\""),
+            ("current", "true" | "false") => value.to_string(),
+            ("current", _) => return Err(invalid("true or false")),
+            ("as", _) => serde_json::to_string(&value).expect("a string"),
             ("consistency", _) => return Err(invalid("local or linearizable")),
             (name, _) if NUMBERS.contains(&name) => {
                 format!("\"{}\"", value.parse::<u64>().map_err(|_| invalid("a number from 0 to 2^64 - 1"))?)

@@ -2,15 +2,17 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use axum::body::Body;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
+use tigerchat_core::edge::Encoding;
 use tigerchat_core::io::Transport;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -18,6 +20,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::Server;
 use super::accept::Port;
+use super::buffers::Meter;
 use super::idle::Activity;
 use super::routes::{self, HEAD_MAX};
 use super::stream::{Lent, Stream};
@@ -30,11 +33,13 @@ use crate::net::sockets;
 
 /// The first byte of a TLS connection. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Concurrent requests on one HTTP/2 connection.
-const STREAMS_MAX: u32 = 128;
+/// Concurrent requests on one HTTP/2 or HTTP/3 connection.
+pub(super) const STREAMS_MAX: u32 = 128;
 const HEADERS_MAX: usize = 200;
 /// How long a connection that has timed out, or is being stopped, has to finish its responses.
-const FINISH: Duration = Duration::from_secs(2);
+pub(super) const FINISH: Duration = Duration::from_secs(2);
+/// The interval of HTTP/2 pings, which find dead clients of streams, and the time that a client has to answer one.
+const PING: Duration = Duration::from_secs(30);
 
 /// What the requests of one connection share.
 #[derive(Debug)]
@@ -44,43 +49,20 @@ pub(super) struct Client {
     /// Set by the request that makes it a WebSocket.
     pub(super) upgrade: Mutex<Option<Upgrade>>,
     /// Bytes of request bodies being read and of responses not written yet.
-    buffered: Arc<AtomicUsize>,
-}
-
-/// Bytes that count toward a connection's buffers until this is dropped.
-#[derive(Debug)]
-pub(super) struct Buffered {
-    pub(super) bytes: Vec<u8>,
-    total: Arc<AtomicUsize>,
+    pub(super) buffered: Meter,
+    ends_on_input: Arc<AtomicBool>,
 }
 
 impl Client {
-    pub(super) fn buffer(&self, bytes: Vec<u8>) -> Buffered {
-        self.buffered.fetch_add(bytes.len(), Relaxed);
-        Buffered { bytes, total: Arc::clone(&self.buffered) }
+    pub(super) fn new(activity: Arc<Activity>, is_tls: bool) -> Arc<Self> {
+        let (upgrade, buffered, ends_on_input) = Default::default();
+        Arc::new(Self { activity, is_tls, upgrade, buffered, ends_on_input })
     }
 
-    pub(super) fn buffered(&self) -> usize {
-        self.buffered.load(Relaxed)
-    }
-}
-
-impl Buffered {
-    pub(super) fn extend(&mut self, more: &[u8]) {
-        self.total.fetch_add(more.len(), Relaxed);
-        self.bytes.extend_from_slice(more);
-    }
-}
-
-impl AsRef<[u8]> for Buffered {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-impl Drop for Buffered {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes.len(), Relaxed);
+    /// For an HTTP/1 response that has no end. hyper does not read during a response, and so would not notice that the client
+    /// has left.
+    pub(super) fn end_on_input(&self) {
+        self.ends_on_input.store(true, Relaxed);
     }
 }
 
@@ -135,7 +117,13 @@ async fn line(
         Stream::Plain(socket)
     };
     let (stream, frame_max) = (stream.for_socket_loop(slot)?, settings.frame_max);
-    let handoff = Handoff { stream, transport: Transport::Line, frame_max, early_input: Vec::new() };
+    let handoff = Handoff {
+        stream,
+        transport: Transport::Line,
+        encoding: Encoding::Json,
+        frame_max,
+        early_input: Vec::new(),
+    };
     Ok(Some(Arrival { address: activity.peer, token: None, kind: ArrivalKind::Socket(Box::new(handoff)) }))
 }
 
@@ -155,13 +143,12 @@ async fn http(
         Some(config) if first == [TLS_HANDSHAKE] => accept_tls(socket, Arc::clone(config), deadline).await?,
         _ => Stream::Plain(socket),
     };
-    let (activity, is_tls) = (Arc::clone(activity), matches!(stream, Stream::Tls(_)));
-    let client = Arc::new(Client { activity, is_tls, upgrade: Mutex::default(), buffered: Arc::default() });
-    let (lent, mut returned) = Lent::new(stream);
+    let client = Client::new(Arc::clone(activity), matches!(stream, Stream::Tls(_)));
+    let (lent, mut returned) = Lent::new(stream, Arc::clone(&client.ends_on_input));
     Box::pin(requests(lent, &client, deadline, settings.keep_alive, server)).await;
 
     let upgrade = client.upgrade.lock().expect("nothing panics with the lock").take();
-    let Some(Upgrade { pending, address, token, frame_max }) = upgrade else {
+    let Some(Upgrade { pending, address, token, encoding, frame_max }) = upgrade else {
         if let Ok(stream) = returned.try_recv() {
             stream.close().await;
         }
@@ -171,8 +158,13 @@ async fn http(
     let auto::upgrade::Parts { io, read_buf, .. } = parts.expect("the type that hyper was given");
     drop(io);
     let stream = returned.try_recv().expect("just dropped").for_socket_loop(slot)?;
-    let handoff =
-        Handoff { stream, transport: Transport::WebSocket, frame_max, early_input: read_buf.to_vec() };
+    let handoff = Handoff {
+        stream,
+        transport: Transport::WebSocket,
+        encoding,
+        frame_max,
+        early_input: read_buf.to_vec(),
+    };
     Ok(Some(Arrival { address, token, kind: ArrivalKind::Socket(Box::new(handoff)) }))
 }
 
@@ -184,10 +176,9 @@ async fn requests(
     keep_alive: Duration,
     server: &Arc<Server>,
 ) {
-    let (for_requests, router, shared) =
-        (Arc::clone(client), server.router.clone(), Arc::clone(&server.shared));
+    let (for_requests, theirs) = (Arc::clone(client), Arc::clone(server));
     let service = service_fn(move |request: hyper::Request<Incoming>| {
-        routes::respond(request, Arc::clone(&for_requests), router.clone(), shared.settings())
+        routes::respond(request.map(Body::new), Arc::clone(&for_requests), Arc::clone(&theirs))
     });
     let mut builder = auto::Builder::new(TokioExecutor::new());
     // hyper's limits are a backstop, and give a bare 431. `routes` checks the exact size.
@@ -199,6 +190,12 @@ async fn requests(
         .title_case_headers(true);
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None);
     builder.http2().max_concurrent_streams(STREAMS_MAX).max_header_list_size(2 * HEAD_MAX as u32);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING)
+        .keep_alive_timeout(PING)
+        .max_send_buf_size(2 * HEAD_MAX);
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     tokio::select! {
         biased;

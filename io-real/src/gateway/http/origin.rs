@@ -67,6 +67,11 @@ fn is_loopback_host(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost") || address.is_ok_and(is_loopback)
 }
 
+/// Whether browsers accept a `Secure` cookie for a page of this origin.
+pub(super) fn is_secure_context(origin: &str) -> bool {
+    Site::parse(origin).is_some_and(|site| site.scheme == "https" || is_loopback_host(&site.host))
+}
+
 impl FromStr for Pattern {
     type Err = InvalidOrigin;
 

@@ -10,7 +10,7 @@ use crate::error::numbered;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("expected /v1/ws, /v1/rpc or /v1/rooms/ROOM/history")]
+    #[error("expected /v1/ws, /v1/rpc or a path that /v1/openapi.json lists")]
     Route,
     #[error("this route takes {0}")]
     Method(&'static str),
@@ -29,6 +29,8 @@ pub(super) enum Refusal {
     Plaintext,
     #[error("query parameter {name}: expected {expected}")]
     Parameter { name: String, expected: &'static str },
+    #[error("this route takes the user in `as`, not in the header TigerChat-As")]
+    Acting,
     #[error("the request body is incomplete, or its chunks are malformed")]
     Body,
     #[error("the request body did not arrive in time")]
@@ -45,36 +47,49 @@ pub(super) enum Refusal {
     Origin,
     #[error("this connection has too many unfinished requests or unread responses")]
     Backlog,
+    #[error("the edge is reading too many large requests")]
+    Memory,
     #[error("the edge is shutting down: retry with the same key")]
     Stopping,
 }
 
-impl IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        let (status, code) = match self {
+impl Refusal {
+    pub(super) fn status(&self) -> (StatusCode, ErrorCode) {
+        match self {
             Self::Route => (StatusCode::NOT_FOUND, ErrorCode::RouteUnknown),
             Self::Room => (StatusCode::NOT_FOUND, ErrorCode::RoomNameInvalid),
             Self::Method(_) => (StatusCode::METHOD_NOT_ALLOWED, ErrorCode::MethodNotAllowed),
             Self::NotUpgrade | Self::WebSocketVersion => {
                 (StatusCode::UPGRADE_REQUIRED, ErrorCode::UpgradeRequired)
             }
-            Self::WebSocketKey | Self::NoHost | Self::Plaintext | Self::Parameter { .. } | Self::Body => {
-                (StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid)
-            }
+            Self::WebSocketKey
+            | Self::NoHost
+            | Self::Plaintext
+            | Self::Parameter { .. }
+            | Self::Acting
+            | Self::Body => (StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
             Self::Timeout => (StatusCode::REQUEST_TIMEOUT, ErrorCode::RequestTimeout),
             Self::HeadTooLarge => (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, ErrorCode::RequestInvalid),
             Self::BodyTooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::FrameTooLarge),
             Self::Host | Self::Origin => (StatusCode::FORBIDDEN, ErrorCode::HostRefused),
-            Self::Backlog => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Overloaded),
+            Self::Backlog | Self::Memory => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Overloaded),
             Self::Stopping => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::GoingAway),
-        };
+        }
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let (status, code) = self.status();
         let text = numbered(code, &self) + "\n";
         match self {
             Self::Method(allowed) => (status, [(ALLOW, allowed)], text).into_response(),
             Self::NotUpgrade | Self::WebSocketVersion => {
                 (status, [(UPGRADE, "websocket"), (SEC_WEBSOCKET_VERSION, "13")], text).into_response()
             }
-            Self::Backlog | Self::Stopping => (status, [(RETRY_AFTER, "1")], text).into_response(),
+            Self::Backlog | Self::Memory | Self::Stopping => {
+                (status, [(RETRY_AFTER, "1")], text).into_response()
+            }
             _ => (status, text).into_response(),
         }
     }

@@ -5,80 +5,82 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, HttpBody as _};
+use axum::body::{Body, Bytes};
 use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, RawQuery, Request, State};
+use axum::extract::{Path, RawQuery, Request};
 use axum::http::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, ORIGIN, REFERRER_POLICY, RETRY_AFTER, WWW_AUTHENTICATE,
-    X_CONTENT_TYPE_OPTIONS,
+    ALT_SVC, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, LINK, LOCATION, ORIGIN, REFERRER_POLICY,
+    RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, Version};
 use axum::response::{Html, IntoResponse as _, Response};
-use axum::routing::{MethodRouter, get, post};
+use axum::routing::{MethodRouter, any, get, post};
 use axum::{Extension, Router};
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use tigerchat_core::io::CloseCode;
-use tokio::sync::oneshot;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 use tower_service::Service as _;
 
-use super::connection::{Buffered, Client};
+use super::call::ACTING;
+use super::connection::Client;
 use super::refusal::Refusal;
-use super::{Shared, forwarded, upgrade};
+use super::{Server, Shared, forwarded, grpc, rest, upgrade};
 use crate::gateway::decode::history;
 use crate::gateway::settings::Settings;
-use crate::gateway::{Arrival, ArrivalKind};
 use crate::server::admin::METRICS_TYPE;
 
 /// The request line and headers, in bytes. Browsers send the cookies of all ports of a host.
 pub(super) const HEAD_MAX: usize = 32 * 1024;
-/// Buffered bytes of one connection above which its request bodies are refused, and above which its long responses are.
-const BODIES_MAX: usize = 2 << 20;
-const RESPONSES_MAX: usize = 4 << 20;
-/// The reply to a write is shorter than this, and is never withheld.
-const SHORT_RESPONSE: usize = 4096;
+/// Seconds for which a client may assume that HTTP/3 is served.
+const ALT_SVC_LIFETIME: u32 = 3_600;
 const PREFLIGHT_LIFETIME: Duration = Duration::from_secs(600);
 
 /// Who sent a request, and the settings that apply to it.
 #[derive(Clone)]
 pub(super) struct Caller {
+    pub(super) shared: Arc<Shared>,
     pub(super) client: Arc<Client>,
     pub(super) settings: Arc<Settings>,
     pub(super) address: IpAddr,
     pub(super) token: Option<Vec<u8>>,
+    /// The request has the header `TigerChat-As`.
+    names_user: bool,
 }
 
 pub(super) fn router(shared: &Arc<Shared>) -> Router {
-    let only =
-        |allowed, route: MethodRouter<Arc<Shared>>| route.fallback(async move || Refusal::Method(allowed));
+    let only = |allowed, route: MethodRouter| route.fallback(async move || Refusal::Method(allowed));
     // `admit` has refused the origins that are not allowed.
     let cors = CorsLayer::new()
         .allow_origin(AllowOrigin::mirror_request())
-        .allow_methods([Method::GET, Method::HEAD, Method::POST])
+        .allow_methods([Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
+        // Only the route of events takes a cookie, and only from the origin that set it.
+        .allow_credentials(true)
         .allow_headers(AllowHeaders::mirror_request())
-        .expose_headers([RETRY_AFTER])
+        .expose_headers([RETRY_AFTER, LINK, LOCATION])
         .max_age(PREFLIGHT_LIFETIME);
     Router::new()
         .route("/v1/ws", only("GET", get(upgrade::handshake)))
         .route("/v1/rpc", only("POST", post(rpc)))
         .route("/v1/rooms/{room}/history", only("GET, HEAD", get(room_history)))
+        .merge(rest::router())
         .route_layer(cors)
+        .merge(grpc::router(shared))
+        .route("/dev/{*rest}", any(extra))
         .route("/", only("GET, HEAD", get(page)))
         .route("/livez", only("GET, HEAD", get(livez)))
         .route("/readyz", only("GET, HEAD", get(readyz)))
         .route("/metrics", only("GET, HEAD", get(metrics)))
         .fallback(async || Refusal::Route)
-        .with_state(Arc::clone(shared))
 }
 
 pub(super) async fn respond(
-    mut request: Request<Incoming>,
+    mut request: Request,
     client: Arc<Client>,
-    mut router: Router,
-    settings: Arc<Settings>,
+    server: Arc<Server>,
 ) -> Result<Response, Infallible> {
+    let (shared, settings) = (Arc::clone(&server.shared), server.shared.settings());
+    let http3_port =
+        shared.http3_port.filter(|_| client.is_tls).map(|port| settings.http3_port.unwrap_or(port));
     client.activity.requested();
     let mut response = match admit(&request, &client, &settings) {
         Ok(()) => {
@@ -87,9 +89,16 @@ pub(super) async fn respond(
             }
             let (peer, headers) = (client.activity.peer, request.headers());
             let address = forwarded::client_address(peer, headers, |hop| settings.trusts(hop));
-            let caller = Caller { client, settings, address, token: bearer(headers) };
+            let caller = Caller {
+                shared,
+                client,
+                settings,
+                address,
+                token: bearer(headers),
+                names_user: headers.contains_key(ACTING),
+            };
             request.extensions_mut().insert(caller);
-            router.call(request).await?
+            server.router.clone().call(request).await?
         }
         Err(refusal) => refusal.into_response(),
     };
@@ -98,17 +107,21 @@ pub(super) async fn respond(
     {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
+    if let Some(port) = http3_port {
+        let announcement = format!("h3=\":{port}\"; ma={ALT_SVC_LIFETIME}");
+        response.headers_mut().insert(ALT_SVC, announcement.try_into().expect("it is ASCII"));
+    }
     Ok(response)
 }
 
-fn admit(request: &Request<Incoming>, client: &Client, settings: &Settings) -> Result<(), Refusal> {
+fn admit(request: &Request, client: &Client, settings: &Settings) -> Result<(), Refusal> {
     let (headers, uri) = (request.headers(), request.uri());
     let header_bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum();
     if header_bytes + uri.path_and_query().map_or(0, |target| target.as_str().len()) > HEAD_MAX {
         return Err(Refusal::HeadTooLarge);
     }
     // Load balancers often probe without TLS, and a probe carries no token.
-    let is_probe = matches!(uri.path(), "/livez" | "/readyz");
+    let is_probe = matches!(uri.path(), "/livez" | "/readyz" | "/grpc.health.v1.Health/Check");
     if !client.is_tls && !is_probe && !settings.allows_plaintext(client.activity.peer) {
         return Err(Refusal::Plaintext);
     }
@@ -135,37 +148,12 @@ fn bearer(headers: &HeaderMap) -> Option<Vec<u8>> {
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii().to_vec())
 }
 
-async fn rpc(
-    State(shared): State<Arc<Shared>>,
-    Extension(caller): Extension<Caller>,
-    body: Body,
-) -> Result<Response, Refusal> {
-    let body = tokio::time::timeout(caller.settings.handshake, read_body(body, &caller)).await;
-    let command = body.map_err(|_| Refusal::Timeout)??.bytes.clone();
-    ask_edge(&shared, caller, command).await
-}
-
-async fn read_body(mut body: Body, caller: &Caller) -> Result<Buffered, Refusal> {
-    let (mut buffered, limit) = (caller.client.buffer(Vec::new()), caller.settings.frame_max);
-    // Before the first read, which is what sends `100 Continue`.
-    if body.size_hint().lower() > limit as u64 {
-        return Err(Refusal::BodyTooLarge(limit));
-    }
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(|_| Refusal::Body)?.into_data() else { continue };
-        if buffered.bytes.len() + data.len() > limit {
-            return Err(Refusal::BodyTooLarge(limit));
-        }
-        if caller.client.buffered() > BODIES_MAX {
-            return Err(Refusal::Backlog);
-        }
-        buffered.extend(&data);
-    }
-    Ok(buffered)
+async fn rpc(Extension(caller): Extension<Caller>, body: Body) -> Result<Response, Refusal> {
+    let command = caller.read_body(body, caller.settings.frame_max).await?.bytes;
+    ask_edge(&caller, command).await
 }
 
 async fn room_history(
-    State(shared): State<Arc<Shared>>,
     Extension(caller): Extension<Caller>,
     room: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
@@ -175,17 +163,16 @@ async fn room_history(
         history::Invalid::Room => Refusal::Room,
         history::Invalid::Parameter { name, expected } => Refusal::Parameter { name, expected },
     })?;
-    ask_edge(&shared, caller, command.into_bytes()).await
+    ask_edge(&caller, command.into_bytes()).await
 }
 
-async fn ask_edge(shared: &Shared, caller: Caller, command: Vec<u8>) -> Result<Response, Refusal> {
-    let Caller { client, address, token, .. } = caller;
-    let (_busy, (reply, replied)) = (client.activity.busy(), oneshot::channel());
-    shared.deliver(Arrival { address, token, kind: ArrivalKind::Request { command, reply } }).await;
-    let (body, why) = replied.await.map_err(|_| Refusal::Stopping)?;
-    if body.len() > SHORT_RESPONSE && client.buffered() > RESPONSES_MAX {
-        return Err(Refusal::Backlog);
+/// Responds with the whole envelope. Only a failure of the request itself has another status than 200.
+async fn ask_edge(caller: &Caller, command: Vec<u8>) -> Result<Response, Refusal> {
+    // Ignoring it would run the command with the server token's own rights.
+    if caller.names_user {
+        return Err(Refusal::Acting);
     }
+    let (body, why) = caller.exchange(vec![command]).await?;
     let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
     let status = match why {
         CloseCode::DONE if !body.is_empty() => StatusCode::OK,
@@ -199,7 +186,7 @@ async fn ask_edge(shared: &Shared, caller: Caller, command: Vec<u8>) -> Result<R
         StatusCode::UNAUTHORIZED => headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")),
         _ => headers.insert(RETRY_AFTER, retry_after_seconds(&body).into()),
     };
-    Ok((status, headers, Bytes::from_owner(client.buffer(body))).into_response())
+    Ok((status, headers, Bytes::from_owner(caller.hold_response(body, false)?)).into_response())
 }
 
 fn retry_after_seconds(reply: &[u8]) -> u64 {
@@ -218,22 +205,32 @@ fn probe(problem: Option<&str>) -> Response {
     }
 }
 
-async fn livez(State(shared): State<Arc<Shared>>) -> Response {
-    probe(shared.report.lock().expect("nothing panics with the lock").stuck())
+async fn livez(Extension(caller): Extension<Caller>) -> Response {
+    probe(caller.shared.report.lock().expect("nothing panics with the lock").stuck())
 }
 
-async fn readyz(State(shared): State<Arc<Shared>>) -> Response {
-    let report = shared.report.lock().expect("nothing panics with the lock");
-    probe(report.stuck().or(report.edge_not_ready))
+async fn readyz(Extension(caller): Extension<Caller>) -> Response {
+    probe(caller.shared.not_ready())
 }
 
-async fn metrics(
-    State(shared): State<Arc<Shared>>,
-    Extension(caller): Extension<Caller>,
-) -> Result<Response, Refusal> {
+async fn metrics(Extension(caller): Extension<Caller>) -> Result<Response, Refusal> {
     if !caller.settings.serves_metrics {
         return Err(Refusal::Route);
     }
-    let text = shared.report.lock().expect("nothing panics with the lock").metrics.clone();
+    let text = caller.shared.report.lock().expect("nothing panics with the lock").metrics.clone();
     Ok(([(CONTENT_TYPE, METRICS_TYPE)], text).into_response())
+}
+
+async fn extra(Extension(caller): Extension<Caller>, request: Request) -> Result<Response, Refusal> {
+    let (mut head, body) = request.into_parts();
+    // They hold the parameters of this route.
+    head.extensions.clear();
+    let Ok(response) = caller
+        .settings
+        .extra_routes
+        .clone()
+        .ok_or(Refusal::Route)?
+        .call(Request::from_parts(head, body))
+        .await;
+    Ok(response)
 }

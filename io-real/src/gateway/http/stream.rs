@@ -2,6 +2,8 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -57,22 +59,26 @@ impl Stream {
 
 /// A stream that goes back to its owner when hyper drops it.
 #[derive(Debug)]
-pub(super) struct Lent(Option<(Stream, oneshot::Sender<Stream>)>);
+pub(super) struct Lent {
+    stream: Option<(Stream, oneshot::Sender<Stream>)>,
+    /// While this is set, input or its end fails the next flush.
+    ends_on_input: Arc<AtomicBool>,
+}
 
 impl Lent {
-    pub(super) fn new(stream: Stream) -> (Self, oneshot::Receiver<Stream>) {
+    pub(super) fn new(stream: Stream, ends_on_input: Arc<AtomicBool>) -> (Self, oneshot::Receiver<Stream>) {
         let (owner, returned) = oneshot::channel();
-        (Self(Some((stream, owner))), returned)
+        (Self { stream: Some((stream, owner)), ends_on_input }, returned)
     }
 
     fn inner(self: Pin<&mut Self>) -> Pin<&mut dyn Duplex> {
-        Pin::new(self.get_mut().0.as_mut().expect("present until dropped").0.duplex())
+        Pin::new(self.get_mut().stream.as_mut().expect("present until dropped").0.duplex())
     }
 }
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        if let Some((stream, owner)) = self.0.take() {
+        if let Some((stream, owner)) = self.stream.take() {
             let _ = owner.send(stream);
         }
     }
@@ -105,7 +111,13 @@ impl AsyncWrite for Lent {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// hyper flushes whenever its task is woken, and the read has it woken by input.
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.ends_on_input.load(Relaxed)
+            && self.as_mut().inner().poll_read(context, &mut ReadBuf::new(&mut [0])).is_ready()
+        {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         self.inner().poll_flush(context)
     }
 

@@ -9,14 +9,15 @@ use axum::http::header::{CONNECTION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Version};
 use axum::response::Response;
 use hyper::upgrade::OnUpgrade;
+use tigerchat_core::edge::Encoding;
 use tungstenite::error::{Error, ProtocolError};
 use tungstenite::handshake::server::create_response_with_body;
 
 use super::refusal::Refusal;
 use super::routes::Caller;
 
-/// Subprotocol of the JSON envelope.
-const SUBPROTOCOL: &str = "tigerchat.v1.json";
+const SUBPROTOCOLS: [(&str, Encoding); 2] =
+    [("tigerchat.v1.json", Encoding::Json), ("tigerchat.v1.bin", Encoding::Protobuf)];
 
 /// An accepted handshake. hyper releases the connection after it has written the response.
 #[derive(Debug)]
@@ -24,6 +25,7 @@ pub(super) struct Upgrade {
     pub(super) pending: OnUpgrade,
     pub(super) address: IpAddr,
     pub(super) token: Option<Vec<u8>>,
+    pub(super) encoding: Encoding,
     pub(super) frame_max: usize,
 }
 
@@ -32,9 +34,11 @@ pub(super) async fn handshake(
     mut request: Request,
 ) -> Result<Response, Refusal> {
     let headers = request.headers();
-    let offers = lists(headers, SEC_WEBSOCKET_PROTOCOL, |item| item == SUBPROTOCOL.as_bytes());
-    let upgrades = lists(headers, UPGRADE, |item| item.eq_ignore_ascii_case(b"websocket"))
-        && lists(headers, CONNECTION, |item| item.eq_ignore_ascii_case(b"upgrade"));
+    // The client's first choice among those that are known.
+    let offer = items(headers, SEC_WEBSOCKET_PROTOCOL)
+        .find_map(|item| SUBPROTOCOLS.into_iter().find(|(name, _)| name.as_bytes() == item));
+    let upgrades = items(headers, UPGRADE).any(|item| item.eq_ignore_ascii_case(b"websocket"))
+        && items(headers, CONNECTION).any(|item| item.eq_ignore_ascii_case(b"upgrade"));
     if !upgrades || request.version() != Version::HTTP_11 {
         return Err(Refusal::NotUpgrade);
     }
@@ -46,19 +50,24 @@ pub(super) async fn handshake(
         Error::Protocol(ProtocolError::MissingSecWebSocketVersionHeader) => Refusal::WebSocketVersion,
         _ => Refusal::WebSocketKey,
     })?;
-    if offers {
-        response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(SUBPROTOCOL));
+    if let Some((name, _)) = offer {
+        response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
     }
-    let Caller { client, settings, address, token } = caller;
-    let upgrade =
-        Upgrade { pending: hyper::upgrade::on(&mut request), address, token, frame_max: settings.frame_max };
+    let (Caller { client, settings, address, token, .. }, encoding) =
+        (caller, offer.map_or(Encoding::Json, |it| it.1));
+    let upgrade = Upgrade {
+        pending: hyper::upgrade::on(&mut request),
+        address,
+        token,
+        encoding,
+        frame_max: settings.frame_max,
+    };
     *client.upgrade.lock().expect("nothing panics with the lock") = Some(upgrade);
     Ok(response)
 }
 
-/// Whether any line of a comma-separated header has a wanted item.
-fn lists(headers: &HeaderMap, name: HeaderName, is_wanted: impl Fn(&[u8]) -> bool) -> bool {
-    let mut items =
-        headers.get_all(name).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
-    items.any(|item| is_wanted(item.trim_ascii()))
+/// The items in all lines of a comma-separated header.
+fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.get_all(name).into_iter();
+    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }

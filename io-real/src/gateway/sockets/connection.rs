@@ -7,6 +7,7 @@
 use std::io::ErrorKind;
 
 use mio::net::TcpStream;
+use tigerchat_core::edge::Encoding;
 use tigerchat_core::io::{CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
@@ -33,6 +34,7 @@ pub struct Connection {
     /// A line connection waits for the edge to catch up with its input.
     pub is_paused: bool,
     has_input_ended: bool,
+    is_binary: bool,
 }
 
 #[derive(Debug)]
@@ -65,14 +67,22 @@ pub enum Needs {
 
 impl Connection {
     pub fn new(id: ConnectionId, handoff: Handoff, turn: &mut Turn) -> Self {
-        let Handoff { stream, transport, frame_max, early_input } = handoff;
+        let Handoff { stream, transport, encoding, frame_max, early_input } = handoff;
         let decoder = match transport {
             Transport::Line => Decoder::Lines(lines::Decoder::new(frame_max)),
             _ => Decoder::WebSocket(websocket::Decoder::new(frame_max * FRAMES_READ)),
         };
         let (output, phase) = (Output::default(), Phase::Open);
-        let mut connection =
-            Self { id, stream, decoder, output, phase, is_paused: false, has_input_ended: false };
+        let mut connection = Self {
+            id,
+            stream,
+            decoder,
+            output,
+            phase,
+            is_paused: false,
+            has_input_ended: false,
+            is_binary: encoding == Encoding::Protobuf,
+        };
         if !early_input.is_empty() {
             connection.decode(&early_input, turn);
         }
@@ -107,12 +117,18 @@ impl Connection {
     }
 
     fn decode(&mut self, bytes: &[u8], turn: &mut Turn) {
-        let Self { id, decoder, output, phase, .. } = self;
+        let Self { id, decoder, output, phase, is_binary, .. } = self;
         let mut has_heartbeat = false;
         let found = |found: Decoded<'_>| {
             let event = match found {
-                Decoded::Text(text) => ClientEvent::Text(turn.store(text)),
-                Decoded::Binary(bytes) => ClientEvent::Binary(turn.store(bytes)),
+                Decoded::Text(bytes) | Decoded::Binary(bytes) => {
+                    let is_expected = matches!(found, Decoded::Binary(_)) == *is_binary;
+                    if is_expected {
+                        ClientEvent::Text(turn.store(bytes))
+                    } else {
+                        ClientEvent::Binary(turn.store(bytes))
+                    }
+                }
                 Decoded::TooLarge => ClientEvent::TooLarge,
                 Decoded::Ping(_) | Decoded::Pong => {
                     if let Decoded::Ping(payload) = found {
@@ -121,7 +137,8 @@ impl Connection {
                     if std::mem::replace(&mut has_heartbeat, true) {
                         return;
                     }
-                    ClientEvent::Heartbeat
+                    // The binary keep-alive is an empty message.
+                    if *is_binary { ClientEvent::Text(0..0) } else { ClientEvent::Heartbeat }
                 }
                 Decoded::End(code) => {
                     *phase = Phase::Leaving(code);

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use mio::event::Event;
 use mio::{Interest, Registry, Token};
+use tigerchat_core::edge::Encoding;
 use tigerchat_core::io::{CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
@@ -35,6 +36,7 @@ const LINGER: Duration = Duration::from_secs(2);
 pub struct Handoff {
     pub stream: Stream,
     pub transport: Transport,
+    pub encoding: Encoding,
     /// The frame limit. It holds for the life of the connection, because the client is told it.
     pub frame_max: usize,
     /// What the client sent right behind its handshake.

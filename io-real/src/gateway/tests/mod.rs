@@ -46,7 +46,7 @@ impl Harness {
         adjust(&mut settings);
         let poll = Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).unwrap());
-        let listeners = Listeners { http, line: Some(line), line_tls: None };
+        let listeners = Listeners { line: Some(line), ..Listeners::new(http) };
         let gateway =
             Gateway::start(listeners, settings, loops, SharedReport::default(), poll.registry(), &waker);
         let (gateway, [http, line]) = (gateway.unwrap(), addresses);

@@ -1,13 +1,15 @@
 //! `tigerchat dev`: a cluster in one process. Three replicas and an edge each run their own event loop, and talk
 //! over real loopback sockets.
 
+mod controls;
+mod replicas;
+
 use std::fs::Permissions;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::sync::mpsc;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -18,8 +20,9 @@ use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::{ClusterId, ReplicaId};
-use tigerchat_core::vsr::replica::{ProtocolTimeouts, Stages, Timeouts};
+use tigerchat_core::vsr::replica::Stages;
 
+use self::replicas::Replicas;
 use super::Failure;
 use crate::cli;
 use crate::crypto::entropy;
@@ -27,16 +30,15 @@ use crate::disk::Mode;
 use crate::error::{InFile, InFileExt as _, cannot};
 use crate::gateway::Listeners;
 use crate::gateway::http::origin::{Origins, Pattern};
-use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
+use crate::net::outbound;
 use crate::net::peers::PeerOptions;
 use crate::server::admin::SharedReport;
 use crate::server::data_file::{self, DataFileError, Size};
 use crate::server::edge_options::EdgeOptions;
 use crate::server::reactor::{Handle, Reactor};
-use crate::server::replica_address;
 use crate::server::signals::Signals;
-use crate::server::startup::{self, EdgePlan, ReplicaPlan};
+use crate::server::startup::{self, EdgePlan};
 
 /// Replicas of a development cluster.
 pub const REPLICAS: u16 = 3;
@@ -45,7 +47,7 @@ const READY: Duration = Duration::from_secs(10);
 const UPGRADE: Duration = Duration::from_secs(3);
 
 /// The demo page.
-const PAGE: &str = include_str!("../../page/index.html");
+const PAGE: &str = include_str!("../../../page/index.html");
 
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
@@ -66,7 +68,8 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let folder = temporary.as_ref().map_or(args.dir.as_path(), TempDir::path);
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io, &args.clients)?;
-    signals.handle(dev.handles.clone(), None);
+    signals.handle(vec![dev.edge.clone()], None);
+    open_first_room(dev.ws);
     let (ws, line) = (dev.ws, dev.line);
     let replicas: String = dev.lines.iter().map(|line| format!("  {line}\n")).collect();
     let ready = started.elapsed().as_millis();
@@ -74,7 +77,7 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let _ = write!(
         std::io::stdout(),
         "{replicas}\nTigerChat is ready after {ready} ms. Ctrl-C stops it.\n\n  open   http://{ws}/\n  curl   curl -H \
-         'Authorization: Bearer demo:curl' http://{ws}/v1/rpc -d '{{\"id\":1,\"room_open\":{{\"room\":\"general\"}}}}'\n  \
+         'Authorization: Bearer demo:curl' http://{ws}/v1/rooms/general/messages -d '{{\"body\":{{\"text\":\"hi\"}}}}'\n  \
          talk   nc {} {}      then: join general, send Hello, users, history, exit\n\n",
         line.ip(),
         line.port()
@@ -83,6 +86,12 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let _ = writeln!(std::io::stdout(), "stopped; nothing acknowledged is lost");
     drop(temporary);
     Ok(())
+}
+
+/// Opens the room `general`, so that a new user's first request can be a message. It fails harmlessly if that room is private.
+fn open_first_room(edge: SocketAddr) {
+    let request = outbound::agent(&[], UPGRADE, 0).put(format!("http://{edge}/v1/rooms/general"));
+    let _ = request.header("authorization", "Bearer demo:dev").send_empty();
 }
 
 /// A folder that only its owner may enter, removed when it is dropped.
@@ -98,10 +107,9 @@ pub struct Dev {
     pub ws: SocketAddr,
     pub line: SocketAddr,
     pub lines: Vec<String>,
-    /// The time that each replica spent in each commit stage while it was primary.
-    stages: Arc<Mutex<[Stages; REPLICAS as usize]>>,
-    handles: Vec<Handle>,
-    threads: Vec<JoinHandle<()>>,
+    replicas: Arc<Replicas>,
+    edge: Handle,
+    edge_thread: JoinHandle<()>,
 }
 
 impl Dev {
@@ -116,74 +124,28 @@ impl Dev {
         let (ws_listener, ws) = startup::bind(&Endpoint::Socket(ws), "clients")?;
         let (line_listener, line) = startup::bind(&Endpoint::Socket(line), "the line protocol")?;
         let cluster = find_or_format(folder)?;
-        let any_port = Endpoint::Socket((Ipv4Addr::LOCALHOST, 0).into());
-        let bound =
-            (0..REPLICAS).map(|_| startup::bind(&any_port, "peers")).collect::<Result<Vec<_>, _>>()?;
-        let targets =
-            (0..).zip(&bound).map(|(id, (_, socket))| Target::unnamed(replica_address(id), *socket));
-        let targets: Vec<Target> = targets.collect();
-        let (lines, stages, handles, threads) = Default::default();
-        let mut dev = Self { ws, line, lines, stages, handles, threads };
-        for (id, (listener, _)) in (0..).zip(bound) {
-            let mut targets = targets.clone();
-            targets.remove(usize::from(id));
-            let (replica, listener) = (Some(ReplicaId(id)), Some(listener));
-            dev.start_replica(
-                folder,
-                id,
-                mode,
-                PeerOptions { replica, listener, targets, ..PeerOptions::default() },
-            )?;
-        }
-        let listeners = Listeners { http: ws_listener, line: Some(line_listener), line_tls: None };
-        let is_ready = dev.start_edge(cluster, targets, listeners, clients)?;
+        let (replicas, lines) = Replicas::start_all(folder, mode)?;
+        let (replicas, (ready, is_ready)) = (Arc::new(replicas), mpsc::channel());
+        let listeners = Listeners { line: Some(line_listener), ..Listeners::new(ws_listener) };
+        let (edge, edge_thread) = Self::start_edge(cluster, &replicas, listeners, clients, ready)?;
         is_ready.recv_timeout(READY).map_err(|_| DevError::NotReady)?;
-        Ok(dev)
+        Ok(Self { ws, line, lines, replicas, edge, edge_thread })
     }
 
-    fn start_replica(
-        &mut self,
-        folder: &Path,
-        id: u16,
-        mode: Mode,
-        peers: PeerOptions,
-    ) -> Result<(), Failure> {
-        let mut reactor = Reactor::new(peers, SharedReport::default())?;
-        let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::default());
-        let plan = ReplicaPlan { mode, hold_release: false, key: None, timeouts, protocol };
-        self.lines.push(startup::add_replica(
-            &mut reactor,
-            &folder.join(format!("replica-{id}.tigerchat")),
-            &plan,
-        )?);
-        self.handles.push(reactor.handle());
-        let stages = Arc::clone(&self.stages);
-        let note = move |node: &Node| {
-            if let Some((_, replica)) = node.replicas().next() {
-                stages.lock().expect("nothing panics with the lock")[usize::from(id)] = replica.stages();
-            }
-        };
-        self.threads.push(spawn(&format!("replica-{id}"), move || {
-            if let Err(error) = reactor.run(note) {
-                tracing::error!(replica = id, "a replica stopped, the others continue: {error}");
-            }
-        }));
-        Ok(())
-    }
-
-    /// The channel receives a message when the edge is ready.
+    /// `ready` gets a message when the edge is ready.
     fn start_edge(
-        &mut self,
         cluster: ClusterId,
-        targets: Vec<Target>,
+        replicas: &Arc<Replicas>,
         listeners: Listeners,
         clients: &cli::Clients,
-    ) -> Result<mpsc::Receiver<()>, Failure> {
+        ready: mpsc::Sender<()>,
+    ) -> Result<(Handle, JoinHandle<()>), Failure> {
         let shard = data_file::shard_config(cluster, ReplicaId(0), Size::Dev);
         let mut options = EdgeOptions::from_flags(&shard, clients.max_connections)?;
         options.gateway.origins =
             Origins(clients.origins.iter().cloned().chain([Pattern::Loopback]).collect());
         (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);
+        options.gateway.extra_routes = Some(controls::routes(Arc::clone(replicas)));
         let plan = EdgePlan {
             cluster,
             id: startup::random_edge_id(),
@@ -194,30 +156,29 @@ impl Dev {
             options,
             timeouts: EdgeTimeouts::default(),
         };
-        let mut reactor =
-            Reactor::new(PeerOptions { targets, ..PeerOptions::default() }, SharedReport::default())?;
+        let mut reactor = Reactor::new(
+            PeerOptions { targets: replicas.targets(), ..PeerOptions::default() },
+            SharedReport::default(),
+        )?;
         startup::add_edge(&mut reactor, plan)?;
-        self.handles.push(reactor.handle());
-        let (ready, is_ready) = mpsc::channel();
-        let (mut ready, began) = (Some(ready), Instant::now());
+        let (handle, mut ready, began) = (reactor.handle(), Some(ready), Instant::now());
         let note = move |node: &Node| {
             let is_ready = |edge: &Edge| edge.is_ready() && (edge.has_rooms() || began.elapsed() > UPGRADE);
             if let Some(ready) = ready.take_if(|_| node.edge().is_some_and(is_ready)) {
                 let _ = ready.send(());
             }
         };
-        self.threads.push(spawn("edge", move || {
+        let thread = spawn("edge", move || {
             if let Err(error) = reactor.run(note) {
                 tracing::error!("the edge stopped: {error}");
             }
-        }));
-        Ok(is_ready)
+        });
+        Ok((handle, thread))
     }
 
     /// The sum over the replicas.
     pub fn stages(&self) -> Stages {
-        let stages = self.stages.lock().expect("nobody panics with it");
-        stages.iter().fold(Stages::default(), |sum, one| Stages {
+        self.replicas.seen().iter().map(|seen| seen.stages).fold(Stages::default(), |sum, one| Stages {
             entries: sum.entries + one.entries,
             requests: sum.requests + one.requests,
             batch_wait: sum.batch_wait + one.batch_wait,
@@ -226,17 +187,15 @@ impl Dev {
         })
     }
 
-    /// Waits until all loops have ended.
+    /// Waits until the edge has ended, and then stops the replicas. So the shard answers until all clients have been notified.
     pub fn join(self) {
-        for thread in self.threads {
-            let _ = thread.join();
-        }
+        let _ = self.edge_thread.join();
+        self.replicas.stop();
     }
 
     /// Stops all loops, after notifying clients and finishing disk writes.
     pub fn stop(self) {
-        // The edge first, so that it can notify its clients while the shard still answers.
-        self.handles.iter().rev().for_each(Handle::stop);
+        self.edge.stop();
         self.join();
     }
 }

@@ -1,0 +1,228 @@
+//! A webhook's control room, which is an ordinary room of a reserved tenant.
+//!
+//! Each edge that has the webhook is present there, and the one that came first is the sender. Presence ends with
+//! an edge's session, so an idle webhook writes nothing. The room's `meta` holds the cursor: a time before which
+//! everything has been delivered.
+
+use alloc::format;
+use alloc::string::String;
+use core::time::Duration;
+
+use rand_chacha::rand_core::Rng as _;
+
+use super::backlog::Backlog;
+use super::{Answer, Hook, Reading, Webhook};
+use crate::edge::reads::{Asking, Purpose, Question};
+use crate::edge::session::NOBODY;
+use crate::edge::{Edge, JSON, managed};
+use crate::errors::ErrorCode;
+use crate::io::EdgeEffects;
+use crate::types::{EdgeId, Instant, Now, TenantId};
+use crate::wire::chat::{Command, Key, MessageEvent, Publish, Query};
+use crate::wire::rooms::{
+    Action, Asker, Change, Context, KIND_ROOM, MemberList, RoomCommand, RoomInfo, RoomKind, RoomQuery,
+    Settings,
+};
+
+/// No configuration can name this tenant.
+const SYSTEM: TenantId = TenantId(0);
+/// The interval of the election, and the shortest between two writes of the cursor.
+const TICK: Duration = Duration::from_secs(1);
+/// The first interval while the room or this edge's presence is missing. It doubles up to [`TICK`].
+const TICK_AT_START: Duration = Duration::from_millis(20);
+/// After this long without any candidate, as with a full presence table, every edge sends.
+const VACANCY_MAX: Duration = Duration::from_secs(5);
+/// The history that the room keeps of its own changes.
+const RETAINED_BYTES: u64 = 4096;
+const CANDIDATE: &str = "edge-";
+
+#[derive(Debug)]
+pub(super) struct Control {
+    room: String,
+    /// This edge's name in the room. Names sort by the time of their start.
+    candidate: String,
+    /// The cursor of a new webhook.
+    began: u64,
+    pub(super) tick_at: Instant,
+    pause: Duration,
+    is_reading: bool,
+    vacant_since: Option<Instant>,
+    /// The cursor as the shard is known to have it. `None` until a new sender has written once, which also shows
+    /// it the shard's time.
+    stored: Option<u64>,
+    /// It is no longer configured, and stays until this edge has left the room.
+    pub(super) is_retired: bool,
+}
+
+impl Control {
+    pub(super) fn new(config: &Webhook, edge: EdgeId, now: Now) -> Self {
+        Self {
+            room: format!("webhook.{}.{}", config.tenant.0, config.name),
+            candidate: format!("{CANDIDATE}{:016x}-{:x}", now.wall.0, edge.0),
+            began: now.wall.0,
+            tick_at: now.mono,
+            pause: TICK_AT_START,
+            is_reading: false,
+            vacant_since: None,
+            stored: None,
+            is_retired: false,
+        }
+    }
+
+    /// Learns the stored cursor from the feed.
+    pub(super) fn note(&mut self, entry: &MessageEvent<'_>) {
+        if (entry.tenant, entry.kind) == (SYSTEM, KIND_ROOM) && entry.room == self.room {
+            self.stored = cursor_in(entry.body).or(self.stored);
+        }
+    }
+
+    fn tick_soon(&mut self, now: Instant) {
+        (self.tick_at, self.pause) = (now.after(self.pause), (self.pause * 2).min(TICK));
+    }
+}
+
+fn cursor_in(json: &[u8]) -> Option<u64> {
+    core::str::from_utf8(json).ok()?.split_once("\"cursor\":\"")?.1.split('"').next()?.parse().ok()
+}
+
+impl Edge {
+    /// Stores the cursor if it has moved, and asks who the candidates are.
+    pub(super) fn tick_control(&mut self, hook: u32, effects: &mut EdgeEffects) {
+        let (now, has_rooms) = (self.now.mono, self.has_rooms());
+        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
+        if control.tick_at > now {
+            return;
+        }
+        if !has_rooms {
+            return control.tick_soon(now);
+        }
+        control.tick_at = now.after(TICK);
+        let (stored, is_reading) = (control.stored, control.is_reading);
+        if let Some(cursor) = backlog.as_mut().and_then(|backlog| backlog.cursor_to_store(stored)) {
+            self.store_cursor(hook, cursor, false);
+        }
+        if !is_reading {
+            self.read_control(hook, Reading::Candidates, effects);
+        }
+    }
+
+    fn read_control(&mut self, hook: u32, reading: Reading, effects: &mut EdgeEffects) {
+        let (tenant, room) = (SYSTEM, &self.webhooks.hooks[&hook].control.room.clone());
+        let question = match reading {
+            Reading::Cursor => Question::Rooms(RoomQuery::Info { tenant, room }),
+            _ => Question::Chat(Query::Presence { tenant, room }),
+        };
+        let is_reading = self.read_for_webhook((hook, reading), question, 0, effects);
+        self.webhooks.hooks.get_mut(&hook).expect("indexed").control.is_reading = is_reading;
+    }
+
+    /// Starts a read that includes `floor` and all that the feed has delivered. Returns false if it cannot.
+    pub(super) fn read_for_webhook(
+        &mut self,
+        (hook, reading): (u32, Reading),
+        question: Question<'_>,
+        floor: u64,
+        effects: &mut EdgeEffects,
+    ) -> bool {
+        let (asking, floor) =
+            (Asking { asker: Some(Asker::TRUSTED), ..question.into() }, floor.max(self.feed.last_seen()));
+        self.ask(None, Purpose::Webhook { hook, reading }, asking, (floor, false), effects).is_ok()
+    }
+
+    pub(super) fn on_candidates(&mut self, hook: u32, answer: Answer<'_>, effects: &mut EdgeEffects) {
+        let now = self.now.mono;
+        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
+        control.is_reading = false;
+        // Without an answer, another edge has probably taken over.
+        let Some((head, _, mut reader)) = answer else { return self.stop_sending(hook) };
+        let names = core::iter::from_fn(|| reader.short_str().ok());
+        let mut names = names.filter(|name| name.starts_with(CANDIDATE)).peekable();
+        let (is_vacant, rank) = (names.peek().is_none(), names.position(|name| name == control.candidate));
+        control.vacant_since = is_vacant.then(|| control.vacant_since.unwrap_or(now));
+        let is_needed = control.vacant_since.is_some_and(|since| now.since(since) >= VACANCY_MAX);
+        let (is_sender, is_retired, began) = (backlog.is_some(), control.is_retired, control.began);
+        if rank.is_none() {
+            control.tick_soon(now);
+        }
+        match (is_retired, rank) {
+            (true, Some(_)) => return self.report_candidate(hook, false),
+            // It leaves once more, because an `Enter` may still be on its way.
+            (true, None) => return self.forget_webhook(hook),
+            (false, _) if head.error == Some(ErrorCode::RoomUnknown) => {
+                self.store_cursor(hook, began, true);
+                self.report_candidate(hook, true);
+                return self.stop_sending(hook);
+            }
+            (false, None) => self.report_candidate(hook, true),
+            (false, Some(_)) => {}
+        }
+        if rank != Some(0) && !is_needed {
+            self.stop_sending(hook);
+        } else if !is_sender {
+            self.read_control(hook, Reading::Cursor, effects);
+        }
+    }
+
+    pub(super) fn on_cursor(&mut self, hook: u32, answer: Answer<'_>) {
+        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
+        control.is_reading = false;
+        let Some((_, commit, mut reader)) = answer.filter(|_| !control.is_retired) else { return };
+        let Ok(info) = RoomInfo::decode(&mut reader) else { return };
+        let cursor = cursor_in(info.settings.meta.unwrap_or_default().as_bytes()).unwrap_or(control.began);
+        (*backlog, control.stored) = (Some(Backlog::new(cursor, commit)), None);
+    }
+
+    fn forget_webhook(&mut self, hook: u32) {
+        let Control { room, candidate, .. } = &self.webhooks.hooks[&hook].control;
+        let leave = Command::Leave { tenant: SYSTEM, room, user: candidate }.into();
+        if self.session.push(&leave, NOBODY, self.now.mono, &self.pool) {
+            self.webhooks.hooks.remove(&hook);
+        }
+    }
+
+    /// Like all writes here, it is repeated until a read or the feed shows its effect.
+    fn report_candidate(&mut self, hook: u32, enters: bool) {
+        let Control { room, candidate: user, .. } = &self.webhooks.hooks[&hook].control;
+        let tenant = SYSTEM;
+        let command = if enters {
+            Command::Enter { tenant, room, user }
+        } else {
+            Command::Leave { tenant, room, user }
+        };
+        if !self.session.is_backlogged() {
+            self.session.push(&command.into(), NOBODY, self.now.mono, &self.pool);
+        }
+    }
+
+    fn store_cursor(&mut self, hook: u32, cursor: u64, creates: bool) {
+        let Control { room, candidate: user, .. } = &self.webhooks.hooks[&hook].control;
+        let meta = format!("{{\"cursor\":\"{cursor}\"}}");
+        let settings = Settings { meta: Some(&meta), ..Settings::default() };
+        let change = if creates {
+            let settings = Settings { retain_bytes: Some(RETAINED_BYTES), ..settings };
+            Change::Create { kind: RoomKind::Open, settings, members: MemberList::default() }
+        } else {
+            Change::Update(settings)
+        };
+        // An opaque key does not depend on this edge's clock.
+        let (key, body) = (Key::opaque(&format!("{}", self.random.next_u64())), &managed::body_of(&change));
+        let (tenant, kind, content_type) = (SYSTEM, KIND_ROOM, JSON);
+        let entry = Publish {
+            tenant,
+            room,
+            user,
+            key,
+            kind,
+            parent: 0,
+            expect_seq: None,
+            salt: [0; 16],
+            content_type,
+            body,
+        };
+        let context = Context { is_admin: true, ..Context::default() };
+        let command = RoomCommand { context, action: Action::Entry(entry, change) };
+        if !self.session.is_backlogged() && self.session.can_hold(&command) {
+            self.session.push(&command, NOBODY, self.now.mono, &self.pool);
+        }
+    }
+}
