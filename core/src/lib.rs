@@ -14,6 +14,7 @@
 extern crate alloc;
 
 pub mod chat;
+pub mod client;
 pub mod edge;
 pub mod errors;
 pub mod io;

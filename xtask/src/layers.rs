@@ -11,7 +11,7 @@ use syn::{Attribute, ImplItemFn, Item, ItemMod, ItemUse, Macro, Path, UseTree};
 /// The top-level modules of core, highest layer first. Modules in one row do not use each other.
 const LAYERS: &[&[&str]] = &[
     &["node", "offline", "restore"],
-    &["edge"],
+    &["edge", "client"],
     &["vsr", "chat"],
     &["machine"],
     &["store"],
@@ -23,7 +23,14 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// Uses that the rows would allow but the architecture does not. An edge knows replicas only by their frames.
-const FORBIDDEN: &[(&str, &str)] = &[("edge", "vsr"), ("edge", "machine"), ("edge", "store")];
+const FORBIDDEN: &[(&str, &str)] = &[
+    ("edge", "vsr"),
+    ("edge", "machine"),
+    ("edge", "store"),
+    ("client", "vsr"),
+    ("client", "machine"),
+    ("client", "store"),
+];
 
 /// Returns the violations of the layer order in one file. `name` is relative to the repository root.
 pub(crate) fn check(name: &str, text: &str) -> Vec<String> {

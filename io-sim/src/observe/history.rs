@@ -3,6 +3,7 @@
 //! Room names are qualified by their tenant ([`crate::workload::tenants`]).
 
 pub mod clients;
+pub mod sessions;
 pub mod teams;
 
 use std::sync::Arc;

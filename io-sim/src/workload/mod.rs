@@ -9,6 +9,7 @@ pub(crate) mod keys;
 pub(crate) mod presence;
 pub(crate) mod reads;
 pub(crate) mod scripted;
+pub(crate) mod sessions;
 pub mod teams;
 pub mod tenants;
 pub mod users;

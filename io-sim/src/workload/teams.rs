@@ -3,7 +3,7 @@
 //! Invariant: teams have their own users, rooms and random stream, and are reported only as [`TeamEvent`]s. The
 //! other checkers assume rooms that everyone may use and that are never deleted.
 
-mod history;
+pub(crate) mod history;
 mod replies;
 mod requests;
 
@@ -55,9 +55,7 @@ pub(crate) struct Teams {
     /// The mean time between two calls of a teammate.
     think: Duration,
     refusals: u32,
-    /// The highest op after which the rooms were inspected, and what they held, by qualified name.
-    inspected: u64,
-    rooms: BTreeMap<String, history::Known>,
+    seen: history::Inspected,
 }
 
 #[derive(Debug, Default)]
@@ -116,8 +114,7 @@ impl Teams {
             calls: Vec::new(),
             left: CALLS,
             refusals: 0,
-            inspected: 0,
-            rooms: BTreeMap::new(),
+            seen: history::Inspected::default(),
         })
     }
 
@@ -186,7 +183,7 @@ impl World<'_> {
             (None, _) => self.connect_to_any_edge(user),
             (Some(home), Some(teams)) if home.open => {
                 // Until release 2 is in force, one waiting call is enough.
-                if is_busy && (!teams.rooms.is_empty() || teams.mate(user).in_flight.is_empty()) {
+                if is_busy && (!teams.seen.rooms.is_empty() || teams.mate(user).in_flight.is_empty()) {
                     teams.left -= 1;
                     let request = teams.choose(user, one, now);
                     teams.begin(user, one.floor, request);

@@ -29,6 +29,7 @@ use crate::workload::erasures::{Erasers, Erasure};
 use crate::workload::keys::Keys;
 use crate::workload::presence::{Roster, Style};
 use crate::workload::reads::Readers;
+use crate::workload::sessions::Sessions;
 use crate::workload::teams::Teams;
 use crate::workload::tenants;
 use crate::world::clock::wall;
@@ -72,6 +73,7 @@ pub struct Users {
     pub(crate) keys: Keys,
     pub(crate) crowd: Option<Crowd>,
     pub(crate) teams: Option<Teams>,
+    pub(crate) sessions: Option<Sessions>,
     pub(crate) edge_options: EdgeOptions,
     pub(crate) random: Random,
     pub operations: u64,
@@ -90,6 +92,8 @@ pub(crate) enum Kind {
     Visitor,
     /// Belongs to the teams, which make their own calls.
     Teammate,
+    /// Is an application on top of the client session.
+    Session,
 }
 
 #[derive(Debug)]
@@ -256,8 +260,11 @@ impl Users {
         let edge_options = EdgeOptions::draw(drawn, seed, crowd.is_some());
         Style::draw_all(seed, edge_options, &mut users);
         let teams = if crowd.is_none() { Teams::draw(drawn, seed, &mut users) } else { None };
+        let is_plain = crowd.is_none() && teams.is_none();
+        let sessions = if is_plain { Sessions::draw(drawn, seed, &mut users) } else { None };
         Self {
             teams,
+            sessions,
             keys,
             crowd,
             edge_options,
@@ -295,6 +302,7 @@ impl Users {
             && self.users.iter().all(|user| self.is_served(user))
             && self.crowd.as_ref().is_none_or(|crowd| crowd.is_done(&self.users))
             && self.teams.as_ref().is_none_or(Teams::are_done)
+            && self.sessions.as_ref().is_none_or(Sessions::are_done)
     }
 
     fn is_served(&self, user: &User) -> bool {
@@ -305,7 +313,7 @@ impl Users {
                 user.is_connected() && user.in_flight.is_empty() && user.subscriptions.iter().all(through)
             }
             Kind::Line => user.home.as_ref().is_some_and(|home| home.joined),
-            Kind::Hostile | Kind::Visitor | Kind::Teammate => true,
+            Kind::Hostile | Kind::Visitor | Kind::Teammate | Kind::Session => true,
         }
     }
 
@@ -319,7 +327,7 @@ impl Users {
             _ if !held(user) => false,
             Kind::App | Kind::Visitor => user.subscriptions.get(room).is_some_and(|it| it.live),
             Kind::Line => self.rooms.first() == Some(room) && user.home.as_ref().is_some_and(|it| it.joined),
-            Kind::Hostile | Kind::Teammate => false,
+            Kind::Hostile | Kind::Teammate | Kind::Session => false,
         };
         let present = |room: &String| {
             self.users.iter().filter(|user| is_here(user, room)).map(|user| user.name.clone()).collect()
@@ -464,6 +472,7 @@ impl World<'_> {
         match self.users.users[user].kind {
             Kind::Visitor => return self.wake_crowd(),
             Kind::Teammate => return self.wake_teammate(user),
+            Kind::Session => return self.wake_session(user),
             _ => {}
         }
         let busy = self.users.left > 0;
@@ -477,7 +486,7 @@ impl World<'_> {
         }
         match (&self.users.users[user].home, self.users.users[user].kind) {
             (None, _) => self.connect_to_any_edge(user),
-            (Some(Home { open: false, .. }), _) | (_, Kind::Visitor | Kind::Teammate) => {}
+            (Some(Home { open: false, .. }), _) | (_, Kind::Visitor | Kind::Teammate | Kind::Session) => {}
             (Some(_), Kind::App) => self.act(user),
             (Some(_), Kind::Line) => self.type_line(user),
             (Some(_), Kind::Hostile) => self.send_garbage(user),
@@ -567,6 +576,7 @@ impl World<'_> {
         else {
             return;
         };
+        let is_closed = matches!(heard, Heard::Closed);
         match heard {
             Heard::Opened => {
                 home.open = true;
@@ -586,6 +596,9 @@ impl World<'_> {
                 }
                 self.probe_erased(user);
             }
+        }
+        if self.users.users[user].kind == Kind::Session {
+            self.after_session_input(user, is_closed);
         }
     }
 
@@ -616,6 +629,7 @@ impl World<'_> {
             }
             Kind::Hostile => self.send_garbage(user),
             Kind::Teammate => self.greet_as_teammate(user, connection),
+            Kind::Session => self.on_session_open(user),
         }
     }
 

@@ -87,6 +87,7 @@ impl World<'_> {
         }
         seen.into_iter().for_each(|what| self.observe(what));
         self.inspect_team_rooms(place);
+        self.inspect_session_rooms(place);
         self.watch_role(place);
         self.record_head(place);
         self.look_for_executed(place);

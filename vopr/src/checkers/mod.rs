@@ -7,6 +7,7 @@ pub mod client;
 pub mod ledger;
 pub mod replication;
 pub mod rooms;
+pub mod session;
 pub mod storage;
 #[cfg(test)]
 mod testing;
@@ -107,6 +108,8 @@ impl Suite {
                 Box::new(rooms::access::Access::default()),
                 Box::new(rooms::unread::Unread::default()),
                 Box::new(rooms::key_search::KeySearch::default()),
+                Box::new(session::outbox::Outbox::default()),
+                Box::new(session::resume::Resume::default()),
                 Box::new(bounds::Bounds),
                 Box::new(storms::Storms::default()),
                 Box::new(storage::Storage::default()),

@@ -9,6 +9,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
 use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, TenantId};
 
+use super::sessions::SessionEvent;
 use super::teams::TeamEvent;
 use super::{CallId, UserId};
 use crate::world::World;
@@ -61,12 +62,15 @@ pub enum ClientEvent {
     BodyServed { replica: ReplicaId, room: String, seq: u64, in_feed: bool },
     /// Something happened in a room of the teams.
     Team(TeamEvent),
+    /// Something happened to an application on top of the client session, or in one of its rooms.
+    Session(SessionEvent),
 }
 
 impl fmt::Display for ClientEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Team(event) => write!(f, "teams: {event:?}"),
+            Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Identified { user, tenant, name } => {
                 write!(f, "user {} is {name} of tenant {}", user.0, tenant.0)
             }

@@ -15,24 +15,42 @@ use crate::world::network::Place;
 
 /// What a room held when it was last inspected.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
-    epoch: u64,
+pub(crate) struct Known {
+    pub(crate) epoch: u64,
     first: u64,
-    pub(super) head: u64,
+    pub(crate) head: u64,
     pub(super) creator: String,
+}
+
+/// The highest op after which some rooms were inspected, and what they held, by qualified name.
+#[derive(Debug, Default)]
+pub(crate) struct Inspected {
+    op: u64,
+    pub(crate) rooms: BTreeMap<String, Known>,
 }
 
 impl World<'_> {
     /// Reports how the rooms have changed, if this replica has executed more than any before.
     pub(crate) fn inspect_team_rooms(&mut self, place: Place) {
         let Some(teams) = &self.users.teams else { return };
-        let info =
-            self.watches[place].last().filter(|info| info.commit > teams.inspected && !info.state_lost);
-        let (Some(info), Some(replica)) = (info, self.replica(place)) else { return };
+        let Some((seen, events)) = self.inspect_rooms(place, &teams.seen, is_team_room) else { return };
+        self.teams().seen = seen;
+        events.into_iter().for_each(|event| self.observe_team(event));
+    }
+
+    /// The state of the selected rooms and their changes since `seen`, if this replica has executed more.
+    pub(crate) fn inspect_rooms(
+        &self,
+        place: Place,
+        seen: &Inspected,
+        is_selected: fn(&str) -> bool,
+    ) -> Option<(Inspected, Vec<TeamEvent>)> {
+        let info = self.watches[place].last().filter(|info| info.commit > seen.op && !info.state_lost)?;
+        let replica = self.replica(place)?;
         let (mut rooms, mut events) = (BTreeMap::new(), Vec::new());
-        for room in replica.machine().rooms().filter(|room| is_team_room(room.name)) {
+        for room in replica.machine().rooms().filter(|room| is_selected(room.name)) {
             let (name, epoch) = (tenants::qualified(room.tenant, room.name), room.epoch);
-            let before = teams.rooms.get(&name).filter(|known| known.epoch == epoch);
+            let before = seen.rooms.get(&name).filter(|known| known.epoch == epoch);
             let mut known = before.cloned().unwrap_or(Known { epoch, first: 1, ..Known::default() });
             if room.head > known.head {
                 let mut report = |message: MessageEvent<'_>| {
@@ -50,15 +68,13 @@ impl World<'_> {
             }
             rooms.insert(name, Known { first: room.first, head: room.head, ..known });
         }
-        for (room, Known { epoch, .. }) in &teams.rooms {
+        for (room, Known { epoch, .. }) in &seen.rooms {
             if rooms.get(room).is_none_or(|now| now.epoch != *epoch) {
                 let (room, epoch) = (room.clone(), *epoch);
-                events.push(TeamEvent::Deleted { room, epoch, after: teams.inspected, by: info.commit });
+                events.push(TeamEvent::Deleted { room, epoch, after: seen.op, by: info.commit });
             }
         }
-        let teams = self.teams();
-        (teams.rooms, teams.inspected) = (rooms, info.commit);
-        events.into_iter().for_each(|event| self.observe_team(event));
+        Some((Inspected { op: info.commit, rooms }, events))
     }
 }
 

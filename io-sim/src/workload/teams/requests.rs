@@ -21,7 +21,7 @@ impl Teams {
     pub(super) fn choose(&mut self, user: usize, one: &User, now: Instant) -> Request {
         let is_first = one.tenant == TENANT;
         let is_intruder = is_first && !INVITED.contains(&&*one.name);
-        let direct = self.rooms.keys().find(|room| room.starts_with('@')).cloned();
+        let direct = self.seen.rooms.keys().find(|room| room.starts_with('@')).cloned();
         let room = match self.random.below(10) {
             0..2 if is_first => "team1".to_owned(),
             2 if direct.is_some() => direct.expect("checked"),
@@ -30,7 +30,7 @@ impl Teams {
             }
             _ => "team0".to_owned(),
         };
-        let known = self.rooms.get(&tenants::qualified(one.tenant, &room)).cloned();
+        let known = self.seen.rooms.get(&tenants::qualified(one.tenant, &room)).cloned();
         let team = if is_first { &INVITED[..] } else { &SECOND_TEAM[..] };
         let key = self.key(now, 0);
         if known.is_none() && !is_intruder && !room.starts_with('@') {

@@ -14,7 +14,7 @@ impl World<'_> {
     /// Handles all complete frames or lines, and returns the remaining bytes.
     pub(super) fn listen(&mut self, user: usize, mut heard: &[u8]) -> Vec<u8> {
         match self.users.users[user].kind {
-            Kind::App | Kind::Visitor | Kind::Teammate => {
+            Kind::App | Kind::Visitor | Kind::Teammate | Kind::Session => {
                 while let Some((text, end)) = client_codec::first_frame(heard) {
                     // `io-real` consumes the pong that answers a WebSocket ping, so none is sent.
                     if let Some(payload) = text {
@@ -39,6 +39,9 @@ impl World<'_> {
     }
 
     fn on_frame(&mut self, user: usize, payload: &[u8]) {
+        if self.users.users[user].kind == Kind::Session {
+            return self.on_session_frame(user, payload);
+        }
         if payload == b"{}" {
             // A ping.
             if let Some(home) = &self.users.users[user].home {

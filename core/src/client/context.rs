@@ -1,0 +1,132 @@
+//! What the parts of a session share: the output queue, the commands in flight, time, floors and randomness.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::string::String;
+use core::time::Duration;
+
+use rand_chacha::ChaCha20Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
+
+use super::config::{Backoff, Config};
+use super::failure::ServerError;
+use super::frames::Limits;
+use super::output::{Output, Ticket};
+use crate::types::Instant;
+use crate::wire::chat::Key;
+
+/// The random wait that is added to the server's `retry_after_ms`.
+const RETRY_JITTER: Backoff = Backoff { first: Duration::from_millis(10), max: Duration::from_secs(2) };
+/// The bytes of a frame that are not its method or parameters, rounded up: the id, a key and punctuation.
+const ENVELOPE: usize = 72;
+
+/// The part of the session that waits for a reply.
+#[derive(Debug)]
+pub(super) enum Purpose {
+    Connect,
+    Refresh,
+    Ping,
+    Write(String, Ticket),
+    Call(Ticket),
+    Room(String),
+}
+
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) config: Config,
+    pub(super) now: Instant,
+    pub(super) outputs: VecDeque<Output>,
+    /// The unanswered commands of the current connection by id, so the oldest first.
+    pub(super) in_flight: BTreeMap<u64, (Purpose, Instant)>,
+    pub(super) limits: Limits,
+    /// The highest op seen from each shard.
+    pub(super) floors: BTreeMap<u32, u64>,
+    /// When the edge reported its time, and that time in Unix milliseconds.
+    pub(super) edge_clock: (Instant, u64),
+    /// The latest commit time seen, in Unix milliseconds.
+    pub(super) commit_ms: u64,
+    next_id: u64,
+    random: ChaCha20Rng,
+}
+
+impl Context {
+    pub(super) fn new(config: Config, seed: [u8; 32], now: Instant) -> Self {
+        Self {
+            config,
+            now,
+            outputs: VecDeque::new(),
+            in_flight: BTreeMap::new(),
+            limits: Limits::default(),
+            floors: BTreeMap::new(),
+            edge_clock: (now, 0),
+            commit_ms: 0,
+            next_id: 1,
+            random: ChaCha20Rng::from_seed(seed),
+        }
+    }
+
+    pub(super) fn emit(&mut self, output: Output) {
+        self.outputs.push_back(output);
+    }
+
+    pub(super) fn send(&mut self, purpose: Purpose, method: &str, params: impl core::fmt::Display) {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.in_flight.insert(id, (purpose, self.now));
+        self.emit(Output::Send(format!(r#"{{"id":{id},"{method}":{params}}}"#)));
+    }
+
+    pub(super) fn has_capacity(&self) -> bool {
+        self.in_flight.len() < self.limits.inflight.max(1)
+    }
+
+    /// Whether a command is within the frame limit. The edge may close the connection for one that is not.
+    pub(super) fn fits(&self, method: &str, params: &str) -> bool {
+        ENVELOPE + method.len() + params.len() <= self.limits.frame
+    }
+
+    pub(super) fn raise_floor(&mut self, shard: u32, op: u64) {
+        if op > 0 {
+            let floor = self.floors.entry(shard).or_default();
+            *floor = op.max(*floor);
+        }
+    }
+
+    pub(super) fn saw_commit(&mut self, unix_ns: u64) {
+        self.commit_ms = self.commit_ms.max(unix_ns / 1_000_000);
+    }
+
+    /// The edge's time in Unix milliseconds.
+    pub(super) fn edge_ms(&self) -> u64 {
+        let (at, unix_ms) = self.edge_clock;
+        unix_ms.saturating_add(self.now.0.saturating_sub(at.0) / 1_000_000)
+    }
+
+    /// A UUIDv7. Commit times bound it from below, in case the edge's clock is behind the shard's.
+    pub(super) fn new_key(&mut self) -> Key {
+        let mut random = [0; 10];
+        self.random.fill_bytes(&mut random);
+        (random[0], random[2]) = (0x70 | random[0] & 0x0f, 0x80 | random[2] & 0x3f);
+        Key::new(self.edge_ms().max(self.commit_ms), random)
+    }
+
+    /// A random number from zero to `most`.
+    pub(super) fn up_to(&mut self, most: u64) -> u64 {
+        self.random.next_u64() % most.saturating_add(1)
+    }
+
+    pub(super) fn jitter(&mut self, most: Duration) -> Duration {
+        Duration::from_nanos(self.up_to(Instant(0).after(most).0))
+    }
+
+    /// When to resend a command that has failed this many times before.
+    pub(super) fn retry_at(&mut self, error: &ServerError, failures: u32) -> Instant {
+        let jitter = self.jitter(RETRY_JITTER.limit(failures));
+        self.now.after(Duration::from_millis(error.retry_after_ms)).after(jitter)
+    }
+
+    /// `at`, if it is still to come. What is due and still waiting needs a reply, not a timer.
+    pub(super) fn future(&self, at: Instant) -> Option<Instant> {
+        (at > self.now).then_some(at)
+    }
+}

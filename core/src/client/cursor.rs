@@ -1,0 +1,204 @@
+//! A subscriber's position in a room.
+//!
+//! Invariant: the position advances only by the next entry, or together with a reported discontinuity (I56).
+
+use alloc::format;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use super::chain::verify_chain;
+use super::context::Context;
+use super::entry::Entry;
+use super::failure::{Failure, ServerError};
+use super::frames::Subscribed;
+use super::json::{self, quoted};
+use super::output::{Discontinuity, Output, Ticket, Update};
+use super::roster::Roster;
+use crate::errors::ErrorCode;
+
+/// The last entry that an application has processed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// Without it, a new room of the same name is taken for the old one.
+    pub epoch: Option<u64>,
+    /// Zero is before the first entry.
+    pub seq: u64,
+    /// Without it, chain verification trusts the first entry that arrives.
+    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
+    pub chain: Option<[u8; 32]>,
+}
+
+/// Where a subscription begins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Start {
+    /// With the next entry.
+    #[default]
+    Now,
+    /// With up to this many earlier entries.
+    Last(u32),
+    After(Position),
+}
+
+/// What a subscription delivers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SubscribeOptions {
+    pub start: Start,
+    /// Follows only the replies to this message. Sequence numbers then have gaps.
+    pub thread: Option<u64>,
+    /// Reads the list of present users after each [`Update::Live`], and reports it as [`Update::Present`].
+    pub list_presence: bool,
+    /// Asks for counts in place of single changes while the room is large.
+    pub presence_counts: bool,
+}
+
+impl From<Start> for SubscribeOptions {
+    fn from(start: Start) -> Self {
+        Self { start, ..Self::default() }
+    }
+}
+
+/// The application's side of a subscription.
+#[derive(Debug)]
+pub(super) struct Cursor {
+    pub(super) ticket: Ticket,
+    pub(super) options: SubscribeOptions,
+    /// `None` until the edge has named the start.
+    position: Option<Position>,
+    /// The oldest retained entry, if that is known to be beyond the position.
+    skip_to: u64,
+    /// The position is void, and the application has yet to be told.
+    is_restored: bool,
+    /// The epoch of a position that was beyond the head. The room is shorter if it still has this epoch, and was
+    /// deleted otherwise.
+    doubted_epoch: Option<u64>,
+    pub(super) is_paused: bool,
+    pub(super) roster: Option<Roster>,
+    pub(super) counts_only: bool,
+}
+
+impl Cursor {
+    pub(super) fn new(ticket: Ticket, options: SubscribeOptions) -> Self {
+        Self {
+            ticket,
+            options,
+            position: if let Start::After(position) = options.start { Some(position) } else { None },
+            skip_to: 0,
+            is_restored: false,
+            doubted_epoch: None,
+            is_paused: false,
+            roster: None,
+            counts_only: false,
+        }
+    }
+
+    pub(super) fn on_restored(&mut self) {
+        self.forget_position();
+        self.doubted_epoch = None;
+    }
+
+    pub(super) fn report(&self, cx: &mut Context, update: Update) {
+        cx.emit(Output::Room(self.ticket, Ok(update)));
+    }
+
+    pub(super) fn params(&self, room: &str) -> String {
+        let mut params = format!(r#"{{"room":{}"#, quoted(room));
+        if let Some(Position { epoch, seq, .. }) = self.position {
+            let epoch = epoch.map(|epoch| format!(r#","epoch":"{epoch}""#)).unwrap_or_default();
+            params += &format!(r#","since":{{"seq":"{}"{epoch}}}"#, seq.max(self.skip_to.saturating_sub(1)));
+        } else if let Start::Last(last @ 1..) = self.options.start {
+            params += &format!(r#","last":{last}"#);
+        }
+        params.extend(self.options.thread.map(|thread| format!(r#","thread":"{thread}""#)));
+        params + if self.options.presence_counts { r#","presence":"counts"}"# } else { "}" }
+    }
+
+    fn forget_position(&mut self) {
+        (self.is_restored, self.skip_to) = (self.position.take().is_some() || self.is_restored, 0);
+    }
+
+    pub(super) fn on_subscribed(&mut self, cx: &mut Context, reply: &Subscribed) -> Result<(), Failure> {
+        let Subscribed { epoch, head, next } = *reply;
+        if self.doubted_epoch.take().is_some_and(|doubted| doubted != epoch) {
+            return Err(self.on_deleted(cx));
+        }
+        if core::mem::take(&mut self.is_restored) {
+            self.report(cx, Update::Discontinuity(Discontinuity::Restored));
+        }
+        let before = next.saturating_sub(1);
+        let mut position = self.position.unwrap_or(Position { seq: before, ..Position::default() });
+        if core::mem::take(&mut self.skip_to) == next && before > position.seq {
+            let lost = Discontinuity::Retention { from: position.seq + 1, to: before };
+            self.report(cx, Update::Discontinuity(lost));
+            position = Position { seq: before, ..Position::default() };
+        }
+        self.position = Some(Position { epoch: Some(epoch), ..position });
+        self.counts_only = false;
+        self.report(cx, Update::Subscribed { epoch, next: position.seq.saturating_add(1), head });
+        Ok(())
+    }
+
+    fn on_deleted(&self, cx: &mut Context) -> Failure {
+        self.report(cx, Update::Discontinuity(Discontinuity::Deleted));
+        ErrorCode::RoomDeleted.into()
+    }
+
+    /// Handles a permanent refusal of `subscribe`, or a `resync`. Unless it fails, subscribing again will help.
+    pub(super) fn on_error(&mut self, cx: &mut Context, error: ServerError) -> Result<(), Failure> {
+        use ErrorCode::{EpochMismatch, PositionAhead, PositionGone, RoomDeleted, RoomUnknown};
+        let epoch = self.position.and_then(|position| position.epoch).or(self.doubted_epoch);
+        match (error.kind(), error.seq) {
+            (Some(PositionGone), Some(first)) if self.position.is_some() => self.skip_to = first,
+            (Some(PositionAhead), _) if self.position.is_some() && epoch.is_some() => {
+                self.doubted_epoch = epoch;
+                self.forget_position();
+            }
+            (Some(RoomDeleted | RoomUnknown | EpochMismatch), _) if epoch.is_some() => {
+                return Err(self.on_deleted(cx));
+            }
+            _ => {
+                if self.is_restored {
+                    self.report(cx, Update::Discontinuity(Discontinuity::Restored));
+                }
+                return Err(Failure::of(error, false));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if entries are missing before this one.
+    pub(super) fn on_entry(&mut self, cx: &mut Context, room: &str, entry: Entry) -> Result<bool, Failure> {
+        let Some(last) = self.position.filter(|last| last.epoch == Some(entry.epoch)) else {
+            return Ok(false);
+        };
+        if entry.seq <= last.seq {
+            return Ok(true);
+        }
+        let is_next = entry.seq == last.seq + 1;
+        if !is_next && self.options.thread.is_none() {
+            return Ok(false);
+        }
+        let previous = if last.seq == 0 { Some([0; 32]) } else { last.chain };
+        if let Some((tenant, previous)) = cx.config.verify_chain.zip(previous).filter(|_| is_next)
+            && !verify_chain(tenant, room, &previous, &entry)
+        {
+            return Err(Failure::ChainBroken { seq: entry.seq });
+        }
+        self.position = Some(entry.position());
+        self.report(cx, Update::Entry(entry));
+        Ok(true)
+    }
+
+    /// Returns false if entries are missing up to `seq`.
+    pub(super) fn on_live(&mut self, cx: &mut Context, seq: u64) -> bool {
+        if let Some(last) = self.position.as_mut().filter(|last| last.seq < seq) {
+            if self.options.thread.is_none() {
+                return false;
+            }
+            (last.seq, last.chain) = (seq, None);
+        }
+        self.report(cx, Update::Live);
+        true
+    }
+}

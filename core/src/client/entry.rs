@@ -1,0 +1,151 @@
+//! An entry of a room, as pushes and pages of history carry it.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::Deserialize;
+
+use super::cursor::Position;
+use super::json::{self, Json};
+
+/// A message, or a change to a message, a member or the room.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Entry {
+    /// Its position in the room, from 1 and without gaps.
+    #[serde(deserialize_with = "json::number")]
+    pub seq: u64,
+    /// The incarnation of the room. A new room of the same name has another.
+    #[serde(deserialize_with = "json::number")]
+    pub epoch: u64,
+    #[serde(deserialize_with = "json::number")]
+    pub op: u64,
+    pub shard: u32,
+    pub index: u32,
+    /// Unix nanoseconds.
+    #[serde(deserialize_with = "json::number")]
+    pub time: u64,
+    pub author: String,
+    /// Its idempotency key.
+    #[serde(deserialize_with = "json::hex")]
+    pub key: [u8; 16],
+    pub kind: EntryKind,
+    /// The message that it replies to, edits or reacts to.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub parent: Option<u64>,
+    /// Its number among the replies to its parent.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub thread_seq: Option<u64>,
+    /// The number of replies to it. Only pages of history have it.
+    #[serde(default, deserialize_with = "json::number")]
+    pub replies: u64,
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub last_reply: Option<u64>,
+    #[serde(deserialize_with = "json::hex")]
+    pub chain: [u8; 32],
+    #[serde(default, deserialize_with = "json::optional_hex")]
+    pub salt: Option<[u8; 16]>,
+    /// For an erased message, the digest of its former salt and body.
+    #[serde(default, deserialize_with = "json::optional_hex")]
+    pub content: Option<[u8; 32]>,
+    pub content_type: String,
+    /// `None` if the message was erased.
+    #[serde(default, deserialize_with = "json::present")]
+    pub body: Option<Json>,
+    /// The latest edit. Only pages of the current state have it.
+    pub edited: Option<Edited>,
+    /// The most frequent reactions. Only pages of the current state have them.
+    #[serde(default)]
+    pub reactions: Vec<Reaction>,
+}
+
+impl Entry {
+    /// The position to resume from once this entry is processed.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        Position { epoch: Some(self.epoch), seq: self.seq, chain: Some(self.chain) }
+    }
+
+    /// The body if it is a string, or else its member `text`.
+    #[must_use]
+    pub fn text(&self) -> Option<String> {
+        #[derive(Deserialize)]
+        struct WithText {
+            text: String,
+        }
+        let body = self.body.as_ref()?;
+        match body.as_str().as_bytes().first()? {
+            b'{' => body.parse::<WithText>().ok().map(|body| body.text),
+            _ => body.parse().ok(),
+        }
+    }
+}
+
+/// What an entry is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "u8")]
+#[non_exhaustive]
+pub enum EntryKind {
+    Message,
+    /// Its body names the erased message, as in `{"erased":"7"}`.
+    Erasure,
+    /// Its body replaces that of the parent.
+    Edit,
+    Reaction,
+    /// A change of a member's role or mute.
+    Member,
+    /// The creation of the room, or a change of its settings.
+    Settings,
+    /// A kind of a newer server.
+    Other(u8),
+}
+
+impl From<u8> for EntryKind {
+    fn from(number: u8) -> Self {
+        match number {
+            1 => Self::Message,
+            2 => Self::Erasure,
+            3 => Self::Edit,
+            4 => Self::Reaction,
+            5 => Self::Member,
+            6 => Self::Settings,
+            other => Self::Other(other),
+        }
+    }
+}
+
+impl From<EntryKind> for u8 {
+    fn from(kind: EntryKind) -> Self {
+        match kind {
+            EntryKind::Message => 1,
+            EntryKind::Erasure => 2,
+            EntryKind::Edit => 3,
+            EntryKind::Reaction => 4,
+            EntryKind::Member => 5,
+            EntryKind::Settings => 6,
+            EntryKind::Other(other) => other,
+        }
+    }
+}
+
+/// The entry that last edited a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Edited {
+    #[serde(deserialize_with = "json::number")]
+    pub seq: u64,
+    /// Unix nanoseconds.
+    #[serde(deserialize_with = "json::number")]
+    pub time: u64,
+}
+
+/// The reactions of one kind to a message.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Reaction {
+    pub emoji: String,
+    pub count: u32,
+    /// The reader is among them.
+    #[serde(default)]
+    pub own: bool,
+}

@@ -1,0 +1,221 @@
+//! Decoding of the frames that an edge sends. Unknown members and pushes are ignored.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use super::entry::Entry;
+use super::failure::ServerError;
+use super::json::{self, Json, Text};
+
+/// The result of a command, or its error.
+pub(super) type Reply<'a> = Result<&'a RawValue, ServerError>;
+
+/// A frame from the server is not what the protocol says.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Garbled;
+
+pub(super) fn parse<'a, T: Deserialize<'a>>(json: &'a RawValue) -> Result<T, Garbled> {
+    serde_json::from_str(json.get()).map_err(|_| Garbled)
+}
+
+#[derive(Default)]
+pub(super) struct Frame<'a> {
+    pub(super) id: Option<u64>,
+    pub(super) reply: Option<Reply<'a>>,
+    pub(super) push: Option<Push<'a>>,
+}
+
+impl<'a> Frame<'a> {
+    pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, Garbled> {
+        serde_json::Deserializer::from_slice(bytes).deserialize_map(Self::default()).map_err(|_| Garbled)
+    }
+}
+
+impl<'a> Visitor<'a> for Frame<'a> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(mut self, mut map: M) -> Result<Self, M::Error> {
+        while let Some(Text(name)) = map.next_key()? {
+            match &*name {
+                "id" => self.id = map.next_value()?,
+                "push" => self.push = map.next_value()?,
+                "error" => self.reply = map.next_value::<Option<_>>()?.map(Err).or(self.reply),
+                _ => {
+                    let value: &RawValue = map.next_value()?;
+                    self.reply = self.reply.or_else(|| value.get().starts_with('{').then_some(Ok(value)));
+                }
+            }
+        }
+        Ok(self)
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Push<'a> {
+    #[serde(borrow)]
+    pub(super) room: Option<Text<'a>>,
+    pub(super) event: Option<Entry>,
+    pub(super) live: Option<Live>,
+    pub(super) resync: Option<ServerError>,
+    pub(super) presence: Option<PresenceChange>,
+    pub(super) presence_count: Option<PresenceCount>,
+    pub(super) signal: Option<Signal>,
+    #[serde(borrow)]
+    pub(super) room_changed: Option<&'a RawValue>,
+    pub(super) going_away: Option<GoingAway>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Live {
+    #[serde(deserialize_with = "json::number")]
+    pub(super) seq: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct PresenceChange {
+    pub(super) user: String,
+    pub(super) present: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct PresenceCount {
+    pub(super) users: u64,
+    pub(super) counts_only: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct PresencePage {
+    pub(super) users: Vec<String>,
+    pub(super) more: bool,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Signal {
+    pub(super) user: String,
+    pub(super) body: Json,
+}
+
+#[derive(Deserialize)]
+pub(super) struct GoingAway {
+    pub(super) delay_ms: u64,
+    pub(super) jitter_ms: u64,
+}
+
+/// The members that any result may have.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Common {
+    #[serde(deserialize_with = "json::number")]
+    pub(super) op: u64,
+    pub(super) shard: u32,
+    #[serde(deserialize_with = "json::optional_number")]
+    pub(super) expires_at: Option<u64>,
+    pub(super) removed: bool,
+}
+
+/// The result of `connect`.
+#[derive(Deserialize)]
+pub(super) struct Welcome {
+    pub(super) user: String,
+    pub(super) cluster: String,
+    pub(super) ping_ms: u64,
+    #[serde(deserialize_with = "json::number")]
+    pub(super) server_time: u64,
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub(super) expires_at: Option<u64>,
+    pub(super) limits: Limits,
+}
+
+/// The limits that an edge announces for a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Limits {
+    /// Bytes of a command.
+    pub frame: usize,
+    /// Bytes of a message's body.
+    pub body: usize,
+    /// Unanswered commands.
+    pub inflight: usize,
+    /// Unanswered reads.
+    pub questions: usize,
+    /// Subscriptions.
+    pub rooms: usize,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Subscribed {
+    #[serde(deserialize_with = "json::number")]
+    pub(super) epoch: u64,
+    #[serde(deserialize_with = "json::number")]
+    pub(super) head: u64,
+    #[serde(deserialize_with = "json::number")]
+    pub(super) next: u64,
+}
+
+/// Where a write was stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// The position of its entry. If the write changed nothing, or created the room, it is the room's head.
+    #[serde(alias = "head", deserialize_with = "json::number")]
+    pub seq: u64,
+    #[serde(deserialize_with = "json::number")]
+    pub epoch: u64,
+    #[serde(deserialize_with = "json::number")]
+    pub op: u64,
+    pub shard: u32,
+    /// Unix nanoseconds. `room_create` does not report it.
+    #[serde(default, deserialize_with = "json::optional_number")]
+    pub time: Option<u64>,
+    /// The entry's chain value. `room_create` does not report it.
+    #[serde(default, deserialize_with = "json::optional_hex")]
+    pub chain: Option<[u8; 32]>,
+    /// An earlier attempt had stored it, or it changed nothing.
+    #[serde(default)]
+    pub duplicate: bool,
+}
+
+/// A user's rights in a room.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Role {
+    Banned,
+    Reader,
+    Member,
+    Moderator,
+    Owner,
+    /// Not a member, or a role of a newer server.
+    #[default]
+    #[serde(other)]
+    None,
+}
+
+/// The user's own state in a room.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Membership {
+    #[serde(deserialize_with = "json::number")]
+    pub head: u64,
+    pub role: Role,
+    pub muted: bool,
+    /// When the mute ends, in Unix milliseconds.
+    #[serde(deserialize_with = "json::optional_number")]
+    pub muted_until: Option<u64>,
+    /// The read marker.
+    #[serde(deserialize_with = "json::number")]
+    pub read: u64,
+    /// The messages of other users after the read marker.
+    #[serde(deserialize_with = "json::number")]
+    pub unread: u64,
+}

@@ -1,0 +1,34 @@
+//! The client side of the JSON protocol, without IO. The Rust SDK and the simulator's users both run it.
+//!
+//! Invariant: a write is stored at most once and in its room's order, and a subscription yields each entry once
+//! and in order, or reports why it cannot (I55, I56). `docs/internals/client.md` describes the design.
+
+mod calls;
+mod chain;
+mod config;
+mod connection;
+mod context;
+mod cursor;
+mod entry;
+mod failure;
+mod frames;
+pub mod json;
+mod key_search;
+mod outbox;
+mod output;
+mod roster;
+mod session;
+mod subscription;
+#[cfg(test)]
+mod tests;
+
+pub use self::chain::verify_chain;
+pub use self::config::{Backoff, Config};
+pub use self::cursor::{Position, Start, SubscribeOptions};
+pub use self::entry::{Edited, Entry, EntryKind, Reaction};
+pub use self::failure::{Failure, ServerError};
+pub use self::frames::{Limits, Membership, Receipt, Role};
+pub use self::json::Json;
+pub use self::outbox::{QueuedWrite, is_keyed};
+pub use self::output::{Cause, Connected, Discontinuity, Output, State, Ticket, Update};
+pub use self::session::Session;

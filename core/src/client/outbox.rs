@@ -1,0 +1,244 @@
+//! The outbox: writes that wait for their outcome, in one queue for each room.
+//!
+//! Invariant: a write's key is saved before its first send, and changes only once it is certain that the old key
+//! was not committed and never will be (I55). A write is not sent before the earlier ones of its room are resolved,
+//! unless the application has asked for a pipeline.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::context::{Context, Purpose};
+use super::failure::{Failure, ServerError};
+use super::frames::{self, Garbled, Receipt, Reply};
+use super::json::{self, Hex, Json};
+use super::key_search::{Finding, KeySearch};
+use super::output::{Output, Ticket};
+use crate::errors::ErrorCode;
+use crate::types::Instant;
+use crate::wire::chat::Key;
+
+/// The most keys that one write gets. More would mean that the edge's clock is far behind the shard's.
+const KEYS_MAX: u32 = 8;
+
+/// Whether a method takes an idempotency key, and so belongs in the outbox.
+#[must_use]
+pub fn is_keyed(method: &str) -> bool {
+    ["publish", "edit", "react", "erase", "room_create", "room_update", "member_set", "member_remove"]
+        .contains(&method)
+}
+
+/// A write as the outbox's store holds it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueuedWrite {
+    pub ticket: Ticket,
+    pub method: String,
+    pub params: Json,
+    /// `None` until just before its first send.
+    #[serde(default, serialize_with = "json::write_optional_hex", deserialize_with = "json::optional_hex")]
+    pub key: Option<[u8; 16]>,
+}
+
+#[derive(Debug)]
+struct Item {
+    write: QueuedWrite,
+    /// The parameters have a key of the application's choice. `write.key` then only records the first send.
+    has_own_key: bool,
+    /// When it may be sent. `None` while it is in flight.
+    send_at: Option<Instant>,
+    /// An attempt with the current key may have been committed.
+    is_in_doubt: bool,
+    failures: u32,
+    keys: u32,
+    search: Option<KeySearch>,
+}
+
+impl Item {
+    fn send(&mut self, cx: &mut Context, room: &str) {
+        let purpose = Purpose::Write(room.into(), self.write.ticket);
+        self.send_at = None;
+        if let Some(search) = &self.search {
+            return cx.send(purpose, "history", search.params(room));
+        }
+        let key = self.write.key.unwrap_or_else(|| cx.new_key().0);
+        if self.write.key.replace(key).is_none() {
+            self.keys += 1;
+            cx.emit(Output::Save(self.write.clone()));
+        }
+        let QueuedWrite { method, params, .. } = &self.write;
+        if self.has_own_key {
+            cx.send(purpose, method, params);
+        } else {
+            cx.send(purpose, method, format_args!(r#"{{"key":"{}",{}"#, Hex(&key), &params.as_str()[1..]));
+        }
+    }
+
+    /// Whether later writes must wait for its outcome. Other methods than `publish` can be overtaken at the edge.
+    fn blocks_followers(&self) -> bool {
+        self.send_at.is_some() || self.failures > 0 || self.write.method != "publish"
+    }
+
+    fn retry(&mut self, cx: &mut Context, error: &ServerError) -> Option<Result<Receipt, Failure>> {
+        self.send_at = Some(cx.retry_at(error, self.failures));
+        self.failures = self.failures.saturating_add(1);
+        None
+    }
+
+    /// Starts over with a new key. The old one was not committed, and never will be.
+    fn rekey(&mut self, cx: &mut Context, error: ServerError) -> Option<Result<Receipt, Failure>> {
+        if self.keys >= KEYS_MAX {
+            return Some(Err(Failure::of(error, false)));
+        }
+        (self.write.key, self.search, self.is_in_doubt) = (None, None, false);
+        self.retry(cx, &error)
+    }
+
+    /// Returns the outcome, if this error decides it.
+    fn on_error(&mut self, cx: &mut Context, error: ServerError) -> Option<Result<Receipt, Failure>> {
+        if error.temporary {
+            self.is_in_doubt |= error.leaves_doubt();
+            return self.retry(cx, &error);
+        }
+        let is_forgotten = error.kind() == Some(ErrorCode::KeyTooOld);
+        let is_absent = error.committed == Some(false);
+        match self.write.key.filter(|_| is_forgotten && !self.has_own_key && self.search.is_none()) {
+            Some(_) if is_absent => self.rekey(cx, error),
+            Some(key) => {
+                (self.search, self.is_in_doubt) = (Some(KeySearch::new(Key(key))), true);
+                self.retry(cx, &error)
+            }
+            None => Some(Err(Failure::of(error, !is_absent && (self.is_in_doubt || is_forgotten)))),
+        }
+    }
+
+    fn on_result(
+        &mut self,
+        cx: &mut Context,
+        result: &RawValue,
+    ) -> Result<Option<Result<Receipt, Failure>>, Garbled> {
+        let Some(search) = &mut self.search else { return Ok(Some(Ok(frames::parse(result)?))) };
+        Ok(match search.on_page(result)? {
+            Finding::Stored(receipt) => Some(Ok(receipt)),
+            Finding::Absent => self.rekey(cx, ErrorCode::KeyTooOld.into()),
+            Finding::Unknown => Some(Err(Failure::of(ErrorCode::KeyTooOld.into(), true))),
+            Finding::Pending => {
+                self.send_at = Some(cx.now);
+                None
+            }
+        })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    rooms: BTreeMap<String, VecDeque<Item>>,
+    len: usize,
+}
+
+impl Outbox {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Appends a write that is new, or from the store.
+    pub(super) fn add(&mut self, now: Instant, write: QueuedWrite) -> Result<(), Failure> {
+        #[derive(Deserialize)]
+        struct Params {
+            room: String,
+            key: Option<IgnoredAny>,
+            idempotency_key: Option<IgnoredAny>,
+        }
+        let is_valid = is_keyed(&write.method) && write.params.as_str().starts_with('{');
+        let Some(params) = write.params.parse::<Params>().ok().filter(|_| is_valid) else {
+            return Err(Failure::Invalid(
+                "a write needs a method that takes a key, and an object with a room",
+            ));
+        };
+        self.rooms.entry(params.room).or_default().push_back(Item {
+            has_own_key: params.key.or(params.idempotency_key).is_some(),
+            send_at: Some(now),
+            is_in_doubt: write.key.is_some(),
+            failures: 0,
+            keys: 0,
+            search: None,
+            write,
+        });
+        self.len += 1;
+        Ok(())
+    }
+
+    /// Sends what is due. There must be a connection.
+    pub(super) fn advance(&mut self, cx: &mut Context) {
+        for (room, queue) in &mut self.rooms {
+            let mut at = 0;
+            while let Some(item) = queue.get_mut(at).filter(|_| at < cx.config.pipeline.max(1)) {
+                let is_due = item.send_at.is_some_and(|at| at <= cx.now) && cx.has_capacity();
+                if is_due && !cx.fits(&item.write.method, item.write.params.as_str()) {
+                    let failure = Failure::of(ErrorCode::FrameTooLarge.into(), item.is_in_doubt);
+                    finish(cx, item.write.ticket, Err(failure));
+                    queue.remove(at);
+                    self.len -= 1;
+                    continue;
+                }
+                if is_due {
+                    item.send(cx, room);
+                }
+                if item.blocks_followers() {
+                    break;
+                }
+                at += 1;
+            }
+        }
+        self.rooms.retain(|_, queue| !queue.is_empty());
+    }
+
+    pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
+        let next = |queue: &VecDeque<Item>| queue.iter().find_map(|item| item.send_at);
+        self.rooms.values().filter_map(|queue| cx.future(next(queue)?)).min()
+    }
+
+    pub(super) fn on_reply(
+        &mut self,
+        cx: &mut Context,
+        (room, ticket): (&str, Ticket),
+        reply: Reply<'_>,
+    ) -> Result<(), Garbled> {
+        let Some(queue) = self.rooms.get_mut(room) else { return Ok(()) };
+        let Some(at) = queue.iter().position(|item| item.write.ticket == ticket) else { return Ok(()) };
+        let outcome = match reply {
+            Ok(result) => queue[at].on_result(cx, result)?,
+            Err(error) => queue[at].on_error(cx, error),
+        };
+        if let Some(outcome) = outcome {
+            queue.remove(at);
+            self.len -= 1;
+            finish(cx, ticket, outcome);
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_disconnect(&mut self, now: Instant) {
+        for item in self.rooms.values_mut().flatten().filter(|item| item.send_at.is_none()) {
+            (item.send_at, item.is_in_doubt) = (Some(now), true);
+        }
+    }
+
+    /// Reports every write as interrupted, and leaves it in the store.
+    pub(super) fn abandon(&mut self, cx: &mut Context) {
+        for item in core::mem::take(self).rooms.into_values().flatten() {
+            cx.emit(Output::Written(item.write.ticket, Err(Failure::Closed)));
+        }
+    }
+}
+
+fn finish(cx: &mut Context, ticket: Ticket, outcome: Result<Receipt, Failure>) {
+    if let Ok(Receipt { time: Some(time), .. }) = outcome {
+        cx.saw_commit(time);
+    }
+    cx.emit(Output::Remove(ticket));
+    cx.emit(Output::Written(ticket, outcome));
+}

@@ -1,0 +1,263 @@
+//! The session: its inputs, and their dispatch to the connection, the outbox, the calls and the subscriptions.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::calls::Calls;
+use super::config::Config;
+use super::connection::{Connection, End};
+use super::context::{Context, Purpose};
+use super::cursor::SubscribeOptions;
+use super::failure::Failure;
+use super::frames::{self, Common, Frame, Garbled, Push, Reply};
+use super::json::{Json, Text};
+use super::outbox::{Outbox, QueuedWrite, is_keyed};
+use super::output::{Cause, Output, Ticket};
+use super::subscription::Subscriptions;
+use crate::errors::ErrorCode;
+use crate::types::Instant;
+
+/// The methods that only the session may send.
+const RESERVED: &[&str] = &["connect", "refresh", "subscribe", "unsubscribe"];
+
+impl From<Garbled> for End {
+    fn from(_: Garbled) -> Self {
+        Cause::Protocol.into()
+    }
+}
+
+/// One user's client, across any number of connections.
+///
+/// A driver passes in any number of inputs, calls [`Self::advance`], carries out everything that [`Self::poll`]
+/// returns, and waits for the next input or for [`Self::deadline`].
+#[derive(Debug)]
+pub struct Session {
+    cx: Context,
+    connection: Connection,
+    outbox: Outbox,
+    calls: Calls,
+    subscriptions: Subscriptions,
+    last_ticket: u64,
+}
+
+impl Session {
+    /// Creates a session that first sends the `saved` writes of an earlier one. Keys derive from `seed`, so no two
+    /// sessions may have the same.
+    pub fn new(
+        config: Config,
+        seed: [u8; 32],
+        now: Instant,
+        mut saved: Vec<QueuedWrite>,
+    ) -> Result<Self, Failure> {
+        saved.sort_unstable_by_key(|write| write.ticket);
+        let last_ticket = saved.last().map_or(0, |write| write.ticket.0);
+        let mut outbox = Outbox::default();
+        saved.into_iter().try_for_each(|write| outbox.add(now, write))?;
+        let mut cx = Context::new(config, seed, now);
+        let connection = Connection::new(&mut cx);
+        Ok(Self {
+            cx,
+            connection,
+            outbox,
+            calls: Calls::default(),
+            subscriptions: Subscriptions::default(),
+            last_ticket,
+        })
+    }
+
+    fn next_ticket(&mut self) -> Result<Ticket, Failure> {
+        if self.connection.is_closed() {
+            return Err(Failure::Closed);
+        }
+        self.last_ticket += 1;
+        Ok(Ticket(self.last_ticket))
+    }
+
+    /// Adds a write to the outbox. [`Output::Written`] reports its outcome. The method must be [`is_keyed`].
+    pub fn write(&mut self, method: &str, params: Json) -> Result<Ticket, Failure> {
+        let ticket = self.next_ticket()?;
+        if self.outbox.len() >= self.cx.config.outbox_max {
+            return Err(Failure::QueueFull);
+        }
+        let write = QueuedWrite { ticket, method: method.into(), params, key: None };
+        self.outbox.add(self.cx.now, write.clone())?;
+        self.cx.emit(Output::Save(write));
+        Ok(ticket)
+    }
+
+    /// Calls a method that takes no key, and retries it where that is harmless. [`Output::Answered`] reports its
+    /// outcome.
+    pub fn call(&mut self, now: Instant, method: &str, params: Json) -> Result<Ticket, Failure> {
+        let is_name =
+            !method.is_empty() && method.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+        if !is_name || ["id", "as"].contains(&method) {
+            return Err(ErrorCode::UnknownMethod.into());
+        }
+        if is_keyed(method) || RESERVED.contains(&method) {
+            return Err(Failure::Invalid("the client sends this method itself"));
+        }
+        let ticket = self.next_ticket()?;
+        self.cx.now = now;
+        self.calls.add(&self.cx, ticket, method, params).map(|()| ticket)
+    }
+
+    /// Follows a room. [`Output::Room`] reports what arrives.
+    pub fn subscribe(&mut self, room: &str, options: SubscribeOptions) -> Result<Ticket, Failure> {
+        let ticket = self.next_ticket()?;
+        self.subscriptions.add(ticket, room, options).map(|()| ticket)
+    }
+
+    pub fn unsubscribe(&mut self, ticket: Ticket) {
+        self.subscriptions.remove(ticket);
+    }
+
+    /// Leaves a room while the application is behind, or resumes it from the same position.
+    pub fn set_paused(&mut self, ticket: Ticket, is_paused: bool) {
+        self.subscriptions.set_paused(ticket, is_paused);
+    }
+
+    /// Ends the session. Unresolved writes stay in the store.
+    pub fn close(&mut self) {
+        self.check(Err(End::Stop(Failure::Closed)));
+    }
+
+    /// The number of writes that wait for their outcome.
+    #[must_use]
+    pub fn pending_writes(&self) -> usize {
+        self.outbox.len()
+    }
+
+    /// Answers [`Output::NeedToken`], with a token or with the reason why there is none.
+    pub fn on_token(&mut self, now: Instant, token: Result<String, String>) {
+        self.cx.now = now;
+        let result = self.connection.on_token(&mut self.cx, token);
+        self.check(result);
+    }
+
+    /// Reports that the WebSocket of [`Output::Dial`] is open.
+    pub fn on_open(&mut self, now: Instant) {
+        self.cx.now = now;
+        self.connection.on_open(&mut self.cx);
+    }
+
+    /// Reports that the connection has ended, or could not be opened.
+    pub fn on_close(&mut self, now: Instant, cause: Cause) {
+        self.cx.now = now;
+        if self.connection.has_transport() {
+            let end = if let Cause::CloseCode(code) = cause {
+                self.connection.on_close_code(code)
+            } else {
+                cause.into()
+            };
+            self.check(Err(end));
+        }
+    }
+
+    /// Handles the payload of a text frame.
+    pub fn on_frame(&mut self, now: Instant, frame: &[u8]) {
+        self.cx.now = now;
+        if self.connection.is_open() {
+            self.connection.on_frame(now);
+            let result = self.dispatch(frame);
+            self.check(result);
+        }
+    }
+
+    /// Does everything that the inputs and the time have made due.
+    pub fn advance(&mut self, now: Instant) {
+        self.cx.now = now;
+        let result = self.connection.advance(&mut self.cx);
+        self.check(result);
+        let is_connected = self.connection.is_ready();
+        self.subscriptions.advance(&mut self.cx, is_connected);
+        self.calls.advance(&mut self.cx, is_connected);
+        if is_connected {
+            self.outbox.advance(&mut self.cx);
+        }
+    }
+
+    /// Takes the next output.
+    pub fn poll(&mut self) -> Option<Output> {
+        self.cx.outputs.pop_front()
+    }
+
+    /// When [`Self::advance`] is needed again without any input.
+    #[must_use]
+    pub fn deadline(&self) -> Option<Instant> {
+        let cx = &self.cx;
+        let connection = Some(self.connection.deadline(cx)).filter(|at| at.0 < u64::MAX);
+        let all =
+            [connection, self.outbox.deadline(cx), self.calls.deadline(cx), self.subscriptions.deadline(cx)];
+        all.into_iter().flatten().min()
+    }
+
+    /// Ends the connection if a step asks for that.
+    fn check(&mut self, step: Result<(), End>) {
+        let (Err(end), false) = (step, self.connection.is_closed()) else { return };
+        let failure = if let End::Stop(failure) = &end { Some(failure.clone()) } else { None };
+        self.connection.end(&mut self.cx, end);
+        self.outbox.on_disconnect(self.cx.now);
+        self.calls.on_disconnect(&mut self.cx);
+        self.subscriptions.on_disconnect();
+        if let Some(failure) = failure {
+            self.outbox.abandon(&mut self.cx);
+            self.calls.fail_all(&mut self.cx, &failure);
+            self.subscriptions.fail_all(&mut self.cx, &failure);
+        }
+    }
+
+    fn dispatch(&mut self, bytes: &[u8]) -> Result<(), End> {
+        match Frame::parse(bytes)? {
+            Frame { id: Some(id), reply, .. } => self.on_reply(id, reply.ok_or(Garbled)?),
+            Frame { push: Some(push), .. } => self.on_push(push),
+            Frame { reply: Some(Err(error)), .. } => Err(self.connection.on_notice(error)),
+            Frame { .. } => {
+                self.cx.emit(Output::Send("{}".into()));
+                Ok(())
+            }
+        }
+    }
+
+    fn on_reply(&mut self, id: u64, reply: Reply<'_>) -> Result<(), End> {
+        let cx = &mut self.cx;
+        let Some((purpose, _)) = cx.in_flight.remove(&id) else { return Ok(()) };
+        let common: Common = reply.as_ref().map_or(Ok(Common::default()), |result| frames::parse(result))?;
+        cx.raise_floor(common.shard, common.op);
+        let is_for_shard = !matches!(purpose, Purpose::Connect | Purpose::Refresh | Purpose::Ping);
+        let verdict = if is_for_shard { self.connection.on_reply(cx, reply.as_ref().err()) } else { Ok(()) };
+        match (purpose, reply) {
+            (Purpose::Connect, Ok(result)) => self.connection.on_welcome(cx, frames::parse(result)?)?,
+            (Purpose::Connect, Err(error)) => {
+                if error.kind() == Some(ErrorCode::ClusterReplaced) {
+                    self.subscriptions.on_restored();
+                }
+                return Err(self.connection.on_refused(cx, error));
+            }
+            (Purpose::Refresh, reply) => self.connection.on_refreshed(cx, reply.map(|_| common.expires_at)),
+            (Purpose::Ping, _) => {}
+            (Purpose::Write(room, ticket), reply) => self.outbox.on_reply(cx, (&room, ticket), reply)?,
+            (Purpose::Call(ticket), reply) => self.calls.on_reply(cx, ticket, reply),
+            (Purpose::Room(room), reply) => self.subscriptions.on_reply(cx, &room, reply)?,
+        }
+        verdict
+    }
+
+    fn on_push(&mut self, mut push: Push<'_>) -> Result<(), End> {
+        let cx = &mut self.cx;
+        if let Some(notice) = &push.going_away {
+            return Err(Connection::on_going_away(cx, notice));
+        }
+        let Some(Text(room)) = push.room.take() else { return Ok(()) };
+        if let Some(state) = push.room_changed {
+            let is_member = !frames::parse::<Common>(state)?.removed;
+            cx.emit(Output::Inbox(room.into_owned(), is_member.then(|| frames::parse(state)).transpose()?));
+            return Ok(());
+        }
+        if let Some(entry) = &push.event {
+            cx.raise_floor(entry.shard, entry.op);
+            cx.saw_commit(entry.time);
+        }
+        self.subscriptions.on_push(cx, &room, push);
+        Ok(())
+    }
+}

@@ -1,0 +1,5 @@
+//! Checkers of what an application on top of the client session sees.
+
+mod model;
+pub mod outbox;
+pub mod resume;
