@@ -64,8 +64,12 @@ export class Outbox {
     if (this.#items.size + this.#early >= limit) throw new ClientError("queue_full", `the outbox is full with ${limit} entries`);
     const copy = snapshot(params);
     this.#early++;
-    // What an earlier run has left goes first.
-    await this.#loaded.finally(() => this.#early--);
+    try {
+      // What an earlier run has left goes first.
+      await this.#loaded;
+    } finally {
+      this.#early--;
+    }
     if (this.#connection.state.status === "closed") throw this.#closedError();
     const key = this.#connection.link && makeKey(this.#connection.now());
     const entry = { id: key ?? makeKey(Date.now()), key, user: this.#user, method, params: copy } as OutboxEntry;

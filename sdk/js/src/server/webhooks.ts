@@ -13,7 +13,7 @@ export interface Webhook {
     tenant: string;
     room: string;
     event: RoomEvent;
-    /** For `message.created`: the members who are not connected. */
+    /** For `message.created`: the members who are not subscribed to the room and have not read it. */
     offline?: string[];
     offline_truncated?: boolean;
   };

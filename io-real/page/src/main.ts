@@ -1,0 +1,21 @@
+import { App } from "./app.js";
+import { drawStaticIcons } from "./icons.js";
+import { mountCluster } from "./views/cluster.js";
+import { mountHeader } from "./views/header.js";
+import { Layout } from "./views/layout.js";
+import { mountPeople } from "./views/people.js";
+import { mountRoom } from "./views/room.js";
+import { mountSidebar } from "./views/sidebar.js";
+import { mountThread } from "./views/thread.js";
+
+drawStaticIcons();
+const app = new App();
+const layout = new Layout(app);
+mountSidebar(app, layout);
+mountCluster(app);
+mountHeader(app);
+mountRoom(app, layout);
+mountThread(app, layout);
+mountPeople(app, layout);
+app.render();
+layout.focusComposer();

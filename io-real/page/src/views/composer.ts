@@ -1,0 +1,122 @@
+// The message box of the room or of a thread. It also edits.
+import type { App } from "../app.js";
+import { button, h } from "../dom.js";
+import { icon } from "../icons.js";
+import type { Message } from "../model/entries.js";
+
+interface Target {
+  room: string;
+  parent?: string;
+  label: string;
+  /** The messages above the box, of which the up arrow edits the user's last. */
+  messages: Message[];
+}
+
+export class Composer {
+  readonly #app: App;
+  readonly #form: HTMLFormElement;
+  readonly #text: HTMLTextAreaElement;
+  readonly #banner: HTMLElement;
+  readonly #onSend: () => void;
+  /** What was typed and not sent, by room and thread. */
+  readonly #drafts = new Map<string, string>();
+  #target?: Target;
+  #editing?: Message;
+
+  constructor(app: App, parent: HTMLElement, id: string, onSend: () => void) {
+    this.#app = app;
+    this.#onSend = onSend;
+    this.#text = h("textarea", { id, rows: "1", dir: "auto", enterkeyhint: "send" });
+    this.#banner = h("div", { class: "editing", hidden: true }, icon("pencil"), "Editing your message", button({}, () => this.#stopEditing(), "Cancel"));
+    const send = h("button", { class: "send", "aria-label": "Send" }, icon("send"));
+    this.#form = h("form", { class: "composer" }, this.#banner, this.#text, send);
+    this.#form.onsubmit = (event) => {
+      event.preventDefault();
+      this.#submit();
+    };
+    this.#text.onkeydown = (event) => this.#onKey(event);
+    this.#text.oninput = () => this.#onInput();
+    parent.append(this.#form);
+  }
+
+  show(target: Target): void {
+    const hasMoved = keyOf(target) !== (this.#target && keyOf(this.#target));
+    this.#target = target;
+    if (hasMoved) this.#reset();
+    this.#text.placeholder = target.label;
+    this.#text.ariaLabel = this.#editing ? "Edit your message" : target.label;
+    this.#form.hidden = this.#app.session.conversation.error !== undefined;
+  }
+
+  edit(message: Message, text = message.text): void {
+    this.#editing = message;
+    this.#banner.hidden = false;
+    this.#text.value = text;
+    this.#app.render();
+    this.#text.focus();
+  }
+
+  #reset(): void {
+    this.#editing = undefined;
+    this.#banner.hidden = true;
+    this.#text.value = this.#drafts.get(keyOf(this.#target!)) ?? "";
+  }
+
+  #stopEditing(): void {
+    this.#reset();
+    this.#app.render();
+    this.#text.focus();
+  }
+
+  #onInput(): void {
+    if (this.#editing || !this.#target) return;
+    const { value } = this.#text;
+    if (value) this.#drafts.set(keyOf(this.#target), value);
+    else this.#drafts.delete(keyOf(this.#target));
+    this.#app.session.conversation.typing.setOwn(value !== "");
+  }
+
+  #onKey(event: KeyboardEvent): void {
+    if (event.isComposing) return;
+    const { user } = this.#app.session;
+    const last = event.key === "ArrowUp" && !this.#text.value && this.#target?.messages.findLast((message) => message.event.author === user && !message.erased);
+    if (event.key === "Enter" && !event.shiftKey) this.#submit();
+    else if (event.key === "Escape" && this.#editing) this.#stopEditing();
+    else if (last) this.edit(last);
+    else return;
+    event.preventDefault();
+  }
+
+  #submit(): void {
+    const [text, target, editing] = [this.#text.value.trim(), this.#target, this.#editing];
+    if (!text || !target) return;
+    if (editing) {
+      this.#stopEditing();
+      if (text !== editing.text) this.#app.attempt(this.#saveEdit(target, editing, text));
+      return;
+    }
+    this.#text.value = "";
+    this.#onInput();
+    this.#text.focus();
+    this.#onSend();
+    void this.#app.session.sending.send(target.room, text, target.parent).then((isQueued) => {
+      if (isQueued) return;
+      this.#drafts.set(keyOf(target), [text, this.#drafts.get(keyOf(target))].filter(Boolean).join("\n"));
+      if (!this.#editing) this.#reset();
+    });
+  }
+
+  /** If the edit is refused, its text comes back. */
+  async #saveEdit(target: Target, message: Message, text: string): Promise<void> {
+    try {
+      await this.#app.session.client.edit(target.room, message.event.seq, { text });
+    } catch (error) {
+      if (!this.#editing && keyOf(target) === keyOf(this.#target!)) this.edit(message, text);
+      throw error;
+    }
+  }
+}
+
+function keyOf({ room, parent }: Target): string {
+  return `${room} ${parent ?? ""}`;
+}

@@ -1,0 +1,148 @@
+// The chat page's features, as people use them.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { button, message, open, openUsers, pending, picture, profile, send, site, state, texts, type, useTool } from "./browser.js";
+
+test("two windows have their own names, see each other type, and get text as text", async (t) => {
+  const context = await profile(t);
+  const first = await open(context, "", "hello");
+  const [second] = await Promise.all([context.waitForEvent("page"), first.getByRole("link", { name: "Open a second user" }).click()]);
+  await first.locator("#people [data-here]").nth(1).waitFor();
+  const name = await second.locator("#name").inputValue();
+  assert.notEqual(await first.locator("#name").inputValue(), name);
+
+  const markup = '<img src=x onerror="throw 1"> & javascript:alert(1) 🐯 http://127.0.0.1/a?b="c';
+  await second.locator("#text").fill(markup);
+  await first.getByText(`${name} is typing`).waitFor();
+  await second.keyboard.press("Enter");
+  await message(first, markup).waitFor();
+  assert.equal(await first.locator("#typing").textContent(), "");
+  assert.equal(await first.locator("#announcer").textContent(), `${name}: ${markup}`);
+  for (const body of [null, { text: 7 }]) await site.rpc("<b>cy</b>", "publish", { room: "hello", body });
+  await message(first, "null").waitFor();
+  await message(first, "text").waitFor();
+  assert.deepEqual(await texts(first), [markup, "null", '{"text":7}']);
+  assert.deepEqual([await first.locator("#log img, #log b").count(), await first.locator("#log a").count()], [0, 1]);
+
+  await second.close();
+  await first.locator(`#people [data-user="${name}"]:not([data-here])`).waitFor();
+});
+
+test("edits, reactions, threads and erasures reach the other user, and survive a reload", async (t) => {
+  const [ada, bob] = await openUsers(t, ["ada", "bob"], "changes");
+  await send(ada, "a secret");
+  await send(ada, "Lunch at 11?");
+  await useTool(message(ada, "Lunch"), "Edit");
+  await type(ada, "Lunch at 12?");
+  await useTool(message(bob, "Lunch at 12?"), "React");
+  await button(bob.getByRole("dialog"), "🎉").click();
+  await button(ada, "🎉 1: bob").click();
+  await button(bob, "🎉 2: bob, ada").click();
+  await useTool(message(bob, "Lunch"), "Reply in thread");
+  await type(bob, "Yes", "#thread-text");
+  await button(ada, "1 reply").click();
+  await message(ada, "Yes", "#thread-log").waitFor();
+  assert.equal(await button(message(bob, "a secret"), "Erase").count(), 0);
+  await useTool(message(ada, "a secret"), "Erase");
+  await button(ada.getByRole("dialog"), "Erase").click();
+
+  for (const isReloaded of [false, true]) {
+    if (isReloaded) await bob.reload();
+    await message(bob, "was erased").waitFor();
+    assert.deepEqual(await texts(bob), ["This message was erased.", "Lunch at 12?"]);
+    const lunch = message(bob, "(edited)");
+    assert.deepEqual(await Promise.all([button(lunch, "🎉 1: ada").count(), button(lunch, "1 reply").count()]), [1, 1]);
+    assert.doesNotMatch(await bob.locator("body").innerHTML().then((html) => html.split("<script")[0]), /a secret/);
+  }
+  assert.equal(await bob.locator("#name").inputValue(), "bob");
+});
+
+test("a private room appears with a badge, is closed to others, and ends for a removed member", async (t) => {
+  const [dee, eve] = await openUsers(t, ["dee", "eve"], "lobby");
+  await dee.locator("#text").fill("a draft");
+  await button(dee, "Join or create a room").click();
+  await dee.getByRole("dialog").getByLabel(/^Name/).fill("lobby");
+  await dee.getByLabel("Create it as a private room").check();
+  await dee.getByRole("dialog").getByLabel("Members").fill("eve");
+  await button(dee, "Continue").click();
+  await dee.getByRole("dialog").getByText("13010").waitFor();
+  await picture(dee, "dialog");
+  await dee.getByRole("dialog").getByLabel(/^Name/).fill("plans");
+  await button(dee, "Continue").click();
+  await dee.getByText("Private room · 2 members").waitFor();
+  for (const text of ["one", "two"]) await send(dee, text);
+
+  await button(eve, "plans, private, 2 unread").waitFor();
+  assert.equal(await eve.title(), "(2) lobby · TigerChat");
+  await button(eve, /^plans/).click();
+  await button(eve, "plans, private").waitFor();
+  assert.deepEqual([await texts(eve), await eve.locator(".divider.new").count()], [["one", "two"], 1]);
+
+  await button(dee, "Remove eve").click();
+  await button(dee.getByRole("dialog"), "Remove").click();
+  await eve.getByText("You are not a member of this room").waitFor();
+  await button(eve, /^plans/).waitFor({ state: "detached" });
+  assert.deepEqual(await texts(eve), []);
+  await eve.reload();
+  await eve.getByText("You are not a member of this room").waitFor();
+  await picture(eve, "not-a-member");
+
+  await button(dee, "Add people").click();
+  await dee.getByLabel(/^Names/).fill("eve");
+  await button(dee, "Add").click();
+  await button(eve, /^plans/).click();
+  await message(eve, "two").waitFor();
+
+  await dee.goBack();
+  await dee.getByText("Open room").waitFor();
+  assert.deepEqual([await texts(dee), await dee.locator("#text").inputValue()], [[], "a draft"]);
+  await button(dee, /^plans/).click();
+  await button(dee, "Delete room").click();
+  await button(dee, "Delete").click();
+  await eve.getByText("This room was deleted").waitFor();
+  await dee.getByPlaceholder("Message #general").waitFor();
+});
+
+test("scrollback keeps its place, verifies every message, and finds an old thread", async (t) => {
+  const room = "long";
+  await site.rpc("cy", "room_open", { room });
+  const all = Array.from({ length: 130 }, (_, index) => `message ${index + 1}.`);
+  for (const text of all) await site.rpc("cy", "publish", { room, body: { text } });
+  await site.rpc("cy", "publish", { room, parent: 1, body: { text: "a late reply" } });
+  const page = await open(await profile(t), "ada", room);
+  assert.deepEqual(await texts(page), [...all.slice(-48), "a late reply"]);
+
+  const top = await message(page, "message 83.").evaluate((row) => {
+    row.parentElement.scrollTop = 0;
+    return row.nextElementSibling.getBoundingClientRect().top;
+  });
+  await message(page, "message 40.").waitFor();
+  assert.ok(Math.abs((await message(page, "message 84.").boundingBox()).y - top) < 2, "what was being read stays in place");
+  await button(page, "Latest messages").click();
+  await button(page, "Reply in an earlier thread").click();
+  await message(page, "a late reply", "#thread-log").waitFor();
+  assert.deepEqual(await texts(page), all);
+  assert.equal(await page.locator("#log .proof[data-verified]").count(), all.length);
+  await button(page, "Entry 130, verified").click();
+  const { messages } = await site.rpc("cy", "history", { room, from: 130, limit: 1 });
+  await page.getByRole("dialog").getByText(messages[0].chain).waitFor();
+});
+
+test("a refused message and a refused name are explained, and can be corrected", async (t) => {
+  const context = await profile(t);
+  const page = await open(context, "", "names");
+  await type(page, "x".repeat(20_000));
+  await pending(page, "11002").waitFor();
+  await send(page, "shorter");
+  await button(page, "Discard").click();
+  await page.locator(".pending").waitFor({ state: "detached" });
+
+  await type(page, "ü".repeat(40), "#name");
+  await page.getByText(/64 bytes.*10005/).waitFor();
+  await state(page, "offline");
+  await type(page, "Zoë of the North", "#name");
+  await page.locator('#people [data-here][data-user="Zoë-of-the-North"]').waitFor();
+  assert.equal(await (await open(context, "", "names")).locator("#name").inputValue(), "Zoë-of-the-North");
+  await page.goto(`${site.url}#100%`);
+  await page.getByText("13006").waitFor();
+});
