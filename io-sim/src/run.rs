@@ -77,6 +77,7 @@ pub fn examine<'a>(
         let (frames, disk) = world.effort();
         world.observe(What::Worked { frames, disk });
         world.observe(What::Quiet);
+        world.await_webhooks();
         let grace = echo + 2 * lease + Duration::from_millis(300);
         settle(&mut world, healed, grace);
         world.count_buffers();

@@ -5,6 +5,7 @@
 pub mod clients;
 pub mod sessions;
 pub mod teams;
+pub mod webhooks;
 
 use std::sync::Arc;
 

@@ -13,3 +13,4 @@ pub(crate) mod sessions;
 pub mod teams;
 pub mod tenants;
 pub mod users;
+pub mod webhooks;

@@ -32,6 +32,7 @@ use crate::workload::reads::Readers;
 use crate::workload::sessions::Sessions;
 use crate::workload::teams::Teams;
 use crate::workload::tenants;
+use crate::workload::webhooks::Webhooks;
 use crate::world::clock::wall;
 use crate::world::connections::Connections;
 use crate::world::network::Place;
@@ -74,6 +75,7 @@ pub struct Users {
     pub(crate) crowd: Option<Crowd>,
     pub(crate) teams: Option<Teams>,
     pub(crate) sessions: Option<Sessions>,
+    pub(crate) webhooks: Option<Webhooks>,
     pub(crate) edge_options: EdgeOptions,
     pub(crate) random: Random,
     pub operations: u64,
@@ -265,6 +267,7 @@ impl Users {
         Self {
             teams,
             sessions,
+            webhooks: Webhooks::draw(drawn, seed).filter(|_| crowd.is_none()),
             keys,
             crowd,
             edge_options,

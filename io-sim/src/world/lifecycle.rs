@@ -48,6 +48,7 @@ impl World<'_> {
                 if process.binary == crate::operator::upgrade::OLD {
                     started.use_first_release();
                 }
+                self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
                 node.set_edge(started);
                 process.address = Some(Address::Edge(edge));
                 self.users.edge_options.apply(node.edge_mut().expect("just set"));

@@ -57,6 +57,7 @@ use crate::operator::retention::RetentionOperator;
 use crate::operator::upgrade::UpgradeWatch;
 use crate::report::Fate;
 use crate::workload::users::Users;
+use crate::workload::webhooks::{self, Attempt};
 use crate::workload::{sessions, teams, tenants};
 use crate::world::cipher::Ledger;
 use crate::world::clock::{Skew, wall};
@@ -126,6 +127,8 @@ pub enum Event {
     /// A user's timer fires.
     User(usize),
     Trouble(Trouble),
+    /// A webhook's request or its answer arrives.
+    Webhook(Box<Attempt>),
 }
 
 /// The entire state of one simulation run.
@@ -402,6 +405,9 @@ impl<'a> World<'a> {
         for replica in replicas.iter_mut().filter(|_| self.users.sessions.is_some()) {
             replica.rooms.retain(|room| !sessions::is_session_room(&room.room));
         }
+        for replica in replicas.iter_mut().filter(|_| self.users.webhooks.is_some()) {
+            replica.rooms.retain(|room| !webhooks::is_control_room(tenants::split(&room.room).1));
+        }
         Final { replicas, connected: self.users.connected(&self.connections) }
     }
 
@@ -474,6 +480,10 @@ impl<'a> World<'a> {
             Event::User(user) => {
                 self.count(7, user as u64, 0);
                 self.wake_user(user);
+            }
+            Event::Webhook(attempt) => {
+                self.count(10, 0, 0);
+                self.on_attempt(attempt);
             }
             Event::Trouble(trouble) => {
                 self.count(8, 0, 0);

@@ -58,6 +58,7 @@ impl World<'_> {
         became.iter().for_each(|point| self.pass_point(place, *point, Side::Before));
         self.carry_out(place, acts);
         became.iter().for_each(|point| self.pass_point(place, *point, Side::After));
+        self.send_webhooks(place);
         self.turn_is_over(place);
         if let Some(deadline) = self.processes[place].deadline() {
             // A deadline that stays in the past must not stop virtual time.
@@ -88,6 +89,7 @@ impl World<'_> {
         seen.into_iter().for_each(|what| self.observe(what));
         self.inspect_team_rooms(place);
         self.inspect_session_rooms(place);
+        self.inspect_control_rooms(place);
         self.watch_role(place);
         self.record_head(place);
         self.look_for_executed(place);

@@ -110,6 +110,7 @@ impl Suite {
                 Box::new(rooms::key_search::KeySearch::default()),
                 Box::new(session::outbox::Outbox::default()),
                 Box::new(session::resume::Resume::default()),
+                Box::new(client::webhooks::Webhooks::default()),
                 Box::new(bounds::Bounds),
                 Box::new(storms::Storms::default()),
                 Box::new(storage::Storage::default()),

@@ -11,6 +11,7 @@ use tigerchat_core::types::{ConnectionId, Instant, ReplicaId, TenantId};
 
 use super::sessions::SessionEvent;
 use super::teams::TeamEvent;
+use super::webhooks::WebhookEvent;
 use super::{CallId, UserId};
 use crate::world::World;
 
@@ -64,12 +65,15 @@ pub enum ClientEvent {
     Team(TeamEvent),
     /// Something happened to an application on top of the client session, or in one of its rooms.
     Session(SessionEvent),
+    /// Something happened at the receiver of the webhooks.
+    Webhook(WebhookEvent),
 }
 
 impl fmt::Display for ClientEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Team(event) => write!(f, "teams: {event:?}"),
+            Self::Webhook(event) => write!(f, "webhooks: {event:?}"),
             Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Identified { user, tenant, name } => {
                 write!(f, "user {} is {name} of tenant {}", user.0, tenant.0)

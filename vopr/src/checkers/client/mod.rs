@@ -12,3 +12,4 @@ pub mod presence_view;
 pub mod rate_limit;
 pub mod slow_consumer;
 pub mod tenants;
+pub mod webhooks;

@@ -1,0 +1,214 @@
+//! A webhook for each tenant on all edges, and its receiver, which is slow, refuses, loses answers and has outages.
+//!
+//! Invariant: the receiver has its own random stream, and is reported only as [`WebhookEvent`]s. It has no faults after
+//! healing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::Deserialize;
+use tigerchat_core::edge::{Delivery, DeliveryOutcome, Edge, Webhook};
+use tigerchat_core::types::{Instant, TenantId};
+
+use crate::faults::Drawn;
+use crate::observe::history::clients::ClientEvent;
+use crate::observe::history::teams::TeamEvent;
+use crate::observe::history::webhooks::{EntryId, WebhookEvent};
+use crate::observe::observer::read_room;
+use crate::workload::teams::history::Inspected;
+use crate::workload::tenants;
+use crate::world::network::Place;
+use crate::world::random::{Ppm, Random};
+use crate::world::{Event, World};
+
+/// The share of runs with webhooks, among those that can have them.
+const WITH_WEBHOOKS: Ppm = 250_000;
+/// The tenants that have a webhook. Others may exist.
+const TENANTS: u32 = 2;
+const CONTROL_ROOM: &str = "webhook.";
+/// How long a healed cluster has to deliver everything: an election, the longest backoff, and the backlog.
+const CATCH_UP: Duration = Duration::from_secs(90);
+const POLL: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(crate) struct Webhooks {
+    random: Random,
+    /// The longest time of a request or an answer on its way.
+    latency: Duration,
+    refusals: Ppm,
+    down_until: Instant,
+    accepted: BTreeSet<EntryId>,
+    /// The first cursor of each tenant's webhook.
+    starts: BTreeMap<TenantId, u64>,
+    control_rooms: Inspected,
+    /// The edges no longer have them, so that the run can come to rest.
+    is_over: bool,
+}
+
+/// An attempt on its way to the receiver, or with an outcome on its way back.
+#[derive(Debug)]
+pub struct Attempt {
+    edge: (Place, u64),
+    delivery: Delivery,
+    outcome: Option<DeliveryOutcome>,
+}
+
+#[derive(Deserialize)]
+struct Data {
+    room: String,
+    event: Position,
+}
+
+#[derive(Deserialize)]
+struct Position {
+    epoch: String,
+    seq: String,
+}
+
+/// Whether a room's local name is that of a webhook's control room.
+pub(crate) fn is_control_room(room: &str) -> bool {
+    room.starts_with(CONTROL_ROOM)
+}
+
+impl Webhooks {
+    /// A small grid has no space for the cursors.
+    pub(crate) fn draw(drawn: &Drawn, seed: u64) -> Option<Self> {
+        let mut random = Random::new(seed, "webhooks", 0);
+        let fits = drawn.drill.is_none() && drawn.work.users > 0 && drawn.shape.spare_blocks == 0;
+        (fits && random.chance(WITH_WEBHOOKS)).then(|| Self {
+            latency: Duration::from_millis(*random.pick(&[1, 5, 30])),
+            refusals: *random.pick(&[0, 20_000, 200_000]),
+            down_until: Instant(0),
+            accepted: BTreeSet::new(),
+            starts: BTreeMap::new(),
+            control_rooms: Inspected::default(),
+            is_over: false,
+            random,
+        })
+    }
+
+    pub(crate) fn apply(&self, edge: &mut Edge) {
+        let tenants = (0..TENANTS).map(tenants::nth).filter(|_| !self.is_over);
+        edge.set_webhooks(&tenants.map(|tenant| Webhook::new(tenant, "tenant", "hook")).collect::<Vec<_>>());
+    }
+
+    fn delay(&mut self) -> Duration {
+        self.random.duration(&(Duration::ZERO..=self.latency))
+    }
+}
+
+impl World<'_> {
+    fn webhooks(&mut self) -> &mut Webhooks {
+        self.users.webhooks.as_mut().expect("the run has webhooks")
+    }
+
+    fn edge_at(&mut self, place: Place) -> Option<&mut Edge> {
+        self.processes[place].node.as_mut()?.edge_mut()
+    }
+
+    /// Sends the attempts that an edge has offered in its turn.
+    pub(crate) fn send_webhooks(&mut self, place: Place) {
+        while let Some(delivery) = self.edge_at(place).and_then(Edge::next_delivery) {
+            let attempt = Attempt { edge: (place, self.processes[place].life), delivery, outcome: None };
+            let delay = self.webhooks().delay();
+            self.schedule(self.now.after(delay), Event::Webhook(Box::new(attempt)));
+        }
+    }
+
+    pub(crate) fn on_attempt(&mut self, mut attempt: Box<Attempt>) {
+        let (place, life) = attempt.edge;
+        let Some(outcome) = attempt.outcome else {
+            attempt.outcome = Some(self.receive_webhook(&attempt.delivery));
+            let delay = self.webhooks().delay();
+            return self.schedule(self.now.after(delay), Event::Webhook(attempt));
+        };
+        if self.processes[place].life == life
+            && let Some(edge) = self.edge_at(place)
+        {
+            edge.delivery_ended(attempt.delivery.ticket, outcome);
+            self.plan_turn(place, self.now);
+        }
+    }
+
+    fn receive_webhook(&mut self, delivery: &Delivery) -> DeliveryOutcome {
+        let (now, has_faults, receiver) = (self.now, !self.healed, self.webhooks());
+        if has_faults && receiver.random.chance(receiver.refusals / 20) {
+            receiver.down_until = now.after(receiver.random.waiting(Duration::from_secs(1)));
+        }
+        let is_accepted =
+            !has_faults || (receiver.down_until <= now && !receiver.random.chance(receiver.refusals));
+        let is_lost = has_faults && receiver.random.chance(receiver.refusals / 4);
+        let Data { room, event } = serde_json::from_slice(&delivery.data).expect("the data of an event");
+        let number = |digits: String| digits.parse().expect("a number");
+        let entry = (tenants::qualified(delivery.tenant, &room), number(event.epoch), number(event.seq));
+        if is_accepted {
+            receiver.accepted.insert(entry.clone());
+        }
+        let (id, time) = (delivery.id.clone(), delivery.time);
+        self.observe_client(ClientEvent::Webhook(WebhookEvent::Received { id, entry, time, is_accepted }));
+        if is_accepted && !is_lost {
+            DeliveryOutcome::Accepted
+        } else {
+            DeliveryOutcome::Failed { retry_after: None }
+        }
+    }
+
+    /// Learns each webhook's first cursor from the entry that creates its control room.
+    pub(crate) fn inspect_control_rooms(&mut self, place: Place) {
+        let Some(webhooks) = self.users.webhooks.as_ref().filter(|it| it.starts.len() < TENANTS as usize)
+        else {
+            return;
+        };
+        let Some((seen, events)) = self.inspect_rooms(place, &webhooks.control_rooms, is_control_room) else {
+            return;
+        };
+        let start = |event: TeamEvent| {
+            let TeamEvent::Appended { entry, body } = event else { return None };
+            let tenant = entry.room.split('.').nth(1).filter(|_| entry.seq == 1)?.parse().ok()?;
+            let body: serde_json::Value = serde_json::from_str(&body).ok()?;
+            Some((TenantId(tenant), body["meta"]["cursor"].as_str()?.parse::<u64>().ok()?))
+        };
+        self.webhooks().control_rooms = seen;
+        self.webhooks().starts.extend(events.into_iter().filter_map(start));
+    }
+
+    /// Waits until the receiver has all that it is owed, reports that, and removes the webhooks from the edges.
+    pub(crate) fn await_webhooks(&mut self) {
+        if self.users.webhooks.is_none() {
+            return;
+        }
+        let deadline = self.now.after(CATCH_UP);
+        let owed = loop {
+            let owed = self.owed_entries();
+            let accepted = &self.webhooks().accepted;
+            let is_complete =
+                owed.as_ref().is_some_and(|all| all.iter().all(|(entry, _)| accepted.contains(entry)));
+            if is_complete || self.stopped || self.now >= deadline {
+                break owed.unwrap_or_default();
+            }
+            self.run_until(self.now.after(POLL));
+        };
+        self.observe_client(ClientEvent::Webhook(WebhookEvent::Owed(owed)));
+        self.webhooks().is_over = true;
+        for place in self.replicas()..self.processes.len() {
+            self.edge_at(place).into_iter().for_each(|edge| edge.set_webhooks(&[]));
+        }
+        // An edge leaves a control room at its next election.
+        self.run_until(self.now.after(Duration::from_millis(1_500)));
+    }
+
+    /// The primary's retained entries from each webhook's first cursor on.
+    fn owed_entries(&self) -> Option<Vec<(EntryId, u64)>> {
+        let (chat, starts) =
+            (self.replica(self.primary()?)?.machine(), &self.users.webhooks.as_ref()?.starts);
+        let (mut owed, mut blocks) = (Vec::new(), self.all_blocks());
+        for room in chat.rooms() {
+            let Some(start) = starts.get(&room.tenant) else { continue };
+            read_room(chat, (room.tenant, room.name), &mut blocks, |entry| {
+                let id = (tenants::qualified(room.tenant, room.name), entry.epoch, entry.seq);
+                owed.extend((entry.time >= *start).then_some((id, entry.time)));
+            });
+        }
+        Some(owed)
+    }
+}

@@ -1,0 +1,108 @@
+//! The `webhooks` checker (I57). A receiver gets every retained entry of its tenant, none before the earlier ones of
+//! its room were accepted, and each always under the same id.
+
+use std::collections::BTreeMap;
+
+use io_sim::observe::history::clients::ClientEvent;
+use io_sim::observe::history::webhooks::{EntryId, WebhookEvent};
+use io_sim::observe::history::{Final, Observation, Violation};
+
+use crate::checkers::{Checker, violated};
+
+const NAME: &str = "webhooks";
+
+#[derive(Debug, Default)]
+pub struct Webhooks {
+    entries: BTreeMap<EntryId, Seen>,
+    ids: BTreeMap<String, EntryId>,
+    requests: u64,
+}
+
+/// An entry's id and time, and the numbers of the requests that first offered it and first had it accepted.
+#[derive(Debug)]
+struct Seen {
+    id: String,
+    time: u64,
+    offered: u64,
+    accepted: Option<u64>,
+}
+
+impl Checker for Webhooks {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        match event {
+            ClientEvent::Webhook(WebhookEvent::Received { id, entry, time, is_accepted }) => {
+                self.received(id, entry, *time, *is_accepted)
+            }
+            ClientEvent::Webhook(WebhookEvent::Owed(owed)) => self.check(owed),
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+impl Webhooks {
+    fn received(&mut self, id: &str, entry: &EntryId, time: u64, is_accepted: bool) -> Result<(), Violation> {
+        self.requests += 1;
+        let first = Seen { id: id.into(), time, offered: self.requests, accepted: None };
+        let seen = self.entries.entry(entry.clone()).or_insert(first);
+        seen.accepted = seen.accepted.or(is_accepted.then_some(self.requests));
+        if seen.id != id || self.ids.entry(id.into()).or_insert_with(|| entry.clone()) != entry {
+            return violated(NAME, format!("entry {entry:?} and the id {id} do not always come together"));
+        }
+        Ok(())
+    }
+
+    /// Order is checked only now, because an entry that retention removes may be skipped.
+    fn check(&self, owed: &[(EntryId, u64)]) -> Result<(), Violation> {
+        let mut previous: Option<(&EntryId, u64)> = None;
+        for (entry, time) in owed {
+            let seen = self.entries.get(entry).filter(|seen| seen.time == *time);
+            let Some((offered, accepted)) = seen.and_then(|seen| Some((seen.offered, seen.accepted?))) else {
+                return violated(NAME, format!("entry {entry:?} was never delivered"));
+            };
+            if let Some((before, _)) = previous.filter(|(before, at)| before.0 == entry.0 && offered < *at) {
+                return violated(
+                    NAME,
+                    format!("entry {entry:?} was sent before {before:?} had been accepted"),
+                );
+            }
+            previous = Some((entry, accepted));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The violation after these requests, if entries 1 and 2 are owed.
+    fn verdict(requests: &[(&str, u64, bool)]) -> String {
+        let (mut checker, entry) = (Webhooks::default(), |seq| ("room".to_owned(), 1, seq));
+        let received = requests
+            .iter()
+            .try_for_each(|(id, seq, is_accepted)| checker.received(id, &entry(*seq), *seq, *is_accepted));
+        let result = received.and_then(|()| checker.check(&[(entry(1), 1), (entry(2), 2)]));
+        result.err().map(|found| found.what).unwrap_or_default()
+    }
+
+    #[test]
+    fn repeats_pass_and_each_kind_of_violation_is_found() {
+        assert_eq!(verdict(&[("a", 1, false), ("a", 1, true), ("b", 2, true), ("a", 1, true)]), "");
+        assert!(verdict(&[("a", 1, true), ("b", 2, false)]).contains("never delivered"));
+        assert!(verdict(&[("a", 1, false), ("b", 2, true), ("a", 1, true)]).contains("was sent before"));
+        assert!(verdict(&[("a", 1, true), ("a", 2, true)]).contains("come together"));
+        assert!(verdict(&[("a", 1, true), ("c", 1, true)]).contains("come together"));
+    }
+}
