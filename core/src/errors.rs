@@ -185,13 +185,19 @@ impl ErrorCode {
     }
 
     /// The registry's entry.
+    #[must_use]
+    pub fn entry(self) -> &'static Entry {
+        &REGISTRY[self.index()]
+    }
+
+    /// The position of its entry in [`REGISTRY`].
     ///
     /// # Panics
     /// Never: the registry holds every variant.
     #[must_use]
-    pub fn entry(self) -> &'static Entry {
+    pub fn index(self) -> usize {
         let at = REGISTRY.binary_search_by_key(&self.code(), |entry| entry.code);
-        &REGISTRY[at.expect("the registry holds every variant, in order")]
+        at.expect("the registry holds every variant, in order")
     }
 }
 

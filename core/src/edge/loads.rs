@@ -1,13 +1,39 @@
-//! Occupancy of an edge's queues and tables (I21).
+//! Occupancy of an edge's queues and tables (I21), and its measurements.
 
 use super::Edge;
 use super::reads::READS_MAX;
-use crate::metrics::Load;
+use crate::errors::REGISTRY;
+use crate::metrics::{Histogram, Load};
 
 /// Number of entries that [`Edge::loads`] returns.
 pub const LOADS: usize = 8;
 
+/// Measurements since the edge started. Its logic never reads them.
+#[derive(Debug)]
+pub(super) struct Measures {
+    pub(super) requests: Histogram,
+    pub(super) refusals: [u64; REGISTRY.len()],
+}
+
+impl Default for Measures {
+    fn default() -> Self {
+        Self { requests: Histogram::default(), refusals: [0; REGISTRY.len()] }
+    }
+}
+
 impl Edge {
+    /// For each answered request to the shard, the time from its first command to the reply.
+    #[must_use]
+    pub fn request_latency(&self) -> &Histogram {
+        &self.measures.requests
+    }
+
+    /// How often clients were sent each error, in the order of [`REGISTRY`].
+    #[must_use]
+    pub fn refusals(&self) -> &[u64; REGISTRY.len()] {
+        &self.measures.refusals
+    }
+
     /// Whether the edge has no unsent or unanswered requests for the shard.
     #[must_use]
     pub fn is_idle(&self) -> bool {

@@ -199,6 +199,7 @@ pub struct Edge {
     /// Something could not get a buffer during this turn.
     is_short: bool,
     stats: EdgeStats,
+    measures: loads::Measures,
 }
 
 /// Interval of the search for stuck clients and overdue commands.
@@ -253,6 +254,7 @@ impl Edge {
             guests: 0,
             is_short: false,
             stats: EdgeStats::default(),
+            measures: loads::Measures::default(),
         }
     }
 
@@ -609,6 +611,7 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         let refusal = error.into();
+        self.measures.refusals[refusal.error.index()] += 1;
         self.frame_for(to, |out, transport| refusal.write(out, transport, id), effects);
     }
 

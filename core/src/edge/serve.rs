@@ -466,6 +466,7 @@ impl Edge {
     ) {
         let (mut reader, mut commands) = (Reader::new(frame.body()), Reader::new(&request[REQUEST_HEADER..]));
         self.stats.requests += 1;
+        self.measures.requests.record(self.now.mono.since(since));
         self.stats.commands += waiters.len() as u64;
         self.stats.request_nanos += u64::try_from(self.now.mono.since(since).as_nanos()).unwrap_or(u64::MAX);
         for waiter in &waiters {

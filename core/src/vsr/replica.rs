@@ -18,6 +18,7 @@ use super::checkpoint::divergence::Comparison;
 use super::checkpoint::state_transfer::Sync;
 use super::checkpoint::superblock_writer::Writer;
 use super::diagnostics::marks::{Mark, Marks};
+use super::diagnostics::measures::Measures;
 use super::disk_token::Waits;
 use super::edges::Edges;
 use super::edges::feed::Feed;
@@ -302,6 +303,7 @@ struct Told {
     ignored: [u64; IGNORED],
     marks: Marks,
     stages: Stages,
+    measures: Measures,
 }
 
 impl<M: Machine> Replica<M> {
@@ -573,6 +575,15 @@ impl<M: Machine> Replica<M> {
 
     pub(super) fn stages_mut(&mut self) -> &mut Stages {
         &mut self.told.stages
+    }
+
+    #[must_use]
+    pub fn measures(&self) -> &Measures {
+        &self.told.measures
+    }
+
+    pub(super) fn measures_mut(&mut self) -> &mut Measures {
+        &mut self.told.measures
     }
 
     /// Counts of dropped events, indexed by [`Ignored`].

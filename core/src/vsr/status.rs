@@ -29,6 +29,7 @@ impl<M: Machine> Replica<M> {
             self.view_change.stage.enter(Stage::Silent);
         } else if before == Status::ViewChange {
             self.view_change.stage.enter(Stage::Idle);
+            self.measures_mut().view_changes += 1;
         }
     }
 

@@ -1,4 +1,4 @@
-//! The admin port: `/livez`, `/readyz` and `/metrics`.
+//! The admin port: `/livez`, `/readyz`, `/metrics` and the console.
 //!
 //! It runs on a side thread and answers from a report that the event loop publishes, so probes neither wait for the loop nor
 //! compete with clients for connections.
@@ -10,12 +10,15 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE};
+use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::task::JoinHandle;
+
+use super::console;
+use super::metrics::{self, Host, Snapshot};
 
 /// The loop reports twice a second. After this long without a report it counts as stuck.
 const STUCK: Duration = Duration::from_secs(10);
@@ -24,6 +27,10 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Open connections. Beyond this the oldest is closed, so idle ones cannot lock probes out.
 pub const CONNECTIONS_MAX: usize = 16;
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// How long a request for metrics waits for the loop's first report, and how often it looks.
+const FIRST_REPORT: Duration = Duration::from_secs(5);
+const FIRST_REPORT_RETRY: Duration = Duration::from_millis(10);
+pub const STARTING: &str = "the node is starting";
 pub const METRICS_TYPE: &str = "text/plain; version=0.0.4";
 
 #[derive(Debug)]
@@ -33,7 +40,9 @@ pub struct Report {
     pub not_ready: Option<&'static str>,
     /// The same for the edge alone, which is what the client port reports.
     pub edge_not_ready: Option<&'static str>,
-    pub metrics: String,
+    /// `None` until the loop runs.
+    pub metrics: Option<Arc<Snapshot>>,
+    pub host: Host,
 }
 
 impl Report {
@@ -44,8 +53,8 @@ impl Report {
 
 impl Default for Report {
     fn default() -> Self {
-        let starting = Some("the node is starting");
-        Self { at: None, not_ready: starting, edge_not_ready: starting, metrics: String::new() }
+        let starting = Some(STARTING);
+        Self { at: None, not_ready: starting, edge_not_ready: starting, metrics: None, host: Host::default() }
     }
 }
 
@@ -75,8 +84,8 @@ async fn accept(listener: tokio::net::TcpListener, report: SharedReport) {
         }
         let report = Arc::clone(&report);
         let service = service_fn(move |request| {
-            let response = respond(&request, &report.lock().expect("nothing panics with the lock"));
-            std::future::ready(Ok::<_, Infallible>(response))
+            let report = Arc::clone(&report);
+            async move { Ok::<_, Infallible>(respond(request, &report).await) }
         });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(IDLE).half_close(true);
@@ -84,26 +93,61 @@ async fn accept(listener: tokio::net::TcpListener, report: SharedReport) {
     }
 }
 
-fn respond(request: &Request<Incoming>, report: &Report) -> Response<String> {
-    let stuck = report.stuck();
-    let probe = |problem: Option<&str>| match problem {
-        Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n")),
-        None => (StatusCode::OK, "ok\n".into()),
+async fn respond(request: Request<Incoming>, report: &SharedReport) -> Response<String> {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "expected GET or HEAD");
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+        return response;
+    }
+    let (stuck, not_ready) = {
+        let report = report.lock().expect("nothing panics with the lock");
+        (report.stuck(), report.not_ready)
     };
-    let mut response = Response::builder().header(CACHE_CONTROL, "no-store");
-    let mut content_type = "text/plain; charset=utf-8";
-    let (status, body) = match request.uri().path() {
-        "/livez" | "/readyz" | "/metrics" if !matches!(*request.method(), Method::GET | Method::HEAD) => {
-            response = response.header(ALLOW, "GET, HEAD");
-            (StatusCode::METHOD_NOT_ALLOWED, "expected GET or HEAD\n".into())
-        }
+    match request.uri().path() {
         "/livez" => probe(stuck),
-        "/readyz" => probe(stuck.or(report.not_ready)),
-        "/metrics" => {
-            content_type = METRICS_TYPE;
-            (StatusCode::OK, report.metrics.clone())
-        }
-        _ => (StatusCode::NOT_FOUND, "expected /livez, /readyz or /metrics\n".into()),
+        "/readyz" => probe(stuck.or(not_ready)),
+        "/metrics" => metrics(report).await,
+        path => (path.strip_prefix('/').and_then(console::file))
+            .unwrap_or_else(|| text(StatusCode::NOT_FOUND, "expected /livez, /readyz, /metrics or /console")),
+    }
+}
+
+fn text(status: StatusCode, line: &str) -> Response<String> {
+    let response = Response::builder().status(status).header(CACHE_CONTROL, "no-store");
+    response
+        .header(CONTENT_TYPE, "text/plain; charset=utf-8")
+        .body(format!("{line}\n"))
+        .expect("the headers are valid")
+}
+
+pub fn probe(problem: Option<&str>) -> Response<String> {
+    problem
+        .map_or_else(|| text(StatusCode::OK, "ok"), |problem| text(StatusCode::SERVICE_UNAVAILABLE, problem))
+}
+
+/// The answer to `/metrics`: all of them, or a failure.
+pub async fn metrics(report: &SharedReport) -> Response<String> {
+    let Some(snapshot) = snapshot(report).await else { return probe(Some(STARTING)) };
+    let response = Response::builder().header(CACHE_CONTROL, "no-store").header(CONTENT_TYPE, METRICS_TYPE);
+    response.body(metrics::encode(snapshot)).expect("the headers are valid")
+}
+
+/// All metrics, or `None` if the loop does not start in time.
+pub async fn snapshot(report: &SharedReport) -> Option<Snapshot> {
+    let latest = || {
+        let report = report.lock().expect("nothing panics with the lock");
+        Some((report.metrics.clone()?, report.host.clone(), report.stuck().or(report.not_ready)))
     };
-    response.status(status).header(CONTENT_TYPE, content_type).body(body).expect("the headers are valid")
+    let began = Instant::now();
+    loop {
+        if let Some((snapshot, host, not_ready)) = latest() {
+            let mut snapshot = Arc::unwrap_or_clone(snapshot);
+            host.complete(&mut snapshot, not_ready);
+            return Some(snapshot);
+        }
+        if began.elapsed() > FIRST_REPORT {
+            return None;
+        }
+        tokio::time::sleep(FIRST_REPORT_RETRY).await;
+    }
 }

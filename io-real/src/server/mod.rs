@@ -3,14 +3,16 @@
 pub mod admin;
 pub mod capacity;
 pub mod checkpoint_flag;
+pub mod console;
 pub mod data_file;
 pub mod edge_options;
 pub mod logging;
-mod metrics;
+pub mod metrics;
 pub mod reactor;
 pub mod signals;
 pub mod startup;
 pub mod status_log;
+pub mod systemd;
 
 use tigerchat_core::types::{Address, ReplicaId, ShardId};
 

@@ -61,7 +61,7 @@ fn replicas_edges_and_both_serve_together_and_each_has_an_admin_port() {
     assert_eq!([nodes.client("a").publish("one"), nodes.client("b").publish("two")], [Ok(1), Ok(2)]);
     assert_eq!([(); 2].map(|()| sequence(&subscriber.event().unwrap())), [1, 2]);
 
-    wait_until("the metrics show it", || nodes.metric("c", "tigerchat_replica_commit") > 2);
+    wait_until("the metrics show it", || nodes.metric("c", r#"tigerchat_replica_commit{shard="1"}"#) > 2);
     wait_until("the metrics show it", || nodes.metric("e", "tigerchat_edge_deliveries_total") == 2);
     wait_until("one link per pair of nodes", || {
         all.map(|name| nodes.metric(name, "tigerchat_peer_links")) == [3; 4]

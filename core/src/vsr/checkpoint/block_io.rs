@@ -377,6 +377,7 @@ impl<M: Machine> Replica<M> {
         self.mark(Mark::BlockRepaired);
         if self.write_block(reference, payload, |address| Waits::BlockRepaired { address }, effects) {
             self.blocks.repairs += 1;
+            self.measures_mut().blocks_repaired += 1;
         }
     }
 

@@ -542,6 +542,7 @@ impl<M: Machine> Replica<M> {
     fn install(&mut self, effects: &mut Effects) {
         let Some(forest) = self.sync.take().and_then(|sync| sync.forest) else { return };
         self.mark(Mark::TransferDone);
+        self.measures_mut().state_transfers += 1;
         let Ok(header) = self.load_forest(forest) else {
             return effects.push(Effect::Stop(Fatal::CheckpointLost));
         };

@@ -1,5 +1,6 @@
-//! What a replica reports about itself: coverage marks, queue sizes and the cause of a stall.
+//! What a replica reports about itself: coverage marks, measurements, queue sizes and the cause of a stall.
 
 pub mod load;
 pub mod marks;
+pub mod measures;
 pub(crate) mod stall_report;

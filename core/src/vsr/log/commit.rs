@@ -233,6 +233,9 @@ impl<M: Machine> Replica<M> {
             let stages = self.stages_mut();
             stages.quorum += entry.committed.0.saturating_sub(entry.prepared.0);
             stages.commit += now.0.saturating_sub(entry.committed.0);
+            let measures = self.measures_mut();
+            measures.quorum.record(entry.committed.since(entry.prepared));
+            measures.commit.record(now.since(entry.committed));
         }
     }
 

@@ -242,8 +242,9 @@ impl<M: Machine> Replica<M> {
                 Pending::Request { client, number, payload, came } => {
                     draft.extend(&payload).expect("measured");
                     self.pipeline.on_batched(op, client, number);
-                    let waited = self.now.mono.since(came).as_nanos();
-                    self.stages_mut().batch_wait += u64::try_from(waited).unwrap_or(u64::MAX);
+                    let waited = self.now.mono.since(came);
+                    self.measures_mut().batch_wait.record(waited);
+                    self.stages_mut().batch_wait += u64::try_from(waited.as_nanos()).unwrap_or(u64::MAX);
                     self.stages_mut().requests += 1;
                 }
                 Pending::Reconfigure { body } => {
@@ -487,6 +488,7 @@ impl<M: Machine> Replica<M> {
         }
         let flags = frame.header.flags.get();
         let answer = flags & ANSWER != 0;
+        self.measures_mut().entries_repaired += u64::from(answer);
         self.note_primary(from, !answer, frame.header.commit.get());
         if header.op.get() <= self.journal.head {
             self.fill(header, entry.clone(), answer, effects);

@@ -2,6 +2,7 @@
 //! over real loopback sockets.
 
 mod controls;
+mod monitoring;
 mod replicas;
 
 use std::fs::Permissions;
@@ -76,7 +77,8 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     // A closed pipe (`dev | head`) is no reason to stop.
     let _ = write!(
         std::io::stdout(),
-        "{replicas}\nTigerChat is ready after {ready} ms. Ctrl-C stops it.\n\n  open   http://{ws}/\n  curl   curl -H \
+        "{replicas}\nTigerChat is ready after {ready} ms. Ctrl-C stops it.\n\n  open   http://{ws}/\n  watch  \
+         http://{ws}/dev/console\n  curl   curl -H \
          'Authorization: Bearer demo:curl' http://{ws}/v1/rooms/general/messages -d '{{\"body\":{{\"text\":\"hi\"}}}}'\n  \
          talk   nc {} {}      then: join general, send Hello, users, history, exit\n\n",
         line.ip(),
@@ -145,7 +147,9 @@ impl Dev {
         options.gateway.origins =
             Origins(clients.origins.iter().cloned().chain([Pattern::Loopback]).collect());
         (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);
-        options.gateway.extra_routes = Some(controls::routes(Arc::clone(replicas)));
+        let report = SharedReport::default();
+        let monitoring = monitoring::routes(Arc::clone(replicas), Arc::clone(&report));
+        options.gateway.extra_routes = Some(controls::routes(Arc::clone(replicas)).merge(monitoring));
         let plan = EdgePlan {
             cluster,
             id: startup::random_edge_id(),
@@ -156,10 +160,8 @@ impl Dev {
             options,
             timeouts: EdgeTimeouts::default(),
         };
-        let mut reactor = Reactor::new(
-            PeerOptions { targets: replicas.targets(), ..PeerOptions::default() },
-            SharedReport::default(),
-        )?;
+        let mut reactor =
+            Reactor::new(PeerOptions { targets: replicas.targets(), ..PeerOptions::default() }, report)?;
         startup::add_edge(&mut reactor, plan)?;
         let (handle, mut ready, began) = (reactor.handle(), Some(ready), Instant::now());
         let note = move |node: &Node| {

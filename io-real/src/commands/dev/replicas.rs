@@ -14,7 +14,8 @@ use crate::disk::Mode;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
 use crate::net::peers::PeerOptions;
-use crate::server::admin::SharedReport;
+use crate::server::admin::{Report, SharedReport};
+use crate::server::metrics::Host;
 use crate::server::reactor::{Handle, Reactor};
 use crate::server::replica_address;
 use crate::server::startup::{self, ReplicaPlan, StartError};
@@ -27,6 +28,7 @@ pub struct Replicas {
     /// Empty once the cluster has stopped.
     running: Mutex<Vec<Option<(Handle, JoinHandle<()>)>>>,
     seen: Arc<Mutex<[Seen; REPLICAS as usize]>>,
+    reports: [SharedReport; REPLICAS as usize],
 }
 
 /// A replica's state after its last turn.
@@ -49,8 +51,14 @@ impl Replicas {
         let bound =
             (0..REPLICAS).map(|_| startup::bind(&any_port, "peers")).collect::<Result<Vec<_>, _>>()?;
         let (listeners, addresses): (Vec<_>, _) = bound.into_iter().unzip();
-        let replicas =
-            Self { folder: folder.into(), mode, addresses, running: Mutex::default(), seen: Arc::default() };
+        let replicas = Self {
+            folder: folder.into(),
+            mode,
+            addresses,
+            running: Mutex::default(),
+            seen: Arc::default(),
+            reports: Default::default(),
+        };
         let mut lines = Vec::new();
         for (id, listener) in (0..).zip(listeners) {
             let (running, line) = replicas.spawn(id, listener)?;
@@ -68,6 +76,10 @@ impl Replicas {
         *lock(&self.seen)
     }
 
+    pub fn report(&self, id: u16) -> &SharedReport {
+        &self.reports[usize::from(id)]
+    }
+
     fn spawn(
         &self,
         id: u16,
@@ -81,11 +93,12 @@ impl Replicas {
             targets,
             ..PeerOptions::default()
         };
-        let mut reactor = Reactor::new(peers, SharedReport::default())?;
+        let path = self.folder.join(format!("replica-{id}.tigerchat"));
+        *lock(self.report(id)) = Report { host: Host::with_data_file(path.clone()), ..Report::default() };
+        let mut reactor = Reactor::new(peers, Arc::clone(self.report(id)))?;
         let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::default());
         let plan = ReplicaPlan { mode: self.mode, hold_release: false, key: None, timeouts, protocol };
-        let line =
-            startup::add_replica(&mut reactor, &self.folder.join(format!("replica-{id}.tigerchat")), &plan)?;
+        let line = startup::add_replica(&mut reactor, &path, &plan)?;
         let (handle, seen) = (reactor.handle(), Arc::clone(&self.seen));
         lock(&seen)[at].is_running = true;
         let thread = spawn(&format!("replica-{id}"), move || {

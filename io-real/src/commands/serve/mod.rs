@@ -22,13 +22,15 @@ use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::peers::{Identity, PeerOptions};
 use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
-use crate::server::admin::{self, SharedReport};
+use crate::server::admin::{self, Report, SharedReport};
 use crate::server::edge_options::EdgeOptions;
 use crate::server::logging;
+use crate::server::metrics::Host;
 use crate::server::reactor::{Handle, Reactor, Reload};
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
 use crate::server::status_log::StatusLog;
+use crate::server::systemd::Notifier;
 
 /// A configuration with the files that SIGHUP reads again.
 #[derive(Debug)]
@@ -74,25 +76,34 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let mut keyring = loaded.keyring();
     keyring.start()?;
     let redis = config.redis()?;
-    let mut reactor = start(loaded)?;
+    let report = SharedReport::new(Report { host: Host::of(&config), ..Report::default() }.into());
+    let mut reactor = start(loaded, Arc::clone(&report))?;
+    let mut systemd = Notifier::from_environment(Arc::clone(&report));
     if let Some(options) = redis {
         reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));
     }
     let (path, mut running, handle) = (args.config.clone(), config.clone(), reactor.handle());
     let on_hangup = move || {
-        if let Err(error) = reload(&path, &overrides, &mut running, &mut keyring, &handle) {
+        if let Err(error) = reload(&path, &overrides, &mut running, &mut keyring, &handle, &report) {
             error!("reload failed, the previous configuration stays in use: {error}");
         }
     };
     signals.handle(vec![reactor.handle()], Some(Box::new(on_hangup)));
     let mut status = StatusLog::new(config.timeouts.replica.ping);
-    reactor.run(|node| status.check(node)).map_err(|error| data_file::explain(&config, &error))?;
+    let ended = reactor.run(|node| {
+        status.check(node);
+        systemd.iter_mut().for_each(Notifier::tick);
+    });
+    ended.map_err(|error| data_file::explain(&config, &error))?;
     info!("stopped");
     Ok(())
 }
 
 /// All ports are bound before the data file is touched, so a node that cannot listen formats nothing.
-fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor, Failure> {
+fn start(
+    Loaded { config, credentials, tokens, edge }: Loaded,
+    report: SharedReport,
+) -> Result<Reactor, Failure> {
     let (listen, node, timeouts) = (config.listen(), &config.node, &config.timeouts);
     let peers = listen.peers.map(|address| bind_peers(&config, &address)).transpose()?;
     let has_tls = config.certificate_files().is_some();
@@ -105,7 +116,6 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
     let line = listen.line.map(|address| startup::bind_clients(&address, "the line protocol")).transpose()?;
     let (admin, admin_address) =
         startup::bind(&listen.admin.expect("a node has an address"), "admin requests")?;
-    let report = SharedReport::default();
     admin::spawn(admin, Arc::clone(&report)).map_err(StartError::from)?;
     let data_file = node.replica.map(|replica| data_file::prepare(&config, replica)).transpose()?;
 
@@ -180,12 +190,14 @@ fn reload(
     running: &mut Config,
     keyring: &mut Arc<Keyring>,
     handle: &Handle,
+    report: &SharedReport,
 ) -> Result<(), Failure> {
     let loaded = Loaded::new(Config::load(path, overrides)?, overrides, keyring)?;
     let pending = running.check_reload(&loaded.config)?;
     loaded.keyring().start()?;
     *keyring = loaded.keyring();
     let Loaded { config, credentials, tokens, edge } = loaded;
+    report.lock().expect("nothing panics with the lock").host.set_nodes(&config.nodes);
     running.tenants.clone_from(&config.tenants);
     logging::set_level(config.values.choice("log.level"));
     if !pending.is_empty() {

@@ -27,7 +27,7 @@ use super::refusal::Refusal;
 use super::{Server, Shared, forwarded, grpc, rest, upgrade};
 use crate::gateway::decode::history;
 use crate::gateway::settings::Settings;
-use crate::server::admin::METRICS_TYPE;
+use crate::server::admin;
 
 /// The request line and headers, in bytes. Browsers send the cookies of all ports of a host.
 pub(super) const HEAD_MAX: usize = 32 * 1024;
@@ -217,8 +217,7 @@ async fn metrics(Extension(caller): Extension<Caller>) -> Result<Response, Refus
     if !caller.settings.serves_metrics {
         return Err(Refusal::Route);
     }
-    let text = caller.shared.report.lock().expect("nothing panics with the lock").metrics.clone();
-    Ok(([(CONTENT_TYPE, METRICS_TYPE)], text).into_response())
+    Ok(admin::metrics(&caller.shared.report).await.into_response())
 }
 
 async fn extra(Extension(caller): Extension<Caller>, request: Request) -> Result<Response, Refusal> {

@@ -47,8 +47,9 @@ impl Harness {
         let poll = Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).unwrap());
         let listeners = Listeners { line: Some(line), ..Listeners::new(http) };
-        let gateway =
-            Gateway::start(listeners, settings, loops, SharedReport::default(), poll.registry(), &waker);
+        let report = SharedReport::default();
+        report.lock().unwrap().metrics = Some(Default::default());
+        let gateway = Gateway::start(listeners, settings, loops, report, poll.registry(), &waker);
         let (gateway, [http, line]) = (gateway.unwrap(), addresses);
         Self { poll, gateway, turn: Turn::default(), seen: Vec::new(), accepts_input: true, http, line }
     }

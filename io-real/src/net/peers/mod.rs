@@ -121,6 +121,11 @@ impl Peers {
         self.links.values().filter(|link| link.addresses().next().is_some()).count()
     }
 
+    /// The names of the nodes at the other end of authenticated links.
+    pub fn linked_nodes(&self) -> impl Iterator<Item = &str> {
+        self.links.values().filter_map(|link| Some(link.peer()?.0.name.as_str()))
+    }
+
     pub fn members_changed(&mut self, shard: ShardId, members: &Members) {
         self.dialer.members_changed(shard, members, self.identity.credentials.is_none());
     }

@@ -1,0 +1,135 @@
+# Alerts for clusters that are scraped as in prometheus.yml, each as one job whose name begins with tigerchat.
+# `runbook_url` is relative to the release archive or the repository: put the address of your copy in front of it.
+groups:
+  - name: tigerchat
+    rules:
+      - alert: TigerChatNodeDown
+        expr: up{job=~"tigerchat.*"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes."
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-down-or-not-ready
+      - alert: TigerChatNodeNotReady
+        expr: tigerchat_ready == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. Its /readyz gives the reason."
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-down-or-not-ready
+      - alert: TigerChatNoQuorum
+        expr: max by (job, shard) (tigerchat_replica_voters_reached - tigerchat_replica_voters_needed) < 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No replica of shard {{ $labels.shard }} reaches a quorum, so nothing can be written."
+          runbook_url: docs/operating/troubleshooting.md#there-is-no-quorum
+      - alert: TigerChatNoPrimary
+        expr: max by (job, shard) (tigerchat_replica_is_primary) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Shard {{ $labels.shard }} has no primary."
+          runbook_url: docs/operating/troubleshooting.md#there-is-no-quorum
+      - alert: TigerChatLeaderChangesOften
+        expr: max by (job, shard) (increase(tigerchat_replica_view_changes_total[15m])) > 6
+        labels: { severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }} changed its primary more than 6 times in 15 minutes."
+          runbook_url: docs/operating/troubleshooting.md#the-primary-changes-often
+      - alert: TigerChatReplicaLags
+        expr: max by (job, shard, replica) (tigerchat_member_lag_ops) > 1000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replica {{ $labels.replica }} of shard {{ $labels.shard }} lacks {{ $value }} ops."
+          runbook_url: docs/operating/troubleshooting.md#a-replica-lags
+      - alert: TigerChatSlowRequests
+        expr: histogram_quantile(0.99, sum by (job, shard, le) (rate(tigerchat_edge_request_duration_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The p99 latency of shard {{ $labels.shard }} is {{ $value | humanizeDuration }}."
+          runbook_url: docs/operating/troubleshooting.md#requests-are-slow
+      - alert: TigerChatClocksDisagree
+        expr: tigerchat_replica_clocks_agree == 0 and tigerchat_replica_voters_reached >= tigerchat_replica_voters_needed
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} finds no quorum of clocks that agree."
+          runbook_url: docs/operating/troubleshooting.md#clocks-disagree
+      - alert: TigerChatDiskAlmostFull
+        expr: tigerchat_disk_available_bytes / tigerchat_disk_size_bytes < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free."
+          runbook_url: docs/operating/troubleshooting.md#a-disk-is-full
+      - alert: TigerChatDiskFull
+        expr: max_over_time(tigerchat_replica_disk_full[2m]) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} refuses writes."
+          runbook_url: docs/operating/troubleshooting.md#a-disk-is-full
+      - alert: TigerChatDamagedData
+        expr: increase(tigerchat_replica_damaged_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} found damaged data on its disk."
+          runbook_url: docs/operating/troubleshooting.md#a-disk-corrupts-data
+      - alert: TigerChatDataFileAlmostFull
+        expr: max by (job, shard) (tigerchat_storage_used_bytes / tigerchat_storage_limit_bytes) > 0.6
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The data file of shard {{ $labels.shard }} is at {{ $value | humanizePercentage }} of its limit."
+          runbook_url: docs/operating/troubleshooting.md#a-table-or-the-data-file-is-full
+      - alert: TigerChatDataFileFull
+        expr: max by (job, shard) (tigerchat_storage_full) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Shard {{ $labels.shard }} refuses messages, because its data file is full."
+          runbook_url: docs/operating/troubleshooting.md#a-table-or-the-data-file-is-full
+      - alert: TigerChatTableAlmostFull
+        expr: max by (job, shard, table) (tigerchat_table_rows{table!="keys"} / (tigerchat_table_rows_limit > 0)) > 0.8
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The table {{ $labels.table }} of shard {{ $labels.shard }} is {{ $value | humanizePercentage }} full."
+          runbook_url: docs/operating/troubleshooting.md#a-table-or-the-data-file-is-full
+      - alert: TigerChatKeyHorizonShort
+        expr: max by (job, shard) (tigerchat_idempotency_horizon_seconds) < 60
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }} remembers idempotency keys for only {{ $value | humanizeDuration }}."
+          runbook_url: docs/operating/troubleshooting.md#idempotency-keys-are-forgotten-early
+      - alert: TigerChatConnectionsNearLimit
+        expr: tigerchat_edge_connections / tigerchat_edge_connections_limit > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections."
+          runbook_url: docs/operating/troubleshooting.md#clients-are-refused
+      - alert: TigerChatClientsRefused
+        expr: sum by (job, error) (rate(tigerchat_edge_refusals_total{error=~"overloaded|too_many_connections|too_many_edges|no_leader|outcome_unknown"}[5m])) > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients get {{ $labels.error }} {{ $value | humanize }} times a second."
+          runbook_url: docs/operating/troubleshooting.md#clients-are-refused
+      - alert: TigerChatPeersRefused
+        expr: sum by (job, instance, reason) (increase(tigerchat_peer_rejections_total[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Peer links of {{ $labels.instance }} are being refused: {{ $labels.reason }}."
+          runbook_url: docs/operating/troubleshooting.md#peers-are-refused
+      - alert: TigerChatWebhookLags
+        expr: max by (job, tenant, webhook) (tigerchat_webhook_lag_seconds) > 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The webhook {{ $labels.webhook }} of {{ $labels.tenant }} is {{ $value | humanizeDuration }} behind."
+          runbook_url: docs/operating/troubleshooting.md#a-webhook-lags

@@ -1,0 +1,64 @@
+//! The console and the replicas' metrics of a development cluster, under `/dev/`.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use tigerchat_core::errors::ErrorCode;
+
+use super::REPLICAS;
+use super::replicas::Replicas;
+use crate::error::numbered;
+use crate::server::admin::{self, METRICS_TYPE, SharedReport};
+use crate::server::{console, metrics};
+
+pub(super) fn routes(replicas: Arc<Replicas>, edge: SharedReport) -> Router {
+    Router::new()
+        .route("/dev/metrics/{id}", get(of_replica))
+        .route("/dev/{name}", get(by_name))
+        .with_state((replicas, edge))
+}
+
+type Sources = State<(Arc<Replicas>, SharedReport)>;
+
+async fn by_name(State((replicas, edge)): Sources, Path(name): Path<String>) -> Response {
+    match &*name {
+        "metrics" => with_primary(&replicas, &edge).await,
+        "readyz" => {
+            let not_ready = edge.lock().expect("nothing panics with the lock").not_ready;
+            admin::probe(not_ready).into_response()
+        }
+        name => console::file(name)
+            .map_or_else(|| not_found("expected /dev/console"), |file| file.into_response()),
+    }
+}
+
+/// The metrics of the edge and of one replica, as if they were one node. That is the primary, if there is one.
+async fn with_primary(replicas: &Replicas, edge: &SharedReport) -> Response {
+    let Some(mut all) = admin::snapshot(edge).await else {
+        return admin::probe(Some(admin::STARTING)).into_response();
+    };
+    let running = (0..).zip(replicas.seen()).filter(|(_, seen)| seen.is_running);
+    if let Some((id, _)) = running.min_by_key(|(_, seen)| !seen.is_primary) {
+        all.fill_from(admin::snapshot(replicas.report(id)).await.unwrap_or_default());
+    }
+    ([(CONTENT_TYPE, METRICS_TYPE)], metrics::encode(all)).into_response()
+}
+
+async fn of_replica(State((replicas, _)): Sources, Path(id): Path<String>) -> Response {
+    match id.parse().ok().filter(|id| *id < REPLICAS) {
+        Some(id) if replicas.seen()[usize::from(id)].is_running => {
+            admin::metrics(replicas.report(id)).await.into_response()
+        }
+        Some(_) => admin::probe(Some("the replica is not running")).into_response(),
+        None => not_found("expected a replica from 0 to 2"),
+    }
+}
+
+fn not_found(cause: &str) -> Response {
+    (StatusCode::NOT_FOUND, numbered(ErrorCode::RouteUnknown, cause) + "\n").into_response()
+}

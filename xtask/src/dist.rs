@@ -1,0 +1,89 @@
+//! The release archive: the static binary, the deployment files and the manual.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use sha2::{Digest as _, Sha256};
+
+use crate::repository::{Outcome, root};
+
+/// The tracked files under these paths go into the archive. Untracked ones may be a cluster's keys.
+const INCLUDED: [&str; 7] =
+    ["CHANGELOG.md", "LICENSE-APACHE", "LICENSE-MIT", "README.md", "deploy", "docs", "proto/tigerchat.proto"];
+
+pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
+    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
+    let target = std::path::absolute(target)?;
+    let triple = output(Command::new("rustc").args(["--print", "host-tuple"]))?;
+    let binary = match arguments {
+        [] => build(&target, &triple)?,
+        [flag, path] if flag == "--binary" => path.into(),
+        _ => return Err("usage: cargo xtask dist [--binary STATIC-BINARY]".into()),
+    };
+    let name = format!("tigerchat-{}-{triple}", env!("CARGO_PKG_VERSION"));
+    let staging = tempfile::tempdir()?;
+    stage(&binary, &staging.path().join(&name))?;
+
+    let (folder, file) = (target.join("dist"), format!("{name}.tar.gz"));
+    fs::create_dir_all(&folder)?;
+    // With a fixed order, owner and time, the same files give the same archive.
+    let time = output(Command::new("git").args(["log", "-1", "--format=--mtime=@%ct"]).current_dir(root()))?;
+    let mut tar = Command::new("tar");
+    tar.args([
+        "--create",
+        "--gzip",
+        "--sort=name",
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "--mode=u=rwX,go=rX",
+    ]);
+    output(tar.arg(time).arg("--file").arg(folder.join(&file)).arg(&name).current_dir(staging.path()))?;
+    let digest = Sha256::digest(fs::read(folder.join(&file))?);
+    let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    fs::write(folder.join(format!("{file}.sha256")), format!("{digest}  {file}\n"))?;
+    println!("{}", folder.join(file).display());
+    Ok(true)
+}
+
+fn build(target: &Path, triple: &str) -> Outcome<PathBuf> {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["build", "--locked", "--release", "--package", "io-real", "--target", triple]);
+    cargo.env("RUSTFLAGS", "-C target-feature=+crt-static").env("CARGO_TARGET_DIR", target);
+    output(cargo.current_dir(root()))?;
+    Ok(target.join(triple).join("release/tigerchat"))
+}
+
+fn stage(binary: &Path, folder: &Path) -> Outcome<()> {
+    let staged = folder.join("bin/tigerchat");
+    copy(binary, &staged)?;
+    if String::from_utf8_lossy(&Command::new("ldd").arg(&staged).output()?.stdout).contains("=>") {
+        return Err(format!("{} needs shared libraries: expected a static binary", binary.display()).into());
+    }
+    output(Command::new(&staged).arg("version"))?;
+    symlink("tigerchat", folder.join("bin/tigerctl"))?;
+    let names =
+        output(Command::new("git").args(["ls-files", "-z", "--"]).args(INCLUDED).current_dir(root()))?;
+    names.split_terminator('\0').try_for_each(|name| copy(&root().join(name), &folder.join(name)))
+}
+
+fn copy(from: &Path, to: &Path) -> Outcome<()> {
+    to.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::copy(from, to).map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
+    Ok(())
+}
+
+/// Runs a command that must succeed, and returns what it printed.
+fn output(command: &mut Command) -> Outcome<String> {
+    let program = command.get_program().display().to_string();
+    let output = command
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|error| format!("cannot run {program}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{program} failed: {}", output.status).into());
+    }
+    Ok(String::from_utf8(output.stdout)?.trim_end().into())
+}
