@@ -1,5 +1,4 @@
 # Three nodes on one machine, for trying a cluster out. See docs/operating/containers.md.
-name: tigerchat
 
 x-common: &common
   image: tigerchat

@@ -11,6 +11,19 @@ spec:
   ports:
     - { name: clients, port: 443, targetPort: clients }
 ---
+# The edges' address in the configuration, at which operator commands reach one of the pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: tigerchat-edges
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: tigerchat, app.kubernetes.io/component: edge }
+  ports:
+    - { name: peers, port: 7877 }
+    - { name: admin, port: 7880 }
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -48,8 +61,10 @@ spec:
         - name: tigerchat
           image: tigerchat
           env:
+            - { name: TIGERCHAT_AUDIT_FOLDER, value: /var/lib/tigerchat/audit }
             - { name: TIGERCHAT_LOG_FORMAT, value: json }
           ports:
+            - { name: peers, containerPort: 7877 }
             - { name: clients, containerPort: 7878 }
             - { name: admin, containerPort: 7880 }
           resources:
@@ -74,7 +89,9 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: config, mountPath: /etc/tigerchat, readOnly: true }
+            - { name: data, mountPath: /var/lib/tigerchat }
       volumes:
+        - { name: data, emptyDir: {} }
         - name: config
           secret:
             secretName: tigerchat-edge

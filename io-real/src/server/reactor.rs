@@ -103,7 +103,7 @@ pub struct Reactor {
     ping: Duration,
     /// The time over which a stopping edge disconnects its clients.
     drain: Duration,
-    catch_up: metrics::CatchUp,
+    monitor: metrics::Monitor,
     report: SharedReport,
     /// When the report was written, and the readiness of the node and of its edge in it.
     reported: Option<(StdInstant, [Option<&'static str>; 2])>,
@@ -185,7 +185,7 @@ impl Reactor {
             turn: Turn::default(),
             ping: Duration::ZERO,
             drain: Duration::ZERO,
-            catch_up: metrics::CatchUp::default(),
+            monitor: metrics::Monitor::default(),
             report,
             reported: None,
         })
@@ -366,7 +366,8 @@ impl Reactor {
     }
 
     fn update_report(&mut self, is_stopping: bool) {
-        let behind = self.catch_up.not_ready(&self.node, self.outside.now.mono);
+        let behind =
+            self.monitor.after_turn(&self.node, self.outside.now.mono, self.outside.started.elapsed());
         let problems =
             [metrics::not_ready(&self.node, self.ping).or(behind), metrics::edge_not_ready(&self.node)];
         let problems = if is_stopping { [Some("the node is stopping"); 2] } else { problems };
@@ -377,8 +378,7 @@ impl Reactor {
             (StdInstant::now(), self.report.lock().expect("nothing panics with the lock"));
         self.reported = Some((now, problems));
         (report.at, [report.not_ready, report.edge_not_ready]) = (Some(now), problems);
-        let uptime = now - self.outside.started;
-        report.metrics = Some(Arc::new(metrics::collect(&self.node, &self.outside.peers, self.ping, uptime)));
+        report.metrics = Some(Arc::new(self.monitor.collect(&self.node, &self.outside.peers, self.ping)));
     }
 
     /// Sends clients away, and lets the disks finish.

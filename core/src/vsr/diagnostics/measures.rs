@@ -53,12 +53,11 @@ impl<M: Machine> Replica<M> {
         if member == self.me {
             return (true, self.commit_max.saturating_sub(self.writes.durable_op()));
         }
-        let (is_heard, acked) =
-            (self.hears(member, within), self.progress.of(member).copied().unwrap_or_default());
-        match acked.log {
+        let acked = self.progress.of(member).copied().unwrap_or_default();
+        if self.hears(member, within) {
             // A report is up to one ping old, so it is compared with the commit number of its time.
-            Some(_) if is_heard => (true, acked.lag),
-            log => (is_heard, self.commit_max.saturating_sub(log.map_or(0, |(_, durable)| durable))),
+            return (true, acked.lag);
         }
+        (false, self.commit_max.saturating_sub(acked.log.map_or(0, |(_, durable)| durable)))
     }
 }

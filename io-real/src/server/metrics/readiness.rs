@@ -42,11 +42,11 @@ pub fn edge_not_ready(node: &Node) -> Option<&'static str> {
 
 /// Tracks whether each replica keeps up with its primary.
 #[derive(Debug, Default)]
-pub struct CatchUp(Vec<Pursuit>);
+pub(super) struct CatchUp(Vec<Pursuit>);
 
 impl CatchUp {
     /// Call it after each turn.
-    pub fn not_ready(&mut self, node: &Node, now: Instant) -> Option<&'static str> {
+    pub(super) fn not_ready(&mut self, node: &Node, now: Instant) -> Option<&'static str> {
         self.0.resize_with(node.replicas().count(), Pursuit::default);
         let mut is_behind = false;
         for (pursuit, (_, replica)) in self.0.iter_mut().zip(node.replicas()) {
