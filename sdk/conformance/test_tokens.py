@@ -75,7 +75,8 @@ def test_admin(cluster, launch, user):
         url, bearer = f"http://127.0.0.1:{cluster.edges[0].port}", bearer or token("backend", server=True)
         return driver.start("admin", url=url, token=bearer, method=method, params={"room": room, **params}, **acting)
 
-    assert driver.result(admin("room_create", {"members": [user]}))["room"] == room
+    created = driver.result(admin("room_create", {"members": [user]}))
+    assert str(created["epoch"]) == cluster.history(room)[0]["epoch"]
     driver.result(admin("publish", {"body": "hello"}, **{"as": user}))
     assert driver.error(admin("publish", {"body": "hello"}, **{"as": "stranger"})) == (13009, "not_member")
     assert driver.error(admin("room_create", {})) == (13010, "room_exists")
