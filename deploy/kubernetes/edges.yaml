@@ -61,7 +61,8 @@ spec:
         - name: tigerchat
           image: tigerchat
           env:
-            - { name: TIGERCHAT_AUDIT_FOLDER, value: /var/lib/tigerchat/audit }
+            # An edge has no data file, but keeps its audit log in that folder.
+            - { name: TIGERCHAT_STORAGE_DATA_FILE, value: /var/lib/tigerchat/replica.tigerchat }
             - { name: TIGERCHAT_LOG_FORMAT, value: json }
           ports:
             - { name: peers, containerPort: 7877 }

@@ -26,7 +26,8 @@ def page():
 
 
 def test_it_follows_a_cluster_through_load_and_failures(cluster, page):
-    nodes = cluster(NO_RATE_LIMITS)
+    # Long timeouts keep the primary in place while Chromium takes the CPU.
+    nodes = cluster({**NO_RATE_LIMITS, "timeouts.preset": "wan"})
     primary = nodes.the_one("replica_is_primary")
     url, writer = f"http://127.0.0.1:{primary.admin_port}", Writer(primary)
     page(open=url)

@@ -20,6 +20,11 @@ def dashboard_queries():
     return [query.replace("$job", "tigerchat").replace("$__rate_interval", "1m") for query in queries]
 
 
+def alert_conditions():
+    """As queries that give 0 or 1, so that one whose labels never match shows by giving nothing."""
+    return [re.sub(r"(==|<|>) ([\d.]+)($| and)", r"\1 bool \2\3", alert["expr"]) for alert in ALERTS]
+
+
 def check_with_promtool(text):
     checked = subprocess.run(["promtool", "check", "metrics"], input=text, text=True, capture_output=True)
     released = 'tigerchat_edge_request_nanoseconds_total use base unit "seconds" instead of "nanoseconds"'
@@ -28,26 +33,26 @@ def check_with_promtool(text):
 
 def test_prometheus_scrapes_a_cluster_and_the_dashboard_and_alerts_work(cluster, receiver, tmp_path):
     nodes = cluster(NO_RATE_LIMITS, receiver().register)
-    first, queries = nodes.nodes[0], dashboard_queries()
+    first, queries = nodes.nodes[0], dashboard_queries() + alert_conditions()
     with Prometheus(tmp_path, nodes.nodes) as prometheus:
         check_with_promtool(first.admin("/metrics"))
         documented = set(re.findall(r"`(\w+)[`{]", (ROOT / "docs/operating/metrics.md").read_text()))
         assert set(re.findall(r"# TYPE tigerchat_(\w+)", first.admin("/metrics"))) - documented == set()
         prometheus.wait()
         wait_until("all are scraped", lambda: prometheus.query("sum(tigerchat_ready)") == [3])
-        named = set(re.findall(r"tigerchat_\w+", " ".join(queries + [alert["expr"] for alert in ALERTS])))
+        named = set(re.findall(r"tigerchat_\w+", " ".join(queries)))
         assert named - set(prometheus.api("label/__name__/values")) == set()
         errors = set(prometheus.api("label/error/values"))
         assert set(re.search(r'error=~"(.*?)"', str(ALERTS))[1].split("|")) <= errors
 
         writer = Writer(first)
 
-        def every_panel_has_data():
+        def every_query_has_data():
             writer.publish()
             writer.rest.request("GET", "/rooms/unknown")
             return all(any(value >= 0 for value in prometheus.query(query)) for query in queries)
 
-        wait_until("every panel has data", every_panel_has_data)
+        wait_until("every query has data", every_query_has_data)
         # The disk is the one thing that the test does not control.
         wait_until("nothing alerts", lambda: prometheus.alerts() <= {"TigerChatDiskAlmostFull"})
         for node in nodes.nodes[1:]:
