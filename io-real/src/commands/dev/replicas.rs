@@ -20,13 +20,16 @@ use crate::server::reactor::{Handle, Reactor};
 use crate::server::replica_address;
 use crate::server::startup::{self, ReplicaPlan, StartError};
 
+/// A replica's loop and its thread.
+type Running = (Handle, JoinHandle<()>);
+
 #[derive(Debug)]
 pub struct Replicas {
     folder: PathBuf,
     mode: Mode,
     addresses: Vec<SocketAddr>,
     /// Empty once the cluster has stopped.
-    running: Mutex<Vec<Option<(Handle, JoinHandle<()>)>>>,
+    running: Mutex<Vec<Option<Running>>>,
     seen: Arc<Mutex<[Seen; REPLICAS as usize]>>,
     reports: [SharedReport; REPLICAS as usize],
 }
@@ -80,11 +83,7 @@ impl Replicas {
         &self.reports[usize::from(id)]
     }
 
-    fn spawn(
-        &self,
-        id: u16,
-        listener: TcpListener,
-    ) -> Result<((Handle, JoinHandle<()>), String), StartError> {
+    fn spawn(&self, id: u16, listener: TcpListener) -> Result<(Running, String), StartError> {
         let (at, mut targets) = (usize::from(id), self.targets());
         targets.remove(at);
         let peers = PeerOptions {

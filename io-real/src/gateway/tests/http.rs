@@ -133,7 +133,11 @@ fn a_request_reaches_the_edge_with_its_token_and_address() {
     for target in ["/v1/rooms/%72/history?limit=2", "/chat/v1/rooms/r/history?limit=2"] {
         let _client = harness.open(harness.http, get(target, headers).as_bytes());
         let (token, address) = (Some(b"t".to_vec()), [192, 0, 2, 7].into());
-        assert_eq!(harness.seen[0].1, ClientEvent::Opened { transport: Transport::Http, token, address });
+        let (transport, encoding) = (Transport::Http, Default::default());
+        assert_eq!(
+            harness.seen[0].1,
+            ClientEvent::Opened { transport, token, address, encoding, commands: 1 }
+        );
         assert_eq!(harness.texts(), [r#"{"id":1,"history":{"room":"r","limit":2}}"#]);
     }
     expect(&harness, get("/chatter/livez", ""), 404, &[]);

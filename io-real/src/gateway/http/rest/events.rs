@@ -91,7 +91,7 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
             "as" | "floor" => connect[&*name] = value.into(),
             "floors" => {
                 connect["floors"] =
-                    command::floors(&value).ok_or_else(|| invalid("parameter floors: expected SHARD:OP"))?
+                    command::floors(&value).ok_or_else(|| invalid("parameter floors: expected SHARD:OP"))?;
             }
             _ => {}
         }
