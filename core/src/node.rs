@@ -4,6 +4,7 @@
 //! each event to its state machine, signals the end of the turn, performs the effects and starts
 //! the flushes. Only then do replicas continue their checkpoints.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::chat::Chat;
@@ -12,6 +13,7 @@ use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects, EdgeEvent, Effect, Effects, Event, FileId, Io};
 use crate::types::{Address, EdgeId, Instant, Now, ReplicaId};
 use crate::vsr::replica::Replica;
+use crate::wire::receipt::ReceiptKey;
 
 /// An event addressed to one of the node's state machines.
 #[derive(Debug)]
@@ -46,6 +48,24 @@ struct Seat {
     stopped: bool,
 }
 
+/// These are not generic, so the replica is compiled with this crate's optimizations, and not with those of the IO layer.
+impl Seat {
+    #[inline(never)]
+    fn on_event(&mut self, now: Now, event: Event, effects: &mut Effects) {
+        self.replica.on_event(now, event, effects);
+    }
+
+    #[inline(never)]
+    fn turn_ended(&mut self, now: Now, effects: &mut Effects) {
+        self.replica.turn_ended(now, effects);
+    }
+
+    #[inline(never)]
+    fn work(&mut self, effects: &mut Effects) {
+        self.replica.work(effects);
+    }
+}
+
 impl Node {
     #[must_use]
     pub fn new() -> Self {
@@ -76,6 +96,11 @@ impl Node {
         self.edge.as_mut()
     }
 
+    /// Sets or replaces the key with which the replicas sign receipts.
+    pub fn set_receipt_key(&mut self, key: Option<&Arc<dyn ReceiptKey>>) {
+        self.replicas.iter_mut().for_each(|seat| seat.replica.set_receipt_key(key.cloned()));
+    }
+
     pub fn replicas(&self) -> impl Iterator<Item = (FileId, &Replica<Chat>)> {
         self.replicas.iter().map(|seat| (seat.file, &seat.replica))
     }
@@ -93,7 +118,7 @@ impl Node {
                 NodeEvent::Replica(file, event) => {
                     if let Some(at) = self.replicas.iter().position(|seat| seat.file == file && !seat.stopped)
                     {
-                        self.replicas[at].replica.on_event(now, event, &mut self.effects);
+                        self.replicas[at].on_event(now, event, &mut self.effects);
                         self.carry_out(at, io);
                     }
                 }
@@ -167,9 +192,9 @@ impl Node {
             return;
         }
         if seat.replica.deadline().is_some_and(|(deadline, _)| deadline <= now.mono) {
-            seat.replica.on_event(now, Event::Elapsed, &mut self.effects);
+            seat.on_event(now, Event::Elapsed, &mut self.effects);
         }
-        seat.replica.turn_ended(now, &mut self.effects);
+        seat.turn_ended(now, &mut self.effects);
         let members = seat.replica.members();
         if members.number > seat.members {
             seat.members = members.number;
@@ -184,7 +209,7 @@ impl Node {
         if seat.stopped {
             return;
         }
-        seat.replica.work(&mut self.effects);
+        seat.work(&mut self.effects);
         if !self.effects.is_empty() {
             self.carry_out(at, io);
             io.turn_ended();

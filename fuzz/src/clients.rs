@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 use tigerchat_core::chat::Chat;
-use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits};
+use tigerchat_core::edge::{Edge, EdgeConfig, EdgeLimits, Encoding};
 use tigerchat_core::io::{EdgeEffect, EdgeEvent, Transport};
 use tigerchat_core::machine::{At, Machine};
 use tigerchat_core::pool::{Class, Pool, SharedBuffer};
@@ -26,8 +26,12 @@ use zerocopy::FromBytes;
 use crate::targets::{self, Target};
 
 /// This module's targets, by corpus name.
-pub const CLIENT_TARGETS: &[(&str, Target)] =
-    &[("client_frame", client_frame), ("client_line", client_line), ("client_http", client_http)];
+pub const CLIENT_TARGETS: &[(&str, Target)] = &[
+    ("client_frame", client_frame),
+    ("client_line", client_line),
+    ("client_http", client_http),
+    ("client_protobuf", client_protobuf),
+];
 
 const CLUSTER: ClusterId = ClusterId(1);
 const SHARD: ShardId = ShardId(1);
@@ -53,6 +57,18 @@ pub fn client_line(bytes: &[u8]) {
 /// Fuzzes HTTP request bodies, each on its own connection.
 pub fn client_http(bytes: &[u8]) {
     converse(Transport::Http, bytes);
+}
+
+/// Fuzzes the binary messages of a connected WebSocket client. They are separated by a byte that no text has.
+pub fn client_protobuf(bytes: &[u8]) {
+    let mut world = World::new();
+    world.edge.set_client_encoding(TALKER, Encoding::Protobuf);
+    world.open(TALKER, Transport::WebSocket, Some(b"demo:talker"));
+    bytes.split(|byte| *byte == 0xFF).for_each(|message| world.say(TALKER, message));
+    let output = world.heard.remove(&TALKER).unwrap_or_default();
+    assert!(matches!(output.first(), None | Some(0x82)), "a binary frame");
+    let has_internal = |bytes: &[u8]| bytes.windows(8).any(|part| part == b"internal");
+    assert!(!has_internal(&output) || has_internal(bytes), "every frame has a binary form");
 }
 
 fn converse(transport: Transport, bytes: &[u8]) {

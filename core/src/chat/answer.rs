@@ -118,8 +118,14 @@ pub(super) fn query(
     answer: &mut dyn PutAnswer,
 ) -> Result<(), Unanswered> {
     let (asker, query) = Asker::split(query);
-    if let Ok(query) = RoomQuery::decode(query) {
-        return managed::answer(chat, asker, query, blocks, answer);
+    match RoomQuery::decode(query) {
+        // The replica replaces the page with its signature.
+        Ok(RoomQuery::Receipt { tenant, room, seq }) => {
+            let id = readable(chat, asker, (tenant, room), answer);
+            return id.map_or(Ok(()), |id| history(chat, id, (seq, 1), blocks, answer));
+        }
+        Ok(query) => return managed::answer(chat, asker, query, blocks, answer),
+        Err(Malformed) => {}
     }
     let (query, presence_page) = (Query::decode(query).ok(), PresenceQuery::decode(query).ok());
     let room = match (query, &presence_page) {

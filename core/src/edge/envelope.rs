@@ -90,6 +90,7 @@ const METHODS: &[Signature] = &[
     ("react", &["room", "key", "idempotency_key", "seq", "emoji", "remove"]),
     ("rooms", &["before", "limit", "floor", "floors", "consistency"]),
     ("read", &["room", "seq"]),
+    ("receipt", &["room", "seq", "floor", "floors", "consistency"]),
     ("revoke", &["user", "all"]),
 ];
 

@@ -5,7 +5,9 @@
 
 use alloc::vec::Vec;
 
+use super::refusal::Refusal;
 use super::{line, text};
+use crate::errors::ErrorCode;
 use crate::io::Transport;
 use crate::types::ClusterId;
 use crate::wire::proto;
@@ -97,7 +99,6 @@ impl Format {
     }
 
     fn finish(self, out: &mut Vec<u8>, cluster: ClusterId) -> &[u8] {
-        let to_protobuf = |out| proto::frame_from_json(out, HEADER_MAX).expect("the schema has every frame");
         match (self.transport, self.encoding) {
             (Transport::Http | Transport::Line, _) => {
                 if self.transport == Transport::Line {
@@ -108,7 +109,7 @@ impl Format {
             }
             (_, Encoding::Json) => websocket(out, WS_TEXT),
             (_, Encoding::Protobuf) => {
-                to_protobuf(&mut *out);
+                to_protobuf(out);
                 websocket(out, WS_BINARY)
             }
             (_, encoding) => {
@@ -116,13 +117,22 @@ impl Format {
                 match encoding {
                     _ if is_error => {}
                     Encoding::EventStream => to_server_sent_event(out, cluster),
-                    _ => to_protobuf(&mut *out),
+                    _ => to_protobuf(out),
                 }
                 let [a, b, c, d] =
                     u32::try_from(out.len() - HEADER_MAX).expect("a bounded page").to_be_bytes();
                 with_header(out, &[u8::from(is_error), a, b, c, d])
             }
         }
+    }
+}
+
+/// Only a stored body that claims to be JSON and is not can fail. The client gets an error in its place.
+fn to_protobuf(out: &mut Vec<u8>) {
+    if proto::frame_from_json(out, HEADER_MAX).is_err() {
+        out.truncate(HEADER_MAX);
+        Refusal::from(ErrorCode::Internal).write(out, Transport::WebSocket, 0);
+        proto::frame_from_json(out, HEADER_MAX).expect("the schema has errors");
     }
 }
 

@@ -111,11 +111,13 @@ pub(super) struct Asking<'a> {
     pub(super) asker: Option<Asker<'a>>,
     pub(super) question: Question<'a>,
     pub(super) held: Option<Box<Held>>,
+    /// The replica to ask first, in place of the one that the edge follows.
+    pub(super) replica: Option<ReplicaId>,
 }
 
 impl<'a> From<Question<'a>> for Asking<'a> {
     fn from(question: Question<'a>) -> Self {
-        Self { asker: None, question, held: None }
+        Self { asker: None, question, held: None, replica: None }
     }
 }
 
@@ -238,7 +240,7 @@ impl Edge {
         &mut self,
         connection: Option<ConnectionId>,
         purpose: Purpose,
-        Asking { asker, question, held }: Asking<'_>,
+        Asking { asker, question, held, replica }: Asking<'_>,
         (floor, linearizable): (u64, bool),
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
@@ -271,7 +273,7 @@ impl Edge {
             confirmation: if is_confirmed { Confirmation::Given } else { Confirmation::Missing },
             is_in_window: purpose.is_windowed(),
             query: draft.seal(),
-            replica: if linearizable { self.session.primary } else { self.feed.replica },
+            replica: if linearizable { self.session.primary } else { replica.unwrap_or(self.feed.replica) },
             asked: now,
             again: now.after(self.timeouts.read_retry),
             patience: self.timeouts.read_behind,

@@ -12,6 +12,7 @@ pub mod frame;
 pub mod page;
 pub mod presence;
 pub mod proto;
+pub mod receipt;
 pub mod retention;
 pub mod rooms;
 pub(crate) mod signal;

@@ -614,7 +614,7 @@ pub struct Sign {
 
 #[derive(Debug, Args)]
 pub struct Verify {
-    /// An export (`-` for standard input), or a data file, which is checked as by `inspect --verify`.
+    /// An export or a receipt (`-` for standard input), or a data file, which is checked as by `inspect --verify`.
     pub file: PathBuf,
     /// The expected last chain value: 64 hexadecimal digits, as a client, an edge or `inspect` showed it.
     #[arg(long)]
@@ -626,7 +626,16 @@ pub struct Verify {
     /// The master key's file, for an encrypted data file.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// Print JSON: one object for an export.
+    /// For a receipt: a configuration of its cluster. A majority of the replicas that it lists must have signed.
+    #[arg(long, value_name = "FILE", conflicts_with = "replica_keys")]
+    pub config: Option<PathBuf>,
+    /// For a receipt: the public keys of all voting replicas, in place of --config.
+    #[arg(long, value_name = "PUBLIC KEY", value_delimiter = ',')]
+    pub replica_keys: Vec<PublicKey>,
+    /// For a receipt: an export of its room, which must be intact and have the same chain value.
+    #[arg(long, value_name = "FILE")]
+    pub export: Option<PathBuf>,
+    /// Print JSON: one object for an export or a receipt.
     #[arg(long)]
     pub json: bool,
 }

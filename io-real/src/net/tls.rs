@@ -18,6 +18,7 @@ use rustls::{
 };
 use tigerchat_core::link::{Grant, Peer, Rejection};
 use tigerchat_core::types::ClusterId;
+use tigerchat_core::wire::receipt::ReceiptKey;
 
 use super::error::LinkError;
 use crate::crypto::signing::{PublicKey, Signer};
@@ -44,6 +45,16 @@ pub struct Credentials {
     nodes: Vec<TrustedNode>,
     certificate: Arc<CertifiedKey>,
     provider: Arc<CryptoProvider>,
+}
+
+impl ReceiptKey for Credentials {
+    fn public_key(&self) -> [u8; 32] {
+        self.signer.public().to_bytes()
+    }
+
+    fn sign(&self, message: &[u8]) -> [u8; 64] {
+        tigerchat_core::link::Signer::sign(&self.signer, message)
+    }
 }
 
 impl Credentials {

@@ -236,6 +236,11 @@ impl Reactor {
         Ok(())
     }
 
+    /// Has the replicas that were added sign receipts with the node's key.
+    pub fn set_receipt_key(&mut self, credentials: Option<Arc<Credentials>>) {
+        self.node.set_receipt_key(credentials.map(|key| key as _).as_ref());
+    }
+
     /// Gives the edge an external bus, which wakes the loop with [`Self::waker`].
     pub fn set_bus(&mut self, bus: Arc<dyn Bus>) {
         if let Some(edge) = self.node.edge_mut() {
@@ -308,6 +313,7 @@ impl Reactor {
         let reload = self.handle.reload.lock().expect("nothing panics with the lock").take();
         let Some(Reload { peers, tokens, edge: options }) = reload else { return };
         if let Some((credentials, targets)) = peers {
+            self.set_receipt_key(credentials.clone());
             self.outside.peers.reconfigure(credentials, targets);
         }
         let count = self.node.edge().map(|_| tokens.len());

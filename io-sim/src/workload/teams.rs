@@ -4,6 +4,7 @@
 //! other checkers assume rooms that everyone may use and that are never deleted.
 
 pub(crate) mod history;
+pub(crate) mod receipts;
 mod replies;
 mod requests;
 
@@ -56,6 +57,7 @@ pub(crate) struct Teams {
     think: Duration,
     refusals: u32,
     seen: history::Inspected,
+    fewest_voters: usize,
 }
 
 #[derive(Debug, Default)]
@@ -115,6 +117,7 @@ impl Teams {
             left: CALLS,
             refusals: 0,
             seen: history::Inspected::default(),
+            fewest_voters: usize::MAX,
         })
     }
 

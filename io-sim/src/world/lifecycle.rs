@@ -12,6 +12,7 @@ use tigerchat_core::types::{Address, EdgeId};
 
 use crate::disk::Disk;
 use crate::observe::history::What;
+use crate::workload::teams::receipts::HashKey;
 use crate::world::network::Place;
 use crate::world::process::{self, Role, Trap, TrapAt};
 use crate::world::setup::{edge_config, edge_timeouts};
@@ -36,7 +37,8 @@ impl World<'_> {
             Role::Replica(id) => {
                 self.processes[place].disk.as_mut().expect("replicas have disks").open();
                 self.rotate_key(place);
-                let (replica, effects) = self.open(place, seed, now);
+                let (mut replica, effects) = self.open(place, seed, now);
+                replica.set_receipt_key(Some(std::sync::Arc::new(HashKey(id))));
                 self.processes[place].address = Some(Address::Replica { shard: SHARD, replica: id });
                 process::add_replica(&mut node, replica, effects, now)
             }

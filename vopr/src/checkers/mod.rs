@@ -108,6 +108,7 @@ impl Suite {
                 Box::new(rooms::access::Access::default()),
                 Box::new(rooms::unread::Unread::default()),
                 Box::new(rooms::key_search::KeySearch::default()),
+                Box::new(rooms::receipts::Receipts::default()),
                 Box::new(session::outbox::Outbox::default()),
                 Box::new(session::resume::Resume::default()),
                 Box::new(client::webhooks::Webhooks::default()),

@@ -238,8 +238,12 @@ impl Edge {
     pub(in crate::edge) fn load_next_inbox(&mut self, effects: &mut EdgeEffects) -> bool {
         let Some(((tenant, user), from)) = self.managed.inboxes.to_load.pop_first() else { return false };
         let asker = Some(Asker { user: &user, ..Asker::default() });
-        let asking =
-            Asking { asker, question: Question::Rooms(RoomQuery::Memberships { tenant, from }), held: None };
+        let asking = Asking {
+            asker,
+            question: Question::Rooms(RoomQuery::Memberships { tenant, from }),
+            held: None,
+            replica: None,
+        };
         let is_asked =
             self.ask(None, Purpose::Memberships, asking, (self.feed.cursor, false), effects).is_ok();
         if !is_asked {

@@ -9,6 +9,7 @@
 //! | `changes` | commands that go straight to the shard, and their replies |
 //! | `lookups`, `key_search` | commands that read first |
 //! | `listings` | the answers to `members`, `room_info` and `rooms` |
+//! | `receipt` | statements that the replicas sign |
 //! | `events`, `inbox` | the feed's events, and `room_changed` pushes |
 //! | `support` | whether the shard runs release 2, and its revocations |
 
@@ -19,6 +20,7 @@ mod key_search;
 mod listings;
 mod lookups;
 pub(super) mod parse;
+mod receipt;
 mod support;
 
 use alloc::boxed::Box;
@@ -30,6 +32,7 @@ pub(super) use self::changes::body_of;
 use self::inbox::Inboxes;
 use self::key_search::KeySearch;
 use self::parse::{Managed, TenantMethod};
+use self::receipt::Collection;
 use self::support::Support;
 use super::Edge;
 use super::auth::User;
@@ -73,6 +76,7 @@ pub(super) enum Step {
     Delete,
     Read,
     KeySearch(KeySearch),
+    Receipt(Collection),
     Members,
     Info,
     Inbox,
@@ -122,6 +126,9 @@ impl Edge {
                 (Question::Rooms(RoomQuery::Info { tenant, room }), read),
                 effects,
             ),
+            Managed::Receipt { seq, read } => {
+                self.ask_for_signature(to, (&user, room), (seq, read), Default::default(), effects)
+            }
             Managed::Lookup(lookup) => self.look_up(to, user, room, lookup, effects),
         }
     }
@@ -182,7 +189,14 @@ impl Edge {
             (_, Some(ErrorCode::Malformed)) => Err(ErrorCode::UpgradePending.into()),
             (_, Some(error @ ErrorCode::PositionGone)) => Err(Refusal::at(error, head.first)),
             (_, Some(error @ ErrorCode::PositionAhead)) => Err(Refusal::at(error, head.head)),
+            (Step::Receipt(_), Some(error @ ErrorCode::Unsupported)) => Err(Refusal::because(
+                error,
+                "the replicas have no keys: receipts need a cluster that `tigerchat init` has made",
+            )),
             (_, Some(error)) => Err(error.into()),
+            (Step::Receipt(collection), None) => {
+                self.add_signature(to, of, collection, (head, reader), effects)
+            }
             (step @ (Step::Members | Step::Info | Step::Inbox), None) => {
                 self.list(to, &user, &step, (head, reader), effects)
             }

@@ -25,10 +25,22 @@ const ROOMS_PAGE: (u32, u32) = (20, 100);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::edge) enum Managed<'a> {
-    Change { key: Option<Key>, change: NewChange<'a> },
+    Change {
+        key: Option<Key>,
+        change: NewChange<'a>,
+    },
     Lookup(Lookup<'a>),
-    Members { after: Cow<'a, str>, limit: u32, read: Reading },
+    Members {
+        after: Cow<'a, str>,
+        limit: u32,
+        read: Reading,
+    },
     Info(Reading),
+    /// `seq` is zero for the head.
+    Receipt {
+        seq: u64,
+        read: Reading,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +105,10 @@ impl Managed<'_> {
             }
             Self::Change { .. } | Self::Lookup(Lookup::Delete) => Right::Manage,
             Self::Lookup(Lookup::Edit { .. } | Lookup::React { .. }) => Right::Write,
-            Self::Lookup(Lookup::Read { .. }) | Self::Members { .. } | Self::Info(_) => Right::Read,
+            Self::Lookup(Lookup::Read { .. })
+            | Self::Members { .. }
+            | Self::Info(_)
+            | Self::Receipt { .. } => Right::Read,
         }
     }
 }
@@ -164,6 +179,10 @@ pub(in crate::edge) fn room_method<'a>(members: &Members<'a>) -> Result<Managed<
         "room_delete" => return Ok(Managed::Lookup(Lookup::Delete)),
         "read" => return Ok(Managed::Lookup(Lookup::Read { seq: members.number("seq")? })),
         "room_info" => return Ok(Managed::Info(Reading::parse(members)?)),
+        "receipt" => {
+            let seq = if members.given("seq").is_some() { seq()? } else { 0 };
+            return Ok(Managed::Receipt { seq, read: Reading::parse(members)? });
+        }
         "members" => {
             let after = members.text("after")?.unwrap_or_default();
             if after.len() > USER_NAME_MAX {

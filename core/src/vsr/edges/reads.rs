@@ -16,6 +16,7 @@
 //!                              executed through the read's op ─ answer → edge
 //! ```
 
+mod receipt;
 mod state;
 
 use alloc::vec::Vec;
@@ -209,6 +210,10 @@ impl<M: Machine> Replica<M> {
                 }
                 return Err(why);
             }
+        }
+        if let Some(signed) = self.attest(query.body(), draft.bytes()) {
+            draft.resize(0);
+            draft.extend(&signed).expect("an entry holds a signature");
         }
         let mut answer = self.frame(Command::Answer);
         answer.header.set_answer_to(&query.header);

@@ -7,7 +7,7 @@ pub struct Command {
     pub acting_as: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(
         oneof = "command::Method",
-        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
+        tags = "5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
     )]
     pub method: ::core::option::Option<command::Method>,
 }
@@ -69,6 +69,8 @@ pub mod command {
         MemberSet(super::MemberSetRequest),
         #[prost(message, tag = "30")]
         MemberRemove(super::MemberRemoveRequest),
+        #[prost(message, tag = "31")]
+        Receipt(super::ReceiptRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -77,7 +79,7 @@ pub struct Frame {
     pub id: u64,
     #[prost(
         oneof = "frame::Content",
-        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30"
+        tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31"
     )]
     pub content: ::core::option::Option<frame::Content>,
 }
@@ -143,6 +145,8 @@ pub mod frame {
         MemberSet(super::Commit),
         #[prost(message, tag = "30")]
         MemberRemove(super::Commit),
+        #[prost(message, tag = "31")]
+        Receipt(super::SignedReceipt),
     }
 }
 #[derive(serde::Serialize)]
@@ -485,6 +489,20 @@ pub struct PresenceRequest {
     #[prost(btree_map = "uint32, uint64", tag = "4")]
     pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
     #[prost(string, optional, tag = "5")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consistency: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReceiptRequest {
+    #[prost(string, tag = "1")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "2")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seq: ::core::option::Option<u64>,
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub floors: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    #[prost(string, optional, tag = "4")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -965,6 +983,48 @@ pub struct Thread {
     #[prost(uint64, tag = "3")]
     #[serde(deserialize_with = "json::big")]
     pub head: u64,
+}
+#[derive(serde::Deserialize)]
+#[serde(default)]
+#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SignedReceipt {
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    #[serde(deserialize_with = "json::small")]
+    pub shard: u32,
+    #[prost(uint32, tag = "3")]
+    #[serde(deserialize_with = "json::small")]
+    pub tenant: u32,
+    #[prost(string, tag = "4")]
+    pub room: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    #[serde(deserialize_with = "json::big")]
+    pub epoch: u64,
+    #[prost(uint64, tag = "6")]
+    #[serde(deserialize_with = "json::big")]
+    pub seq: u64,
+    #[prost(bytes = "vec", tag = "7")]
+    #[serde(deserialize_with = "json::hex")]
+    pub chain: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, repeated, tag = "8")]
+    pub signatures: ::prost::alloc::vec::Vec<ReplicaSignature>,
+}
+#[derive(serde::Deserialize)]
+#[serde(default)]
+#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaSignature {
+    #[prost(uint32, tag = "1")]
+    #[serde(deserialize_with = "json::small")]
+    pub replica: u32,
+    #[prost(bytes = "vec", tag = "2")]
+    #[serde(deserialize_with = "json::hex")]
+    pub key: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    #[serde(deserialize_with = "json::hex")]
+    pub signature: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(serde::Deserialize)]
 #[serde(default)]

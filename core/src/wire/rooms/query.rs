@@ -76,6 +76,8 @@ pub enum RoomQuery<'a> {
     /// A [`MemberItem`] for each member who is not present. The head's first thread field is the number of rows
     /// that the room has.
     Offline { tenant: TenantId, room: &'a str, limit: u32 },
+    /// The replica's signature for an entry, or for the newest if `seq` is zero: see [`crate::wire::receipt`].
+    Receipt { tenant: TenantId, room: &'a str, seq: u64 },
 }
 
 impl<'a> RoomQuery<'a> {
@@ -91,6 +93,7 @@ impl<'a> RoomQuery<'a> {
             Self::Capacity => (14, TenantId(0), ""),
             Self::Changed { tenant, .. } => (15, tenant, ""),
             Self::Offline { tenant, room, .. } => (16, tenant, room),
+            Self::Receipt { tenant, room, .. } => (17, tenant, room),
         };
         out.put_u8(kind)?;
         out.put_u32(tenant.0)?;
@@ -101,7 +104,7 @@ impl<'a> RoomQuery<'a> {
             }
             Self::Inbox { before, limit, .. } => out.put_u64(before).and_then(|()| out.put_u32(limit)),
             Self::Memberships { from, .. } | Self::Revocations { from } => out.put_u32(from),
-            Self::Marker { seq, .. } => out.put_u64(seq),
+            Self::Marker { seq, .. } | Self::Receipt { seq, .. } => out.put_u64(seq),
             Self::FindKey { key, since, until, .. } => {
                 out.put(&key.0)?;
                 out.put_u64(since)?;
@@ -133,6 +136,7 @@ impl<'a> RoomQuery<'a> {
             (14, 0, "") => Self::Capacity,
             (15, _, "") => Self::Changed { tenant, since: fields.u64()?, from: fields.u32()? },
             (16, ..) => Self::Offline { tenant, room, limit: fields.u32()? },
+            (17, ..) => Self::Receipt { tenant, room, seq: fields.u64()? },
             _ => return Err(Malformed),
         };
         fields.finish()?;

@@ -118,7 +118,7 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
         replica: node.replica,
         listener: peers.map(|(listener, _)| listener),
         targets: config.targets(),
-        identity: Identity { credentials, edge: node.edge.then_some(nonce) },
+        identity: Identity { credentials: credentials.clone(), edge: node.edge.then_some(nonce) },
         timeouts: timeouts.link,
     };
     let mut reactor = Reactor::new(options, report).map_err(StartError::from)?;
@@ -131,6 +131,7 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
             protocol: timeouts.protocol,
         };
         info!("{}", startup::add_replica(&mut reactor, &path, &plan)?);
+        reactor.set_receipt_key(credentials);
     }
     if let Some(((http, _), options)) = clients.zip(edge) {
         if tokens.is_empty() && options.keyring.count() == 0 {

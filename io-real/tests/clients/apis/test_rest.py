@@ -108,7 +108,9 @@ def test_schemathesis_finds_no_response_that_the_document_lacks(dev, tmp_path):
     options = ["--checks", checks, "--exclude-operation-id", "events", "--max-examples", "10", "--seed", "1"]
     command = [Path(sys.executable).with_name("schemathesis"), "run", f"{url}/v1/openapi.json", "--url", url, *options]
     command += ["--header", "Authorization: Bearer demo-server:backend", "--phases", "examples,fuzzing"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=5 * PATIENCE)
+    # A read waits for its floor, and a random one is never reached.
+    (tmp_path / "schemathesis.toml").write_text('[parameters]\nfloors = "1:1"\n')
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=2 * PATIENCE)
     assert done.returncode == 0, done.stdout
     assert re.search(r"Tested: 2[3-9]", done.stdout), done.stdout
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use tigerchat_core::wire::chat::Key;
+use tigerchat_core::wire::entry::Digest;
 
 /// An entry of a room, without its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +52,11 @@ pub enum PublishResult {
 pub enum TeamEvent {
     /// The shard appended an entry.
     Appended { entry: Entry, body: String },
+    /// The chain value of an entry that has been appended.
+    Chained { room: String, epoch: u64, seq: u64, chain: Digest },
+    /// A user got a receipt. `signers` are the replicas whose signatures are valid, and `voters` is the lowest number that the
+    /// shard has had.
+    Receipt { room: String, epoch: u64, seq: u64, chain: Digest, signers: Vec<u16>, voters: usize },
     /// Retention moved the start of a room's history.
     Trimmed { room: String, epoch: u64, first: u64 },
     /// A room existed at op `after`, and no longer does at op `by`.

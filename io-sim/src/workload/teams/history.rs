@@ -34,7 +34,8 @@ impl World<'_> {
     pub(crate) fn inspect_team_rooms(&mut self, place: Place) {
         let Some(teams) = &self.users.teams else { return };
         let Some((seen, events)) = self.inspect_rooms(place, &teams.seen, is_team_room) else { return };
-        self.teams().seen = seen;
+        let voters = self.replica(place).map_or(usize::MAX, |replica| replica.members().voters().count());
+        (self.teams().seen, self.teams().fewest_voters) = (seen, self.teams().fewest_voters.min(voters));
         events.into_iter().for_each(|event| self.observe_team(event));
     }
 
@@ -59,6 +60,12 @@ impl World<'_> {
                     }
                     if message.seq > known.head {
                         events.push(appended(&name, &message));
+                        events.push(TeamEvent::Chained {
+                            room: name.clone(),
+                            epoch,
+                            seq: message.seq,
+                            chain: message.chain,
+                        });
                     }
                 };
                 read_room(replica.machine(), (room.tenant, room.name), &mut self.all_blocks(), &mut report);

@@ -24,7 +24,8 @@ impl World<'_> {
             (Some(id), _) => usize::try_from(id - 1).expect("few calls"),
         };
         let (now, healed, teams) = (self.now, self.healed, self.teams());
-        if frame["error"]["temporary"] == true {
+        // An edge that reaches only one replica serves everything but receipts.
+        if frame["error"]["temporary"] == true && teams.calls[index].method != "receipt" {
             teams.calls[index].resend_at = now.after(BACKOFF);
             teams.refusals += u32::from(healed && frame["error"]["code"] == NOT_UPGRADED);
             return;
@@ -90,6 +91,10 @@ impl World<'_> {
                 for message in reply["messages"].as_array().into_iter().flatten() {
                     self.observe_entry(user, &room, message, None);
                 }
+            }
+            "receipt" => {
+                self.observe_disclosure(user, &room, method, ops);
+                self.observe_receipt(tenant, reply);
             }
             "rooms" => {
                 let items = reply["rooms"].as_array().expect("a list");
@@ -166,11 +171,11 @@ fn state(item: &Value) -> InboxRoom {
     InboxRoom { role: text(&item["role"]).to_owned(), head, read, unread }
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
 }
 
-fn number(value: &Value) -> u64 {
+pub(super) fn number(value: &Value) -> u64 {
     value.as_u64().unwrap_or_else(|| text(value).parse().expect("a decimal number"))
 }
 

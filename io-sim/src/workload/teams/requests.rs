@@ -67,7 +67,8 @@ impl Teams {
             69..71 => ("edit", json!({"room": room, "key": key, "seq": seq, "body": "edited"})),
             71..80 => ("read", json!({"room": room, "seq": seq})),
             80..82 => ("read", json!({"room": room})),
-            82..88 => ("history", json!({"room": room, "limit": 3, "current": self.random.chance(500_000)})),
+            82..84 => ("receipt", json!({"room": room, "seq": self.random.chance(700_000).then_some(seq)})),
+            84..88 => ("history", json!({"room": room, "limit": 3, "current": self.random.chance(500_000)})),
             88..91 => ("rooms", json!({})),
             _ => (*self.random.pick(&["members", "room_info", "presence"]), json!({"room": room})),
         }

@@ -3,6 +3,7 @@
 pub mod access;
 pub mod key_search;
 mod model;
+pub mod receipts;
 #[cfg(test)]
 mod testing;
 pub mod unread;

@@ -6,12 +6,14 @@
 //!
 //! Invariant: a waiting read is released only by a round of confirmation that began after it arrived (H48).
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::shard::membership::{ByMember, Members};
 use crate::store::grid::block::BlockRef;
 use crate::types::{EdgeId, Instant, ReplicaId};
 use crate::wire::frame::Frame;
+use crate::wire::receipt::ReceiptKey;
 
 /// A linearizable read that waits for confirmation.
 #[derive(Debug)]
@@ -52,12 +54,20 @@ pub(in crate::vsr) struct Reads {
     waiting: Vec<Waiting>,
     /// Oldest first.
     parked: Vec<WaitingQuery>,
+    pub(super) receipt_key: Option<Arc<dyn ReceiptKey>>,
 }
 
 impl Reads {
     pub(in crate::vsr) fn new(members: &Members) -> Self {
         let confirmed = ByMember::new(members.voters(), &0);
-        Self { round: 0, confirmed, asked_at: None, waiting: Vec::new(), parked: Vec::new() }
+        Self {
+            round: 0,
+            confirmed,
+            asked_at: None,
+            waiting: Vec::new(),
+            parked: Vec::new(),
+            receipt_key: None,
+        }
     }
 
     /// Adopts new members. Every waiting read needs a new round among them.

@@ -47,6 +47,7 @@ pub(super) static ROUTES: &[Route] = &[
     reaction(Method::DELETE, "true"),
     route(Method::GET, "/v1/rooms/{room}/presence", "presence"),
     route(Method::PUT, "/v1/rooms/{room}/read-marker", "read"),
+    route(Method::GET, "/v1/rooms/{room}/receipt", "receipt"),
     route(Method::GET, "/v1/inbox", "rooms"),
     route(Method::GET, "/v1/me", "whoami"),
     route(Method::POST, "/v1/revocations", "revoke"),

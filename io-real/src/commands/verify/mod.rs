@@ -1,7 +1,9 @@
-//! `tigerchat verify`: checks an export or a data file offline.
+//! `tigerchat verify`: checks an export, a receipt or a data file offline.
 //!
 //! Invariant: the exit code is 0 if everything is intact, 1 if something is not, and 2 if the input cannot be
 //! checked. Nothing is reported as intact without being read.
+
+mod receipt;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read as _, Seek as _};
@@ -16,6 +18,7 @@ use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::wire::entry::Digest;
 
+use self::receipt::ReceiptError;
 use crate::cli::parse::{self, Chain};
 use crate::cli::text::Encoding;
 use crate::cli::{Inspect, Verify};
@@ -33,7 +36,9 @@ const LINE_MAX: u64 = 64 << 20;
 pub enum VerifyError {
     #[error("cannot read: {0}")]
     Unreadable(#[from] io::Error),
-    #[error("expected an export from `tigerchat export` or a replica's data file, found something else")]
+    #[error(
+        "expected an export from `tigerchat export`, a receipt or a replica's data file, found something else"
+    )]
     UnknownFormat,
     /// An export's digest covers its exact bytes.
     #[error(
@@ -47,6 +52,8 @@ pub enum VerifyError {
     PipedSignatures,
     #[error("--chain and --signed-by apply only to exports: a data file has many rooms")]
     ExportFlags,
+    #[error(transparent)]
+    Receipt(#[from] ReceiptError),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
@@ -72,6 +79,7 @@ pub enum VerifyError {
 impl VerifyError {
     fn exit_code(&self) -> u8 {
         match self {
+            Self::Receipt(error) => error.exit_code(),
             Self::Open(OpenError::Damaged)
             | Self::DataFile(_)
             | Self::LineUnreadable { .. }
@@ -113,6 +121,12 @@ fn verify(args: &Verify) -> Result<(), VerifyError> {
     let is_pipe = is_stdin || file.stream_position().is_err();
     let mut start = Vec::new();
     (&mut file).take(SUPERBLOCK_ZONE as u64).read_to_end(&mut start)?;
+    if let Some(found) = receipt::find(&start) {
+        return receipt::check(found, args);
+    }
+    if args.config.is_some() || args.export.is_some() || !args.replica_keys.is_empty() {
+        return Err(ReceiptError::Flags.into());
+    }
     if start.starts_with(EXPORT_BEGINS) {
         return export(&mut BufReader::new(start.as_slice().chain(file)), is_pipe, args);
     }
@@ -138,7 +152,7 @@ fn export(text: &mut dyn BufRead, is_pipe: bool, args: &Verify) -> Result<(), Ve
     if signatures_unknown && !args.signed_by.is_empty() {
         return Err(VerifyError::PipedSignatures);
     }
-    let verified = lines(text)?;
+    let verified = lines(text, |_| {})?;
     let signers = verified.as_ref().map_or(Ok(Vec::new()), |verified| signers(&args.file, verified))?;
     let mismatch = verified.as_ref().ok().and_then(|verified| mismatch(verified, &signers, args));
     match &verified {
@@ -191,10 +205,11 @@ pub fn exported(path: &Path) -> Result<Verified, VerifyError> {
     // Not a pipe, which has no place for the signature file.
     let mut file = BufReader::new(disk::open_read_only(path)?);
     check_encoding(file.fill_buf()?)?;
-    Ok(lines(&mut file)??)
+    Ok(lines(&mut file, |_| {})??)
 }
 
-fn lines(file: &mut dyn BufRead) -> Result<Result<Verified, Wrong>, VerifyError> {
+/// `see` gets each line that is valid so far.
+fn lines(file: &mut dyn BufRead, mut see: impl FnMut(&[u8])) -> Result<Result<Verified, Wrong>, VerifyError> {
     let (mut verifier, mut line) = (Verifier::default(), Vec::new());
     loop {
         line.clear();
@@ -210,6 +225,7 @@ fn lines(file: &mut dyn BufRead) -> Result<Result<Verified, Wrong>, VerifyError>
         if let Err(wrong) = verifier.line(&line) {
             return Ok(Err(wrong));
         }
+        see(&line);
     }
 }
 

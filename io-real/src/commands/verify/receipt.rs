@@ -1,0 +1,188 @@
+//! The check of a receipt against the replicas' public keys, and against an export.
+//!
+//! Invariant: a signature counts only for a key that the caller names, and each replica counts once. The keys in the receipt
+//! prove nothing by themselves.
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::link::Verifier as _;
+use tigerchat_core::types::{ClusterId, ShardId, TenantId};
+use tigerchat_core::wire::entry::Digest;
+use tigerchat_core::wire::receipt::Statement;
+
+use super::VerifyError;
+use crate::cli::parse::parse_hex;
+use crate::cli::{Verify, text};
+use crate::config::{Config, ConfigError, Overrides};
+use crate::crypto::signing::PublicKey;
+use crate::error::numbered;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ReceiptError {
+    #[error(
+        "name the replicas' public keys with --config or --replica-keys: the keys in a receipt prove nothing"
+    )]
+    NoKeys,
+    #[error("--config, --replica-keys and --export apply only to receipts")]
+    Flags,
+    #[error("--signed-by applies only to exports: use --replica-keys")]
+    SignedBy,
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("{}", wrong("the receipt lacks a member, or has one of the wrong form"))]
+    Malformed,
+    #[error("{}", wrong(format_args!("expected valid signatures of {needed} of the {replicas} replicas, found {found}")))]
+    NoQuorum { needed: usize, replicas: usize, found: usize },
+    #[error("{}", wrong("the export is of another cluster, room or epoch"))]
+    OtherRoom,
+    #[error("{}", wrong(format_args!("the export has entries {first} to {head}, and so not that of the receipt")))]
+    NotCovered { first: u64, head: u64 },
+    #[error("{}", wrong("the export has another chain value at the receipt's entry"))]
+    OtherChain,
+    #[error("the export: {0}")]
+    Export(Box<VerifyError>),
+}
+
+fn wrong(what: impl std::fmt::Display) -> String {
+    numbered(ErrorCode::SignatureWrong, what)
+}
+
+impl ReceiptError {
+    pub(super) fn exit_code(&self) -> u8 {
+        match self {
+            Self::NoKeys | Self::Flags | Self::SignedBy | Self::Config(_) => 2,
+            Self::Export(error) => error.exit_code(),
+            _ => 1,
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+struct Receipt {
+    cluster: String,
+    shard: u32,
+    tenant: u32,
+    room: String,
+    epoch: String,
+    seq: String,
+    chain: String,
+    signatures: Vec<Signature>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Signature {
+    key: String,
+    signature: String,
+}
+
+impl Receipt {
+    fn statement(&self) -> Option<Statement<'_>> {
+        let (cluster, chain) =
+            (ClusterId(u128::from_be_bytes(parse_hex(&self.cluster)?)), Digest(parse_hex(&self.chain)?));
+        let (epoch, seq) = (self.epoch.parse().ok()?, self.seq.parse().ok()?);
+        let room = Some(&*self.room).filter(|room| tigerchat_core::chat::is_room_id(room))?;
+        Some(Statement {
+            cluster,
+            shard: ShardId(self.shard),
+            tenant: TenantId(self.tenant),
+            room,
+            epoch,
+            seq,
+            chain,
+        })
+    }
+
+    /// The number of replicas, each given by its keys, that have signed the statement.
+    fn signers(&self, statement: &Statement<'_>, replicas: &[Vec<PublicKey>]) -> usize {
+        let message = statement.signed_bytes();
+        let has_signed = |key: &PublicKey| {
+            let own = self.signatures.iter().filter(|it| it.key.parse().as_ref() == Ok(key));
+            own.filter_map(|it| parse_hex(&it.signature)).any(|signature| key.verify(&message, &signature))
+        };
+        replicas.iter().filter(|keys| keys.iter().any(has_signed)).count()
+    }
+}
+
+/// The receipt in a file, alone or in its reply.
+pub(super) fn find(content: &[u8]) -> Option<Value> {
+    let mut json: Value = serde_json::from_str(&text::decode(content).ok()?).ok()?;
+    let receipt = json.get_mut("receipt").map(Value::take).unwrap_or(json);
+    receipt.get("signatures").is_some().then_some(receipt)
+}
+
+pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
+    let replicas = trusted_keys(args)?;
+    let receipt: Receipt = serde_json::from_value(json).map_err(|_| ReceiptError::Malformed)?;
+    let statement = receipt.statement().ok_or(ReceiptError::Malformed)?;
+    let (found, needed) = (receipt.signers(&statement, &replicas), replicas.len() / 2 + 1);
+    let result = match args.chain.filter(|chain| chain.0 != statement.chain) {
+        _ if found < needed => Err(ReceiptError::NoQuorum { needed, replicas: replicas.len(), found }.into()),
+        Some(expected) => Err(VerifyError::Chain { expected: expected.0, found: statement.chain }),
+        None => {
+            args.export.as_deref().map_or(Ok(()), |path| compare(&statement, path)).map_err(VerifyError::from)
+        }
+    };
+    let Statement { cluster, room, epoch, seq, chain, .. } = statement;
+    if args.json {
+        let what = result.as_ref().err().map(ToString::to_string);
+        let row = json!({"whole": result.is_ok(), "what": what, "cluster": cluster.to_string(), "tenant": receipt.tenant, "room": room,
+            "epoch": epoch.to_string(), "seq": seq.to_string(), "chain": chain.to_string(), "signers": found, "replicas": replicas.len()});
+        println!("{row}");
+    } else if result.is_ok() {
+        println!(
+            "valid: entry {seq} of room {room}, epoch {epoch}, of cluster {cluster} has the chain value {chain}"
+        );
+        let export = if args.export.is_some() { "; the export is intact and has that value" } else { "" };
+        println!("signed by {found} of {} replicas{export}", replicas.len());
+    }
+    result
+}
+
+/// The keys of each replica. A node has two while one replaces the other.
+fn trusted_keys(args: &Verify) -> Result<Vec<Vec<PublicKey>>, ReceiptError> {
+    if !args.signed_by.is_empty() {
+        return Err(ReceiptError::SignedBy);
+    }
+    let mut replicas: Vec<Vec<PublicKey>> = Vec::new();
+    if let Some(path) = &args.config {
+        let nodes = Config::load(path, &Overrides::default())?.nodes.into_iter();
+        replicas.extend(nodes.filter(|node| node.replica.is_some()).map(|node| node.keys));
+    }
+    for key in &args.replica_keys {
+        if !replicas.iter().flatten().any(|known| known == key) {
+            replicas.push(vec![*key]);
+        }
+    }
+    if replicas.is_empty() { Err(ReceiptError::NoKeys) } else { Ok(replicas) }
+}
+
+/// Checks that an intact export has the statement's chain value. Every earlier entry of it is then proved too.
+fn compare(statement: &Statement<'_>, path: &Path) -> Result<(), ReceiptError> {
+    let failed = |error: VerifyError| ReceiptError::Export(Box::new(error));
+    let file = File::open(path).map_err(|error| failed(error.into()))?;
+    let (mut lines, mut chain) = (BufReader::new(file), None);
+    super::check_encoding(lines.fill_buf().map_err(|error| failed(error.into()))?).map_err(failed)?;
+    // One pass, so that the value is from the bytes that were verified.
+    let start = format!("{{\"seq\":\"{}\",", statement.seq);
+    let note = |line: &[u8]| {
+        if line.starts_with(start.as_bytes()) {
+            chain = serde_json::from_slice::<Value>(line)
+                .ok()
+                .and_then(|entry| parse_hex(entry["chain"].as_str()?));
+        }
+    };
+    let head = super::lines(&mut lines, note).map_err(failed)?.map_err(|wrong| failed(wrong.into()))?.head;
+    let Statement { cluster, shard, tenant, room, epoch, .. } = *statement;
+    if (head.cluster, head.shard, head.tenant, &*head.room, head.epoch)
+        != (cluster, shard, tenant, room, epoch)
+    {
+        return Err(ReceiptError::OtherRoom);
+    }
+    let chain = chain.ok_or(ReceiptError::NotCovered { first: head.first, head: head.head })?;
+    if Digest(chain) == statement.chain { Ok(()) } else { Err(ReceiptError::OtherChain) }
+}
