@@ -14,21 +14,13 @@ use crate::types::Instant;
 /// The most calls that may wait for their outcome.
 const CALLS_MAX: usize = 4096;
 
-/// The methods that are harmless to repeat. A second `room_delete` could delete a new room of the same name.
-const REPEATABLE: &[&str] = &[
-    "direct_open",
-    "history",
-    "members",
-    "ping",
-    "presence",
-    "read",
-    "revoke",
-    "room_info",
-    "room_open",
-    "rooms",
-    "status",
-    "whoami",
-];
+/// Whether a method without a key is harmless to repeat. A second `room_delete` could delete a new room of the same
+/// name.
+#[must_use]
+pub fn is_repeatable(method: &str) -> bool {
+    let reads = ["history", "members", "ping", "presence", "room_info", "rooms", "status", "whoami"];
+    reads.contains(&method) || ["direct_open", "read", "revoke", "room_open"].contains(&method)
+}
 
 #[derive(Debug)]
 struct Call {
@@ -41,10 +33,6 @@ struct Call {
 }
 
 impl Call {
-    fn is_repeatable(&self) -> bool {
-        REPEATABLE.contains(&&*self.method)
-    }
-
     /// A late signal would be wrong, so it never waits.
     fn is_signal(&self) -> bool {
         self.method == "signal"
@@ -111,7 +99,9 @@ impl Calls {
         let result = match reply {
             Ok(result) => Ok(result.into()),
             Err(error) if !error.temporary || call.is_signal() => Err(Failure::of(error, false)),
-            Err(error) if error.leaves_doubt() && !call.is_repeatable() => Err(Failure::of(error, true)),
+            Err(error) if error.leaves_doubt() && !is_repeatable(&call.method) => {
+                Err(Failure::of(error, true))
+            }
             Err(error) => {
                 call.send_at = Some(cx.retry_at(&error, call.failures));
                 call.failures += 1;
@@ -124,7 +114,7 @@ impl Calls {
 
     pub(super) fn on_disconnect(&mut self, cx: &mut Context) {
         self.0.retain(|ticket, call| {
-            let may_resend = call.send_at.replace(cx.now).is_some() || call.is_repeatable();
+            let may_resend = call.send_at.replace(cx.now).is_some() || is_repeatable(&call.method);
             if !may_resend {
                 cx.emit(Output::Answered(*ticket, Err(Failure::Disconnected)));
             }

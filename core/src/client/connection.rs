@@ -90,7 +90,9 @@ pub(super) struct Connection {
     user: Option<String>,
     cluster: Option<String>,
     ping: Duration,
+    /// When the last frame arrived, or the ping that followed it was sent.
     heard: Instant,
+    has_pinged: bool,
 }
 
 impl Connection {
@@ -111,6 +113,7 @@ impl Connection {
             cluster: cx.config.cluster.take(),
             ping: Duration::MAX,
             heard: cx.now,
+            has_pinged: false,
         }
     }
 
@@ -152,7 +155,10 @@ impl Connection {
                     self.request_token(cx);
                 }
                 // Only a reply shows that the connection is alive, and the edge does not answer `{}`.
-                if self.heard.after(self.ping) <= now {
+                if self.silence_deadline() <= now {
+                    if core::mem::replace(&mut self.has_pinged, true) {
+                        return Err(Cause::TimedOut.into());
+                    }
                     self.heard = now;
                     cx.send(Purpose::Ping, "ping", "{}");
                 }
@@ -167,11 +173,14 @@ impl Connection {
             Phase::Waiting(_) if self.awaits_token => NEVER,
             Phase::Waiting(at) | Phase::Dialing(at) => at,
             Phase::Greeting => reply_deadline(cx),
-            Phase::Ready(_) => {
-                reply_deadline(cx).min(self.heard.after(self.ping)).min(self.refresh_deadline())
-            }
+            Phase::Ready(_) => reply_deadline(cx).min(self.silence_deadline()).min(self.refresh_deadline()),
             Phase::Closed => NEVER,
         }
+    }
+
+    /// When to ping, or to give up after a ping. The edge itself allows twice the interval.
+    fn silence_deadline(&self) -> Instant {
+        self.heard.after(self.ping.saturating_mul(if self.has_pinged { 2 } else { 1 }))
     }
 
     fn refresh_deadline(&self) -> Instant {
@@ -299,7 +308,7 @@ impl Connection {
     }
 
     pub(super) fn on_frame(&mut self, now: Instant) {
-        self.heard = now;
+        (self.heard, self.has_pinged) = (now, false);
     }
 
     /// Judges the edge by its reply to a command that needs the shard.

@@ -43,10 +43,15 @@ impl ServerError {
         self.kind().map(Self::from).map_or(self.clone(), |known| Self { seq: self.seq, ..known })
     }
 
-    /// Whether a command that got this temporary error may have been executed anyway (H47).
-    pub(super) fn leaves_doubt(&self) -> bool {
-        use ErrorCode::{RateLimited, RoomChanged, SlowMode, TooManyInFlight, UpgradePending};
-        !matches!(self.kind(), Some(RateLimited | RoomChanged | SlowMode | TooManyInFlight | UpgradePending))
+    /// Whether a command that got this error may have been executed anyway (H47).
+    #[must_use]
+    pub fn leaves_doubt(&self) -> bool {
+        use ErrorCode::{KeyTooOld, RateLimited, RoomChanged, SlowMode, TooManyInFlight, UpgradePending};
+        match self.kind() {
+            Some(RateLimited | RoomChanged | SlowMode | TooManyInFlight | UpgradePending) => false,
+            Some(KeyTooOld) => self.committed != Some(false),
+            _ => self.temporary,
+        }
     }
 }
 
@@ -82,6 +87,8 @@ pub enum Failure {
     Disconnected,
     /// The session has ended. A write stays in the outbox's store.
     Closed,
+    /// The outbox's store failed, as its driver describes. A write that it already holds stays there.
+    Store(String),
     /// Too many writes or calls are waiting.
     QueueFull,
     /// The command cannot be sent, for this reason.
@@ -104,7 +111,9 @@ impl Failure {
         }
     }
 
-    pub(super) fn of(error: ServerError, is_in_doubt: bool) -> Self {
+    /// The failure for a final error, after attempts that may or may not have taken effect.
+    #[must_use]
+    pub fn of(error: ServerError, is_in_doubt: bool) -> Self {
         if is_in_doubt { Self::Uncertain(error.into()) } else { Self::Refused(error.into()) }
     }
 }
@@ -123,6 +132,7 @@ impl fmt::Display for Failure {
             Self::TimedOut => f.write_str("no edge answered in time"),
             Self::Disconnected => f.write_str("there is no connection, and this command is never resent"),
             Self::Closed => f.write_str("the client is closed"),
+            Self::Store(what) => write!(f, "the outbox cannot be stored: {what}"),
             Self::QueueFull => f.write_str("too many commands are waiting for their outcome"),
             Self::Invalid(reason) => f.write_str(reason),
             Self::ChainBroken { seq } => write!(f, "entry {seq} does not match the room's hash chain"),

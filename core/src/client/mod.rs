@@ -22,6 +22,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
+pub use self::calls::is_repeatable;
 pub use self::chain::verify_chain;
 pub use self::config::{Backoff, Config};
 pub use self::cursor::{Position, Start, SubscribeOptions};

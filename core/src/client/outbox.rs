@@ -33,7 +33,6 @@ pub fn is_keyed(method: &str) -> bool {
 
 /// A write as the outbox's store holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueuedWrite {
     pub ticket: Ticket,
     pub method: String,

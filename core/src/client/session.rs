@@ -121,12 +121,6 @@ impl Session {
         self.check(Err(End::Stop(Failure::Closed)));
     }
 
-    /// The number of writes that wait for their outcome.
-    #[must_use]
-    pub fn pending_writes(&self) -> usize {
-        self.outbox.len()
-    }
-
     /// Answers [`Output::NeedToken`], with a token or with the reason why there is none.
     pub fn on_token(&mut self, now: Instant, token: Result<String, String>) {
         self.cx.now = now;

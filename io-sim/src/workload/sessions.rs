@@ -20,7 +20,7 @@ use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
 /// The share of runs with sessions, among those that can have them.
-const WITH_SESSIONS: Ppm = 500_000;
+const WITH_SESSIONS: Ppm = 400_000;
 const APPS: usize = 3;
 /// The steps of each application.
 const STEPS: u32 = 20;

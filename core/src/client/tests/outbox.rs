@@ -1,0 +1,149 @@
+use super::*;
+
+impl Harness {
+    fn publish(&mut self, room: &str, body: &str) -> Ticket {
+        self.session.write("publish", params(json!({"room": room, "body": body}))).unwrap()
+    }
+
+    fn acknowledge(&mut self, publish: &Value) {
+        self.answer(publish, json!({"seq": "1", "epoch": "3", "op": "9", "shard": 1}));
+    }
+
+    fn outcomes(&mut self) -> Vec<Result<Receipt, Failure>> {
+        self.take(|output| if let Output::Written(_, result) = output { Some(result.clone()) } else { None })
+    }
+}
+
+/// A client whose only publish was refused as too old, with its key and the first read of its search.
+fn searching() -> (Harness, String, Value) {
+    let mut client = Harness::connected(Config::default());
+    client.publish("a", "one");
+    let publish = client.command("publish");
+    client.refuse(&publish, ErrorCode::KeyTooOld, json!({}));
+    let read = client.retried("history");
+    (client, publish["key"].as_str().unwrap().into(), read)
+}
+
+fn page(first: u64, newer: bool, messages: &[Value]) -> Value {
+    json!({"epoch": "3", "first": first, "head": "9", "newer": newer, "messages": messages})
+}
+
+#[test]
+fn h47_a_key_has_the_servers_time_and_survives_reconnects_and_restarts() {
+    let mut client = Harness::new(Config::default(), Vec::new());
+    client.publish("a", "one");
+    client.accept();
+    let key = client.command("publish")["key"].clone();
+    assert!(key.as_str().unwrap().starts_with(&format!("{SERVER_TIME:012x}")));
+    client.reconnect();
+    assert_eq!(client.command("publish")["key"], key);
+
+    let saved =
+        client.take(|output| if let Output::Save(write) = output { Some(write.clone()) } else { None });
+    let stored = serde_json::to_string(saved.last().unwrap()).unwrap();
+    let mut restarted = Harness::new(Config::default(), vec![serde_json::from_str(&stored).unwrap()]);
+    assert!(restarted.publish("a", "two") > saved[0].ticket);
+    restarted.accept();
+    assert_eq!(restarted.command("publish")["key"], key);
+}
+
+#[test]
+fn a_temporary_error_delays_its_room_but_no_other() {
+    let mut client = Harness::connected(Config::default());
+    client.publish("a", "one");
+    client.publish("a", "two");
+    let first = client.command("publish");
+    client.refuse(&first, ErrorCode::SlowMode, json!({"retry_after_ms": 3000}));
+    client.publish("b", "other");
+    let other = client.command("publish");
+    client.acknowledge(&other);
+    assert!(client.wait() >= Duration::from_secs(3));
+    let again = client.command("publish");
+    assert_eq!((&again["key"], &again["body"]), (&first["key"], &json!("one")));
+    client.acknowledge(&again);
+    assert_eq!(client.command("publish")["body"], "two");
+}
+
+#[test]
+fn a_pipeline_sends_up_to_its_size() {
+    let mut client = Harness::connected(Config { pipeline: 2, ..Config::default() });
+    for body in ["one", "two", "three"] {
+        client.publish("a", body);
+    }
+    client.run();
+    assert_eq!(client.sent.iter().map(|sent| &sent["publish"]["body"]).collect::<Vec<_>>(), ["one", "two"]);
+}
+
+#[test]
+fn h47_a_refusal_after_a_lost_reply_is_uncertain() {
+    for loses_reply in [false, true] {
+        let mut client = Harness::connected(Config::default());
+        client.publish("a", "one");
+        if loses_reply {
+            client.run();
+            client.reconnect();
+        }
+        let publish = client.command("publish");
+        client.refuse(&publish, ErrorCode::NotMember, json!({}));
+        let failure = client.outcomes().remove(0).unwrap_err();
+        assert_eq!(code(&failure), Some(ErrorCode::NotMember));
+        assert_eq!(matches!(failure, Failure::Uncertain(_)), loses_reply);
+    }
+}
+
+#[test]
+fn h45_a_key_that_was_not_committed_is_replaced_a_limited_number_of_times() {
+    let mut client = Harness::connected(Config::default());
+    client.publish("a", "one");
+    client.run();
+    let mut keys = Vec::new();
+    for _ in 0..8 {
+        let publish = client.retried("publish");
+        assert!(!keys.contains(&publish["key"]));
+        keys.push(publish["key"].clone());
+        client.refuse(&publish, ErrorCode::KeyTooOld, json!({"committed": false}));
+    }
+    assert!(matches!(client.outcomes()[..], [Err(Failure::Refused(_))]));
+}
+
+#[test]
+fn h45_a_forgotten_key_is_found_in_the_history() {
+    let (mut client, key, read) = searching();
+    assert_eq!(read["since_time"], ((SERVER_TIME - 60_000) * 1_000_000).to_string());
+    client.answer(&read, page(1, true, &[entry(8, &"0".repeat(32))]));
+    let read = client.command("history");
+    assert_eq!(read["from"], "9");
+    client.answer(&read, page(1, false, &[entry(9, &key)]));
+    assert!(matches!(client.outcomes()[..], [Ok(Receipt { seq: 9, duplicate: true, .. })]));
+}
+
+#[test]
+fn h45_a_missing_key_is_replaced_only_if_retention_cannot_have_removed_it() {
+    let (mut client, key, read) = searching();
+    client.answer(&read, page(8, false, &[entry(9, &"0".repeat(32))]));
+    assert_ne!(client.retried("publish")["key"], key);
+
+    let (mut client, _, read) = searching();
+    client.answer(&read, page(9, false, &[entry(9, &"0".repeat(32))]));
+    assert!(matches!(client.outcomes()[..], [Err(Failure::Uncertain(_))]));
+}
+
+#[test]
+fn a_write_that_exceeds_a_limit_fails_alone() {
+    let mut client = Harness::connected(Config { outbox_max: 2, ..Config::default() });
+    client.publish("a", &"x".repeat(5000));
+    client.publish("a", "short");
+    assert_eq!(client.session.write("publish", params(json!({"room": "a"}))), Err(Failure::QueueFull));
+    assert_eq!(client.command("publish")["body"], "short");
+    assert_eq!(client.outcomes(), [Err(ErrorCode::FrameTooLarge.into())]);
+}
+
+#[test]
+fn closing_leaves_unresolved_writes_in_the_store() {
+    let mut client = Harness::connected(Config::default());
+    let ticket = client.publish("a", "one");
+    client.session.close();
+    client.run();
+    assert_eq!(client.outcomes(), [Err(Failure::Closed)]);
+    assert!(!client.outputs.contains(&Output::Remove(ticket)));
+}

@@ -1,0 +1,150 @@
+use super::*;
+
+impl Harness {
+    fn grant(&mut self, subscribe: &Value, epoch: u64, next: u64) {
+        self.answer(subscribe, json!({"epoch": epoch, "head": next - 1, "next": next}));
+    }
+
+    fn push(&mut self, name: &str, value: Value) {
+        self.frame(&json!({"push": {"room": "a", name: value}}));
+    }
+
+    fn deliver(&mut self, seq: u64) {
+        self.push("event", entry(seq, &"0".repeat(32)));
+    }
+
+    /// The updates since the last call, in short.
+    fn updates(&mut self) -> Vec<String> {
+        self.take(|output| match output {
+            Output::Room(_, Ok(Update::Entry(entry))) => Some(entry.seq.to_string()),
+            Output::Room(_, Ok(Update::Subscribed { next, .. })) => Some(format!("from {next}")),
+            Output::Room(_, Ok(Update::Discontinuity(what))) => Some(format!("{what:?}")),
+            Output::Room(_, Ok(other)) => Some(format!("{other:?}")),
+            Output::Room(_, Err(failure)) => Some(format!("{:?}", code(failure))),
+            _ => None,
+        })
+    }
+
+    fn finish_unsubscribe(&mut self) {
+        let unsubscribe = self.retried("unsubscribe");
+        self.answer(&unsubscribe, json!({}));
+    }
+}
+
+/// A client that has received entry 5 of room `a`.
+fn following(options: SubscribeOptions) -> (Harness, Ticket) {
+    let mut client = Harness::connected(Config::default());
+    let ticket = client.session.subscribe("a", options).unwrap();
+    let subscribe = client.command("subscribe");
+    client.grant(&subscribe, 3, 5);
+    client.deliver(5);
+    assert_eq!(client.updates(), ["from 5", "5"]);
+    (client, ticket)
+}
+
+#[test]
+fn h52_a_duplicate_is_dropped_and_a_gap_is_filled() {
+    let (mut client, _) = following(SubscribeOptions::default());
+    [5, 6, 8, 7].into_iter().for_each(|seq| client.deliver(seq));
+    client.finish_unsubscribe();
+    let subscribe = client.command("subscribe");
+    assert_eq!(subscribe["since"], json!({"epoch": "3", "seq": "6"}));
+    client.grant(&subscribe, 3, 7);
+    client.deliver(7);
+    assert_eq!(client.updates(), ["6", "from 7", "7"]);
+}
+
+#[test]
+fn a_thread_may_have_gaps_and_resumes_from_where_it_was_live() {
+    let (mut client, _) = following(SubscribeOptions { thread: Some(2), ..SubscribeOptions::default() });
+    client.deliver(8);
+    client.push("live", json!({"seq": "20"}));
+    assert_eq!(client.updates(), ["8", "Live"]);
+    client.reconnect();
+    assert_eq!(client.command("subscribe")["since"]["seq"], "20");
+}
+
+#[test]
+fn a_paused_subscription_resumes_at_its_position() {
+    let (mut client, ticket) = following(SubscribeOptions::default());
+    client.session.set_paused(ticket, true);
+    client.deliver(6);
+    client.session.set_paused(ticket, false);
+    client.finish_unsubscribe();
+    assert_eq!(client.command("subscribe")["since"]["seq"], "5");
+    assert!(client.updates().is_empty());
+}
+
+#[test]
+fn retention_is_reported_once_with_its_whole_range() {
+    let (mut client, _) = following(SubscribeOptions::default());
+    client.push("resync", json!({"code": 14001, "first": "10"}));
+    let subscribe = client.retried("subscribe");
+    client.refuse(&subscribe, ErrorCode::PositionGone, json!({"seq": "12"}));
+    let subscribe = client.retried("subscribe");
+    client.grant(&subscribe, 3, 12);
+    client.deliver(12);
+    assert_eq!(client.updates(), ["Retention { from: 6, to: 11 }", "from 12", "12"]);
+}
+
+#[test]
+fn h53_a_position_beyond_the_head_means_a_deletion_or_a_restore() {
+    for (epoch, expected) in [(4, ["Deleted", "Some(RoomDeleted)"]), (3, ["Restored", "from 2"])] {
+        let (mut client, _) = following(SubscribeOptions::default());
+        client.reconnect();
+        let subscribe = client.command("subscribe");
+        client.refuse(&subscribe, ErrorCode::PositionAhead, json!({"seq": "1"}));
+        let subscribe = client.retried("subscribe");
+        client.grant(&subscribe, epoch, 2);
+        assert_eq!(client.updates(), expected);
+    }
+}
+
+#[test]
+fn h53_a_restored_cluster_voids_floors_and_positions() {
+    let (mut client, _) = following(Start::Last(10).into());
+    client.close_with(Cause::CloseCode(3000));
+    let connect = client.open();
+    client.refuse(&connect, ErrorCode::ClusterReplaced, json!({}));
+    let connect = client.accept();
+    assert_eq!((&connect["floors"], &connect["cluster"]), (&json!({}), &Value::Null));
+    let subscribe = client.command("subscribe");
+    assert_eq!((&subscribe["since"], &subscribe["last"]), (&Value::Null, &json!(10)));
+    client.grant(&subscribe, 3, 1);
+    assert_eq!(client.updates(), ["Restored", "from 1"]);
+}
+
+#[test]
+fn the_end_of_access_ends_the_subscription() {
+    let (mut client, _) = following(SubscribeOptions::default());
+    client.push("resync", json!({"code": 13009, "first": "0"}));
+    assert_eq!(client.updates(), ["Some(NotMember)"]);
+    client.reconnect();
+    assert!(client.sent.is_empty());
+}
+
+#[test]
+fn a_presence_list_combines_its_pages_with_the_changes_between_them() {
+    let (mut client, _) = following(SubscribeOptions { list_presence: true, ..SubscribeOptions::default() });
+    client.push("live", json!({"seq": "5"}));
+    let read = client.command("presence");
+    client.answer(&read, json!({"users": ["ada", "cy"], "more": true}));
+    client.push("presence", json!({"user": "ada", "present": false}));
+    client.push("presence", json!({"user": "bob", "present": true}));
+    let read = client.command("presence");
+    assert_eq!(read["after"], "cy");
+    client.answer(&read, json!({"users": ["dee"], "more": false}));
+    assert_eq!(client.updates().last().unwrap(), r#"Present(["bob", "cy", "dee"])"#);
+}
+
+#[test]
+fn an_entry_that_breaks_the_chain_is_not_delivered() {
+    let mut client =
+        Harness::connected(Config { verify_chain: Some(crate::types::TenantId(1)), ..Config::default() });
+    let ticket = client.session.subscribe("a", Start::After(Position::default()).into()).unwrap();
+    let subscribe = client.command("subscribe");
+    client.grant(&subscribe, 3, 1);
+    client.deliver(1);
+    assert_eq!(client.outputs.last(), Some(&Output::Room(ticket, Err(Failure::ChainBroken { seq: 1 }))));
+    assert_eq!(client.updates(), ["from 1", "None"]);
+}
