@@ -31,7 +31,8 @@ use crate::commands::backup::{
     self, SEALED_VERSION as SEALED_BACKUP_VERSION, VERSION as BACKUP_VERSION, restore,
 };
 use crate::commands::{
-    Failure, admin, bench, dev, export, format, init, inspect, key, moved, serve, sign, start, token, verify,
+    Failure, admin, bench, chat, dev, export, format, init, inspect, key, moved, serve, sign, start, token,
+    verify,
 };
 use crate::server::logging;
 
@@ -102,6 +103,7 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Backup(args) => backup::run(&args)?,
         Command::Restore(args) => restore::run(&args)?,
         Command::Token(args) => token::run(&args)?,
+        Command::Chat(args) => return chat::run(&args),
         Command::Bench(args) => bench::run(&args)?,
         Command::Version => println!(
             "tigerchat {}, release {RELEASE}, data file format {FORMAT_VERSION} (sealed {SEALED_FORMAT_VERSION}, while a key changes {ROTATING_FORMAT_VERSION}), \

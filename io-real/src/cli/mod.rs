@@ -1,5 +1,6 @@
 //! The command line. Its doc comments are the `--help` text and the source of `docs/reference/cli.md`.
 
+mod chat;
 mod node;
 pub mod parse;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::wire::retention::FOREVER;
 
+pub use self::chat::Chat;
 pub use self::node::{Init, Log, Serve};
 pub use self::token::{Signed, Token};
 use crate::cli::parse::{At, Chain, Period};
@@ -114,6 +116,11 @@ pub enum Command {
     Restore(Restore),
     /// Creates a token for a user, and the matching line for the edge's tokens file. With --config, a signed token.
     Token(Token),
+    /// Chats in a room from the terminal, or from a script with --json.
+    ///
+    /// The token comes from --token-file or the variable TIGERCHAT_TOKEN; `tigerchat dev` accepts `demo:NAME`. Each line of
+    /// input is sent once and in order, across any reconnects. Exits with 1 if a line of piped input has failed.
+    Chat(Chat),
     /// Measures acknowledged messages per second and their latencies.
     Bench(Bench),
     /// Prints the version and the formats that this release reads and writes.

@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod backup;
 pub mod bench;
+pub mod chat;
 pub mod dev;
 pub mod export;
 pub mod format;

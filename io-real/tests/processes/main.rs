@@ -5,6 +5,7 @@
 mod support;
 
 mod backup;
+mod chat;
 #[cfg(target_os = "linux")]
 mod descriptors;
 mod dev;
@@ -18,6 +19,7 @@ mod inspect;
 mod logging;
 mod members;
 mod retention;
+mod sdk;
 mod sealed;
 mod serve;
 mod signals;

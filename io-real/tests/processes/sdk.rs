@@ -1,0 +1,141 @@
+//! The typed methods of the Rust SDK against a real server. The conformance suite covers faults.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tigerchat_client::backend::{Admin, Claims, Right, Signer};
+use tigerchat_client::{
+    Client, Commands, Discontinuity, ErrorCode, HistoryQuery, InboxQuery, ListQuery, Mute, PublishOptions,
+    Result, Role, RoomKind, RoomSettings, Start, SubscribeOptions, Subscription, TenantId, Update,
+};
+
+use crate::support::nodes::{Nodes, PATIENCE};
+use crate::support::{Dev, Folder};
+
+fn block_on(test: impl Future<Output = Result<()>>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async { tokio::time::timeout(2 * PATIENCE, test).await }).unwrap().unwrap();
+}
+
+async fn connect(dev: &Dev, user: &str) -> Result<Client> {
+    let builder = Client::builder([format!("ws://{}", dev.web)]).token(format!("demo:{user}"));
+    builder.verify_chain(TenantId(1)).backlog(4).connect().await
+}
+
+async fn find<T>(subscription: &mut Subscription, select: impl Fn(Update) -> Option<T>) -> Result<T> {
+    loop {
+        if let Some(found) = select(subscription.next().await.unwrap()?) {
+            return Ok(found);
+        }
+    }
+}
+
+#[test]
+fn messages_threads_edits_and_the_inbox_have_typed_results() {
+    let folder = Folder::new("sdk-messages");
+    let dev = Dev::start(&folder.0);
+    block_on(async {
+        let (ada, bob) = (connect(&dev, "ada").await?, connect(&dev, "bob").await?);
+        let room = &ada.direct_open(&["bob"]).await?.room;
+        let seq = ada.publish(room, &json!({"text": "helo"})).await?.seq;
+        let once = || PublishOptions::default().parent(seq).idempotency_key("reply-1");
+        let (reply, again) =
+            (ada.publish_with(room, "a", once()).await?, ada.publish_with(room, "a", once()).await?);
+        assert_eq!((again.seq, reply.duplicate, again.duplicate), (reply.seq, false, true));
+        let stale = ada.publish_with(room, "b", PublishOptions::default().expect_seq(seq)).await;
+        assert_eq!(stale.unwrap_err().code(), Some(ErrorCode::ExpectationFailed));
+        ada.edit(room, seq, &json!({"text": "hello"})).await?;
+        for write in [ada.react(room, seq, "+"), ada.react(room, seq, "-"), ada.unreact(room, seq, "-")] {
+            write.await?;
+        }
+        let page = bob.history(room, HistoryQuery::default().current().linearizable()).await?;
+        let message = &page.messages[0];
+        assert_eq!(
+            (message.text().unwrap(), message.replies, message.edited.is_some()),
+            ("hello".into(), 1, true)
+        );
+        assert_eq!(message.reactions.iter().map(|it| (&*it.emoji, it.count)).collect::<Vec<_>>(), [("+", 1)]);
+
+        let inbox = bob.rooms(InboxQuery::default()).await?;
+        assert_eq!((inbox.unread, inbox.rooms[0].kind), (2, RoomKind::Direct));
+        assert_eq!(inbox.rooms[0].last.as_ref().unwrap().seq, reply.seq);
+        assert_eq!(bob.read(room, Some(seq)).await?.unread, 1);
+        bob.inbox().wait_for(|rooms| rooms.get(room).is_some_and(|it| it.read == seq)).await.unwrap();
+
+        ada.erase(room, reply.seq).await?;
+        let thread = ada.history(room, HistoryQuery::default().thread(seq)).await?;
+        assert_eq!((thread.thread.unwrap().head, &thread.messages[0].body), (1, &None));
+        assert_eq!((ada.whoami().await?.user, ada.status().await?.replicas), ("ada".into(), 3));
+        ada.ping().await
+    });
+}
+
+#[test]
+fn a_subscriber_that_falls_behind_gets_everything_and_then_presence_signals_and_the_deletion() {
+    let folder = Folder::new("sdk-subscription");
+    let dev = Dev::start(&folder.0);
+    block_on(async {
+        let ada = connect(&dev, "ada").await?;
+        ada.room_create("team", RoomKind::Open, &[], RoomSettings::default()).await?;
+        let mut options = SubscribeOptions::from(Start::Now);
+        options.list_presence = true;
+        let mut room = ada.subscribe("team", options).await?;
+        (0..30).for_each(|number| drop(ada.publish("team", &number)));
+        ada.flush().await?;
+        for number in 0..30 {
+            let body =
+                find(&mut room, |it| if let Update::Entry(entry) = it { entry.body } else { None }).await?;
+            assert_eq!(body.parse::<u32>()?, number);
+        }
+
+        drop(room);
+        let mut room = ada.subscribe("team", options).await?;
+        find(&mut room, |it| matches!(it, Update::Present(_)).then_some(())).await?;
+        ada.signal("team", "typing").await?;
+        let signal =
+            find(&mut room, |it| if let Update::Signal { body, .. } = it { Some(body) } else { None })
+                .await?;
+        assert_eq!(signal.as_str(), r#""typing""#);
+        assert!(ada.presence("team", ListQuery::default().limit(0)).await?.count.is_some());
+        ada.room_delete("team").await?;
+        find(&mut room, |it| (it == Update::Discontinuity(Discontinuity::Deleted)).then_some(())).await?;
+        assert_eq!(room.next().await.unwrap().unwrap_err().code(), Some(ErrorCode::RoomDeleted));
+        assert!(room.next().await.is_none());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_backend_mints_tokens_with_the_key_of_init_and_administers_rooms_over_tls() {
+    let nodes = Nodes::started(&["a"]);
+    let read = |name: &str| std::fs::read_to_string(nodes.path(&format!("cluster/operator/{name}"))).unwrap();
+    let (signer, authority) = (Signer::from_private_key(&read("token.key")).unwrap(), read("ca.pem"));
+    let (edge, lifetime) = (format!("https://{}", nodes.port("a", 1)), Duration::from_secs(600));
+    block_on(async {
+        let token = signer.mint(&Claims::new("backend", lifetime).server()).unwrap();
+        let admin = Admin::new(&edge, &token)?.root_certificates(authority.as_bytes())?;
+        let settings = RoomSettings::default().title("Team").meta(&json!({"topic": 1}));
+        admin.room_create("team", RoomKind::Private, &[("ada", Role::Owner)], settings).await?;
+        admin.room_update("team", RoomSettings::default().slow_mode(5).retain_bytes(1 << 20)).await?;
+        admin.member_set("team", "bob", Role::Reader).await?;
+        admin.member_mute("team", "bob", Mute::For(lifetime)).await?;
+        let bob = admin.members("team", ListQuery::default().after("ada")).await?.members.remove(0);
+        assert_eq!((bob.role, bob.muted_until.is_some()), (Role::Reader, true));
+        admin.member_remove("team", "bob").await?;
+        assert_eq!(
+            admin.acting_as("bob").publish("team", "hi").await.unwrap_err().code(),
+            Some(ErrorCode::NotMember)
+        );
+
+        let token = signer.mint(&Claims::new("ada", lifetime).allow("team", &[Right::Read])).unwrap();
+        let ada = Client::builder([&edge]).token(token).root_certificates(&*authority).connect().await?;
+        let info = ada.room_info("team").await?;
+        assert_eq!((&*info.title, info.meta.unwrap().as_str()), ("Team", r#"{"topic":1}"#));
+        assert_eq!(info.membership.role, Role::Owner);
+        assert_eq!(ada.publish("team", "hi").await.unwrap_err().code(), Some(ErrorCode::Forbidden));
+        let mut room = ada.subscribe("team", Start::Now).await?;
+        admin.revoke("ada").await?;
+        assert_eq!(find(&mut room, |_| None::<()>).await.unwrap_err().code(), Some(ErrorCode::TokenRevoked));
+        Ok(())
+    });
+}

@@ -1,0 +1,170 @@
+//! The options of a client.
+
+use std::convert::Infallible;
+use std::fmt::{self, Display};
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tigerchat_core::client::{Config, Session};
+use tigerchat_core::types::Instant;
+
+use crate::driver::{Driver, TokenSource};
+use crate::edge::{self, Edge};
+use crate::shared::Shared;
+use crate::{Backoff, Cause, Client, Error, Failure, OutboxStore, Result, State, TenantId};
+
+/// The options of a [`Client`]. It needs a [token](Builder::token) or a [token source](Builder::token_source).
+#[must_use]
+pub struct Builder {
+    edges: Vec<String>,
+    config: Config,
+    tokens: Option<TokenSource>,
+    store: Option<Box<dyn OutboxStore>>,
+    authorities: Option<Vec<u8>>,
+    backlog: usize,
+    connect_timeout: Duration,
+}
+
+impl Builder {
+    pub(crate) fn new(edges: Vec<String>) -> Self {
+        let mut config = Config::default();
+        config.edges = edges.len();
+        let connect_timeout = Duration::from_secs(15);
+        Self { edges, config, tokens: None, store: None, authorities: None, backlog: 1024, connect_timeout }
+    }
+
+    /// Uses one token. The client closes if it expires.
+    pub fn token(self, token: impl Into<String>) -> Self {
+        let token = token.into();
+        self.token_source(move || ready(Ok::<_, Infallible>(token.clone())))
+    }
+
+    /// Gets tokens from a callback: at first, before each one expires, and after one is refused. If the callback
+    /// fails or takes more than 30 s, it is called again after a pause.
+    pub fn token_source<F, E>(mut self, mut source: impl FnMut() -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Result<String, E>> + Send + 'static,
+        E: Display,
+    {
+        self.tokens = Some(Box::new(move || {
+            let token = source();
+            Box::pin(async { token.await.map_err(|error| error.to_string()) })
+        }));
+        self
+    }
+
+    /// Keeps unresolved writes in a store, such as a [`FileStore`](crate::FileStore), and first sends those that it
+    /// holds. A store belongs to one user. Without one, writes are kept only in memory.
+    pub fn outbox(mut self, store: impl OutboxStore) -> Self {
+        self.store = Some(Box::new(store));
+        self
+    }
+
+    /// The most unresolved writes, beyond which a write fails with [`Failure::QueueFull`]. The default is 10,000.
+    pub fn outbox_max(mut self, writes: usize) -> Self {
+        self.config.outbox_max = writes;
+        self
+    }
+
+    /// The most messages in flight to one room. The default of 1 keeps their order in every case. With more, a room
+    /// is much faster, but a message that gets a temporary error can be overtaken by those already sent behind it.
+    pub fn pipeline(mut self, messages: usize) -> Self {
+        self.config.pipeline = messages;
+        self
+    }
+
+    /// Verifies the hash chain of every subscription. The chain covers the tenant's id, which is 1 for `default`.
+    pub fn verify_chain(mut self, tenant: TenantId) -> Self {
+        self.config.verify_chain = Some(tenant);
+        self
+    }
+
+    /// Names the cluster that stored positions belong to, so that a restore since then is detected.
+    pub fn cluster(mut self, id: impl Into<String>) -> Self {
+        self.config.cluster = Some(id.into());
+        self
+    }
+
+    /// With a server token, connects as this user.
+    pub fn acting_as(mut self, user: impl Into<String>) -> Self {
+        self.config.acting_as = Some(user.into());
+        self
+    }
+
+    /// Trusts the authorities in this PEM text in place of the public ones.
+    pub fn root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
+        self.authorities = Some(pem.into());
+        self
+    }
+
+    /// The number of untaken updates at which a subscription pauses. The default is 1,024.
+    pub fn backlog(mut self, updates: usize) -> Self {
+        self.backlog = updates;
+        self
+    }
+
+    /// The waits between connection attempts. By default their limit doubles from 250 ms to 10 s.
+    pub fn reconnect(mut self, backoff: Backoff) -> Self {
+        self.config.reconnect = backoff;
+        self
+    }
+
+    /// How long an edge may take to answer before the next one is tried. The default is 10 s.
+    pub fn reply_timeout(mut self, timeout: Duration) -> Self {
+        self.config.reply_timeout = timeout;
+        self
+    }
+
+    /// How long a read is retried. The default is a minute. Writes are retried without limit.
+    pub fn call_timeout(mut self, timeout: Duration) -> Self {
+        self.config.call_timeout = timeout;
+        self
+    }
+
+    /// How long [`Builder::connect`] waits. The default is 15 s.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = timeout;
+        self
+    }
+
+    /// Starts the client and waits for its first connection.
+    pub async fn connect(self) -> Result<Client> {
+        let (limit, client) = (self.connect_timeout, self.start()?);
+        if let Ok(connected) = tokio::time::timeout(limit, client.connected()).await {
+            return connected.map(|_| client);
+        }
+        let state = client.state().borrow().clone();
+        client.close().await;
+        Err(Error::Unreachable(if let State::Reconnecting(cause) = state { cause } else { Cause::TimedOut }))
+    }
+
+    /// Starts the client without waiting, as an application that works offline does. Commands wait for a connection.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    pub fn start(self) -> Result<Client> {
+        let edges = self.edges.iter().map(|edge| Edge::parse(edge)).collect::<Result<Vec<_>>>()?;
+        if edges.is_empty() {
+            return Err(Error::Address("none was given"));
+        }
+        let tokens = self.tokens.ok_or(Failure::Invalid("the client needs a token or a token source"))?;
+        let (tls, mut store) = (edge::tls_config(self.authorities.as_deref())?, self.store);
+        let saved = store.as_mut().map(|store| store.load()).transpose();
+        let saved = saved.map_err(|error| Failure::Store(error.to_string()))?.unwrap_or_default();
+        let mut seed = [0; 32];
+        getrandom::fill(&mut seed).map_err(Error::Entropy)?;
+        let session = Session::new(self.config, seed, Instant(0), saved.clone())?;
+        let shared = Arc::new(Shared::new(session, saved, self.backlog));
+        tokio::spawn(
+            Driver { shared: shared.clone(), edges, tls, tokens, store, socket: None, token: None }.run(),
+        );
+        Ok(Client::new(shared))
+    }
+}
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder").field("config", &self.config).finish_non_exhaustive()
+    }
+}

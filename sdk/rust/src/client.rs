@@ -1,0 +1,154 @@
+//! The application's handle to a client.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{oneshot, watch};
+
+use crate::params::Params;
+use crate::replies::Empty;
+use crate::shared::Shared;
+use crate::{
+    Builder, Commands, Connected, Failure, Json, Membership, Pending, QueuedWrite, Receipt, Result, State,
+    SubscribeOptions, Subscription,
+};
+
+/// One user's connection to a cluster, which it keeps up by itself. Most of its methods are in [`Commands`].
+///
+/// Clones share the connection. It closes when the last clone and the last [`Subscription`] are dropped.
+#[derive(Clone)]
+pub struct Client(Arc<Owner>);
+
+struct Owner(Arc<Shared>);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.0.update(|inner| inner.session.close());
+    }
+}
+
+impl Client {
+    /// Connects to one edge with a fixed token. [`Client::builder`] has all other options.
+    pub async fn connect(edge: &str, token: &str) -> Result<Self> {
+        Self::builder([edge]).token(token).connect().await
+    }
+
+    /// Begins a client for any of these edges, such as `wss://chat.example.com`.
+    pub fn builder(edges: impl IntoIterator<Item = impl Into<String>>) -> Builder {
+        Builder::new(edges.into_iter().map(Into::into).collect())
+    }
+
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self(Arc::new(Owner(shared)))
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.0.0
+    }
+
+    /// Follows a room, from a [`Start`](crate::Start) or with [`SubscribeOptions`]. It completes when an edge has
+    /// answered, however long that takes. A client has at most one subscription to a room.
+    pub fn subscribe(&self, room: &str, options: impl Into<SubscribeOptions>) -> Pending<Subscription> {
+        Subscription::open(self, room, options.into())
+    }
+
+    /// Tells a subscribed room's current subscribers something that is not stored, such as that the user is typing.
+    /// It is never resent.
+    pub fn signal(&self, room: &str, body: &(impl Serialize + ?Sized)) -> Pending<()> {
+        Empty::discard(self.call("signal", &Params::room(room).with("body", body)))
+    }
+
+    /// The state of the connection, now and as it changes.
+    #[must_use]
+    pub fn state(&self) -> watch::Receiver<State> {
+        self.shared().state.subscribe()
+    }
+
+    /// Waits until there is a connection. Fails if the client has closed.
+    pub async fn connected(&self) -> Result<Connected> {
+        let mut states = self.state();
+        let state = states.wait_for(|state| matches!(state, State::Connected(_) | State::Closed(_))).await;
+        match state.as_deref() {
+            Ok(State::Connected(connected)) => Ok(connected.clone()),
+            Ok(State::Closed(failure)) => Err(failure.clone().into()),
+            _ => Err(Failure::Closed.into()),
+        }
+    }
+
+    /// The user's state in those of their rooms that have unread messages, or have changed since the connection
+    /// began. [`Commands::rooms`] lists all rooms.
+    #[must_use]
+    pub fn inbox(&self) -> watch::Receiver<BTreeMap<String, Membership>> {
+        self.shared().inbox.subscribe()
+    }
+
+    /// Takes the writes that an earlier client left in the store, with their outcomes. They are sent in any case.
+    #[must_use]
+    pub fn recovered(&self) -> Vec<(QueuedWrite, Pending<Receipt>)> {
+        std::mem::take(&mut self.shared().lock().recovered)
+    }
+
+    /// The number of writes that wait for their outcome.
+    #[must_use]
+    pub fn pending_writes(&self) -> usize {
+        self.shared().lock().writes.len()
+    }
+
+    /// Waits until every write has its outcome. Fails if the client has closed.
+    pub async fn flush(&self) -> Result<()> {
+        let mut drained = self.shared().drained.subscribe();
+        while self.pending_writes() > 0 && drained.changed().await.is_ok() {}
+        match &*self.shared().state.borrow() {
+            State::Closed(failure) => Err(failure.clone().into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Closes the connection for all clones, and releases the store. Unresolved writes stay in it: call
+    /// [`Client::flush`] first to wait for them.
+    pub async fn close(&self) {
+        self.shared().update(|inner| inner.session.close());
+        let _ = self.state().wait_for(|state| matches!(state, State::Closed(_))).await;
+    }
+
+    fn start_write(&self, method: &str, params: Json) -> Result<Pending<Receipt>> {
+        self.shared().update(|inner| {
+            let ticket = inner.session.write(method, params)?;
+            Ok(inner.track_write(ticket, false))
+        })
+    }
+
+    fn start_call(&self, method: &str, params: Json) -> Result<oneshot::Receiver<Result<Json, Failure>>> {
+        let (outcome, on_outcome) = oneshot::channel();
+        self.shared().update(|inner| {
+            let ticket = inner.session.call(self.shared().now(), method, params)?;
+            inner.calls.insert(ticket, outcome);
+            Ok(on_outcome)
+        })
+    }
+}
+
+impl Commands for Client {
+    fn write(&self, method: &str, params: &(impl Serialize + ?Sized)) -> Pending<Receipt> {
+        let params = Json::of(params).map_err(Into::into);
+        params.and_then(|params| self.start_write(method, params)).unwrap_or_else(Pending::failed)
+    }
+
+    fn call<T: DeserializeOwned + Send + 'static>(
+        &self,
+        method: &str,
+        params: &(impl Serialize + ?Sized),
+    ) -> Pending<T> {
+        let outcome = Json::of(params).map_err(Into::into).and_then(|params| self.start_call(method, params));
+        Pending::new(async { Ok(outcome?.await.unwrap_or(Err(Failure::Closed))?.parse()?) }).unstored()
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("state", &*self.shared().state.borrow()).finish_non_exhaustive()
+    }
+}

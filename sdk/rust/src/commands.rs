@@ -1,0 +1,168 @@
+//! The typed methods of the protocol.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::params::Params;
+use crate::replies::Empty;
+use crate::{
+    DeletedRoom, DirectRoom, HistoryQuery, Identity, Inbox, InboxQuery, ListQuery, Marker, Members, Mute,
+    OpenedRoom, Page, Pending, Presence, PublishOptions, Receipt, Revocation, Role, RoomInfo, RoomKind,
+    RoomSettings, Status,
+};
+
+/// The methods of a [`Client`](crate::Client), and of a backend's `Admin`.
+///
+/// Those that return a [`Receipt`] are writes. A client keeps them in its outbox, and stores each once and in the
+/// order of its room.
+pub trait Commands {
+    /// Sends any method that takes a key, with parameters as on the wire. The key is added unless they have one.
+    fn write(&self, method: &str, params: &(impl Serialize + ?Sized)) -> Pending<Receipt>;
+
+    /// Sends any other method, with parameters and result as on the wire.
+    fn call<T: DeserializeOwned + Send + 'static>(
+        &self,
+        method: &str,
+        params: &(impl Serialize + ?Sized),
+    ) -> Pending<T>;
+
+    /// Publishes any JSON as a message.
+    fn publish(&self, room: &str, body: &(impl Serialize + ?Sized)) -> Pending<Receipt> {
+        self.publish_with(room, body, PublishOptions::default())
+    }
+
+    /// Publishes a reply, on a condition, or with the application's own key.
+    fn publish_with(
+        &self,
+        room: &str,
+        body: &(impl Serialize + ?Sized),
+        options: PublishOptions,
+    ) -> Pending<Receipt> {
+        self.write("publish", &options.0.in_room(room).with("body", body))
+    }
+
+    /// Replaces the body of one's own message.
+    fn edit(&self, room: &str, seq: u64, body: &(impl Serialize + ?Sized)) -> Pending<Receipt> {
+        self.write("edit", &Params::room(room).with("seq", &seq).with("body", body))
+    }
+
+    /// Erases the body of one's own message or, as a moderator, of any.
+    fn erase(&self, room: &str, seq: u64) -> Pending<Receipt> {
+        self.write("erase", &Params::room(room).with("seq", &seq))
+    }
+
+    /// Adds a reaction to a message.
+    fn react(&self, room: &str, seq: u64, emoji: &str) -> Pending<Receipt> {
+        self.write("react", &Params::room(room).with("seq", &seq).with("emoji", emoji))
+    }
+
+    /// Takes a reaction back.
+    fn unreact(&self, room: &str, seq: u64, emoji: &str) -> Pending<Receipt> {
+        self.write("react", &Params::room(room).with("seq", &seq).with("emoji", emoji).with("remove", &true))
+    }
+
+    /// Reads a page of a room or a thread.
+    fn history(&self, room: &str, query: HistoryQuery) -> Pending<Page> {
+        self.call("history", &query.0.in_room(room))
+    }
+
+    /// Lists the users who are subscribed to a room.
+    fn presence(&self, room: &str, query: ListQuery) -> Pending<Presence> {
+        self.call("presence", &query.0.in_room(room))
+    }
+
+    /// Creates an open room without an owner, unless the room exists.
+    fn room_open(&self, room: &str) -> Pending<OpenedRoom> {
+        self.call("room_open", &Params::room(room))
+    }
+
+    /// Creates an open or private room, with up to 200 members besides the caller, who owns it.
+    fn room_create(
+        &self,
+        room: &str,
+        kind: RoomKind,
+        members: &[(&str, Role)],
+        settings: RoomSettings,
+    ) -> Pending<Receipt> {
+        let members: Vec<_> =
+            members.iter().map(|(user, role)| json!({"user": user, "role": role})).collect();
+        self.write("room_create", &settings.0.in_room(room).with("kind", &kind).with("members", &members))
+    }
+
+    /// Changes a room's settings.
+    fn room_update(&self, room: &str, settings: RoomSettings) -> Pending<Receipt> {
+        self.write("room_update", &settings.0.in_room(room))
+    }
+
+    /// Deletes a room. It is not resent once its outcome is unknown, because that could delete a new room of the
+    /// same name.
+    fn room_delete(&self, room: &str) -> Pending<DeletedRoom> {
+        self.call("room_delete", &Params::room(room))
+    }
+
+    /// Reads a room's settings, and the caller's state in it.
+    fn room_info(&self, room: &str) -> Pending<RoomInfo> {
+        self.call("room_info", &Params::room(room))
+    }
+
+    /// Opens the direct room of these users and the caller. The same set always gets the same room.
+    fn direct_open(&self, users: &[&str]) -> Pending<DirectRoom> {
+        self.call("direct_open", &Params::default().with("users", users))
+    }
+
+    /// Adds a user to a room, changes their role, or bans them.
+    fn member_set(&self, room: &str, user: &str, role: Role) -> Pending<Receipt> {
+        self.write("member_set", &Params::room(room).with("user", user).with("role", &role))
+    }
+
+    /// Mutes or unmutes a user.
+    fn member_mute(&self, room: &str, user: &str, mute: Mute) -> Pending<Receipt> {
+        self.write("member_set", &Params::room(room).with("user", user).with("muted", &mute))
+    }
+
+    /// Removes a member, or lifts a ban.
+    fn member_remove(&self, room: &str, user: &str) -> Pending<Receipt> {
+        self.write("member_remove", &Params::room(room).with("user", user))
+    }
+
+    /// Lists a room's members, with its banned and muted users.
+    fn members(&self, room: &str, query: ListQuery) -> Pending<Members> {
+        self.call("members", &query.0.in_room(room))
+    }
+
+    /// Lists the rooms in which the user is a member.
+    fn rooms(&self, query: InboxQuery) -> Pending<Inbox> {
+        self.call("rooms", &query.0)
+    }
+
+    /// Moves the user's read marker to this entry, or to the head.
+    fn read(&self, room: &str, seq: Option<u64>) -> Pending<Marker> {
+        self.call("read", &Params::room(room).with("seq", &seq))
+    }
+
+    /// With a server token, voids the signed tokens that a user has now.
+    fn revoke(&self, user: &str) -> Pending<Revocation> {
+        self.call("revoke", &Params::default().with("user", user))
+    }
+
+    /// With a server token, voids all signed tokens of the tenant, including the caller's.
+    fn revoke_all(&self) -> Pending<Revocation> {
+        self.call("revoke", &Params::default().with("all", &true))
+    }
+
+    /// The user that the token names.
+    fn whoami(&self) -> Pending<Identity> {
+        self.call("whoami", &Params::default())
+    }
+
+    /// The shard's state, as the edge knows it.
+    fn status(&self) -> Pending<Status> {
+        self.call("status", &Params::default())
+    }
+
+    /// Makes a round trip to the edge.
+    fn ping(&self) -> Pending<()> {
+        Empty::discard(self.call("ping", &Params::default()))
+    }
+}

@@ -1,0 +1,134 @@
+//! The task that runs a session: it feeds in frames, tokens and time, and carries out the outputs.
+//!
+//! Invariant: the outputs of a turn take effect only after its changes to the outbox are stored.
+
+use std::future::pending;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use tigerchat_core::client::Output;
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+use crate::edge::Edge;
+use crate::shared::Shared;
+use crate::socket::{Event, FRAMES_MAX, Socket};
+use crate::{Cause, Change, Failure, OutboxStore, State};
+
+/// How long the application may take to provide a token before it is asked again.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) type TokenFuture = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+pub(crate) type TokenSource = Box<dyn FnMut() -> TokenFuture + Send>;
+
+pub(crate) struct Driver {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) edges: Vec<Edge>,
+    pub(crate) tls: Arc<ClientConfig>,
+    pub(crate) tokens: TokenSource,
+    pub(crate) store: Option<Box<dyn OutboxStore>>,
+    pub(crate) socket: Option<Socket>,
+    pub(crate) token: Option<JoinHandle<Result<String, String>>>,
+}
+
+impl Drop for Driver {
+    /// Also runs after a panic or when the runtime stops, so that nothing waits forever.
+    fn drop(&mut self) {
+        self.token.iter().for_each(JoinHandle::abort);
+        self.store = None;
+        self.shared.abort(&Failure::Closed);
+    }
+}
+
+impl Driver {
+    pub(crate) async fn run(mut self) {
+        let (shared, mut events) = (self.shared.clone(), Vec::new());
+        let mut timer = pin!(sleep(Duration::ZERO));
+        loop {
+            let (outputs, deadline) = {
+                let (session, now) = (&mut shared.lock().session, shared.now());
+                for event in events.drain(..) {
+                    match event {
+                        Event::Opened => session.on_open(now),
+                        Event::Frame(text) => session.on_frame(now, text.as_bytes()),
+                        Event::Closed(cause) => session.on_close(now, cause),
+                    }
+                }
+                session.advance(now);
+                (std::iter::from_fn(|| session.poll()).collect::<Vec<_>>(), session.deadline())
+            };
+            let stored = self.save(&outputs).await;
+            if stored.is_err()
+                || outputs.iter().any(|output| matches!(output, Output::State(State::Closed(_))))
+            {
+                // A new client may open the store as soon as this one is seen to be closed.
+                self.store = None;
+                return match stored {
+                    Ok(()) => outputs.into_iter().for_each(|output| shared.report(output)),
+                    Err(what) => shared.abort(&Failure::Store(what)),
+                };
+            }
+            outputs.into_iter().for_each(|output| self.carry_out(output));
+            if let Some(at) = deadline.map(|at| shared.tokio_time(at)) {
+                timer.as_mut().reset(at);
+            }
+            tokio::select! {
+                // Frames come first: a reply that has arrived must not be taken for a timeout.
+                biased;
+                token = next_token(&mut self.token) => shared.lock().session.on_token(shared.now(), token),
+                () = next_events(&mut self.socket, &mut events) => {}
+                () = shared.wake.notified() => {}
+                () = &mut timer, if deadline.is_some() => {}
+            }
+        }
+    }
+
+    async fn save(&mut self, outputs: &[Output]) -> Result<(), String> {
+        if self.store.is_none() {
+            return Ok(());
+        }
+        let change = |output: &Output| match output {
+            Output::Save(write) => Some(Change::Save(write.clone())),
+            Output::Remove(ticket) => Some(Change::Remove(*ticket)),
+            _ => None,
+        };
+        let changes: Vec<Change> = outputs.iter().filter_map(change).collect();
+        let Some(mut store) = self.store.take_if(|_| !changes.is_empty()) else { return Ok(()) };
+        let applied = spawn_blocking(move || store.apply(&changes).map(|()| store)).await;
+        self.store = Some(applied.map_err(|panic| panic.to_string())?.map_err(|error| error.to_string())?);
+        Ok(())
+    }
+
+    fn carry_out(&mut self, output: Output) {
+        match output {
+            Output::NeedToken => {
+                let token = timeout(TOKEN_TIMEOUT, (self.tokens)());
+                let late = |_| Err(format!("the callback took more than {TOKEN_TIMEOUT:?}"));
+                self.token = Some(tokio::spawn(async move { token.await.unwrap_or_else(late) }));
+            }
+            Output::Dial(edge) => {
+                self.socket = Some(Socket::open(self.edges[edge].clone(), self.tls.clone()));
+            }
+            Output::HangUp => self.socket = None,
+            // If the connection has ended, its last event says so.
+            Output::Send(text) => drop(self.socket.as_ref().map(|socket| socket.frames.send(text))),
+            output => self.shared.report(output),
+        }
+    }
+}
+
+async fn next_token(task: &mut Option<JoinHandle<Result<String, String>>>) -> Result<String, String> {
+    let Some(running) = task else { return pending().await };
+    let token = running.await.unwrap_or_else(|_| Err("the callback panicked".into()));
+    *task = None;
+    token
+}
+
+async fn next_events(socket: &mut Option<Socket>, events: &mut Vec<Event>) {
+    let Some(socket) = socket else { return pending().await };
+    if socket.events.recv_many(events, FRAMES_MAX).await == 0 {
+        events.push(Event::Closed(Cause::Transport("the connection's task has ended".into())));
+    }
+}

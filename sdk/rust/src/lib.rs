@@ -1,0 +1,41 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+#[cfg(feature = "backend")]
+pub mod backend;
+mod builder;
+mod client;
+mod commands;
+mod driver;
+mod edge;
+mod error;
+mod params;
+mod pending;
+mod replies;
+mod shared;
+mod socket;
+mod store;
+mod subscription;
+
+pub use tigerchat_core::client::json::Hex;
+pub use tigerchat_core::client::{
+    Backoff, Cause, Connected, Discontinuity, Edited, Entry, EntryKind, Failure, Json, Limits, Membership,
+    Position, QueuedWrite, Reaction, Receipt, Role, ServerError, Start, State, SubscribeOptions, Ticket,
+    Update, is_keyed, verify_chain,
+};
+pub use tigerchat_core::errors::ErrorCode;
+pub use tigerchat_core::types::TenantId;
+
+pub use crate::builder::Builder;
+pub use crate::client::Client;
+pub use crate::commands::Commands;
+pub use crate::error::{Error, Result};
+pub use crate::params::{HistoryQuery, InboxQuery, ListQuery, Mute, PublishOptions, RoomSettings};
+pub use crate::pending::Pending;
+pub use crate::replies::{
+    DeletedRoom, DirectRoom, Identity, Inbox, InboxRoom, Marker, Member, Members, OpenedRoom, Page, Presence,
+    Revocation, RoomInfo, RoomKind, Status, Thread,
+};
+pub use crate::store::{Change, FileStore, MemoryStore, OutboxStore};
+pub use crate::subscription::Subscription;

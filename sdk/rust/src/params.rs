@@ -1,0 +1,225 @@
+//! The optional parameters of commands.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::ser::{Error as _, SerializeMap};
+use serde::{Serialize, Serializer};
+
+use crate::Json;
+
+/// The members of a command. A value that is not JSON fails the command when it is sent.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Params(BTreeMap<&'static str, Result<Json, String>>);
+
+impl Params {
+    pub(crate) fn room(room: &str) -> Self {
+        Self::default().in_room(room)
+    }
+
+    pub(crate) fn in_room(self, room: &str) -> Self {
+        self.with("room", room)
+    }
+
+    pub(crate) fn with(mut self, name: &'static str, value: &(impl Serialize + ?Sized)) -> Self {
+        self.0.insert(name, Json::of(value).map_err(|error| format!("`{name}`: {error}")));
+        self
+    }
+
+    fn linearizable(self) -> Self {
+        self.with("consistency", "linearizable")
+    }
+}
+
+impl Serialize for Params {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut map = to.serialize_map(Some(self.0.len()))?;
+        for (name, value) in &self.0 {
+            map.serialize_entry(name, value.as_ref().map_err(S::Error::custom)?)?;
+        }
+        map.end()
+    }
+}
+
+/// The options of [`Commands::publish_with`](crate::Commands::publish_with).
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct PublishOptions(pub(crate) Params);
+
+impl PublishOptions {
+    /// Replies to this message, in its thread.
+    pub fn parent(self, seq: u64) -> Self {
+        Self(self.0.with("parent", &seq))
+    }
+
+    /// Publishes only if this is the room's head.
+    pub fn expect_seq(self, head: u64) -> Self {
+        Self(self.0.with("expect_seq", &head))
+    }
+
+    /// Uses this UUIDv7 or ULID as the key. The client never replaces it.
+    pub fn key(self, key: &str) -> Self {
+        Self(self.0.with("key", key))
+    }
+
+    /// Uses any string as the key, such as an order number. A retry is recognized only while the server remembers
+    /// the key.
+    pub fn idempotency_key(self, key: &str) -> Self {
+        Self(self.0.with("idempotency_key", key))
+    }
+}
+
+/// A page of history. By default it has the newest 50 entries.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct HistoryQuery(pub(crate) Params);
+
+impl HistoryQuery {
+    /// This entry and newer ones.
+    pub fn from(self, seq: u64) -> Self {
+        Self(self.0.with("from", &seq))
+    }
+
+    /// The newest entries that are older than this one.
+    pub fn before(self, seq: u64) -> Self {
+        Self(self.0.with("before", &seq))
+    }
+
+    /// The entries on both sides of this one.
+    pub fn around(self, seq: u64) -> Self {
+        Self(self.0.with("around", &seq))
+    }
+
+    /// The first entries at or after this time, in Unix nanoseconds.
+    pub fn since_time(self, time: u64) -> Self {
+        Self(self.0.with("since_time", &time))
+    }
+
+    /// The entries before this time, in Unix nanoseconds.
+    pub fn until_time(self, time: u64) -> Self {
+        Self(self.0.with("until_time", &time))
+    }
+
+    /// At most this many, up to 200. A page may have fewer, even in the middle of a room.
+    pub fn limit(self, entries: u32) -> Self {
+        Self(self.0.with("limit", &entries))
+    }
+
+    /// The replies to this message. Positions are then their `thread_seq`.
+    pub fn thread(self, parent: u64) -> Self {
+        Self(self.0.with("thread", &parent))
+    }
+
+    /// Only messages, each with its latest body and its reactions.
+    pub fn current(self) -> Self {
+        Self(self.0.with("current", &true))
+    }
+
+    /// Sees everything that anyone has seen, not only this client. It costs a round trip among replicas.
+    pub fn linearizable(self) -> Self {
+        Self(self.0.linearizable())
+    }
+}
+
+/// A page of users, in the order of their names.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct ListQuery(pub(crate) Params);
+
+impl ListQuery {
+    /// Continues after this name.
+    pub fn after(self, user: &str) -> Self {
+        Self(self.0.with("after", user))
+    }
+
+    /// At most this many.
+    pub fn limit(self, users: u32) -> Self {
+        Self(self.0.with("limit", &users))
+    }
+
+    /// See [`HistoryQuery::linearizable`].
+    pub fn linearizable(self) -> Self {
+        Self(self.0.linearizable())
+    }
+}
+
+/// A page of the user's rooms, the most recently active first.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct InboxQuery(pub(crate) Params);
+
+impl InboxQuery {
+    /// Continues from the [`Inbox::before`](crate::Inbox::before) of the previous page.
+    pub fn before(self, time: u64) -> Self {
+        Self(self.0.with("before", &time))
+    }
+
+    /// At most this many, up to 100. The default is 20.
+    pub fn limit(self, rooms: u32) -> Self {
+        Self(self.0.with("limit", &rooms))
+    }
+
+    /// See [`HistoryQuery::linearizable`].
+    pub fn linearizable(self) -> Self {
+        Self(self.0.linearizable())
+    }
+}
+
+/// The settings of a room. Those that are not given keep their value.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct RoomSettings(pub(crate) Params);
+
+impl RoomSettings {
+    /// Any text of up to 256 bytes.
+    pub fn title(self, title: &str) -> Self {
+        Self(self.0.with("title", title))
+    }
+
+    /// Any JSON of up to 1 KiB. Null, such as `&()`, removes it.
+    pub fn meta(self, meta: &(impl Serialize + ?Sized)) -> Self {
+        Self(self.0.with("meta", meta))
+    }
+
+    /// The seconds between two messages of one user, or 0.
+    pub fn slow_mode(self, seconds: u32) -> Self {
+        Self(self.0.with("slow_mode", &seconds))
+    }
+
+    /// Keeps at most this many bytes of bodies, or all with 0.
+    pub fn retain_bytes(self, bytes: u64) -> Self {
+        Self(self.0.with("retain_bytes", &bytes))
+    }
+
+    /// Removes an entry once every member has read it.
+    pub fn retain_until_read(self, is_on: bool) -> Self {
+        Self(self.0.with("retain_until_read", &is_on))
+    }
+
+    /// Forbids edits, erasure, retention and deletion. It cannot be turned off.
+    pub fn immutable(self) -> Self {
+        Self(self.0.with("immutable", &true))
+    }
+}
+
+/// Whether a user may only read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mute {
+    /// Ends a mute.
+    Off,
+    /// For this long, rounded up to seconds.
+    For(Duration),
+    /// Until it is turned off.
+    On,
+}
+
+impl Serialize for Mute {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::For(time) => {
+                to.serialize_u64(time.as_secs().saturating_add((time.subsec_nanos() > 0).into()))
+            }
+            _ => to.serialize_bool(*self == Self::On),
+        }
+    }
+}
