@@ -23,7 +23,7 @@ pub struct ServerError {
     #[serde(deserialize_with = "json::number")]
     pub retry_after_ms: u64,
     /// The position that the error refers to.
-    #[serde(alias = "first", deserialize_with = "json::optional_number")]
+    #[serde(deserialize_with = "json::optional_number")]
     pub seq: Option<u64>,
     /// The member of the command that is at fault.
     pub member: Option<String>,
@@ -36,11 +36,6 @@ impl ServerError {
     #[must_use]
     pub fn kind(&self) -> Option<ErrorCode> {
         ErrorCode::from_code(self.code)
-    }
-
-    /// Adds the registry's texts to an error that came without them.
-    pub(super) fn explained(self) -> Self {
-        self.kind().map(Self::from).map_or(self.clone(), |known| Self { seq: self.seq, ..known })
     }
 
     /// Whether a command that got this error may have been executed anyway (H47).

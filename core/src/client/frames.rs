@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 use super::entry::Entry;
 use super::failure::ServerError;
 use super::json::{self, Json, Text};
+use crate::errors::ErrorCode;
 
 /// The result of a command, or its error.
 pub(super) type Reply<'a> = Result<&'a RawValue, ServerError>;
@@ -65,7 +66,7 @@ pub(super) struct Push<'a> {
     pub(super) room: Option<Text<'a>>,
     pub(super) event: Option<Entry>,
     pub(super) live: Option<Live>,
-    pub(super) resync: Option<ServerError>,
+    pub(super) resync: Option<Resync>,
     pub(super) presence: Option<PresenceChange>,
     pub(super) presence_count: Option<PresenceCount>,
     pub(super) signal: Option<Signal>,
@@ -78,6 +79,22 @@ pub(super) struct Push<'a> {
 pub(super) struct Live {
     #[serde(deserialize_with = "json::number")]
     pub(super) seq: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Resync {
+    code: u32,
+    #[serde(default)]
+    name: String,
+    #[serde(default, deserialize_with = "json::optional_number")]
+    first: Option<u64>,
+}
+
+impl From<Resync> for ServerError {
+    fn from(Resync { code, name, first }: Resync) -> Self {
+        let known = ErrorCode::from_code(code).map(Self::from);
+        Self { seq: first, ..known.unwrap_or(Self { code, name, ..Self::default() }) }
+    }
 }
 
 #[derive(Deserialize)]
@@ -163,25 +180,49 @@ pub(super) struct Subscribed {
 
 /// Where a write was stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Written")]
 #[non_exhaustive]
 pub struct Receipt {
     /// The position of its entry. If the write changed nothing, or created the room, it is the room's head.
-    #[serde(alias = "head", deserialize_with = "json::number")]
     pub seq: u64,
-    #[serde(deserialize_with = "json::number")]
     pub epoch: u64,
-    #[serde(deserialize_with = "json::number")]
     pub op: u64,
     pub shard: u32,
     /// Unix nanoseconds. `room_create` does not report it.
-    #[serde(default, deserialize_with = "json::optional_number")]
     pub time: Option<u64>,
     /// The entry's chain value. `room_create` does not report it.
-    #[serde(default, deserialize_with = "json::optional_hex")]
     pub chain: Option<[u8; 32]>,
     /// An earlier attempt had stored it, or it changed nothing.
-    #[serde(default)]
     pub duplicate: bool,
+}
+
+/// The result of any write. That of `room_create` has `head` in place of `seq`.
+#[derive(Deserialize)]
+struct Written {
+    #[serde(default, deserialize_with = "json::optional_number")]
+    seq: Option<u64>,
+    #[serde(default, deserialize_with = "json::optional_number")]
+    head: Option<u64>,
+    #[serde(deserialize_with = "json::number")]
+    epoch: u64,
+    #[serde(deserialize_with = "json::number")]
+    op: u64,
+    shard: u32,
+    #[serde(default, deserialize_with = "json::optional_number")]
+    time: Option<u64>,
+    #[serde(default, deserialize_with = "json::optional_hex")]
+    chain: Option<[u8; 32]>,
+    #[serde(default)]
+    duplicate: bool,
+}
+
+impl TryFrom<Written> for Receipt {
+    type Error = &'static str;
+
+    fn try_from(written: Written) -> Result<Self, Self::Error> {
+        let Written { seq, head, epoch, op, shard, time, chain, duplicate } = written;
+        Ok(Self { seq: seq.or(head).ok_or("missing field `seq`")?, epoch, op, shard, time, chain, duplicate })
+    }
 }
 
 /// A user's rights in a room.

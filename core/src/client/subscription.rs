@@ -146,7 +146,7 @@ impl Room {
             should_list = is_continuous;
         } else if let Some(error) = push.resync {
             self.remote = Remote::Absent;
-            return self.on_error(cx, error.explained());
+            return self.on_error(cx, error.into());
         } else if let Some(frames::PresenceChange { user, present }) = push.presence {
             cursor.roster.iter_mut().for_each(|roster| roster.on_change(&user, present));
             cursor.report(cx, Update::Presence { user, present });

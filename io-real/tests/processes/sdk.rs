@@ -77,9 +77,7 @@ fn a_subscriber_that_falls_behind_gets_everything_and_then_presence_signals_and_
     block_on(async {
         let ada = connect(&dev, "ada").await?;
         ada.room_create("team", RoomKind::Open, &[], RoomSettings::default()).await?;
-        let mut options = SubscribeOptions::from(Start::Now);
-        options.list_presence = true;
-        let mut room = ada.subscribe("team", options).await?;
+        let mut room = ada.subscribe("team", Start::Now).await?;
         (0..30).for_each(|number| drop(ada.publish("team", &number)));
         ada.flush().await?;
         for number in 0..30 {
@@ -88,7 +86,9 @@ fn a_subscriber_that_falls_behind_gets_everything_and_then_presence_signals_and_
             assert_eq!(body.parse::<u32>()?, number);
         }
 
-        drop(room);
+        let ada = Client::connect(&format!("ws://{}", dev.web), "demo:ada").await?;
+        let mut options = SubscribeOptions::from(Start::Now);
+        options.list_presence = true;
         let mut room = ada.subscribe("team", options).await?;
         find(&mut room, |it| matches!(it, Update::Present(_)).then_some(())).await?;
         ada.signal("team", "typing").await?;

@@ -102,9 +102,26 @@ impl Shared {
         self.origin + at.since(Instant(0))
     }
 
-    /// Passes an output to whoever waits for it. An application may have stopped waiting, so sends may fail.
+    /// Passes an output to whoever waits for it.
+    ///
+    /// An application may call the client while it borrows a watched value, so those change without the lock.
     pub(crate) fn report(&self, output: Output) {
-        let inner = &mut *self.lock();
+        match output {
+            Output::Inbox(room, Some(state)) => self.inbox.send_modify(|rooms| _ = rooms.insert(room, state)),
+            Output::Inbox(room, None) => self.inbox.send_modify(|rooms| _ = rooms.remove(&room)),
+            Output::State(state) => {
+                if matches!(state, State::Connected(_)) {
+                    // Changes were missed meanwhile, and the edge pushes every unread room again.
+                    self.inbox.send_if_modified(|rooms| !std::mem::take(rooms).is_empty());
+                }
+                self.state.send_replace(state);
+            }
+            output => self.resolve(&mut self.lock(), output),
+        }
+    }
+
+    /// An application may have stopped waiting, so sends may fail.
+    fn resolve(&self, inner: &mut Inner, output: Output) {
         match output {
             Output::Save(write) => {
                 let stored = inner.writes.get_mut(&write.ticket).and_then(|(stored, _)| stored.take());
@@ -127,23 +144,13 @@ impl Shared {
                     self.wake.notify_one();
                 }
             }
-            Output::Inbox(room, Some(state)) => self.inbox.send_modify(|rooms| _ = rooms.insert(room, state)),
-            Output::Inbox(room, None) => self.inbox.send_modify(|rooms| _ = rooms.remove(&room)),
-            Output::State(state) => {
-                if matches!(state, State::Connected(_)) {
-                    // Changes were missed meanwhile, and the edge pushes every unread room again.
-                    self.inbox.send_if_modified(|rooms| !std::mem::take(rooms).is_empty());
-                }
-                self.state.send_replace(state);
-            }
             _ => {}
         }
     }
 
     /// Ends the client and everything that waits for it, unless it has ended before.
     pub(crate) fn abort(&self, failure: &Failure) {
-        let inner = &mut *self.lock();
-        inner.session.close();
+        self.lock().session.close();
         self.state.send_if_modified(|state| {
             let is_open = !matches!(state, State::Closed(_));
             if is_open {
@@ -151,6 +158,7 @@ impl Shared {
             }
             is_open
         });
+        let inner = &mut *self.lock();
         for (_, outcome) in std::mem::take(&mut inner.writes).into_values() {
             let _ = outcome.send(Err(failure.clone()));
         }

@@ -4,9 +4,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use tigerchat_client::{
-    Client, Commands, Error, ErrorCode, Failure, HistoryQuery, InboxQuery, Json, ListQuery, Pending,
-    Position, Receipt, Role, RoomKind, RoomSettings, Start, State, Subscription, Update, is_keyed,
+    Client, Commands, Discontinuity, Error, ErrorCode, Failure, HistoryQuery, InboxQuery, Json, ListQuery,
+    Pending, Position, Receipt, Role, RoomKind, RoomSettings, Start, State, Subscription, Update, is_keyed,
 };
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -54,14 +55,16 @@ type Outcome = (u64, Result<(Json, Option<(String, u64)>), Error>);
 pub(super) struct Conversation<'a> {
     client: &'a Client,
     screen: &'a Screen,
+    /// Limits the time that is left after a person has quit.
+    quit: &'a Notify,
     room: Room,
     unanswered: JoinSet<Outcome>,
     has_failed: bool,
 }
 
 impl<'a> Conversation<'a> {
-    pub(super) fn new(client: &'a Client, screen: &'a Screen) -> Self {
-        Self { client, screen, room: Room::default(), unanswered: JoinSet::new(), has_failed: false }
+    pub(super) fn new(client: &'a Client, screen: &'a Screen, quit: &'a Notify) -> Self {
+        Self { client, screen, quit, room: Room::default(), unanswered: JoinSet::new(), has_failed: false }
     }
 
     pub(super) async fn run(&mut self, args: &Chat, mut lines: Lines) -> Result<ExitCode, ChatError> {
@@ -72,7 +75,8 @@ impl<'a> Conversation<'a> {
         self.enter(&args.room, args.since.map_or(Start::Last(args.last), after)).await?;
         let (mut marker, mut number, mut has_input) = (interval(MARKER_INTERVAL), 0, true);
         marker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while has_input || args.follow || !self.is_settled() {
+        let follows = args.follow && !self.screen.is_interactive();
+        while has_input || follows || !self.is_settled() {
             let is_ready = self.unanswered.len() < UNANSWERED_MAX
                 && (self.room.is_live || self.room.subscription.is_none());
             tokio::select! {
@@ -84,7 +88,6 @@ impl<'a> Conversation<'a> {
                         Some(Ok(line)) if line.trim().is_empty() => {}
                         Some(Ok(line)) => match self.on_line(number, &line).await {
                             Ok(true) => {}
-                            Ok(false) if self.screen.is_interactive() => break,
                             Ok(false) => has_input = false,
                             Err(error) => self.fail(number, &error),
                         },
@@ -104,7 +107,8 @@ impl<'a> Conversation<'a> {
 
     /// Whether every line is answered, and the output has reached the last of its messages.
     fn is_settled(&self) -> bool {
-        self.unanswered.is_empty() && self.room.is_live && self.room.last() >= self.room.written
+        let Room { subscription, is_live, written, .. } = &self.room;
+        self.unanswered.is_empty() && (subscription.is_none() || (*is_live && self.room.last() >= *written))
     }
 
     fn fail(&mut self, line: u64, error: &RequestError) {
@@ -140,7 +144,7 @@ impl<'a> Conversation<'a> {
         if let Some(last) = last {
             room.shown = Some((room.shown.map_or(last + 1, |(first, _)| first), last));
         }
-        if matches!(update, Update::Discontinuity(_)) {
+        if update == Update::Discontinuity(Discontinuity::Restored) {
             (room.shown, room.written, room.marked) = (None, 0, 0);
         }
         room.is_live |= update == Update::Live;
@@ -212,7 +216,12 @@ impl<'a> Conversation<'a> {
             Request::Help => {
                 COMMANDS.iter().for_each(|(form, what)| self.screen.notice(&format!("{form:24}{what}")));
             }
-            Request::Quit => return Ok(false),
+            Request::Quit => {
+                if self.screen.is_interactive() {
+                    self.quit.notify_one();
+                }
+                return Ok(false);
+            }
         }
         Ok(true)
     }

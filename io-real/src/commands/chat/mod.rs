@@ -28,7 +28,7 @@ use crate::net::endpoint;
 const TOKEN_VARIABLE: &str = "TIGERCHAT_TOKEN";
 /// How long the first connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long unsent messages may take after the user has quit.
+/// How long the lines that were typed may still take after the user has quit.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
@@ -46,7 +46,7 @@ enum ChatError {
     Io(#[from] io::Error),
     #[error("{}", text::one_line(&.0.to_string()))]
     Client(#[from] tigerchat_client::Error),
-    #[error("{0} of the messages are not confirmed; with --outbox, the next run sends them")]
+    #[error("unconfirmed messages: {0}; they are kept for the next run only if this one had --outbox")]
     Unsent(usize),
 }
 
@@ -66,15 +66,14 @@ async fn chat(args: &Chat) -> Result<ExitCode, ChatError> {
     let raw_mode = is_interactive.then(RawMode::enter).transpose()?;
     let editor = is_interactive.then(Editor::default).map(Arc::new);
     let (screen, quit) = (Screen::new(args.json, editor.clone()), Arc::new(Notify::new()));
-    let mut conversation = Conversation::new(&client, &screen);
+    let mut conversation = Conversation::new(&client, &screen, &quit);
     let result = tokio::select! {
         result = conversation.run(args, input::start(editor.clone(), quit.clone())) => result,
-        () = quit.notified() => Ok(ExitCode::SUCCESS),
+        () = async { quit.notified().await; tokio::time::sleep(QUIT_TIMEOUT).await } => Ok(ExitCode::SUCCESS),
         () = show_states(&client, &screen) => Ok(ExitCode::FAILURE),
     };
     editor.iter().for_each(|editor| editor.hide());
     drop(raw_mode);
-    let _ = tokio::time::timeout(QUIT_TIMEOUT, client.flush()).await;
     let unsent = client.pending_writes();
     client.close().await;
     match (result, unsent) {
