@@ -254,7 +254,7 @@ impl Connection {
         if *self.user.get_or_insert_with(|| user.clone()) != user {
             return Err(End::Stop(Failure::UserChanged));
         }
-        (cx.limits, cx.edge_clock) = (limits, (cx.now, server_time));
+        (cx.limits, cx.edge_clock, cx.edge_lead_ms) = (limits, (cx.now, server_time), 0);
         self.note_expiry(cx, expires_at);
         self.token.iter_mut().for_each(|token| token.was_accepted = true);
         (self.phase, self.expired_tokens, self.shard_errors) = (Phase::Ready(cx.now), 0, 0);

@@ -17,6 +17,8 @@ use crate::wire::chat::Key;
 
 /// The random wait that is added to the server's `retry_after_ms`.
 const RETRY_JITTER: Backoff = Backoff { first: Duration::from_millis(10), max: Duration::from_secs(2) };
+/// The lead of an edge's clock that is put down to the delay of a reply, in milliseconds.
+const LEAD_TOLERANCE_MS: u64 = 1000;
 /// The bytes of a frame that are not its method or parameters, rounded up: the id, a key and punctuation.
 const ENVELOPE: usize = 72;
 
@@ -43,6 +45,8 @@ pub(super) struct Context {
     pub(super) floors: BTreeMap<u32, u64>,
     /// When the edge reported its time, and that time in Unix milliseconds.
     pub(super) edge_clock: (Instant, u64),
+    /// How far the edge's clock has turned out to be ahead of the shard's, in milliseconds.
+    pub(super) edge_lead_ms: u64,
     /// The latest commit time seen, in Unix milliseconds.
     pub(super) commit_ms: u64,
     next_id: u64,
@@ -59,6 +63,7 @@ impl Context {
             limits: Limits::default(),
             floors: BTreeMap::new(),
             edge_clock: (now, 0),
+            edge_lead_ms: 0,
             commit_ms: 0,
             next_id: 1,
             random: ChaCha20Rng::from_seed(seed),
@@ -96,6 +101,13 @@ impl Context {
         self.commit_ms = self.commit_ms.max(unix_ns / 1_000_000);
     }
 
+    /// Compares the edge's clock with the time of a write that was just committed. A shard with a full key table
+    /// delays a key until its time has come, so every write would otherwise wait as long as the edge is ahead.
+    pub(super) fn saw_own_commit(&mut self, unix_ns: u64) {
+        self.edge_lead_ms =
+            self.edge_ms().saturating_sub(unix_ns / 1_000_000).saturating_sub(LEAD_TOLERANCE_MS);
+    }
+
     /// The edge's time in Unix milliseconds.
     pub(super) fn edge_ms(&self) -> u64 {
         let (at, unix_ms) = self.edge_clock;
@@ -107,7 +119,7 @@ impl Context {
         let mut random = [0; 10];
         self.random.fill_bytes(&mut random);
         (random[0], random[2]) = (0x70 | random[0] & 0x0f, 0x80 | random[2] & 0x3f);
-        Key::new(self.edge_ms().max(self.commit_ms), random)
+        Key::new(self.edge_ms().saturating_sub(self.edge_lead_ms).max(self.commit_ms), random)
     }
 
     /// A random number from zero to `most`.

@@ -93,6 +93,7 @@ impl Item {
             return Some(Err(Failure::of(error, false)));
         }
         (self.write.key, self.search, self.is_in_doubt) = (None, None, false);
+        cx.edge_lead_ms = 0;
         self.retry(cx, &error)
     }
 
@@ -235,8 +236,11 @@ impl Outbox {
 }
 
 fn finish(cx: &mut Context, ticket: Ticket, outcome: Result<Receipt, Failure>) {
-    if let Ok(Receipt { time: Some(time), .. }) = outcome {
+    if let Ok(Receipt { time: Some(time), duplicate, .. }) = outcome {
         cx.saw_commit(time);
+        if !duplicate {
+            cx.saw_own_commit(time);
+        }
     }
     cx.emit(Output::Remove(ticket));
     cx.emit(Output::Written(ticket, outcome));
