@@ -20,6 +20,11 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - run: rustup component add clippy
       - run: .ci/nightly
       - name: Keep the report and the traces of failed seeds
         if: always()

@@ -100,6 +100,7 @@ def test_other_methods(cluster, client, user):
     assert client.call("room_info", room=room)["title"] == "Renamed"
     assert [member["user"] for member in client.call("members", room=room)["members"]] == [user]
     assert [item["room"] for item in client.call("rooms")["rooms"]] == [room]
+    assert len(client.call("receipt", room=room, seq=seq)["signatures"]) == 2
     assert int(client.call("read", room=room)["unread"]) == 0
     assert client.call("direct_open", users=["bob"])["room"].startswith("@")
     assert client.call("whoami")["user"] == user

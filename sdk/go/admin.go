@@ -19,7 +19,7 @@ const (
 	adminTimeout = 30 * time.Second
 )
 
-var readMethods = map[string]bool{"history": true, "presence": true, "room_info": true, "members": true, "rooms": true}
+var readMethods = map[string]bool{"history": true, "presence": true, "room_info": true, "members": true, "rooms": true, "receipt": true}
 
 // AdminConfig configures an [Admin].
 type AdminConfig struct {

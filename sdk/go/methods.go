@@ -35,6 +35,16 @@ func (a API) DeleteRoom(ctx context.Context, room string) (Room, error) {
 	return invoke[Room](ctx, a, "room_delete", object{"room": room})
 }
 
+// SignedReceipt returns a statement of an entry's chain value that a majority of the replicas has signed. With seq 0
+// it is for the newest entry.
+func (a API) SignedReceipt(ctx context.Context, room string, seq uint64) (SignedReceipt, error) {
+	params := object{"room": room}
+	if seq > 0 {
+		params["seq"] = seq
+	}
+	return invoke[SignedReceipt](ctx, a, "receipt", params)
+}
+
 // RoomInfo returns a room's settings, and the caller's state in it.
 func (a API) RoomInfo(ctx context.Context, room string) (RoomInfo, error) {
 	return invoke[RoomInfo](ctx, a, "room_info", object{"room": room})

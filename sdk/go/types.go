@@ -168,6 +168,22 @@ type Standing struct {
 	Read uint64 `json:"read,string"`
 }
 
+// SignedReceipt proves an entry's chain value. Save it as JSON, and check it with `tigerchat verify`.
+type SignedReceipt struct {
+	Cluster    string `json:"cluster"`
+	Shard      uint32 `json:"shard"`
+	Tenant     uint32 `json:"tenant"`
+	Room       string `json:"room"`
+	Epoch      uint64 `json:"epoch,string"`
+	Seq        uint64 `json:"seq,string"`
+	Chain      string `json:"chain"`
+	Signatures []struct {
+		Replica   uint16 `json:"replica"`
+		Key       string `json:"key"`
+		Signature string `json:"signature"`
+	} `json:"signatures"`
+}
+
 // RoomInfo has a room's settings, and the caller's state in it.
 type RoomInfo struct {
 	Commit

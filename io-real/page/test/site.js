@@ -30,7 +30,7 @@ export async function startSite() {
   await once(proxy.listen(0, "127.0.0.1"), "listening");
 
   return {
-    url: `http://127.0.0.1:${proxy.address().port}/`,
+    url: "http://127.0.0.1:" + proxy.address().port + "/",
     async rpc(user, method, params) {
       const body = JSON.stringify({ id: 1, [method]: params });
       const reply = await (await fetch(`${server.url}v1/rpc`, { method: "POST", headers: { Authorization: `Bearer demo:${user}` }, body })).json();

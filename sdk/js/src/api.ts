@@ -66,6 +66,11 @@ export abstract class Api {
     return this.call("room_delete", { room });
   }
 
+  /** A statement of an entry's chain value, by default the newest, that a majority of the replicas has signed. */
+  signedReceipt(room: string, seq?: U64Like): Promise<Result<"receipt">> {
+    return this.call("receipt", seq === undefined ? { room } : { room, seq });
+  }
+
   roomInfo(room: string, options?: ReadOptions): Promise<Result<"room_info">> {
     return this.call("room_info", { ...options, room });
   }

@@ -122,6 +122,18 @@ export interface NewRoom extends RoomSettings {
   members?: (string | { user: string; role?: Role })[];
 }
 
+/** Save it as JSON, and check it with `tigerchat verify`. */
+export interface SignedReceipt {
+  cluster: string;
+  shard: number;
+  tenant: number;
+  room: string;
+  epoch: U64;
+  seq: U64;
+  chain: string;
+  signatures: { replica: number; key: string; signature: string }[];
+}
+
 export interface RoomInfo extends Op {
   kind: RoomKind;
   title: string;
@@ -211,6 +223,7 @@ export interface Methods {
   room_create: [Keyed & NewRoom, Opened & InRoom];
   room_update: [Keyed & RoomSettings, Committed];
   room_delete: [InRoom, Op & InRoom & { epoch: U64 }];
+  receipt: [InRoom & ReadOptions & { seq?: U64Like }, SignedReceipt];
   room_info: [InRoom & ReadOptions, RoomInfo];
   direct_open: [{ users: string[] }, Opened & InRoom];
   member_set: [Keyed & MemberChange & { user: string }, Committed];

@@ -55,7 +55,9 @@ def one_round(nodes, token, kind, send_window):
     """The median latency in ms, messages per second, and the servers' CPU microseconds for each."""
     edge = nodes.the_one("replica_is_primary")
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(contextlib.closing(kind(edge, token))) for _ in range(WINDOW if kind is Rest else 1)]
+        clients = [
+            stack.enter_context(contextlib.closing(kind(edge, token))) for _ in range(WINDOW if kind is Rest else 1)
+        ]
         latencies, end = [], time.monotonic() + SECONDS
         while (began := time.monotonic()) < end:
             clients[0].publish("r", BODY, str(time.time_ns()))
@@ -69,8 +71,18 @@ def one_round(nodes, token, kind, send_window):
 
 
 def main():
-    kinds = {Json: pipelined, Binary: pipelined, Rest: over_connections, Batch: in_a_batch, Grpc: as_calls, Quic: as_streams}
-    with tempfile.TemporaryDirectory() as folder, Cluster(Path(folder), {"http.http3": "true", **NO_RATE_LIMITS}) as nodes:
+    kinds = {
+        Json: pipelined,
+        Binary: pipelined,
+        Rest: over_connections,
+        Batch: in_a_batch,
+        Grpc: as_calls,
+        Quic: as_streams,
+    }
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Cluster(Path(folder), {"http.http3": "true", **NO_RATE_LIMITS}) as nodes,
+    ):
         token = nodes.nodes[0].mint("ada")
         Rest(nodes.nodes[0], token)("PUT", "/rooms/r")
         rounds = [{kind: one_round(nodes, token, kind, send) for kind, send in kinds.items()} for _ in range(ROUNDS)]

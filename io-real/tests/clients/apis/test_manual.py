@@ -30,7 +30,9 @@ def run(command, folder, **variables):
 
 
 def shell(scripts, folder):
-    return run(["bash", "-e", "-c", 'curl() { command curl --fail --silent --show-error "$@"; }\n' + "".join(scripts)], folder)
+    return run(
+        ["bash", "-e", "-c", 'curl() { command curl --fail --silent --show-error "$@"; }\n' + "".join(scripts)], folder
+    )
 
 
 @pytest.mark.parametrize(

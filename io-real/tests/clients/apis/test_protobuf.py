@@ -21,7 +21,9 @@ def test_the_generated_files_are_current():
     source = (ROOT / "proto/tigerchat.proto").read_text().replace("//", " ").split()
     assert set(comments.split()) <= set(source)
     ours.ClearField("source_code_info")
-    for field in (field for message in ours.message_type for inner in [message, *message.nested_type] for field in inner.field):
+    for field in (
+        field for message in ours.message_type for inner in [message, *message.nested_type] for field in inner.field
+    ):
         field.ClearField("json_name")
     for method in (*ours.service[0].method, *theirs.service[0].method):
         method.ClearField("options")
@@ -55,7 +57,9 @@ def test_every_method_and_push_has_the_fields_of_its_json(dev):
     node = dev()
     ada, bob, reference = Binary(node, "demo:ada"), Binary(node, "demo:bob"), Json(node, "demo:ada")
     room, members = {"room": "team"}, [{"user": "bob"}, {"user": "cy", "role": "reader"}]
-    assert ada.call("room_create", **room, title="Tëam", meta='{"a": 1}', members=members, retain_bytes=1 << 40).head == 1
+    assert (
+        ada.call("room_create", **room, title="Tëam", meta='{"a": 1}', members=members, retain_bytes=1 << 40).head == 1
+    )
     assert bob.call("subscribe", **room, last=5).next == 1
     assert bob.push("live").seq == 1
     assert (bob.push("presence").user, ada.call("subscribe", **room).head) == ("bob", 1)
@@ -102,7 +106,12 @@ def test_every_method_and_push_has_the_fields_of_its_json(dev):
 def test_a_bad_binary_message_is_refused_and_the_connection_stays(dev):
     client = Binary(dev(), "demo:ada")
     not_json = pb.Command(id=7, publish={"room": "general", "body": "hi"}).SerializeToString()
-    for message, member in [(b"\xff\xff", ""), ('{"id":1,"ping":{}}', ""), (b"\xfb\x01" * 30_000, ""), (not_json, "body")]:
+    for message, member in [
+        (b"\xff\xff", ""),
+        ('{"id":1,"ping":{}}', ""),
+        (b"\xfb\x01" * 30_000, ""),
+        (not_json, "body"),
+    ]:
         client.socket.send(message)
         with pytest.raises(Refused) as refusal:
             client.receive()

@@ -54,7 +54,12 @@ def test_a_majority_signs_what_an_export_holds_and_any_change_is_noticed(cluster
         (receipt | {"seq": "2"}, config, 1, "found 0"),
         (receipt | {"chain": sent[0]["chain"]}, config, 1, "found 0"),
         (receipt | {"signatures": [first, first]}, config, 1, "found 1"),
-        (receipt | {"signatures": [first]}, ("--replica-keys", f"{first['key']},{first['key']},{second['key']}"), 1, "found 1"),
+        (
+            receipt | {"signatures": [first]},
+            ("--replica-keys", f"{first['key']},{first['key']},{second['key']}"),
+            1,
+            "found 1",
+        ),
         (receipt | {"room": "\x1b[2J"}, config, 1, "wrong form"),
         (receipt, (*config, "--export", "other"), 1, "another cluster, room or epoch"),
         (receipt, (*config, "--export", "edited"), 1, "the export: line"),

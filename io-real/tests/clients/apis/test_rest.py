@@ -75,8 +75,13 @@ def test_links_lead_through_every_item_once(dev):
     assert [it["user"] for page in pages(ada, "/rooms/r0/members", "?limit=1") for it in page["members"]] == names
     inbox = [it["room"] for page in pages(ada, "/inbox", "?limit=2") for it in page["rooms"]]
     assert inbox == ["r0", "r4", "r3", "r2", "r1"]
-    for query, expected in [("?limit=4", [[7, 8, 9, 10], [3, 4, 5, 6], [1, 2]]), ("?from=5&limit=4", [[5, 6, 7, 8], [9, 10]])]:
-        assert [[int(it["seq"]) for it in page["messages"]] for page in pages(ada, "/rooms/r0/messages", query)] == expected
+    for query, expected in [
+        ("?limit=4", [[7, 8, 9, 10], [3, 4, 5, 6], [1, 2]]),
+        ("?from=5&limit=4", [[5, 6, 7, 8], [9, 10]]),
+    ]:
+        assert [
+            [int(it["seq"]) for it in page["messages"]] for page in pages(ada, "/rooms/r0/messages", query)
+        ] == expected
     present = [Json(node, f"demo:{name}") for name in names]
     for client in present:
         client.call("subscribe", room="r0")
@@ -87,7 +92,9 @@ def test_links_lead_through_every_item_once(dev):
 def test_a_repeated_batch_adds_only_what_failed(dev):
     node = dev()
     backend = Rest(node, "demo-server:backend")
-    messages = [{"room": "general", "as": "ada", "body": number} for number in range(499)] + [{"room": "late", "body": 0}]
+    messages = [{"room": "general", "as": "ada", "body": number} for number in range(499)] + [
+        {"room": "late", "body": 0}
+    ]
     first = backend("POST", "/messages", {"messages": messages}, Idempotency_Key="import")
     assert (first["failed"], [it["status"] for it in first["results"]]) == (1, [201] * 499 + [404])
     assert [int(it["result"]["seq"]) for it in first["results"][:-1]] == list(range(1, 500))
@@ -139,7 +146,12 @@ def test_a_stream_resumes_from_its_first_id_and_ends_with_its_access(serve):
     assert list(events) == []
 
     seq, epoch, cluster = position.split("-")
-    for wrong, code in [(f"{seq}-9{epoch}-{cluster}", 14002), (f"{seq}-{epoch}-ff", 14008), ("99", 14003), ("x", 10012)]:
+    for wrong, code in [
+        (f"{seq}-9{epoch}-{cluster}", 14002),
+        (f"{seq}-{epoch}-ff", 14008),
+        ("99", 14003),
+        ("x", 10012),
+    ]:
         with pytest.raises(Refused) as refusal:
             Rest(node, node.tokens["ada"]).events(path, **{"Last-Event-ID": wrong})
         assert refusal.value.code == code

@@ -22,7 +22,10 @@ def test_every_event_arrives_although_the_receiver_stops_and_the_sender_dies(clu
 
     def publish(count):
         batch, key = {"messages": [{"room": room, "body": "x" * 500} for room in rooms] * count}, new_secret()
-        wait_until("it is committed", lambda: ada.request("POST", "/messages", batch, Idempotency_Key=key)[2].get("failed") == 0)
+        wait_until(
+            "it is committed",
+            lambda: ada.request("POST", "/messages", batch, Idempotency_Key=key)[2].get("failed") == 0,
+        )
 
     for at, room in enumerate(rooms):
         # The shard knows the time of the last message only in rooms with members.
@@ -99,7 +102,9 @@ def test_a_failing_or_hanging_room_delays_neither_commits_nor_other_rooms(serve,
     assert sequences(hooks.wait_for("works", 3)) == [1, 2, 3]
 
     def attempts():
-        return [(name, event["data"]["event"]["seq"]) for name, event in hooks.attempts if event["data"]["room"] == "fails"]
+        return [
+            (name, event["data"]["event"]["seq"]) for name, event in hooks.attempts if event["data"]["room"] == "fails"
+        ]
 
     wait_until("it has tried again", lambda: len(attempts()) >= 3)
     assert {seq for _, seq in attempts()} == {"1"} and len(set(attempts())) == 1

@@ -182,7 +182,12 @@ class Binary(Json):
 
 class Grpc:
     def __init__(self, node, token, options=()):
-        options = [("grpc.enable_http_proxy", 0), ("grpc.enable_retries", 0), ("grpc.use_local_subchannel_pool", 1), *options]
+        options = [
+            ("grpc.enable_http_proxy", 0),
+            ("grpc.enable_retries", 0),
+            ("grpc.use_local_subchannel_pool", 1),
+            *options,
+        ]
         self.channel = grpc.insecure_channel(f"127.0.0.1:{node.port}", options)
         self.chat, self.metadata = services.ChatStub(self.channel), [("authorization", f"Bearer {token}")]
 

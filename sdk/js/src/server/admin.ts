@@ -10,7 +10,7 @@ import { DEADLINE_MS, mayRetry, retryDelay } from "../retry.js";
 
 /** The time for one request, so that a silent edge leaves time to try another. */
 const ATTEMPT_MS = 12_000;
-const READS = new Set(["history", "presence", "room_info", "members", "rooms"]);
+const READS = new Set(["history", "presence", "room_info", "members", "rooms", "receipt"]);
 
 export interface AdminOptions {
   /** The address of an edge, such as `https://chat.example.com`, or those of several. */
