@@ -101,6 +101,12 @@ pub trait Commands {
         self.call("room_delete", &Params::room(room))
     }
 
+    /// A statement of an entry's chain value, by default the newest, that a majority of the replicas has signed. Save the JSON,
+    /// and check it with `tigerchat verify`.
+    fn signed_receipt(&self, room: &str, seq: Option<u64>) -> Pending<crate::Json> {
+        self.call("receipt", &Params::room(room).with("seq", &seq))
+    }
+
     /// Reads a room's settings, and the caller's state in it.
     fn room_info(&self, room: &str) -> Pending<RoomInfo> {
         self.call("room_info", &Params::room(room))

@@ -23,8 +23,16 @@ impl Caller {
         ended.await.map_err(|_| Refusal::Stopping)
     }
 
+    /// Without a token, the edge would report a mistake in the command first.
+    pub(super) fn require_token(&self) -> Result<(), ApiError> {
+        let missing =
+            || ApiError::new(ErrorCode::Unauthenticated, "expected the header `Authorization: Bearer TOKEN`");
+        self.token.as_ref().map(drop).ok_or_else(missing)
+    }
+
     /// The frame that answers one command, unless it has an error.
     pub(super) async fn call(&self, command: Vec<u8>) -> Result<Vec<u8>, ApiError> {
+        self.require_token()?;
         let (frame, why) = self.exchange(vec![command]).await?;
         if why == CloseCode::DONE && result_of(&frame).is_some() {
             Ok(frame)

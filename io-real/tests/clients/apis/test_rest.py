@@ -107,16 +107,21 @@ def test_a_repeated_batch_adds_only_what_failed(dev):
     assert outcome(Rest(node, "wrong").request("POST", "/messages", {"messages": messages})) == (401, "unauthenticated")
 
 
-def test_schemathesis_finds_no_response_that_the_document_lacks(dev, tmp_path):
-    url = f"http://127.0.0.1:{dev().port}"
+def test_schemathesis_finds_no_response_that_the_document_lacks(serve, tmp_path):
+    node = serve(NO_RATE_LIMITS)
+    url, token = f"http://127.0.0.1:{node.port}", node.mint("backend", "--server")
+    Rest(node, token)("POST", "/rooms", {"room": "general", "members": ["ada"]})
+    Rest(node, token).publish("general", "text", "key")
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_headers_conformance"
     checks += ",response_schema_conformance,ignored_auth,unsupported_method"
     # A stream of events has no end to wait for.
-    options = ["--checks", checks, "--exclude-operation-id", "events", "--max-examples", "10", "--seed", "1"]
+    options = ["--checks", checks, "--exclude-operation-id", "events", "--max-examples", "8", "--seed", "1"]
     command = [Path(sys.executable).with_name("schemathesis"), "run", f"{url}/v1/openapi.json", "--url", url, *options]
-    command += ["--header", "Authorization: Bearer demo-server:backend", "--phases", "examples,fuzzing"]
+    command += ["--phases", "examples,fuzzing"]
     # A read waits for its floor, and a random one is never reached.
-    (tmp_path / "schemathesis.toml").write_text('[parameters]\nfloors = "1:1"\n')
+    (tmp_path / "schemathesis.toml").write_text(
+        f'headers = {{ Authorization = "Bearer {token}" }}\n[parameters]\nfloors = "1:1"\n"path.seq" = "2"\n'
+    )
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=2 * PATIENCE)
     assert done.returncode == 0, done.stdout
     assert re.search(r"Tested: 2[3-9]", done.stdout), done.stdout

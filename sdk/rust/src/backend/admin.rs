@@ -69,7 +69,7 @@ impl Admin {
             let key = Key::new(now.as_millis().try_into().unwrap_or(u64::MAX), random()?);
             params.insert("key".into(), Json::of(&Hex(&key.0).to_string())?);
         }
-        if ["history", "members", "presence", "room_info", "rooms"].contains(&method) {
+        if ["history", "members", "presence", "receipt", "room_info", "rooms"].contains(&method) {
             params.entry("consistency".into()).or_insert(Json::of("linearizable")?);
         }
         let members =

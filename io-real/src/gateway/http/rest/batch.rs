@@ -41,6 +41,7 @@ pub(super) async fn publish(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<Response, ApiError> {
+    caller.require_token()?;
     let (mut head, body) = request.into_parts();
     let body = caller.read_body(body, BYTES_MAX).await?;
     let key = command::idempotency_key(&head)?.map(String::from);
