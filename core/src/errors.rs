@@ -133,6 +133,13 @@ registry! {
     RetentionFixed = 16013, "retention_fixed", false, "the shard's format predates changeable retention: it keeps the rules given to `format`", "move to a shard that was formatted by this release";
     CapacityInvalid = 16014, "capacity_invalid", false, "a table cannot shrink, and rooms plus threads, like each other table, are at most 16,777,216", "give sizes between the current ones and that limit";
     CapacityUnfit = 16015, "capacity_unfit", false, "the data file has too little free space for tables of these sizes, or they have been raised too often", "choose smaller sizes, or free space with retention; after an upgrade, retry when the shard has taken a checkpoint";
+    Disconnected = 16016, "disconnected", true, "an operator closed the connection", "reconnect";
+    CommandForbidden = 16017, "command_forbidden", false, "the role of the operator's key does not allow this command", "use a key with another role, or change `operator_role` on the nodes and send SIGHUP";
+    DrainUnsafe = 16018, "drain_unsafe", true, "without this node, too few voters or no edge would be left", "bring the other nodes back or undrain them first";
+    AuditUnavailable = 16019, "audit_unavailable", true, "the node cannot write its audit log, so it refuses operator actions", "free space or correct the permissions of the folder that is named";
+    ControlFailed = 16020, "control_failed", false, "the node cannot carry out the operator's command", "correct the cause that is named";
+    NotConfirmed = 16021, "not_confirmed", false, "a destructive command was not confirmed", "run it on a terminal and answer yes, or give --yes";
+    WaitTimedOut = 16022, "wait_timed_out", true, "the node or cluster did not reach the state in time", "run `tigerctl status`, and repeat the command";
     KeyMissing = 17001, "key_missing", false, "the master key is required and was not given", "name its file with --key or TIGERCHAT_MASTER_KEY_FILE, or set TIGERCHAT_MASTER_KEY";
     WrongKey = 17002, "wrong_key", false, "the data was encrypted with a different master key", "give the key with the required id; `tigerchat key id` prints a key's id";
     ForeignKey = 17003, "foreign_key", false, "the stored file key belongs to another file, or was altered", "restore the file's own superblock, or replace the replica";
@@ -151,6 +158,8 @@ registry! {
     LogLost = 17016, "log_lost", false, "a log entry that may have been acknowledged is damaged, and the shard has no other replica to repair it from", "salvage the intact data: `inspect` lists the damaged entries, `export` and `backup --without-damaged` read the rest, and `restore` turns that backup into a replica";
     CutShort = 17017, "cut_short", false, "the data file is truncated: part of its fixed-size region is missing, which other replicas cannot repair", "leave it stopped, and replace the replica (`replace-replica`); if the shard has no other replica, `restore` a backup";
     StateDiffers = 17018, "state_differs", false, "this replica's state has diverged from the majority: its memory, processor or software is faulty", "leave it stopped, test the machine's memory, and replace the replica (`replace-replica`)";
+    AuditAltered = 17040, "audit_altered", false, "a line of an audit log was edited, removed, moved or signed by an unknown key", "keep the files as evidence, and compare them with an archived copy";
+    AuditTruncated = 17041, "audit_truncated", false, "an audit log lacks lines that another node has witnessed", "keep the files as evidence; if they are a copy, take a newer one";
     ConfigUnreadable = 18001, "config_unreadable", false, "the configuration file cannot be read, or is not TOML", "correct the path or the line that is named; `tigerchat init` writes a configuration";
     ConfigKeyUnknown = 18002, "config_key_unknown", false, "the configuration has a setting that does not exist", "correct or remove it; docs/reference/configuration.md lists the settings";
     ConfigValueInvalid = 18003, "config_value_invalid", false, "a setting has a value of the wrong type or outside its range", "use a value in the range that is named";

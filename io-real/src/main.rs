@@ -19,6 +19,7 @@ mod net;
 mod server;
 
 use std::io::Write as _;
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -26,18 +27,20 @@ use tigerchat_core::shard::membership::Change;
 use tigerchat_core::store::superblock::{FORMAT_VERSION, ROTATING_FORMAT_VERSION, SEALED_FORMAT_VERSION};
 use tigerchat_core::types::{RELEASE, ReplicaId};
 
+use crate::cli::ctl::{Ctl, TIGERCTL};
 use crate::cli::{Cli, Command, RetentionCommand};
 use crate::commands::backup::{
     self, SEALED_VERSION as SEALED_BACKUP_VERSION, VERSION as BACKUP_VERSION, restore,
 };
 use crate::commands::{
-    Failure, admin, bench, dev, export, format, init, inspect, key, moved, serve, sign, start, token, verify,
+    Failure, admin, audit, bench, ctl, dev, export, format, init, inspect, key, moved, serve, sign, start,
+    token, verify,
 };
 use crate::server::logging;
 
 fn main() -> ExitCode {
     disk::ignore_file_size_signal();
-    let command = Cli::parse().command;
+    let command = parse_arguments();
     start_logging(&command);
     let result = run(command);
     if let (Err(error), true) = (&result, logging::is_json()) {
@@ -46,10 +49,22 @@ fn main() -> ExitCode {
     logging::finish();
     result.unwrap_or_else(|error| {
         if !logging::is_json() {
-            let _ = writeln!(std::io::stderr(), "tigerchat: {error}");
+            let _ = writeln!(std::io::stderr(), "{}: {error}", program());
         }
         ExitCode::FAILURE
     })
+}
+
+/// The name that the binary was started under, if that is `tigerctl`.
+fn program() -> &'static str {
+    let is_ctl = std::env::args_os()
+        .next()
+        .is_some_and(|path| Path::new(&path).file_name() == Some(TIGERCTL.as_ref()));
+    if is_ctl { TIGERCTL } else { "tigerchat" }
+}
+
+fn parse_arguments() -> Command {
+    if program() == TIGERCTL { Command::Ctl(Ctl::parse()) } else { Cli::parse().command }
 }
 
 fn start_logging(command: &Command) {
@@ -70,6 +85,8 @@ fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Init(args) => init::run(&args)?,
         Command::Serve(args) => serve::run(&args)?,
         Command::CheckConfig(args) => serve::check::run(&args)?,
+        Command::Ctl(args) => return ctl::run(args),
+        Command::Audit(args) => return audit::run(&args.config, &args.what),
         Command::Format(args) => format::run(&args)?,
         Command::Start(args) => start::replica(&args)?,
         Command::Edge(args) => start::edge(args)?,

@@ -17,6 +17,7 @@
 //! | `webhooks` | delivery of entries to a tenant's backend |
 //! | `line` | the line protocol |
 //! | `admission`, `auth`, `rate`, `drain` | new connections, tokens, rate limits, shutdown |
+//! | `control` | an operator's listing and closing of connections |
 //! | `connection`, `liveness`, `timers` | per-client state and buffering, heartbeats and timeouts |
 //! | `limits`, `timeouts`, `loads` | settings, queue occupancy |
 
@@ -25,6 +26,7 @@ mod auth;
 mod body;
 mod command;
 mod connection;
+mod control;
 mod drain;
 mod envelope;
 mod erase;
@@ -61,6 +63,7 @@ use self::admission::Admission;
 use self::auth::{Auth, TokenIndex};
 pub use self::auth::{Cap, Claims, InvalidCap, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier};
 use self::connection::Connection;
+pub use self::control::ConnectionInfo;
 use self::drain::Drain;
 use self::feed::{Feed, Step};
 pub use self::framing::{Encoding, Record};

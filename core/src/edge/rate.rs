@@ -56,7 +56,7 @@ pub struct RateLimits {
 
 /// An IPv4 address or an IPv6 /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Source(u64);
+pub(super) struct Source(pub(super) u64);
 
 impl From<IpAddr> for Source {
     fn from(address: IpAddr) -> Self {

@@ -39,7 +39,9 @@ impl Grant {
         if is_allowed { Ok(()) } else { Err(Rejection::Role(frame.header.command())) }
     }
 
-    fn allows_client_frame(&self, frame: &Frame) -> bool {
+    /// Whether the roles allow a frame that is sent by an edge or an operator session.
+    #[must_use]
+    pub fn allows_client_frame(&self, frame: &Frame) -> bool {
         match frame.header.command() {
             Command::Reconfigure | Command::HandOver => self.operator,
             Command::Request => self.operator || (self.edge && !has_operator_command(frame.body())),

@@ -1,5 +1,6 @@
 //! Tests of the edge against a cluster.
 
+mod control;
 mod drain;
 mod fairness;
 mod feed;

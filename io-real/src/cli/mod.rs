@@ -1,5 +1,7 @@
 //! The command line. Its doc comments are the `--help` text and the source of `docs/reference/cli.md`.
 
+pub mod audit;
+pub mod ctl;
 mod node;
 pub mod parse;
 #[cfg(test)]
@@ -47,6 +49,10 @@ pub enum Command {
     Serve(Serve),
     /// Checks a configuration and the files that it names. Changes nothing.
     CheckConfig(Serve),
+    /// Operates a running cluster: status, drain, replace and more. A link named `tigerctl` does the same.
+    Ctl(ctl::Ctl),
+    /// Copies and verifies the nodes' audit logs.
+    Audit(audit::Audit),
     /// Creates a replica's data file. Never overwrites.
     Format(Format),
     /// Runs a replica on its data file.

@@ -28,3 +28,14 @@ pub fn line(words: Arguments<'_>) {
         }
     }
 }
+
+/// Escapes what a terminal would not show as text: control characters, and those that reorder or hide others.
+pub fn printable(text: &str) -> String {
+    let is_hidden = |letter: char| {
+        letter.is_control()
+            || matches!(letter, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    text.chars()
+        .map(|letter| if is_hidden(letter) { letter.escape_default().to_string() } else { letter.into() })
+        .collect()
+}

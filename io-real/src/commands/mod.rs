@@ -1,8 +1,10 @@
 //! The subcommands of `tigerchat`.
 
 pub mod admin;
+pub mod audit;
 pub mod backup;
 pub mod bench;
+pub mod ctl;
 pub mod dev;
 pub mod export;
 pub mod format;

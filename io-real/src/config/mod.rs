@@ -3,6 +3,7 @@
 //! `settings` and `timeouts` define what can be set, `values` layers the file, the environment and flags, and `nodes` reads
 //! the list of nodes. [`Config`] is the result, checked as a whole. `edge` derives the options of its edge, and `secrets` reads
 //! the key files that it names. `tenants` reads the tenants, and `tokens` their keys and static tokens.
+//! `roles` reads what operators may do, and `replica_ids` the ids of replaced nodes.
 
 mod edge;
 mod error;
@@ -11,6 +12,8 @@ pub mod nodes;
 mod redis;
 #[cfg(test)]
 mod reference;
+pub mod replica_ids;
+pub mod roles;
 mod secrets;
 pub mod settings;
 mod table;
@@ -29,10 +32,12 @@ use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_core::wire::entry::Digest;
 
 pub use self::error::{ConfigError, Origin};
 pub use self::file::ConfigFile;
 use self::nodes::Node;
+use self::replica_ids::ReplicaIds;
 use self::settings::SETTINGS;
 use self::tenants::Tenant;
 pub use self::timeouts::AllTimeouts;
@@ -58,6 +63,10 @@ pub struct Config {
     pub tenants: Vec<Tenant>,
     pub timeouts: AllTimeouts,
     pub values: Values,
+    /// The replica ids in `nodes` that are not those of the file.
+    pub assigned: ReplicaIds,
+    /// SHA-256 of the file's text.
+    pub digest: Digest,
 }
 
 /// The addresses that a node listens on. One is absent if the node lacks the role for it.
@@ -84,8 +93,10 @@ impl Config {
         };
         let cluster = parse_cluster(values.text("cluster.id")).expect("checked against its kind");
         let tenants = tenants::read(&file, &root)?;
-        let config =
-            Self { cluster, node, nodes, tenants, timeouts: AllTimeouts::from_values(&values)?, values };
+        let (timeouts, digest) = (AllTimeouts::from_values(&values)?, Digest::of(file.text().as_bytes()));
+        let mut config =
+            Self { cluster, node, nodes, tenants, timeouts, values, assigned: ReplicaIds::new(), digest };
+        config.read_assigned()?;
         config.founders()?;
         config.check_edge()?;
         config.check_redis()?;

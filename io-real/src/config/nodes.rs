@@ -10,6 +10,7 @@ use toml::de::{DeTable, DeValue};
 use super::PEERS_PORT;
 use super::error::{ConfigError, Origin, unknown};
 use super::file::{ConfigFile, Entry, scalar};
+use super::roles::{self, Role};
 use super::settings::{Kind, is_node_name};
 use crate::crypto::signing::PublicKey;
 use crate::net::dialer::Target;
@@ -18,7 +19,7 @@ use crate::net::tls::TrustedNode;
 use crate::server::{SHARD, replica_address};
 
 /// The keys of a node's table, with their values and help.
-pub const FIELDS: [(&str, &str, &str); 4] = [
+pub const FIELDS: [(&str, &str, &str); 5] = [
     (
         "address",
         "HOST or HOST:PORT",
@@ -35,6 +36,11 @@ pub const FIELDS: [(&str, &str, &str); 4] = [
         "a list of public keys of 64 hexadecimal digits",
         "The node's public key, and a second one during a rotation.",
     ),
+    (
+        "operator_role",
+        "viewer, moderator, maintainer, admin or a name under `[operator_roles]`",
+        "Limits the [commands](../operating/security.md#operator-roles) of an operator. Without it, all are allowed.",
+    ),
 ];
 
 #[derive(Clone, Debug)]
@@ -44,6 +50,8 @@ pub struct Node {
     pub replica: Option<ReplicaId>,
     pub edge: bool,
     pub operator: bool,
+    /// An operator without one may do everything.
+    pub role: Option<Role>,
     pub keys: Vec<PublicKey>,
     pub origin: Origin,
 }
@@ -54,9 +62,9 @@ pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Node>, ConfigEr
         let origin = section.map_or(Origin::file(&file.path), |section| section.origin);
         return Err(origin.error(ErrorCode::ConfigKeyMissing, "expected a table [nodes.NAME] for each node"));
     };
-    let mut nodes: Vec<Node> = Vec::new();
+    let (mut nodes, operator_roles): (Vec<Node>, _) = (Vec::new(), roles::read(file, root)?);
     for entry in file.entries(table) {
-        let node = Node::read(file, entry)?;
+        let node = Node::read(file, entry, &operator_roles)?;
         nodes.iter().try_for_each(|other| node.check_differs_from(other))?;
         nodes.push(node);
     }
@@ -73,7 +81,7 @@ pub fn is_reachable(address: &Endpoint) -> bool {
     address.port() != 0 && !address.socket().is_some_and(|socket: SocketAddr| socket.ip().is_unspecified())
 }
 
-fn list(value: &DeValue<'_>) -> Option<Vec<String>> {
+pub(super) fn list(value: &DeValue<'_>) -> Option<Vec<String>> {
     let DeValue::Array(items) = value else { return None };
     items
         .iter()
@@ -83,13 +91,17 @@ fn list(value: &DeValue<'_>) -> Option<Vec<String>> {
 }
 
 impl Node {
-    fn read(file: &ConfigFile, Entry { name, value, origin }: Entry<'_>) -> Result<Self, ConfigError> {
+    fn read(
+        file: &ConfigFile,
+        Entry { name, value, origin }: Entry<'_>,
+        operator_roles: &[Role],
+    ) -> Result<Self, ConfigError> {
         let (DeValue::Table(table), true) = (value, is_node_name(name)) else {
             let cause =
                 format!("expected a table [nodes.NAME] with a name of {}, found {name:?}", Kind::NodeName);
             return Err(origin.error(ErrorCode::ConfigValueInvalid, cause));
         };
-        let (mut address, mut replica, mut roles, mut keys) = (None, None, None, None);
+        let (mut address, mut replica, mut roles, mut keys, mut role) = (None, None, None, None, None);
         for Entry { name: field, value, origin } in file.entries(table) {
             let Some((_, expected, _)) = FIELDS.iter().find(|(known, ..)| *known == field) else {
                 return Err(unknown(&origin, field, FIELDS.iter().map(|(known, ..)| *known)));
@@ -115,6 +127,10 @@ impl Node {
                 "roles" => {
                     roles = Some(list(value).filter(|roles| roles.iter().all(is_role)).ok_or_else(invalid)?);
                 }
+                "operator_role" => {
+                    let find = |name: String| operator_roles.iter().find(|role| role.name == name).cloned();
+                    role = Some(scalar(value).and_then(find).ok_or_else(invalid)?);
+                }
                 _ => keys = Some(list(value).and_then(parse_all).ok_or_else(invalid)?),
             }
         }
@@ -124,16 +140,27 @@ impl Node {
         let (roles, keys) = (roles.ok_or_else(|| missing("roles"))?, keys.ok_or_else(|| missing("keys"))?);
         let [is_replica, edge, operator] =
             ["replica", "edge", "operator"].map(|role| roles.iter().any(|has| has == role));
-        match (is_replica, replica) {
-            (true, None) => return Err(missing("replica")),
-            (false, Some(_)) => {
-                let cause = format!("nodes.{name} has a replica id, but not the role \"replica\"");
-                return Err(origin.error(ErrorCode::ConfigConflict, cause));
-            }
-            _ if (is_replica || edge) && address.is_none() => return Err(missing("address")),
-            _ => {}
+        let node = Self { name: name.into(), address, replica, edge, operator, role, keys, origin };
+        node.check_roles(is_replica).map(|()| node)
+    }
+
+    fn check_roles(&self, is_replica: bool) -> Result<(), ConfigError> {
+        let Self { name, origin, .. } = self;
+        let missing =
+            |field| origin.error(ErrorCode::ConfigKeyMissing, format!("nodes.{name}.{field} is required"));
+        let lacks = |what, role| {
+            origin.error(
+                ErrorCode::ConfigConflict,
+                format!("nodes.{name} has {what}, but not the role \"{role}\""),
+            )
+        };
+        match (is_replica, self.replica) {
+            (true, None) => Err(missing("replica")),
+            (false, Some(_)) => Err(lacks("a replica id", "replica")),
+            _ if self.role.is_some() && !self.operator => Err(lacks("an operator_role", "operator")),
+            _ if (is_replica || self.edge) && self.address.is_none() => Err(missing("address")),
+            _ => Ok(()),
         }
-        Ok(Self { name: name.into(), address, replica, edge, operator, keys, origin })
     }
 
     pub fn check_differs_from(&self, other: &Self) -> Result<(), ConfigError> {
@@ -174,6 +201,12 @@ impl Node {
         let replica = self.replica.map(|replica| format!("replica = {}\n", replica.0));
         let keys: Vec<String> = self.keys.iter().map(ToString::to_string).collect();
         let (address, replica) = (address.unwrap_or_default(), replica.unwrap_or_default());
-        format!("[nodes.{}]\n{address}roles = {:?}\n{replica}keys = {keys:?}\n", self.name, self.roles())
+        let role =
+            self.role.as_ref().map(|role| format!("operator_role = \"{}\"\n", role.name)).unwrap_or_default();
+        format!(
+            "[nodes.{}]\n{address}roles = {:?}\n{role}{replica}keys = {keys:?}\n",
+            self.name,
+            self.roles()
+        )
     }
 }

@@ -31,7 +31,7 @@ Secrets are never part of the file. `TIGERCHAT_NODE_KEY` (the line of a key file
 
 In a flag or a variable, the items of a list are separated by commas.
 
-SIGHUP reloads `[nodes]`, `[tenants]`, the key, certificate and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
+SIGHUP reloads `[nodes]`, `[operator_roles]`, `[tenants]`, the key, certificate and tokens files, and the settings that are marked ↻. The others need a restart. `[shard]` must be
 the same on all nodes, and is used only when a data file is formatted; [sizing](../operating/sizing.md) lists the sizes. `[tenants]` has
 [its own page](tenant-settings.md).
 ";
@@ -78,6 +78,10 @@ fn configuration_page() -> String {
     page += "\n## `[nodes.NAME]`\n\nOne table for each node and each operator, this node included. It is read from the file only.\n\n";
     page += "| setting | values | meaning |\n|---|---|---|\n";
     for (name, values, help) in FIELDS {
+        writeln!(page, "| `{name}` | {values} | {help} |").unwrap();
+    }
+    page += "\n## `[operator_roles.NAME]`\n\n| setting | values | meaning |\n|---|---|---|\n";
+    for (name, values, help) in super::roles::ROLE_FIELDS {
         writeln!(page, "| `{name}` | {values} | {help} |").unwrap();
     }
     page

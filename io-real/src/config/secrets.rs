@@ -1,5 +1,6 @@
 //! The keys that a configuration refers to. They come from files or the environment, never from the configuration itself.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tigerchat_core::errors::ErrorCode;
@@ -34,6 +35,23 @@ impl Config {
         }
         let nodes = self.nodes.iter().map(Node::trusted).collect();
         Ok(Some(Arc::new(Credentials::new(self.cluster, name.clone(), signer, nodes, security == "signed"))))
+    }
+
+    /// The file of the node's key, unless the environment replaces it.
+    pub fn key_file(&self, overrides: &Overrides) -> Option<PathBuf> {
+        let key = "node.key_file";
+        self.values
+            .path(key)
+            .filter(|_| overrides.variable(NODE_KEY).is_none() || self.values.origin(key) == Origin::Flag)
+    }
+
+    /// The same for the master key.
+    pub fn master_key_file(&self, overrides: &Overrides) -> Option<PathBuf> {
+        let (key, variables) =
+            ("storage.master_key_file", ["TIGERCHAT_MASTER_KEY", "TIGERCHAT_MASTER_KEY_FILE"]);
+        let is_replaced = matches!(self.values.origin(key), Origin::File(..))
+            && variables.iter().any(|name| overrides.variable(name).is_some());
+        self.values.path(key).filter(|_| !is_replaced)
     }
 
     fn signer(&self, overrides: &Overrides) -> Result<Signer, SecretError> {

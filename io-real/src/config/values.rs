@@ -17,7 +17,7 @@ use super::settings::{self, Kind, SETTINGS, Setting, Unset};
 pub const NODE_KEY: &str = "TIGERCHAT_NODE_KEY";
 
 /// The sections that hold named tables in place of settings.
-const TABLES: [&str; 2] = ["nodes", "tenants"];
+const TABLES: [&str; 3] = ["nodes", "tenants", super::roles::SECTION];
 
 /// What overrides the file.
 #[derive(Clone, Default)]

@@ -170,6 +170,7 @@ pub fn decode(path: &Path, content: &[u8]) -> Result<String, SignatureFileError>
 }
 
 /// An Ed25519 private key.
+#[derive(Clone)]
 pub struct Signer(SigningKey);
 
 impl fmt::Debug for Signer {

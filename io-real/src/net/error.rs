@@ -37,6 +37,9 @@ pub enum LinkError {
     HandshakeTimeout,
     #[error("too many connections are waiting for their handshake")]
     TooManyHandshakes,
+    /// The numbered refusal of a node's control service.
+    #[error("{0}")]
+    Refused(String),
 }
 
 impl LinkError {
@@ -48,6 +51,7 @@ impl LinkError {
             | Self::ConnectTimeout
             | Self::Silent
             | Self::Replaced
+            | Self::Refused(_)
             | Self::Revoked => {
                 return None;
             }

@@ -11,6 +11,7 @@ use tigerchat_core::link::{self, BATCH_HEADER_MAX, Channel, EdgeNonce, HEARTBEAT
 use tigerchat_core::types::Address;
 use tigerchat_core::wire::frame::{FRAME_HEADER, Frame};
 
+use super::control::{self, CONTROL_HELLO};
 use super::error::LinkError;
 use super::frame_decoder::{self, Guard, Next, Receiver};
 use super::output::Output;
@@ -84,6 +85,8 @@ enum Stage {
     /// Waiting for TLS and then for the peer's hello. Holds our own.
     Handshake(Hello),
     Open(Guard<PublicKey>),
+    /// The peer asked for the control channel, which takes the connection over.
+    Control,
 }
 
 #[derive(Debug)]
@@ -148,6 +151,18 @@ impl Link {
         matches!(self.stage, Stage::Open(_))
     }
 
+    pub fn is_control(&self) -> bool {
+        matches!(self.stage, Stage::Control)
+    }
+
+    /// Takes the connection off the event loop. Returns it with the peer's key.
+    pub fn into_control(mut self, registry: &Registry) -> Result<(control::Channel, PublicKey), LinkError> {
+        self.write()?;
+        registry.deregister(self.transport.socket())?;
+        let key = self.transport.peer_key().expect("TLS delivers data only after a client certificate");
+        Ok((control::Channel::new(self.transport)?, key))
+    }
+
     /// The authenticated peer and its key.
     pub fn peer(&self) -> Option<(&Peer, &PublicKey)> {
         let Stage::Open(Guard::Secure(channel, key)) = &self.stage else { return None };
@@ -194,7 +209,7 @@ impl Link {
         self.backlog = None;
         loop {
             self.decode(receivers, arrived)?;
-            if self.backlog.is_some() || self.is_connecting() {
+            if self.backlog.is_some() || self.is_connecting() || self.is_control() {
                 return Ok(());
             }
             if budget == 0 {
@@ -211,6 +226,12 @@ impl Link {
     }
 
     fn decode(&mut self, receivers: &[Receiver], arrived: &mut Vec<Arrived>) -> Result<(), LinkError> {
+        if self.expected.is_none()
+            && matches!(self.stage, Stage::Handshake(_))
+            && self.input[..self.filled] == CONTROL_HELLO
+        {
+            self.stage = Stage::Control;
+        }
         if let Stage::Handshake(ours) = self.stage
             && let Ok(theirs) = self.input[..self.filled].try_into()
         {

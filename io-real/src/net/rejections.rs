@@ -21,11 +21,20 @@ pub struct Rejections {
 }
 
 impl Rejections {
-    pub fn record(&mut self, code: ErrorCode, error: &LinkError, address: SocketAddr, node: Option<&str>) {
+    /// Returns whether it was logged.
+    pub fn record(
+        &mut self,
+        code: ErrorCode,
+        error: &LinkError,
+        address: SocketAddr,
+        node: Option<&str>,
+    ) -> bool {
         *self.counts.entry(code.code()).or_default() += 1;
-        if self.should_log(code, address.ip(), Instant::now()) {
+        let is_logged = self.should_log(code, address.ip(), Instant::now());
+        if is_logged {
             tracing::warn!(%address, node, "peer link refused: {}", numbered(code, error));
         }
+        is_logged
     }
 
     fn should_log(&mut self, code: ErrorCode, ip: IpAddr, now: Instant) -> bool {

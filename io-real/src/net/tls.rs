@@ -69,6 +69,11 @@ impl Credentials {
         Self { cluster, name, signer, wants_signatures, nodes, certificate, provider: Arc::new(provider) }
     }
 
+    /// The same identity with other trusted nodes.
+    pub fn with_nodes(&self, nodes: Vec<TrustedNode>) -> Self {
+        Self::new(self.cluster, self.name.clone(), self.signer.clone(), nodes, self.wants_signatures)
+    }
+
     /// The node that holds `key`, if it is trusted.
     pub fn peer(&self, key: &PublicKey) -> Option<Peer> {
         let node = self.nodes.iter().find(|node| node.keys.contains(key))?;

@@ -1,8 +1,10 @@
 //! The event loop, and what starts and monitors it.
 
 pub mod admin;
+pub mod audit;
 pub mod capacity;
 pub mod checkpoint_flag;
+pub mod control;
 pub mod data_file;
 pub mod edge_options;
 pub mod logging;

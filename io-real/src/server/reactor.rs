@@ -13,7 +13,7 @@ use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::chat::Chat;
 use tigerchat_core::edge::{Bus, Edge, TokenEntry};
 use tigerchat_core::io::{
-    Clients, Clock, DiskOp, EdgeEvent, Effects, Event, Fatal, FileId, Io, Network, Storage,
+    Clients, Clock, DiskOp, EdgeEffect, EdgeEvent, Effects, Event, Fatal, FileId, Io, Network, Storage,
 };
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::shard::membership::Members;
@@ -22,6 +22,8 @@ use tigerchat_core::vsr::replica::Replica;
 use tigerchat_core::wire::frame::Frame;
 
 use super::admin::SharedReport;
+use super::control::Control;
+use super::control::on_loop::{Job, OnLoop};
 use super::edge_options::EdgeOptions;
 use super::metrics;
 use crate::disk::{Completion, Disk};
@@ -99,6 +101,7 @@ pub struct Reactor {
     arrived: Vec<Arrived>,
     turn: Turn,
     webhooks: Senders,
+    control: Option<OnLoop>,
     /// How often replicas ping each other.
     ping: Duration,
     /// The time over which a stopping edge disconnects its clients.
@@ -179,6 +182,7 @@ impl Reactor {
             webhooks: Senders::new(Arc::clone(&waker)),
             outside: Outside { started, now, disks: BTreeMap::new(), peers, gateway: None, stopped: None },
             handle: Handle { stop: Arc::default(), abort: Arc::default(), reload: Arc::default(), waker },
+            control: None,
             files: BTreeMap::new(),
             arrived: Vec::new(),
             turn: Turn::default(),
@@ -243,6 +247,11 @@ impl Reactor {
         }
     }
 
+    pub fn set_control(&mut self, control: Arc<Control>, on_loop: OnLoop) {
+        self.outside.peers.set_supervisor(control);
+        self.control = Some(on_loop);
+    }
+
     /// Runs until it is stopped or fails.
     pub fn run(mut self, every_turn: impl FnMut(&Node)) -> Result<(), LoopError> {
         let result = self.turns(Events::with_capacity(1024), every_turn);
@@ -254,9 +263,11 @@ impl Reactor {
         let mut leaving: Option<StdInstant> = None;
         while leaving.is_none_or(|end| self.is_leaving(end)) && !self.handle.abort.load(Ordering::SeqCst) {
             self.poll(&mut events, self.timeout())?;
+            // Taken first, so that a job runs after any reload that preceded it.
+            let jobs = self.control.as_ref().map(OnLoop::take_jobs).unwrap_or_default();
             self.apply_reload();
             self.gather(&events);
-            self.one_turn();
+            self.one_turn(jobs, leaving.is_some());
             self.update_report(leaving.is_some());
             every_turn(&self.node);
             if let Some(why) = self.outside.stopped {
@@ -343,8 +354,9 @@ impl Reactor {
     }
 
     /// Hands everything that arrived to the node, and carries out its effects.
-    fn one_turn(&mut self) {
+    fn one_turn(&mut self, jobs: Vec<Job>, is_stopping: bool) {
         self.outside.now = read_clocks(self.outside.started);
+        self.run_jobs(jobs, is_stopping);
         let mut stored: Vec<(FileId, Completion)> = Vec::new();
         for (file, disk) in &self.outside.disks {
             stored.extend(disk.completions().into_iter().map(|completion| (*file, completion)));
@@ -361,10 +373,27 @@ impl Reactor {
             gateway.end_turn(&mut self.turn, |connection| edge.accepts_input(connection));
             self.webhooks.start(edge);
         }
+        if let Some(control) = &mut self.control {
+            control.after_turn(&mut self.node, &mut self.outside);
+        }
+    }
+
+    fn run_jobs(&mut self, jobs: Vec<Job>, is_stopping: bool) {
+        let Some(control) = &mut self.control else { return };
+        control.is_stopping = is_stopping;
+        for effect in control.run(jobs, &mut self.node, &mut self.outside.peers, self.outside.now) {
+            match effect {
+                EdgeEffect::Client { to, bytes } => self.outside.clients().send(to, bytes),
+                EdgeEffect::Close { to, why } => self.outside.clients().close(to, why),
+                EdgeEffect::Send { .. } => unreachable!("jobs only close connections"),
+            }
+        }
     }
 
     fn update_report(&mut self, is_stopping: bool) {
         let problems = [metrics::not_ready(&self.node, self.ping), metrics::edge_not_ready(&self.node)];
+        let is_draining = self.control.as_ref().is_some_and(OnLoop::is_draining);
+        let problems = if is_draining { [Some("the node is drained"); 2] } else { problems };
         let problems = if is_stopping { [Some("the node is stopping"); 2] } else { problems };
         if self.reported.is_some_and(|(at, before)| before == problems && at.elapsed() < REPORT_EVERY) {
             return;

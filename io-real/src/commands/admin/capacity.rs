@@ -17,14 +17,9 @@ use crate::commands::Failure;
 
 pub fn run(args: &cli::Capacity) -> Result<(), Failure> {
     let mut operator = Operator::new(&args.shard)?;
-    let wanted =
-        [args.rooms, args.members, args.keys, args.threads, args.present, args.annotations, args.revocations];
-    if wanted.iter().any(Option::is_some) {
-        // A replica that does not run release 2 would not answer the command at all.
-        if operator.capacity()?[0].members == 0 {
-            return Err(AdminError::Refused(ErrorCode::UpgradePending).into());
-        }
-        operator.grow(Capacity::from_array(wanted.map(Option::unwrap_or_default)))?;
+    if let Some(sizes) = wanted(args) {
+        operator.require_rooms_release()?;
+        operator.grow(sizes)?;
     }
     let [sizes, used] = operator.capacity()?.map(Capacity::to_array);
     let rows = Capacity::NAMES.into_iter().zip(used.into_iter().zip(sizes));
@@ -38,7 +33,23 @@ pub fn run(args: &cli::Capacity) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The sizes to raise, if there are any. The others are zero.
+pub fn wanted(args: &cli::Capacity) -> Option<Capacity> {
+    let wanted =
+        [args.rooms, args.members, args.keys, args.threads, args.present, args.annotations, args.revocations];
+    wanted.iter().any(Option::is_some).then(|| Capacity::from_array(wanted.map(Option::unwrap_or_default)))
+}
+
 impl Operator {
+    /// A replica that does not run release 2 would not answer its commands at all.
+    pub(super) fn require_rooms_release(&mut self) -> Result<(), AdminError> {
+        if self.capacity()?[0].members == 0 {
+            Err(AdminError::Refused(ErrorCode::UpgradePending))
+        } else {
+            Ok(())
+        }
+    }
+
     /// The sizes of the tables, and their use.
     fn capacity(&mut self) -> Result<[Capacity; 2], AdminError> {
         let mut query = Vec::new();

@@ -18,6 +18,9 @@ use crate::net::client::Client;
 use crate::net::dialer::Target;
 use crate::net::error::LinkError;
 use crate::net::tls::Credentials;
+use crate::server::audit::statement::Action;
+use crate::server::control::client::{Remote, learn_replica_ids};
+use crate::server::control::frames::{Needs, needs};
 use crate::server::startup;
 use crate::server::{SHARD, replica_address};
 
@@ -30,7 +33,7 @@ pub(super) struct Cluster {
 }
 
 /// The tenant that `--tenant` names. An id need not be in the configuration, because data outlives a removed tenant.
-pub(super) fn tenant_id(args: &cli::Shard, tenant: &str) -> Result<TenantId, Failure> {
+pub fn tenant_id(args: &cli::Shard, tenant: &str) -> Result<TenantId, Failure> {
     match (tenant.parse(), &args.config) {
         (Ok(id), _) => Ok(TenantId(id)),
         (_, Some(path)) => Ok(Config::load(path, &Overrides::from_process(Vec::new()))?.tenant(tenant)?.id),
@@ -51,7 +54,7 @@ impl Cluster {
             return Ok(Self { id, replicas, credentials: None });
         };
         let overrides = Overrides::from_process(Vec::new());
-        let config = Config::load(path, &overrides)?;
+        let mut config = Config::load(path, &overrides)?;
         let credentials = config.credentials(&overrides)?;
         if credentials.is_some() && !config.node.operator {
             let cause = format!(
@@ -60,6 +63,7 @@ impl Cluster {
             );
             return Err(config.node.origin.error(ErrorCode::PeerRole, cause).into());
         }
+        credentials.iter().for_each(|credentials| learn_replica_ids(&mut config, credentials));
         let replicas = config.nodes.iter().filter_map(|node| node.replica.zip(node.target())).collect();
         Ok(Self { id: config.cluster, replicas, credentials })
     }
@@ -82,6 +86,14 @@ impl Cluster {
         Client::connect(self.replicas.get(&replica).ok_or_else(unknown)?, self.credentials.as_ref(), IO)
     }
 
+    /// Has the replica's node check and record an action, after which it admits the action's frames.
+    pub(super) fn permit(&self, replica: ReplicaId, action: Action) -> Result<(), LinkError> {
+        let Some((target, credentials)) = self.replicas.get(&replica).zip(self.credentials.as_ref()) else {
+            return Ok(());
+        };
+        Remote::new(&target.node, &target.endpoint, credentials).act(action, drop)
+    }
+
     /// Sends one question over a link of its own, and waits for the answer.
     pub(super) fn call(
         &self,
@@ -91,6 +103,9 @@ impl Cluster {
         answer: Command,
     ) -> Result<Frame, LinkError> {
         const QUESTION: u128 = 1;
+        if let Needs::Permit(action) = needs(&header, payload) {
+            self.permit(replica, action)?;
+        }
         let mut client = self.connect(replica)?;
         header.set_question_id(QUESTION);
         client.send(replica_address(replica.0), header, payload)?;

@@ -25,6 +25,9 @@ use crate::commands::Failure;
 use crate::crypto::entropy;
 use crate::error::numbered;
 use crate::net::client::Client;
+use crate::server::audit::statement::Action;
+use crate::server::control::frames::{Needs, needs};
+use crate::server::control::permits::RENEW_AFTER;
 use crate::server::replica_address;
 
 /// Empty ops between two polls of the replicas.
@@ -52,6 +55,8 @@ pub(super) struct Session {
     next: u64,
     /// The id of the last query.
     queries: u128,
+    /// The action that the primary's node last permitted, and when.
+    permitted: Option<(Action, Instant)>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -172,6 +177,7 @@ impl Operator {
                     }
                 }
                 Ok(done) => return Ok(done),
+                Err(why) if why.is_final() => return Err(why),
                 Err(why) => last = why,
             }
             sleep(PAUSE);
@@ -281,11 +287,16 @@ impl Operator {
         answered
     }
 
-    /// Registers a session with the primary.
-    pub(super) fn open(&mut self) -> Result<Session, AdminError> {
+    /// Connects to the primary, for queries only.
+    pub(super) fn connect(&mut self) -> Result<Session, AdminError> {
         let primary = self.current()?.primary;
         let client = self.cluster.connect(primary)?;
-        let mut session = Session { client, primary, session: 0, next: 0, queries: 0 };
+        Ok(Session { client, primary, session: 0, next: 0, queries: 0, permitted: None })
+    }
+
+    /// Registers a session with the primary.
+    pub(super) fn open(&mut self) -> Result<Session, AdminError> {
+        let mut session = self.connect()?;
         let reply = self.request(&mut session, RequestKind::Register, &[])?;
         (session.session, session.next) = (reply.header.session(), reply.header.request_number() + 1);
         Ok(session)
@@ -325,6 +336,15 @@ impl Operator {
             session.queries += 1;
             header.set_question_id(session.queries);
             header.flags = LINEARIZABLE.into();
+        }
+        if let Needs::Permit(action) = needs(&header, payload)
+            && session
+                .permitted
+                .as_ref()
+                .is_none_or(|(last, at)| *last != action || at.elapsed() > RENEW_AFTER)
+        {
+            self.cluster.permit(session.primary, action.clone())?;
+            session.permitted = Some((action, Instant::now()));
         }
         session.client.send(replica_address(session.primary.0), header, payload)?;
         let deadline = Instant::now() + IO;

@@ -48,6 +48,11 @@ impl AdminError {
         }
     }
 
+    /// Whether a node's control service refused, so that a retry would be refused too.
+    pub(super) fn is_final(&self) -> bool {
+        matches!(self, Self::Link(LinkError::Refused(_)))
+    }
+
     /// `self` is the failure of the last attempt.
     pub(super) fn timed_out(self) -> Self {
         Self::TimedOut { after: super::TIMEOUT, last: Box::new(self) }

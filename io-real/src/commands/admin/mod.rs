@@ -10,6 +10,8 @@ pub mod erase;
 mod error;
 mod members_output;
 pub mod retention;
+pub mod revoke;
+pub mod rooms;
 pub mod transfer_leader;
 
 use std::collections::BTreeMap;
@@ -25,9 +27,11 @@ use tigerchat_core::wire::flags::members::{BOOTSTRAPPING, FROM_PRIMARY};
 use tigerchat_core::wire::frame::{Command, Frame};
 
 use self::cluster::Cluster;
+pub use self::cluster::tenant_id;
 use self::error::AdminError;
 use super::Failure;
 use crate::cli;
+use crate::net::endpoint::Endpoint;
 use crate::net::error::LinkError;
 use crate::server::startup;
 
@@ -106,11 +110,20 @@ pub fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> 
         (None, Some(given), _) => startup::require_loopback(given).map(|()| given)?,
         _ => return Err(AdminError::NotConfigured { replica: id.0, address: args.address.clone() }.into()),
     };
-    // Configured nodes take addresses from their configuration, so a name that is too long for the log can be left out.
+    let change = change(id, logged_address(address));
+    apply(operator, &change)
+}
+
+/// Replaces a replica with one that need not be in the configuration. Prints nothing.
+pub fn replace(args: &cli::Shard, lost: ReplicaId, id: ReplicaId, address: &Endpoint) -> Result<(), Failure> {
+    Operator::new(args)?.reconfigure(&Change::Replace { lost, id, address: logged_address(address) })?;
+    Ok(())
+}
+
+/// Configured nodes take addresses from their configuration, so a name that is too long for the log can be left out.
+fn logged_address(address: &Endpoint) -> Vec<u8> {
     let address = address.socket().map_or_else(|| address.to_string(), |socket| socket.to_string());
-    let address =
-        Some(address.into_bytes()).filter(|address| address.len() <= ADDRESS_MAX).unwrap_or_default();
-    apply(operator, &change(id, address))
+    Some(address.into_bytes()).filter(|address| address.len() <= ADDRESS_MAX).unwrap_or_default()
 }
 
 fn apply(mut operator: Operator, change: &Change) -> Result<(), Failure> {
@@ -139,9 +152,15 @@ impl Operator {
         }
         let base = now.members.number;
         let end = Instant::now() + TIMEOUT;
-        let mut last = AdminError::NoPrimary;
+        let (mut last, mut primary) = (AdminError::NoPrimary, now.primary);
         while Instant::now() < end {
-            let Some(answer) = self.ask_all(Some((base, change))) else {
+            let answer = self.ask_all(Some((base, change)));
+            primary = answer.as_ref().map_or(primary, |answer| answer.primary);
+            // A backup's refusal decides nothing.
+            if let Some(refusal @ LinkError::Refused(_)) = self.failures.remove(&primary) {
+                return Err(refusal.into());
+            }
+            let Some(answer) = answer else {
                 sleep(PAUSE);
                 continue;
             };

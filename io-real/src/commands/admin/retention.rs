@@ -216,6 +216,7 @@ impl Operator {
                 Ok(Ok(done)) => return Ok(done),
                 Ok(Err(error)) if !error.entry().temporary => return Err(refused(error)),
                 Ok(Err(error)) => last = AdminError::Busy(error),
+                Err(why) if why.is_final() => return Err(why),
                 Err(why) => last = why,
             }
             sleep(PAUSE);

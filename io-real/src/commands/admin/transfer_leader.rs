@@ -15,6 +15,7 @@ use tigerchat_core::wire::frame::Command;
 use super::{Answer, Operator, PAUSE, ask};
 use crate::cli;
 use crate::commands::Failure;
+use crate::net::error::LinkError;
 
 /// A transfer takes milliseconds, but may have to wait for a view change, a reconfiguration or a lagging replica.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,6 +28,8 @@ const POLL: Duration = Duration::from_millis(1);
 enum TransferError {
     #[error("{0}")]
     Refused(ErrorCode),
+    #[error(transparent)]
+    NotPermitted(LinkError),
     #[error("not done after {} s{}: {last}", after.as_secs(), describe_leader(*first, *now))]
     TimedOut { after: Duration, first: Option<ReplicaId>, now: Option<ReplicaId>, last: Obstacle },
 }
@@ -113,35 +116,34 @@ impl Operator {
             }
             if let (Some(leads), Some((from, began))) = (leads, first) {
                 match self.ask_to_transfer(leads, target) {
-                    Some(Ok(())) => {
+                    Ok(None) => {
                         let until = Instant::now() + ATTEMPT;
                         if let Some((to, view)) = self.await_successor(leads, target, until) {
                             return Ok(Transferred { from, to, view, took: began.elapsed() });
                         }
                         last = Obstacle::Declined(leads.0);
                     }
-                    Some(Err(error)) if !error.entry().temporary => {
+                    Ok(Some(error)) if !error.entry().temporary => {
                         return Err(TransferError::Refused(error));
                     }
-                    Some(Err(error)) => last = Obstacle::Refused(error),
-                    None => last = Obstacle::NoAnswer(leads.0),
+                    Ok(Some(error)) => last = Obstacle::Refused(error),
+                    Err(refusal @ LinkError::Refused(_)) => return Err(TransferError::NotPermitted(refusal)),
+                    Err(_) => last = Obstacle::NoAnswer(leads.0),
                 }
             }
             sleep(PAUSE);
         }
     }
 
-    /// Whether the primary starts a transfer, or `None` if it does not answer.
+    /// Returns the primary's reason if it starts no transfer.
     fn ask_to_transfer(
         &mut self,
         primary: ReplicaId,
         target: Option<ReplicaId>,
-    ) -> Option<Result<(), ErrorCode>> {
+    ) -> Result<Option<ErrorCode>, LinkError> {
         let mut header = self.cluster.header(Command::HandOver);
         header.set_transfer_target(target);
-        let answer = self.cluster.call(primary, header, &[], Command::HandOver).ok()?;
-        let error = answer.header.error();
-        Some(error.map_or(Ok(()), Err))
+        Ok(self.cluster.call(primary, header, &[], Command::HandOver)?.header.error())
     }
 
     /// Polls until a replica other than `from` reports that it leads. Returns it and its view.

@@ -22,7 +22,7 @@ pub fn print_created(dir: &Path, cluster: ClusterId, nodes: &[Node]) {
     );
     print_serve(dir, nodes);
     println!("3. The cluster begins when all its replicas run. Check it:");
-    println!("     tigerchat members --config {}", config_of(dir, OPERATOR));
+    println!("     tigerchat ctl status --config {}", config_of(dir, OPERATOR));
     let authority = quoted(&dir.join(OPERATOR).join(AUTHORITY));
     println!(
         "4. Clients connect with TLS. They must trust {authority}, until you install certificates of your own."

@@ -85,7 +85,16 @@ fn plan(args: &cli::Init, known: &[Node], first_replica: u16) -> Result<Vec<Node
     }
     let node = |name: &str, address, replica| {
         let (name, operator) = (name.into(), Option::is_none(&address));
-        Node { name, address, replica, edge: !operator, operator, keys: Vec::new(), origin: Origin::Flag }
+        Node {
+            name,
+            address,
+            replica,
+            edge: !operator,
+            operator,
+            role: None,
+            keys: Vec::new(),
+            origin: Origin::Flag,
+        }
     };
     let replicas = args.nodes.iter().zip((first_replica..=u16::MAX).map(|id| Some(ReplicaId(id))));
     let hosts = replicas.chain(args.edges.iter().map(|edge| (edge, None)));

@@ -1,6 +1,6 @@
 //! The text of the files that `init` writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use tigerchat_core::types::ClusterId;
@@ -85,6 +85,8 @@ impl Shared {
             }
         }
         text += &self.tenants.toml;
+        let roles: BTreeSet<String> = all.iter().filter_map(|node| node.role.as_ref()?.to_toml()).collect();
+        text.extend(roles.iter().map(|table| format!("\n{table}")));
         text += "\n# Every node and operator of the cluster, with its public keys. Keep these tables the same everywhere.";
         all.iter().fold(text, |text, node| format!("{text}\n{}", node.to_toml()))
     }

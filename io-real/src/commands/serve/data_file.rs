@@ -2,9 +2,12 @@
 
 use std::path::PathBuf;
 
+use data_encoding::HEXLOWER;
+use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Fatal;
 use tigerchat_core::shard::membership::Members;
+use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::ReplicaId;
 use tracing::{info, warn};
@@ -13,7 +16,7 @@ use crate::commands::Failure;
 use crate::config::Config;
 use crate::crypto::keys::{self, MasterKey};
 use crate::disk;
-use crate::error::{InFileExt as _, numbered};
+use crate::error::{InFileExt as _, cannot, numbered};
 use crate::server::reactor::LoopError;
 use crate::server::{capacity, data_file};
 
@@ -25,6 +28,8 @@ pub struct Found {
     pub superblock: Option<Superblock>,
     /// Present if the file is encrypted, or will be.
     pub key: Option<MasterKey>,
+    /// The replica whose file is in the way, although `tigerctl replace` has removed it.
+    replaced: Option<ReplicaId>,
 }
 
 /// Checks that the file, or the one to be formatted, fits the configuration. Changes nothing.
@@ -34,10 +39,14 @@ pub fn inspect(config: &Config, replica: ReplicaId) -> Result<Found, Failure> {
     let is_absent = path.symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
     if is_absent {
         let key = config.values.parsed::<bool>("storage.encrypt").then(|| config.master_key()).transpose()?;
-        return Ok(Found { path, superblock: None, key });
+        return Ok(Found { path, superblock: None, key, replaced: None });
     }
     let superblock = data_file::superblock_of(&path)?;
     let found = &superblock.config;
+    if is_replaced(config, &superblock) {
+        let key = config.values.parsed::<bool>("storage.encrypt").then(|| config.master_key()).transpose()?;
+        return Ok(Found { path, superblock: None, key, replaced: Some(found.replica) });
+    }
     if (found.cluster, found.replica) != (config.cluster, replica) {
         let cause = format!(
             "expected replica {} of cluster {} in {}, found replica {} of cluster {}",
@@ -51,12 +60,31 @@ pub fn inspect(config: &Config, replica: ReplicaId) -> Result<Found, Failure> {
     }
     let key = superblock.envelope.map(|_| config.master_key()).transpose()?;
     keys::sealer(&superblock, key.as_ref()).in_file(&path)?;
-    Ok(Found { path, superblock: Some(superblock), key })
+    Ok(Found { path, superblock: Some(superblock), key, replaced: None })
+}
+
+/// Whether the file is of a replica that `tigerctl replace` has removed from this node.
+fn is_replaced(config: &Config, superblock: &Superblock) -> bool {
+    let (found, assigned) = (&superblock.config, config.assigned.get(&config.node.name));
+    found.cluster == config.cluster
+        && assigned.is_some_and(|id| found.replica.0 < *id)
+        && config.nodes.iter().all(|node| node.replica != Some(found.replica))
+}
+
+/// The data file as the audit log records it. A restore raises the lineage, and a key rotation changes a key id.
+pub fn describe(config: &Config) -> Value {
+    let superblock = config.node.replica.and_then(|id| data_file::superblock_of(&config.data_file(id)).ok());
+    json!(superblock.map(|superblock| json!({
+        "replica": superblock.config.replica.0,
+        "lineage": superblock.lineage,
+        "master_key": superblock.envelope.map(|envelope| KeyId(&envelope.master).to_string()),
+        "file_key": superblock.envelope.map(|envelope| HEXLOWER.encode(&envelope.check)),
+    })))
 }
 
 /// Formats the file if there is none. Returns its path and master key.
 pub fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<MasterKey>), Failure> {
-    let Found { path, superblock, key } = inspect(config, replica)?;
+    let Found { path, superblock, key, replaced } = inspect(config, replica)?;
     let (shard, file) = (config.shard(replica), path.display());
     if let Some(superblock) = superblock {
         if (superblock.config.limits, superblock.config.layout) != (shard.limits, shard.layout) {
@@ -66,6 +94,12 @@ pub fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<M
             warn!(%file, "the data file is not encrypted: storage.encrypt applies to new files only");
         }
         return Ok((path, key));
+    }
+    if let Some(ReplicaId(old)) = replaced {
+        let mut aside = path.clone().into_os_string();
+        aside.push(format!(".replaced-{old}"));
+        disk::platform::rename_no_replace(&path, aside.as_ref()).map_err(cannot("rename it", &path))?;
+        warn!(file = %aside.display(), "moved the data file of the replaced replica {old} aside: it can be deleted");
     }
     capacity::check(&path, &shard)?;
     if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
@@ -100,7 +134,8 @@ pub fn explain(config: &Config, error: &LoopError) -> String {
     numbered(
         code,
         format_args!(
-            "replica {lost} cannot rejoin, because {cause} and lacks what it had acknowledged. Give the node a new replica:\n  \
+            "replica {lost} cannot rejoin, because {cause} and lacks what it had acknowledged. Run `tigerctl replace {name}`, \
+             and start this node again. Or give the node a new replica by hand:\n  \
              1. Set `replica = {new}` under [nodes.{name}] in every configuration, and send SIGHUP to the running nodes.\n  \
              2. Delete {} and start this node again.\n  \
              3. Run: tigerchat replace-replica --config operator/tigerchat.toml --lost {lost} --replica {new}",

@@ -23,6 +23,8 @@ use crate::net::peers::{Identity, PeerOptions};
 use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
 use crate::server::admin::{self, SharedReport};
+use crate::server::control::Control;
+use crate::server::control::client::learn_replica_ids;
 use crate::server::edge_options::EdgeOptions;
 use crate::server::logging;
 use crate::server::reactor::{Handle, Reactor, Reload};
@@ -63,14 +65,18 @@ impl Loaded {
 pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let signals = Signals::with_reload()?;
     let overrides = Overrides::from_process(args.flags());
-    let config = Config::load(&args.config, &overrides)?;
+    let mut config = Config::load(&args.config, &overrides)?;
     logging::start(config.values.choice("log.level"), config.values.choice("log.format"));
     if config.node.replica.is_none() && !config.node.edge {
         let cause =
             "this is an operator's configuration: `serve` needs a node with the role \"replica\" or \"edge\"";
         return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
     }
+    if let Some(credentials) = config.credentials(&overrides)? {
+        learn_replica_ids(&mut config, &credentials);
+    }
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default())?;
+    let credentials = loaded.credentials.clone();
     let mut keyring = loaded.keyring();
     keyring.start()?;
     let redis = config.redis()?;
@@ -78,17 +84,38 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     if let Some(options) = redis {
         reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));
     }
+    let control =
+        credentials.map(|credentials| start_control(&config, credentials, &mut reactor)).transpose()?;
     let (path, mut running, handle) = (args.config.clone(), config.clone(), reactor.handle());
+    let reloaded = control.clone();
     let on_hangup = move || {
-        if let Err(error) = reload(&path, &overrides, &mut running, &mut keyring, &handle) {
+        if let Err(error) =
+            reload(&path, &overrides, &mut running, &mut keyring, &handle, reloaded.as_deref())
+        {
             error!("reload failed, the previous configuration stays in use: {error}");
         }
     };
     signals.handle(vec![reactor.handle()], Some(Box::new(on_hangup)));
     let mut status = StatusLog::new(config.timeouts.replica.ping);
-    reactor.run(|node| status.check(node)).map_err(|error| data_file::explain(&config, &error))?;
+    let result = reactor.run(|node| status.check(node));
+    if let Some(control) = control {
+        control.stop(result.as_ref().err().map(ToString::to_string));
+    }
+    result.map_err(|error| data_file::explain(&config, &error))?;
     info!("stopped");
     Ok(())
+}
+
+/// Plain links have no keys, and so neither a control service nor an audit log.
+fn start_control(
+    config: &Config,
+    credentials: Arc<Credentials>,
+    reactor: &mut Reactor,
+) -> Result<Arc<Control>, Failure> {
+    let started = Control::start(config.clone(), credentials, &data_file::describe(config), reactor.waker());
+    let (control, on_loop) = started.map_err(StartError::from)?;
+    reactor.set_control(Arc::clone(&control), on_loop);
+    Ok(control)
 }
 
 /// All ports are bound before the data file is touched, so a node that cannot listen formats nothing.
@@ -108,6 +135,8 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
     let report = SharedReport::default();
     admin::spawn(admin, Arc::clone(&report)).map_err(StartError::from)?;
     let data_file = node.replica.map(|replica| data_file::prepare(&config, replica)).transpose()?;
+
+    let peers = peers.or_else(|| credentials.as_ref().and_then(|_| bind_for_operators(&config)));
 
     let shown =
         |bound: &Option<(TcpListener, _)>| bound.as_ref().map(|(_, socket)| tracing::field::display(*socket));
@@ -173,6 +202,13 @@ fn bind_peers(
     Ok((listener, socket))
 }
 
+/// An edge-only node serves clients without a peer port, so it starts even if it cannot have one.
+fn bind_for_operators(config: &Config) -> Option<(TcpListener, std::net::SocketAddr)> {
+    let address = config.values.optional("listen.peers").or_else(|| config.node.address.clone())?;
+    let bound = bind_peers(config, &address);
+    bound.inspect_err(|error| warn!("`tigerctl` cannot reach this node, set listen.peers: {error}")).ok()
+}
+
 /// Applies all of the new configuration that can change, or none of it.
 fn reload(
     path: &Path,
@@ -180,8 +216,12 @@ fn reload(
     running: &mut Config,
     keyring: &mut Arc<Keyring>,
     handle: &Handle,
+    control: Option<&Control>,
 ) -> Result<(), Failure> {
-    let loaded = Loaded::new(Config::load(path, overrides)?, overrides, keyring)?;
+    let (_changing, ids) = control.map(Control::begin_reload).unzip();
+    let mut config = Config::load(path, overrides)?;
+    config.assign(&ids.unwrap_or_default())?;
+    let loaded = Loaded::new(config, overrides, keyring)?;
     let pending = running.check_reload(&loaded.config)?;
     loaded.keyring().start()?;
     *keyring = loaded.keyring();
@@ -191,6 +231,10 @@ fn reload(
     if !pending.is_empty() {
         warn!("these changes take effect at the next start: {}", pending.join(", "));
     }
-    handle.reload(Reload { peers: Some((credentials, config.targets())), tokens, edge });
+    let targets = config.targets();
+    if let Some((control, credentials)) = control.zip(credentials.clone()) {
+        control.reconfigure(config, credentials);
+    }
+    handle.reload(Reload { peers: Some((credentials, targets)), tokens, edge });
     Ok(())
 }

@@ -56,6 +56,11 @@ pub fn discard(file: &File, offset: u64, len: u64) -> io::Result<()> {
     Ok(retry_on_intr(|| fallocate(file, hole, offset, len))?)
 }
 
+/// Reserves space for later appends, if the file system can. The length stays.
+pub fn reserve(file: &File, offset: u64, len: u64) {
+    let _ = fallocate(file, FallocateFlags::KEEP_SIZE, offset, len);
+}
+
 /// Renames a file, and fails if the new name exists.
 pub fn rename_no_replace(from: &Path, to: &Path) -> io::Result<()> {
     match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {

@@ -7,9 +7,9 @@ mod linux;
 mod portable;
 
 #[cfg(target_os = "linux")]
-pub use linux::{allocate, discard, drop_cached_pages, open_direct, rename_no_replace};
+pub use linux::{allocate, discard, drop_cached_pages, open_direct, rename_no_replace, reserve};
 #[cfg(not(target_os = "linux"))]
-pub use portable::{allocate, discard, drop_cached_pages, open_direct, rename_no_replace};
+pub use portable::{allocate, discard, drop_cached_pages, open_direct, rename_no_replace, reserve};
 
 #[cfg(all(test, target_os = "linux"))]
 pub use linux::is_in_memory;

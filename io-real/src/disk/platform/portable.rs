@@ -36,6 +36,10 @@ pub fn allocate(file: &File, _from: u64, to: u64) -> io::Result<()> {
     file.set_len(file.metadata()?.len().max(to))
 }
 
+/// Reserves nothing, so appends fail as soon as the disk is full.
+#[cfg(not(target_os = "linux"))]
+pub fn reserve(_: &File, _offset: u64, _len: u64) {}
+
 /// Always refused: the replica reuses the space, but does not return it to the file system.
 pub fn discard(_: &File, _offset: u64, _len: u64) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())

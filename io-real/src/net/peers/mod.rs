@@ -14,10 +14,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::{Registry, Token, Waker};
+use tigerchat_core::link::Rejection;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, ReplicaId, ShardId};
 use tigerchat_core::wire::frame::Frame;
 
+use super::control::Supervisor;
 use super::dialer::{Dialer, Target};
 use super::endpoint::is_loopback;
 use super::error::LinkError;
@@ -82,6 +84,7 @@ pub struct Peers {
     /// What the next turn receives.
     arrived: Vec<Arrived>,
     counters: Counters,
+    supervisor: Option<Arc<dyn Supervisor>>,
 }
 
 impl Peers {
@@ -104,7 +107,13 @@ impl Peers {
             routes: BTreeMap::new(),
             arrived: Vec::new(),
             counters: Counters::default(),
+            supervisor: None,
         })
+    }
+
+    /// Serves the control channel, and admits an operator's frames only as `supervisor` decides.
+    pub fn set_supervisor(&mut self, supervisor: Arc<dyn Supervisor>) {
+        self.supervisor = Some(supervisor);
     }
 
     /// Accepts frames for a replica or edge. Call it before the first turn.
@@ -217,15 +226,36 @@ impl Peers {
                 return;
             }
         }
+        let before = self.arrived.len();
         let result = link.read(&self.receivers, &mut self.arrived);
+        let result = self.supervise(token, before).and(result);
         self.add_routes(token);
         if let Err(error) = result {
             self.close(token, &error);
         }
     }
 
+    /// Drops what an operator's link delivered from position `first` on, if a frame of it is not admitted.
+    fn supervise(&mut self, token: usize, first: usize) -> Result<(), LinkError> {
+        let operator = self.links[&token].peer().filter(|(peer, _)| peer.grant.operator);
+        let Some(((peer, _), supervisor)) = operator.zip(self.supervisor.as_ref()) else { return Ok(()) };
+        let refused = self.arrived[first..].iter().find_map(|arrived| match arrived {
+            Arrived::Frame { frame, .. } if !supervisor.admits(peer, frame) => Some(frame.header.command()),
+            _ => None,
+        });
+        let Some(command) = refused else { return Ok(()) };
+        self.arrived.truncate(first);
+        Err(Rejection::Role(command).into())
+    }
+
     /// Does what is due by time or was left over from the last turn. Call it once per turn, after the socket events.
     pub fn tick(&mut self, registry: &Registry) {
+        for token in self.tokens(Link::is_control) {
+            let taken = self.links.remove(&token).and_then(|link| link.into_control(registry).ok());
+            if let Some(((channel, key), supervisor)) = taken.zip(self.supervisor.clone()) {
+                supervisor.accept(channel, key);
+            }
+        }
         let (now, timeouts) = (Instant::now(), self.timeouts);
         let expired =
             |link: &Link| link.expiry(&timeouts).filter(|(at, _)| *at <= now).map(|(_, error)| error);
@@ -254,7 +284,7 @@ impl Peers {
         let Some((socket, remote)) = self.listener.as_mut().and_then(Listener::accept) else { return false };
         if self.identity.credentials.is_none() && !is_loopback(remote.ip()) {
             let error = LinkError::NotLoopback;
-            error.rejection().inspect(|code| self.counters.rejections.record(*code, &error, remote, None));
+            error.rejection().map(|code| self.counters.rejections.record(code, &error, remote, None));
         } else if self.add(Link::accept(socket, remote, self.identity.clone()), registry).is_ok() {
             let is_handshake = |link: &Link| link.expected.is_none() && !link.is_open();
             self.limit(HANDSHAKES_MAX, is_handshake, &LinkError::TooManyHandshakes);
@@ -317,7 +347,12 @@ impl Peers {
         let peer = link.peer().map(|(peer, _)| peer);
         let node = peer.map(|peer| &peer.name).or(link.expected.as_ref().map(|expected| &expected.node));
         if let Some(code) = error.rejection() {
-            self.counters.rejections.record(code, error, link.remote, node.map(String::as_str));
+            let node = node.map(String::as_str);
+            if self.counters.rejections.record(code, error, link.remote, node)
+                && let Some(supervisor) = &self.supervisor
+            {
+                supervisor.peer_refused(code, error, link.remote, node);
+            }
         } else if peer.is_some_and(|peer| peer.grant.edge || !peer.grant.replicas.is_empty()) {
             tracing::info!(node, address = %link.remote, "peer link closed: {error}");
         } else {

@@ -1,0 +1,173 @@
+//! What an operator signs: one action, for one node of one cluster.
+
+use std::sync::LazyLock;
+use std::time::SystemTime;
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::line;
+use crate::crypto::entropy;
+use crate::net::tls::Credentials;
+
+/// An operator's action with all of its arguments.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Action {
+    // Actions that the node carries out itself.
+    Drain {
+        over_ms: u64,
+        force: bool,
+    },
+    Undrain,
+    Connections {
+        tenant: Option<u32>,
+        user: Option<String>,
+    },
+    Disconnect {
+        tenant: u32,
+        user: String,
+    },
+    /// Gives a node a new replica id. If `node` is not `lost`, it takes that node's place with its configured id.
+    Replace {
+        lost: String,
+        node: String,
+        replica: u16,
+    },
+    Backup {
+        name: String,
+    },
+
+    // Actions that reach the shard as frames, once the node has permitted them.
+    Standby {
+        replica: u16,
+        address: String,
+    },
+    Promote {
+        replica: u16,
+    },
+    Remove {
+        replica: u16,
+    },
+    ReplaceReplica {
+        lost: u16,
+        replica: u16,
+        address: String,
+    },
+    TransferLeader {
+        to: Option<u16>,
+    },
+    Erase {
+        tenant: u32,
+        room: String,
+        seq: u64,
+        now: bool,
+    },
+    Retention {
+        tenant: u32,
+        room: String,
+        messages: Option<u32>,
+        age_s: Option<u32>,
+    },
+    /// The new sizes, in the order of `Capacity::NAMES`.
+    Capacity {
+        sizes: [u32; 7],
+    },
+    /// An empty user stands for the whole tenant.
+    Revoke {
+        tenant: u32,
+        user: String,
+        keep_s: u32,
+    },
+    Rooms {
+        tenant: u32,
+    },
+    ReadRoom {
+        tenant: u32,
+        room: String,
+    },
+}
+
+impl Action {
+    /// The commands that need this action. A role must list one of them.
+    pub fn commands(&self) -> &'static [&'static str] {
+        match self {
+            Self::Drain { .. } => &["drain"],
+            Self::Undrain => &["undrain"],
+            Self::Connections { .. } => &["connections"],
+            Self::Disconnect { .. } => &["disconnect"],
+            Self::Replace { .. } => &["replace"],
+            Self::Backup { .. } => &["backup"],
+            Self::Standby { .. } => &["standby"],
+            Self::Promote { .. } => &["promote"],
+            Self::Remove { .. } => &["remove"],
+            Self::ReplaceReplica { .. } => &["replace-replica", "replace"],
+            Self::TransferLeader { .. } => &["transfer-leader"],
+            Self::Erase { .. } => &["erase"],
+            Self::Retention { .. } => &["retention"],
+            Self::Capacity { .. } => &["capacity"],
+            Self::Revoke { .. } => &["revoke"],
+            Self::Rooms { .. } => &["rooms"],
+            // An erasure has to name the message's author and key.
+            Self::ReadRoom { .. } => &["tail", "erase"],
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Statement {
+    pub action: Action,
+    pub cluster: String,
+    pub node: String,
+    pub operator: String,
+    /// Identifies one run of a command, so that its retries share a line of the log.
+    pub run: String,
+    /// When that run began, by the operator's clock.
+    pub time: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedStatement {
+    pub statement: Statement,
+    pub key: String,
+    pub signature: String,
+}
+
+impl Statement {
+    /// Compact JSON with sorted keys, as the log holds it.
+    fn message(&self) -> String {
+        let mut value = json!(self);
+        value.sort_all_objects();
+        format!("tigerchat.v1.operator-action\0{value}")
+    }
+}
+
+impl SignedStatement {
+    pub fn new(credentials: &Credentials, node: &str, action: Action) -> Self {
+        static RUN: LazyLock<(String, String)> = LazyLock::new(|| {
+            (
+                HEXLOWER.encode(&entropy::<16>()),
+                humantime::format_rfc3339_millis(SystemTime::now()).to_string(),
+            )
+        });
+        let ((run, time), Credentials { cluster, name, signer, .. }) = (RUN.clone(), credentials);
+        let statement = Statement {
+            action,
+            cluster: cluster.to_string(),
+            node: node.into(),
+            operator: name.clone(),
+            run,
+            time,
+        };
+        let signature = line::sign(signer, &statement.message());
+        Self { statement, key: signer.public().to_string(), signature }
+    }
+
+    /// Whether the key that it names has signed it for this node.
+    pub fn is_signed_for(&self, cluster: &str, node: &str) -> bool {
+        (self.statement.cluster.as_str(), self.statement.node.as_str()) == (cluster, node)
+            && line::is_signed(&self.key, &self.statement.message(), &self.signature)
+    }
+}

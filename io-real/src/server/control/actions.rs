@@ -1,0 +1,145 @@
+//! An operator's actions: checked, recorded, and only then carried out or permitted.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tigerchat_core::errors::ErrorCode;
+
+use super::client::{Remote, each};
+use super::on_loop::Filter;
+use super::protocol::{NodeStatus, Refusal, Request};
+use super::service::authorize;
+use super::{Control, drain, locked};
+use crate::config::nodes::Node;
+use crate::crypto::signing::PublicKey;
+use crate::server::audit::line::{OPERATOR, OPERATOR_REFUSED};
+use crate::server::audit::statement::{Action, SignedStatement};
+
+/// Bytes of a statement, which a real command stays far below.
+const STATEMENT_MAX: usize = 4096;
+const DRAIN_MAX: Duration = Duration::from_secs(3_600);
+
+impl Control {
+    pub(super) fn act(
+        &self,
+        signed: SignedStatement,
+        caller: &Node,
+        key: &PublicKey,
+        progress: &mut dyn FnMut(Value) -> bool,
+    ) -> Result<Value, Refusal> {
+        let config = &self.current().config;
+        let is_own = signed.statement.operator == caller.name && signed.key == key.to_string();
+        if !is_own || !signed.is_signed_for(&config.cluster.to_string(), &config.node.name) {
+            return Err(Refusal::new(
+                ErrorCode::SignatureWrong,
+                "expected the caller's signature for this node",
+            ));
+        }
+        if json!(signed).to_string().len() > STATEMENT_MAX {
+            return Err(Refusal::failed(format!("expected arguments of at most {STATEMENT_MAX} bytes")));
+        }
+        let action = signed.statement.action.clone();
+        authorize(caller, action.commands()).map_err(|refusal| self.refuse(&signed, refusal))?;
+        match action {
+            Action::Drain { over_ms, force } => self.drain(&signed, Duration::from_millis(over_ms), force),
+            Action::Undrain => {
+                let _draining = locked(&self.draining);
+                self.record(&signed)?;
+                let is_done = self.on_loop(|turn| turn.undrain())?;
+                is_done.then_some(Value::Null).ok_or_else(|| Refusal::failed("the node is stopping"))
+            }
+            Action::Connections { tenant, user } => {
+                self.record(&signed)?;
+                self.list_connections(&Filter { tenant, user }, progress)
+            }
+            Action::Disconnect { tenant, user } => {
+                self.record(&signed)?;
+                self.disconnect(&Filter { tenant: Some(tenant), user: Some(user) })
+            }
+            Action::Replace { node, replica, .. } => {
+                self.record(&signed)?;
+                self.assign(&[(node, replica)].into()).map(|()| Value::Null)
+            }
+            Action::Backup { name } => self.back_up(&signed, &name, progress),
+            _ => self.permit(signed, key),
+        }
+    }
+
+    pub(super) fn record(&self, signed: &SignedStatement) -> Result<(), Refusal> {
+        let written = self.audit.commit(OPERATOR, json!(signed));
+        written.map_err(|problem| Refusal::new(ErrorCode::AuditUnavailable, problem))
+    }
+
+    pub(super) fn refuse(&self, signed: &SignedStatement, refusal: Refusal) -> Refusal {
+        let mut data = json!(signed);
+        data["refusal"] = json!(refusal.message);
+        // The refusal stands whether or not it can be recorded.
+        let _ = self.audit.commit(OPERATOR_REFUSED, data);
+        refusal
+    }
+
+    fn permit(&self, signed: SignedStatement, key: &PublicKey) -> Result<Value, Refusal> {
+        if !locked(&self.permits).has(&signed, Instant::now()) {
+            self.record(&signed)?;
+            let mut permits = locked(&self.permits);
+            // A reload during the write may have taken the right away.
+            let caller = self.owner(key).ok_or_else(|| Refusal::failed("the key was removed"))?;
+            authorize(&caller, signed.statement.action.commands())?;
+            permits.add(signed, Instant::now());
+        }
+        Ok(Value::Null)
+    }
+
+    fn drain(&self, signed: &SignedStatement, over: Duration, force: bool) -> Result<Value, Refusal> {
+        let _draining = locked(&self.draining);
+        self.intends_drain.store(true, Ordering::SeqCst);
+        let result = self.check_and_drain(signed, over.min(DRAIN_MAX), force);
+        self.intends_drain.store(false, Ordering::SeqCst);
+        result.map(|()| Value::Null)
+    }
+
+    fn check_and_drain(&self, signed: &SignedStatement, over: Duration, force: bool) -> Result<(), Refusal> {
+        let current = self.current();
+        let mut others =
+            Remote::all(&current.config, &current.credentials, |node| node.name != current.config.node.name);
+        let others: Vec<NodeStatus> =
+            each(&mut others, |other| other.ask(&Request::Status).ok()).into_iter().flatten().collect();
+        let own = self.status()?;
+        if let (Err(cause), false) = (drain::check(&own, &others), force) {
+            let cause = format!("{cause}: see `tigerctl status`, or give --force");
+            return Err(self.refuse(signed, Refusal::new(ErrorCode::DrainUnsafe, cause)));
+        }
+        self.record(signed)?;
+        let successors = drain::successors(&own, &others);
+        self.on_loop(move |turn| turn.drain(over, successors))
+    }
+
+    /// Sends a page at a time, so that neither the loop nor the memory depends on the number of connections.
+    fn list_connections(
+        &self,
+        filter: &Filter,
+        progress: &mut dyn FnMut(Value) -> bool,
+    ) -> Result<Value, Refusal> {
+        let mut next = Some(0);
+        while let Some(first) = next {
+            let filter = filter.clone();
+            let (page, after) = self.on_loop(move |turn| turn.connections(first, &filter))?;
+            next = after;
+            if !progress(json!(page)) {
+                break;
+            }
+        }
+        Ok(Value::Null)
+    }
+
+    fn disconnect(&self, filter: &Filter) -> Result<Value, Refusal> {
+        let (mut next, mut closed) = (Some(0), 0);
+        while let Some(first) = next {
+            let filter = filter.clone();
+            let (count, after) = self.on_loop(move |turn| turn.disconnect(first, &filter))?;
+            (next, closed) = (after, closed + count);
+        }
+        Ok(json!(closed))
+    }
+}

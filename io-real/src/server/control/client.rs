@@ -1,0 +1,130 @@
+//! Calls to the control service of other nodes, by operators and by nodes.
+
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tigerchat_core::link::Rejection;
+
+use super::protocol::{Reply, Request};
+use crate::config::Config;
+use crate::config::nodes::Node;
+use crate::config::replica_ids::ReplicaIds;
+use crate::net::control::Channel;
+use crate::net::endpoint::Endpoint;
+use crate::net::error::LinkError;
+use crate::net::tls::Credentials;
+use crate::server::audit::statement::{Action, SignedStatement};
+
+/// For the connection and its handshake.
+const CONNECT: Duration = Duration::from_secs(2);
+/// For the reply to a question, and to an action, which waits for a disk and for other nodes.
+const ANSWER: Duration = Duration::from_secs(3);
+const ACT: Duration = Duration::from_secs(20);
+/// How long to wait for a first node's replica ids, and then for those of the others.
+const FIRST_IDS: Duration = Duration::from_secs(1);
+const OTHER_IDS: Duration = Duration::from_millis(50);
+
+/// The control service of one node. The connection is opened when needed, and kept.
+#[derive(Debug)]
+pub struct Remote {
+    pub name: String,
+    pub address: Endpoint,
+    credentials: Arc<Credentials>,
+    channel: Option<Channel>,
+}
+
+impl Remote {
+    pub fn new(name: &str, address: &Endpoint, credentials: &Arc<Credentials>) -> Self {
+        Self {
+            name: name.into(),
+            address: address.clone(),
+            credentials: Arc::clone(credentials),
+            channel: None,
+        }
+    }
+
+    /// The nodes that run a replica or an edge and match `keep`.
+    pub fn all(config: &Config, credentials: &Arc<Credentials>, keep: impl Fn(&Node) -> bool) -> Vec<Self> {
+        let nodes = config.nodes.iter().filter(|node| (node.replica.is_some() || node.edge) && keep(node));
+        nodes.filter_map(|node| Some(Self::new(&node.name, node.address.as_ref()?, credentials))).collect()
+    }
+
+    /// Sends a request that is safe to repeat.
+    pub fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, LinkError> {
+        let was_open = self.channel.is_some();
+        match self.call(request, ANSWER, drop) {
+            // The node may have restarted, or closed an idle connection.
+            Err(LinkError::Closed) if was_open => self.call(request, ANSWER, drop),
+            Err(LinkError::Io(error)) if was_open && error.kind() != std::io::ErrorKind::TimedOut => {
+                self.call(request, ANSWER, drop)
+            }
+            result => result,
+        }
+    }
+
+    /// Signs an action and sends it.
+    pub fn act<T: DeserializeOwned>(
+        &mut self,
+        action: Action,
+        progress: impl FnMut(Value),
+    ) -> Result<T, LinkError> {
+        self.channel = None;
+        self.call(&Request::Act(SignedStatement::new(&self.credentials, &self.name, action)), ACT, progress)
+    }
+
+    fn call<T: DeserializeOwned>(
+        &mut self,
+        request: &Request,
+        timeout: Duration,
+        mut progress: impl FnMut(Value),
+    ) -> Result<T, LinkError> {
+        let connect =
+            || Channel::connect(&self.name, &self.address, &self.credentials, Instant::now() + CONNECT);
+        let mut channel = self.channel.take().map_or_else(connect, Ok)?;
+        channel.send(request, Instant::now() + timeout)?;
+        loop {
+            match channel.receive(Instant::now() + timeout)? {
+                Reply::Progress(value) => progress(value),
+                Reply::Refused(refusal) => return Err(LinkError::Refused(refusal.message)),
+                Reply::Done(value) => {
+                    self.channel = Some(channel);
+                    return serde_json::from_value(value).map_err(|_| Rejection::Malformed.into());
+                }
+            }
+        }
+    }
+}
+
+/// Calls all nodes at once, so that one that is down does not delay the others.
+pub fn each<T: Send>(remotes: &mut [Remote], call: impl Fn(&mut Remote) -> T + Sync) -> Vec<T> {
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = remotes.iter_mut().map(|remote| scope.spawn(|| call(remote))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("a call does not panic")).collect()
+    })
+}
+
+/// Applies the replica ids that the running replicas know, and stores them if the folder allows it.
+pub fn learn_replica_ids(config: &mut Config, credentials: &Arc<Credentials>) {
+    let (sender, answers) = mpsc::channel();
+    let is_other = |node: &Node| node.replica.is_some() && (node.name != config.node.name || node.operator);
+    for mut remote in Remote::all(config, credentials, is_other) {
+        let sender = sender.clone();
+        std::thread::spawn(move || {
+            remote.ask::<ReplicaIds>(&Request::ReplicaIds).map(|ids| sender.send(ids)).is_ok()
+        });
+    }
+    drop(sender);
+    let (mut end, mut has_changed) = (Instant::now() + FIRST_IDS, false);
+    while let Ok(ids) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
+        end = end.min(Instant::now() + OTHER_IDS);
+        match config.assign(&ids) {
+            Ok(is_new) => has_changed |= is_new,
+            Err(error) => tracing::warn!("{error}"),
+        }
+    }
+    if has_changed && let Err(error) = config.write_assigned() {
+        tracing::debug!("cannot store the replica ids: {error}");
+    }
+}

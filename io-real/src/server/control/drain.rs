@@ -1,0 +1,87 @@
+//! The decision whether a node may be drained.
+
+use super::protocol::NodeStatus;
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unsafe {
+    #[error(
+        "a quorum needs {needed} voters, and without this node {left} would be caught up and not drained"
+    )]
+    Quorum { left: usize, needed: usize },
+    #[error("no other edge is ready to take its clients")]
+    LastEdge,
+    #[error("its replica does not know the shard's members yet")]
+    MembersUnknown,
+}
+
+/// The voters among `others` that can take over.
+pub fn successors(own: &NodeStatus, others: &[NodeStatus]) -> Vec<u16> {
+    let voters = own.replica.as_ref().map_or(&[][..], |replica| &replica.voters);
+    let staying =
+        others.iter().filter(|other| !other.is_leaving()).filter_map(|other| other.replica.as_ref());
+    staying
+        .filter(|replica| replica.is_caught_up() && voters.contains(&replica.id))
+        .map(|replica| replica.id)
+        .collect()
+}
+
+/// Checks that the cluster keeps serving if the node stops. `others` are the nodes that answered.
+pub fn check(own: &NodeStatus, others: &[NodeStatus]) -> Result<(), Unsafe> {
+    if let Some(replica) = &own.replica {
+        let (left, needed) = (successors(own, others).len(), replica.quorum);
+        if replica.voters.is_empty() {
+            return Err(Unsafe::MembersUnknown);
+        }
+        if replica.voters.contains(&replica.id) && left < needed {
+            return Err(Unsafe::Quorum { left, needed });
+        }
+    }
+    let serves = |node: &NodeStatus| !node.is_leaving() && node.edge.as_ref().is_some_and(|edge| edge.ready);
+    if own.edge.is_some() && !others.iter().any(serves) { Err(Unsafe::LastEdge) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::control::protocol::{EdgeStatus, ReplicaStatus};
+
+    fn node(id: u16, voters: u16) -> NodeStatus {
+        let (quorum, voters) = (usize::from(voters / 2 + 1), (0..voters).collect());
+        let replica = ReplicaStatus { id, in_service: true, voters, quorum, ..ReplicaStatus::default() };
+        let edge = EdgeStatus { ready: true, ..EdgeStatus::default() };
+        NodeStatus { replica: Some(replica), edge: Some(edge), ..NodeStatus::default() }
+    }
+
+    #[test]
+    fn only_voters_that_are_caught_up_and_stay_count_toward_the_quorum() {
+        assert_eq!(check(&node(0, 3), &[node(1, 3), node(2, 3)]), Ok(()));
+        let changes: [fn(&mut NodeStatus); 6] = [
+            |node| node.draining = true,
+            |node| node.stopping = true,
+            |node| node.replica = None,
+            |node| node.replica.as_mut().unwrap().in_service = false,
+            |node| node.replica.as_mut().unwrap().lag = 10_000,
+            |node| node.replica.as_mut().unwrap().id = 7,
+        ];
+        for change in changes {
+            let mut third = node(2, 3);
+            change(&mut third);
+            assert_eq!(check(&node(0, 3), &[node(1, 3), third]), Err(Unsafe::Quorum { left: 1, needed: 2 }));
+        }
+    }
+
+    #[test]
+    fn five_voters_spare_two_and_a_standby_is_always_spare() {
+        assert_eq!(check(&node(0, 5), &[node(1, 5), node(2, 5), node(3, 5)]), Ok(()));
+        assert_eq!(check(&node(0, 5), &[node(1, 5), node(2, 5)]), Err(Unsafe::Quorum { left: 2, needed: 3 }));
+        assert_eq!(check(&node(0, 1), &[]), Err(Unsafe::Quorum { left: 0, needed: 1 }));
+        assert_eq!(check(&node(3, 3), &[node(1, 3)]), Ok(()));
+    }
+
+    #[test]
+    fn the_last_edge_stays() {
+        let edge = NodeStatus { replica: None, ..node(0, 3) };
+        assert_eq!(check(&edge, &[NodeStatus { edge: None, ..node(1, 3) }]), Err(Unsafe::LastEdge));
+        assert_eq!(check(&edge, &[node(1, 3)]), Ok(()));
+    }
+}

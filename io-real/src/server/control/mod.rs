@@ -1,0 +1,210 @@
+//! A node's control service: it answers `tigerctl`, enforces operator roles, and keeps the audit log.
+//!
+//! Invariant: an operator's action takes effect only after this node has checked the key's role, and has flushed the
+//! action with the operator's signature to its audit log. Actions that travel as frames need a permit for that.
+//!
+//! | module | job |
+//! |---|---|
+//! | `protocol`, `client` | the messages, and the calling side |
+//! | `service`, `actions`, `backup` | a thread per connection, and the actions that it carries out |
+//! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
+//! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
+//! | `witness` | sending the audit head to the other nodes |
+
+mod actions;
+mod backup;
+pub mod client;
+mod drain;
+pub mod frames;
+pub mod on_loop;
+pub mod permits;
+pub mod protocol;
+mod service;
+mod witness;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use mio::Waker;
+use serde_json::{Value, json};
+
+use self::on_loop::{Job, OnLoop, Turn};
+use self::permits::Permits;
+use self::protocol::Refusal;
+use super::audit::Audit;
+use super::audit::files::Writer;
+use super::audit::line::Head;
+use crate::config::Config;
+use crate::config::nodes::Node;
+use crate::config::replica_ids::ReplicaIds;
+use crate::net::tls::Credentials;
+
+/// Jobs that may wait for the event loop.
+const JOBS_MAX: usize = 64;
+/// How long a thread waits for its job.
+const JOB_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The configuration in force.
+#[derive(Debug)]
+struct Current {
+    config: Config,
+    credentials: Arc<Credentials>,
+}
+
+#[derive(Debug)]
+pub struct Control {
+    audit: Audit,
+    audit_folder: PathBuf,
+    current: Mutex<Arc<Current>>,
+    permits: Mutex<Permits>,
+    /// The number of open connections of each key's owner.
+    connections: Mutex<BTreeMap<String, usize>>,
+    /// The newest head of each other node that is in our log.
+    witnessed: Mutex<BTreeMap<String, Head>>,
+    /// Held while the configuration changes, by a reload or by new replica ids.
+    changing: Mutex<()>,
+    /// Held during a drain's check and an undrain, and during a backup.
+    draining: Mutex<()>,
+    backing_up: Mutex<()>,
+    /// A drain is being checked. Other nodes see it as begun, so that two drains cannot count on each other.
+    intends_drain: AtomicBool,
+    jobs: SyncSender<Job>,
+    waker: Arc<Waker>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics with the lock")
+}
+
+impl Control {
+    /// `data_file` describes the node's data file for the audit log.
+    pub fn start(
+        config: Config,
+        credentials: Arc<Credentials>,
+        data_file: &Value,
+        waker: Arc<Waker>,
+    ) -> io::Result<(Arc<Self>, OnLoop)> {
+        let values = &config.values;
+        let audit_folder = values.path("audit.folder").unwrap_or_else(|| config.state_folder().join("audit"));
+        let (cluster, node, signer) =
+            (config.cluster.to_string(), config.node.name.clone(), &credentials.signer);
+        let file_bytes = values.parsed::<u64>("audit.file_kib") * 1024;
+        let writer = Writer::new(audit_folder.clone(), cluster, node, signer.clone(), file_bytes);
+        let (wake_witness, new_heads) = sync_channel(1);
+        let audit = Audit::start(writer, move || {
+            let _ = wake_witness.try_send(());
+        })?;
+        audit.note("started", json!({"version": env!("CARGO_PKG_VERSION"), "data_file": data_file}));
+        audit.note("configuration", describe(&config));
+
+        let (jobs, queued) = sync_channel(JOBS_MAX);
+        let heads_every = values.parsed::<humantime::Duration>("audit.commit_head_every").into();
+        let on_loop = OnLoop::new(queued, audit.clone(), config.timeouts.replica.ping, heads_every);
+        let control = Arc::new(Self {
+            audit,
+            audit_folder,
+            current: Mutex::new(Arc::new(Current { config, credentials })),
+            permits: Mutex::default(),
+            connections: Mutex::default(),
+            witnessed: Mutex::default(),
+            changing: Mutex::default(),
+            draining: Mutex::default(),
+            backing_up: Mutex::default(),
+            intends_drain: AtomicBool::new(false),
+            jobs,
+            waker,
+        });
+        let sender = Arc::clone(&control);
+        std::thread::Builder::new().name("witness".into()).spawn(move || sender.send_heads(&new_heads))?;
+        Ok((control, on_loop))
+    }
+
+    /// Call it before a reload, and keep the guard until the event loop has been given the result.
+    pub fn begin_reload(&self) -> (MutexGuard<'_, ()>, ReplicaIds) {
+        (locked(&self.changing), self.current().config.assigned.clone())
+    }
+
+    /// Records a new configuration, and applies its keys and roles.
+    pub fn reconfigure(&self, config: Config, credentials: Arc<Credentials>) {
+        self.audit.set_key(credentials.signer.clone());
+        // A reload must work without the log, because it may be what revokes a stolen key.
+        let _ = self.audit.commit("configuration", describe(&config));
+        let mut permits = locked(&self.permits);
+        *locked(&self.current) = Arc::new(Current { config, credentials });
+        *permits = Permits::default();
+    }
+
+    /// Records the end of the process.
+    pub fn stop(&self, error: Option<String>) {
+        if self.audit.commit("stopped", json!({"error": error})).is_ok() {
+            self.send_last_head();
+        }
+    }
+
+    fn current(&self) -> Arc<Current> {
+        Arc::clone(&locked(&self.current))
+    }
+
+    /// Runs a job on the event loop, and waits for its result.
+    fn on_loop<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut Turn<'_>) -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let (done, result) = sync_channel(1);
+        let _ = self.jobs.try_send(Job(Box::new(move |turn| drop(done.send(job(turn))))));
+        let _ = self.waker.wake();
+        result
+            .recv_timeout(JOB_TIMEOUT)
+            .map_err(|_| Refusal::failed("the node's event loop does not respond"))
+    }
+
+    /// Applies replica ids that are higher than the known ones, to the links and on disk.
+    fn assign(&self, ids: &ReplicaIds) -> Result<(), Refusal> {
+        let (_changing, current) = (locked(&self.changing), self.current());
+        let mut config = current.config.clone();
+        let mut ids = ids.clone();
+        // A running replica keeps its id. The next start asks the other nodes.
+        ids.remove(&config.node.name);
+        if !config.assign(&ids).map_err(Refusal::failed)? {
+            return Ok(());
+        }
+        if let Err(error) = config.write_assigned() {
+            tracing::warn!(
+                "cannot store the replica ids, so the next start needs another node for them: {error}"
+            );
+        }
+        let credentials =
+            Arc::new(current.credentials.with_nodes(config.nodes.iter().map(Node::trusted).collect()));
+        let (for_links, targets) = (Some(Arc::clone(&credentials)), config.targets());
+        tracing::info!(ids = ?config.assigned, "replica ids changed");
+        self.reconfigure(config, credentials);
+        self.on_loop(|turn| turn.peers.reconfigure(for_links, targets))
+    }
+}
+
+/// A configuration for the audit log. It holds no secrets: those are in files of their own.
+fn describe(config: &Config) -> Value {
+    let node = |node: &Node| {
+        let keys: Vec<String> = node.keys.iter().map(ToString::to_string).collect();
+        let mut fields = json!({
+            "address": node.address.as_ref().map(ToString::to_string),
+            "roles": node.roles(),
+            "replica": node.replica.map(|id| id.0),
+            "keys": keys,
+            "commands": node.role.as_ref().map(|role| &role.commands),
+        });
+        fields.as_object_mut().expect("an object").retain(|_, value| !value.is_null());
+        (node.name.clone(), fields)
+    };
+    json!({
+        "file_sha256": config.digest.to_string(),
+        "nodes": config.nodes.iter().map(node).collect::<BTreeMap<_, _>>(),
+        "settings": config.values.given().collect::<BTreeMap<_, _>>(),
+        "tenants": config.tenants.iter().map(|tenant| (&tenant.name, tenant.id.0)).collect::<BTreeMap<_, _>>(),
+    })
+}

@@ -1,0 +1,120 @@
+//! The messages of the control channel. A request gets any number of `Progress` replies, then `Done` or `Refused`.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tigerchat_core::errors::ErrorCode;
+
+use crate::config::replica_ids::ReplicaIds;
+use crate::error::numbered;
+use crate::server::audit::line::Head;
+use crate::server::audit::statement::SignedStatement;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// Gives a [`NodeStatus`].
+    Status,
+    /// Gives [`ReplicaIds`].
+    ReplicaIds,
+    /// Asks the node to hold the sender's head. Gives [`ReplicaIds`].
+    Witness(Head),
+    /// Gives the names and lengths of the audit files.
+    AuditFiles,
+    /// Gives a part of an audit file, in Base64.
+    AuditRead { file: String, offset: u64 },
+    /// Records an action, and carries it out or permits its frames.
+    Act(SignedStatement),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reply {
+    Progress(Value),
+    Done(Value),
+    Refused(Refusal),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct Refusal {
+    pub code: u32,
+    pub message: String,
+}
+
+impl Refusal {
+    pub fn new(code: ErrorCode, cause: impl std::fmt::Display) -> Self {
+        Self { code: code.code(), message: numbered(code, cause) }
+    }
+
+    pub fn failed(cause: impl std::fmt::Display) -> Self {
+        Self::new(ErrorCode::ControlFailed, cause)
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub version: String,
+    pub draining: bool,
+    pub stopping: bool,
+    pub replica: Option<ReplicaStatus>,
+    pub edge: Option<EdgeStatus>,
+    pub audit_problem: Option<String>,
+    pub replica_ids: ReplicaIds,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ReplicaStatus {
+    pub id: u16,
+    /// It takes part in a view, has its state, and reaches a quorum.
+    pub in_service: bool,
+    pub view: u64,
+    pub is_primary: bool,
+    pub commit: u64,
+    /// Committed ops that it knows of and has not executed.
+    pub lag: u64,
+    /// The progress of a state transfer.
+    pub transfer: Option<String>,
+    pub voters: Vec<u16>,
+    /// Members that do not vote.
+    pub standbys: Vec<u16>,
+    /// Those of them that replace a voter, and are promoted when they have caught up.
+    pub successors: Vec<u16>,
+    /// The highest replica id that the shard has used.
+    pub highest: u16,
+    /// The voters that it takes both to commit and to choose a primary.
+    pub quorum: usize,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct EdgeStatus {
+    pub ready: bool,
+    pub connections: u64,
+    pub subscriptions: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Connection {
+    pub id: u64,
+    pub transport: String,
+    pub tenant: Option<u32>,
+    pub user: Option<String>,
+    pub address: Option<String>,
+    pub age_s: u64,
+    pub subscriptions: usize,
+    pub queued_bytes: usize,
+}
+
+/// A replica that is this many ops behind still counts as caught up: under load, backups trail the primary.
+const LAG_MAX: u64 = 256;
+
+impl ReplicaStatus {
+    pub fn is_caught_up(&self) -> bool {
+        self.in_service && self.lag <= LAG_MAX
+    }
+}
+
+impl NodeStatus {
+    pub fn is_leaving(&self) -> bool {
+        self.draining || self.stopping
+    }
+}
