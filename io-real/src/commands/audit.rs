@@ -130,11 +130,12 @@ struct NoFiles(PathBuf);
 fn check(config_path: &Path, args: &AuditVerify) -> Result<ExitCode, Failure> {
     let config = Config::load(config_path, &Overrides::from_process(Vec::new()))?;
     let listed = config.nodes.iter().flat_map(|node| node.keys.iter().map(|key| (node.name.clone(), *key)));
-    let trust = Trust {
+    let mut trust = Trust {
         cluster: config.cluster.to_string(),
         keys: listed.chain(args.key.clone()).map(|(name, key)| (name, key.to_string())).collect(),
         allows_missing_start: args.allow_missing_start,
         lost: args.lost.iter().cloned().collect(),
+        fetched: BTreeSet::new(),
     };
     let mut remotes = if args.offline { Vec::new() } else { Fleet::load(config_path)?.remotes };
     let copies = tempfile::tempdir().map_err(cannot("create a folder", &std::env::temp_dir()))?;
@@ -148,6 +149,11 @@ fn check(config_path: &Path, args: &AuditVerify) -> Result<ExitCode, Failure> {
         }
         remotes.retain(|remote| found.iter().all(|(log, _)| log.node != remote.name));
         let errors = fetch(&mut remotes, copies.path());
+        let has_failed = |name: &String| {
+            errors.iter().any(|it| matches!(it, FleetError::Call { node, .. } if node == name))
+        };
+        trust.fetched =
+            remotes.iter().map(|remote| remote.name.clone()).filter(|name| !has_failed(name)).collect();
         found.extend(read(copies.path(), &trust)?);
         let (mut logs, mut files): (Vec<Log>, Vec<Files>) = found.into_iter().unzip();
         // A fetched file is named by its node, since the copy is temporary.

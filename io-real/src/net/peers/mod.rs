@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::{Registry, Token, Waker};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Rejection;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Address, ReplicaId, ShardId};
@@ -284,7 +285,7 @@ impl Peers {
         let Some((socket, remote)) = self.listener.as_mut().and_then(Listener::accept) else { return false };
         if self.identity.credentials.is_none() && !is_loopback(remote.ip()) {
             let error = LinkError::NotLoopback;
-            error.rejection().map(|code| self.counters.rejections.record(code, &error, remote, None));
+            self.counters.rejections.record(ErrorCode::PeerNotLoopback, &error, remote, None);
         } else if self.add(Link::accept(socket, remote, self.identity.clone()), registry).is_ok() {
             let is_handshake = |link: &Link| link.expected.is_none() && !link.is_open();
             self.limit(HANDSHAKES_MAX, is_handshake, &LinkError::TooManyHandshakes);

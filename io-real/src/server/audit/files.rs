@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -87,6 +87,15 @@ struct Open {
     last: Option<Head>,
 }
 
+impl Open {
+    /// Lines must not go to a file that was deleted or replaced, where nobody would find them.
+    fn is_untouched(&self) -> bool {
+        let is_as_left =
+            |(file, len): &(File, u64)| file.metadata().is_ok_and(|now| now.nlink() > 0 && now.len() == *len);
+        self.file.as_ref().is_none_or(is_as_left)
+    }
+}
+
 impl Writer {
     pub fn new(folder: PathBuf, cluster: String, node: String, signer: Signer, file_bytes: u64) -> Self {
         Self { signer, folder, cluster, node, file_bytes, open: None }
@@ -99,7 +108,8 @@ impl Writer {
     }
 
     fn try_append(&mut self, mut events: Vec<Event>) -> io::Result<Option<Head>> {
-        let mut open = self.open.take().map_or_else(|| self.reopen(&mut events), Ok)?;
+        let mut open =
+            self.open.take().filter(Open::is_untouched).map_or_else(|| self.reopen(&mut events), Ok)?;
         let key = self.signer.public().to_string();
         if let Some(last) = open.last.as_ref().filter(|last| last.key != key) {
             let data = json!({"from": last.key, "to": key});

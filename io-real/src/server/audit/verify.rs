@@ -22,6 +22,8 @@ pub struct Trust {
     pub allows_missing_start: bool,
     /// Nodes whose earlier logs are known to be lost.
     pub lost: BTreeSet<String>,
+    /// Nodes that have handed over all their logs, even if that was none.
+    pub fetched: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -189,7 +191,7 @@ impl Log {
 pub struct Comparison {
     /// By node and log id: the highest seq that another node has witnessed.
     pub witnessed: BTreeMap<(String, String), u64>,
-    /// Witnessed logs that are absent, although another log of their node is present.
+    /// Witnessed logs that are absent, although the logs of their node were given or fetched.
     pub missing: BTreeMap<(String, String), Fault>,
     /// Absent logs of nodes that an operator replaced or declared lost.
     pub lost: BTreeSet<(String, String)>,
@@ -209,7 +211,7 @@ pub fn compare(logs: &mut [Log], trust: &Trust) -> Comparison {
         if !logs.iter().any(is_it) {
             if trust.lost.contains(&head.node) || sound().any(|log| log.replaced.contains(&id)) {
                 result.lost.insert(id.clone());
-            } else if logs.iter().any(|log| log.node == head.node) {
+            } else if trust.fetched.contains(&head.node) || logs.iter().any(|log| log.node == head.node) {
                 result.missing.insert(id.clone(), Fault::Missing { witness: witness.clone(), seq: head.seq });
             }
         }

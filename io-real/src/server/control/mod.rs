@@ -39,6 +39,7 @@ use self::protocol::Refusal;
 use super::audit::Audit;
 use super::audit::files::Writer;
 use super::audit::line::Head;
+use super::audit::statement::Statement;
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::config::replica_ids::ReplicaIds;
@@ -135,8 +136,15 @@ impl Control {
         // A reload must work without the log, because it may be what revokes a stolen key.
         let _ = self.audit.commit("configuration", describe(&config));
         let mut permits = locked(&self.permits);
+        permits.retain(|signed| {
+            let owner =
+                config.nodes.iter().find(|node| node.keys.iter().any(|key| key.to_string() == signed.key));
+            let Statement { operator, action, .. } = &signed.statement;
+            owner.is_some_and(|owner| {
+                owner.name == *operator && service::authorize(owner, action.commands()).is_ok()
+            })
+        });
         *locked(&self.current) = Arc::new(Current { config, credentials });
-        *permits = Permits::default();
     }
 
     /// Records the end of the process.

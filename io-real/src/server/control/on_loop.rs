@@ -1,6 +1,7 @@
 //! The part of the control service that runs on the event loop: short jobs from its threads, the state of a drain, and the
 //! changes that the audit log records. Nothing here blocks.
 
+use std::collections::BTreeSet;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
@@ -145,7 +146,8 @@ impl OnLoop {
 
 fn voters_and_standbys(replica: &Replica<Chat>) -> (Vec<u16>, Vec<u16>) {
     let members = replica.members();
-    members.ids().map(|id| id.0).partition(|id| members.is_voter(ReplicaId(*id)))
+    let ids: BTreeSet<u16> = members.ids().map(|id| id.0).collect();
+    ids.into_iter().partition(|id| members.is_voter(ReplicaId(*id)))
 }
 
 fn replica_status(replica: &Replica<Chat>, ping: Duration) -> ReplicaStatus {

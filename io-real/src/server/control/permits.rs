@@ -27,6 +27,10 @@ impl Permits {
         self.0.push_back((now + LIFETIME, signed));
     }
 
+    pub fn retain(&mut self, is_allowed: impl Fn(&SignedStatement) -> bool) {
+        self.0.retain(|(_, signed)| is_allowed(signed));
+    }
+
     /// Whether this is a retry of a recorded action, which needs no further line.
     pub fn has(&self, signed: &SignedStatement, now: Instant) -> bool {
         self.0.iter().any(|(end, known)| known == signed && now + 2 * RENEW_AFTER < *end)
