@@ -1,6 +1,7 @@
 //! The command line. Its doc comments are the `--help` text and the source of `docs/reference/cli.md`.
 
 pub mod audit;
+mod chat;
 pub mod ctl;
 mod node;
 pub mod parse;
@@ -19,6 +20,7 @@ use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::wire::retention::FOREVER;
 
+pub use self::chat::Chat;
 pub use self::node::{Init, Log, Serve};
 pub use self::token::{Signed, Token};
 use crate::cli::parse::{At, Chain, Period};
@@ -120,6 +122,11 @@ pub enum Command {
     Restore(Restore),
     /// Creates a token for a user, and the matching line for the edge's tokens file. With --config, a signed token.
     Token(Token),
+    /// Chats in a room from the terminal, or from a script with --json.
+    ///
+    /// The token comes from --token-file or the variable TIGERCHAT_TOKEN; `tigerchat dev` accepts `demo:NAME`. Each line of
+    /// input is sent once and in order, across any reconnects. Exits with 1 if a line of piped input has failed.
+    Chat(Chat),
     /// Measures acknowledged messages per second and their latencies.
     Bench(Bench),
     /// Prints the version and the formats that this release reads and writes.
@@ -620,7 +627,7 @@ pub struct Sign {
 
 #[derive(Debug, Args)]
 pub struct Verify {
-    /// An export (`-` for standard input), or a data file, which is checked as by `inspect --verify`.
+    /// An export or a receipt (`-` for standard input), or a data file, which is checked as by `inspect --verify`.
     pub file: PathBuf,
     /// The expected last chain value: 64 hexadecimal digits, as a client, an edge or `inspect` showed it.
     #[arg(long)]
@@ -632,7 +639,16 @@ pub struct Verify {
     /// The master key's file, for an encrypted data file.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// Print JSON: one object for an export.
+    /// For a receipt: a configuration of its cluster. A majority of the replicas that it lists must have signed.
+    #[arg(long, value_name = "FILE", conflicts_with = "replica_keys")]
+    pub config: Option<PathBuf>,
+    /// For a receipt: the public keys of all voting replicas, in place of --config.
+    #[arg(long, value_name = "PUBLIC KEY", value_delimiter = ',')]
+    pub replica_keys: Vec<PublicKey>,
+    /// For a receipt: an export of its room, which must be intact and have the same chain value.
+    #[arg(long, value_name = "FILE")]
+    pub export: Option<PathBuf>,
+    /// Print JSON: one object for an export or a receipt.
     #[arg(long)]
     pub json: bool,
 }

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod audit;
 pub mod backup;
 pub mod bench;
+pub mod chat;
 pub mod ctl;
 pub mod dev;
 pub mod export;
