@@ -77,7 +77,9 @@ def main():
     print(f"{args.rate} messages per second from {args.clients} clients; medians of {args.runs} runs")
     for operation, runs in results.items():
         p99, longest, count = map(statistics.median, zip(*runs, strict=True))
-        print(f"{operation.__name__:<16} p99 {p99:6.1f} ms ({p99 - base:+.1f})  max {longest:6.1f} ms  {count:.0f} messages")
+        print(
+            f"{operation.__name__:<16} p99 {p99:6.1f} ms ({p99 - base:+.1f})  max {longest:6.1f} ms  {count:.0f} messages"
+        )
 
 
 if __name__ == "__main__":
