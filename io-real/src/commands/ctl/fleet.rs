@@ -117,9 +117,12 @@ impl Fleet {
     /// Asks every node for its status.
     pub fn survey(&mut self) -> Vec<Seen> {
         let answers = each(&mut self.remotes, |remote| remote.ask::<NodeStatus>(&Request::Status));
-        for status in answers.iter().flatten() {
-            // A conflict was reported when the configuration was loaded.
-            let _ = self.config.assign(&status.replica_ids);
+        for (remote, answer) in self.remotes.iter().zip(&answers) {
+            let has_replica = self.node(&remote.name).is_ok_and(|node| node.replica.is_some());
+            if let (Ok(status), true) = (answer, has_replica) {
+                // A conflict was reported when the configuration was loaded.
+                let _ = self.config.assign(&status.replica_ids);
+            }
         }
         let seen = |(remote, answer): (&Remote, Result<NodeStatus, LinkError>)| Seen {
             name: remote.name.clone(),

@@ -206,6 +206,10 @@ fn bind_peers(
 /// An edge-only node serves clients without a peer port, so it starts even if it cannot have one.
 fn bind_for_operators(config: &Config) -> Option<(TcpListener, std::net::SocketAddr)> {
     let address = config.values.optional("listen.peers").or_else(|| config.node.address.clone())?;
+    if config.targets().iter().any(|replica| replica.endpoint == address) {
+        warn!("`tigerctl` cannot reach this node: a replica has the same address, {address}");
+        return None;
+    }
     let bound = bind_peers(config, &address);
     bound.inspect_err(|error| warn!("`tigerctl` cannot reach this node, set listen.peers: {error}")).ok()
 }
