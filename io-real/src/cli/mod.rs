@@ -1,6 +1,8 @@
 //! The command line. Its doc comments are the `--help` text and the source of `docs/reference/cli.md`.
 
+pub mod audit;
 mod chat;
+pub mod ctl;
 mod node;
 pub mod parse;
 #[cfg(test)]
@@ -49,6 +51,10 @@ pub enum Command {
     Serve(Serve),
     /// Checks a configuration and the files that it names. Changes nothing.
     CheckConfig(Serve),
+    /// Operates a running cluster: status, drain, replace and more. A link named `tigerctl` does the same.
+    Ctl(ctl::Ctl),
+    /// Copies and verifies the nodes' audit logs.
+    Audit(audit::Audit),
     /// Creates a replica's data file. Never overwrites.
     Format(Format),
     /// Runs a replica on its data file.

@@ -23,6 +23,8 @@ use crate::net::peers::{Identity, PeerOptions};
 use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
 use crate::server::admin::{self, Report, SharedReport};
+use crate::server::control::Control;
+use crate::server::control::client::learn_replica_ids;
 use crate::server::edge_options::EdgeOptions;
 use crate::server::logging;
 use crate::server::metrics::Host;
@@ -65,14 +67,18 @@ impl Loaded {
 pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let signals = Signals::with_reload()?;
     let overrides = Overrides::from_process(args.flags());
-    let config = Config::load(&args.config, &overrides)?;
+    let mut config = Config::load(&args.config, &overrides)?;
     logging::start(config.values.choice("log.level"), config.values.choice("log.format"));
     if config.node.replica.is_none() && !config.node.edge {
         let cause =
             "this is an operator's configuration: `serve` needs a node with the role \"replica\" or \"edge\"";
         return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
     }
+    if let Some(credentials) = config.credentials(&overrides)? {
+        learn_replica_ids(&mut config, &credentials);
+    }
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default())?;
+    let credentials = loaded.credentials.clone();
     let mut keyring = loaded.keyring();
     keyring.start()?;
     let redis = config.redis()?;
@@ -82,21 +88,41 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     if let Some(options) = redis {
         reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));
     }
+    let control =
+        credentials.map(|credentials| start_control(&config, credentials, &mut reactor)).transpose()?;
     let (path, mut running, handle) = (args.config.clone(), config.clone(), reactor.handle());
+    let reloaded = control.clone();
     let on_hangup = move || {
-        if let Err(error) = reload(&path, &overrides, &mut running, &mut keyring, &handle, &report) {
+        if let Err(error) =
+            reload(&path, &overrides, &mut running, &mut keyring, &handle, &report, reloaded.as_deref())
+        {
             error!("reload failed, the previous configuration stays in use: {error}");
         }
     };
     signals.handle(vec![reactor.handle()], Some(Box::new(on_hangup)));
     let mut status = StatusLog::new(config.timeouts.replica.ping);
-    let ended = reactor.run(|node| {
+    let result = reactor.run(|node| {
         status.check(node);
         systemd.iter_mut().for_each(Notifier::tick);
     });
-    ended.map_err(|error| data_file::explain(&config, &error))?;
+    if let Some(control) = control {
+        control.stop(result.as_ref().err().map(ToString::to_string));
+    }
+    result.map_err(|error| data_file::explain(&config, &error))?;
     info!("stopped");
     Ok(())
+}
+
+/// Plain links have no keys, and so neither a control service nor an audit log.
+fn start_control(
+    config: &Config,
+    credentials: Arc<Credentials>,
+    reactor: &mut Reactor,
+) -> Result<Arc<Control>, Failure> {
+    let started = Control::start(config.clone(), credentials, &data_file::describe(config), reactor.waker());
+    let (control, on_loop) = started.map_err(StartError::from)?;
+    reactor.set_control(Arc::clone(&control), on_loop);
+    Ok(control)
 }
 
 /// All ports are bound before the data file is touched, so a node that cannot listen formats nothing.
@@ -118,6 +144,8 @@ fn start(
         startup::bind(&listen.admin.expect("a node has an address"), "admin requests")?;
     admin::spawn(admin, Arc::clone(&report)).map_err(StartError::from)?;
     let data_file = node.replica.map(|replica| data_file::prepare(&config, replica)).transpose()?;
+
+    let peers = peers.or_else(|| credentials.as_ref().and_then(|_| bind_for_operators(&config)));
 
     let shown =
         |bound: &Option<(TcpListener, _)>| bound.as_ref().map(|(_, socket)| tracing::field::display(*socket));
@@ -184,6 +212,17 @@ fn bind_peers(
     Ok((listener, socket))
 }
 
+/// An edge-only node serves clients without a peer port, so it starts even if it cannot have one.
+fn bind_for_operators(config: &Config) -> Option<(TcpListener, std::net::SocketAddr)> {
+    let address = config.values.optional("listen.peers").or_else(|| config.node.address.clone())?;
+    if config.targets().iter().any(|replica| replica.endpoint == address) {
+        warn!("`tigerctl` cannot reach this node: a replica has the same address, {address}");
+        return None;
+    }
+    let bound = bind_peers(config, &address);
+    bound.inspect_err(|error| warn!("`tigerctl` cannot reach this node, set listen.peers: {error}")).ok()
+}
+
 /// Applies all of the new configuration that can change, or none of it.
 fn reload(
     path: &Path,
@@ -192,8 +231,12 @@ fn reload(
     keyring: &mut Arc<Keyring>,
     handle: &Handle,
     report: &SharedReport,
+    control: Option<&Control>,
 ) -> Result<(), Failure> {
-    let loaded = Loaded::new(Config::load(path, overrides)?, overrides, keyring)?;
+    let (_changing, ids) = control.map(Control::begin_reload).unzip();
+    let mut config = Config::load(path, overrides)?;
+    config.assign(&ids.unwrap_or_default())?;
+    let loaded = Loaded::new(config, overrides, keyring)?;
     let pending = running.check_reload(&loaded.config)?;
     loaded.keyring().start()?;
     *keyring = loaded.keyring();
@@ -204,6 +247,10 @@ fn reload(
     if !pending.is_empty() {
         warn!("these changes take effect at the next start: {}", pending.join(", "));
     }
-    handle.reload(Reload { peers: Some((credentials, config.targets())), tokens, edge });
+    let targets = config.targets();
+    if let Some((control, credentials)) = control.zip(credentials.clone()) {
+        control.reconfigure(config, credentials);
+    }
+    handle.reload(Reload { peers: Some((credentials, targets)), tokens, edge });
     Ok(())
 }
