@@ -33,7 +33,6 @@ pub fn is_keyed(method: &str) -> bool {
 
 /// A write as the outbox's store holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct QueuedWrite {
     pub ticket: Ticket,
     pub method: String,
@@ -94,6 +93,7 @@ impl Item {
             return Some(Err(Failure::of(error, false)));
         }
         (self.write.key, self.search, self.is_in_doubt) = (None, None, false);
+        cx.edge_lead_ms = 0;
         self.retry(cx, &error)
     }
 
@@ -236,8 +236,11 @@ impl Outbox {
 }
 
 fn finish(cx: &mut Context, ticket: Ticket, outcome: Result<Receipt, Failure>) {
-    if let Ok(Receipt { time: Some(time), .. }) = outcome {
+    if let Ok(Receipt { time: Some(time), duplicate, .. }) = outcome {
         cx.saw_commit(time);
+        if !duplicate {
+            cx.saw_own_commit(time);
+        }
     }
     cx.emit(Output::Remove(ticket));
     cx.emit(Output::Written(ticket, outcome));

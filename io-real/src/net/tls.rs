@@ -18,6 +18,7 @@ use rustls::{
 };
 use tigerchat_core::link::{Grant, Peer, Rejection};
 use tigerchat_core::types::ClusterId;
+use tigerchat_core::wire::receipt::ReceiptKey;
 
 use super::error::LinkError;
 use crate::crypto::signing::{PublicKey, Signer};
@@ -46,6 +47,16 @@ pub struct Credentials {
     provider: Arc<CryptoProvider>,
 }
 
+impl ReceiptKey for Credentials {
+    fn public_key(&self) -> [u8; 32] {
+        self.signer.public().to_bytes()
+    }
+
+    fn sign(&self, message: &[u8]) -> [u8; 64] {
+        tigerchat_core::link::Signer::sign(&self.signer, message)
+    }
+}
+
 impl Credentials {
     pub fn new(
         cluster: ClusterId,
@@ -67,6 +78,11 @@ impl Credentials {
         // The fastest suite where the processor has AES instructions, and as strong as the 128-bit keys around it.
         provider.cipher_suites.sort_by_key(|suite| *suite != ring::cipher_suite::TLS13_AES_128_GCM_SHA256);
         Self { cluster, name, signer, wants_signatures, nodes, certificate, provider: Arc::new(provider) }
+    }
+
+    /// The same identity with other trusted nodes.
+    pub fn with_nodes(&self, nodes: Vec<TrustedNode>) -> Self {
+        Self::new(self.cluster, self.name.clone(), self.signer.clone(), nodes, self.wants_signatures)
     }
 
     /// The node that holds `key`, if it is trusted.
