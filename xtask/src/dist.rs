@@ -62,11 +62,30 @@ fn stage(binary: &Path, folder: &Path) -> Outcome<()> {
     if String::from_utf8_lossy(&Command::new("ldd").arg(&staged).output()?.stdout).contains("=>") {
         return Err(format!("{} needs shared libraries: expected a static binary", binary.display()).into());
     }
-    output(Command::new(&staged).arg("version"))?;
+    manuals(&staged, &folder.join("share"))?;
     symlink("tigerchat", folder.join("bin/tigerctl"))?;
     let names =
         output(Command::new("git").args(["ls-files", "-z", "--"]).args(INCLUDED).current_dir(root()))?;
     names.split_terminator('\0').try_for_each(|name| copy(&root().join(name), &folder.join(name)))
+}
+
+/// Man pages and shell completions, where they belong under a prefix such as `/usr/local/share`.
+fn manuals(binary: &Path, share: &Path) -> Outcome<()> {
+    output(Command::new(binary).args(["ctl", "man"]).arg(share.join("man/man1")))?;
+    for program in ["tigerchat", "tigerctl"] {
+        let scripts = [
+            ("bash", "bash-completion/completions", program.to_owned()),
+            ("fish", "fish/vendor_completions.d", format!("{program}.fish")),
+            ("zsh", "zsh/site-functions", format!("_{program}")),
+        ];
+        for (shell, folder, name) in scripts {
+            let script =
+                output(Command::new(binary).args(["ctl", "completions", shell, "--program", program]))?;
+            fs::create_dir_all(share.join(folder))?;
+            fs::write(share.join(folder).join(name), script + "\n")?;
+        }
+    }
+    Ok(())
 }
 
 fn copy(from: &Path, to: &Path) -> Outcome<()> {

@@ -88,8 +88,9 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     if let Some(options) = redis {
         reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));
     }
-    let control =
-        credentials.map(|credentials| start_control(&config, credentials, &mut reactor)).transpose()?;
+    let control = credentials
+        .map(|credentials| start_control(&config, credentials, &report, &mut reactor))
+        .transpose()?;
     let (path, mut running, handle) = (args.config.clone(), config.clone(), reactor.handle());
     let reloaded = control.clone();
     let on_hangup = move || {
@@ -117,9 +118,16 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
 fn start_control(
     config: &Config,
     credentials: Arc<Credentials>,
+    report: &SharedReport,
     reactor: &mut Reactor,
 ) -> Result<Arc<Control>, Failure> {
-    let started = Control::start(config.clone(), credentials, &data_file::describe(config), reactor.waker());
+    let started = Control::start(
+        config.clone(),
+        credentials,
+        &data_file::describe(config),
+        reactor.waker(),
+        Arc::clone(report),
+    );
     let (control, on_loop) = started.map_err(StartError::from)?;
     reactor.set_control(Arc::clone(&control), on_loop);
     Ok(control)

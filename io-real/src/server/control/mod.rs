@@ -36,6 +36,7 @@ use serde_json::{Value, json};
 use self::on_loop::{Job, OnLoop, Turn};
 use self::permits::Permits;
 use self::protocol::Refusal;
+use super::admin::SharedReport;
 use super::audit::Audit;
 use super::audit::files::Writer;
 use super::audit::line::Head;
@@ -76,6 +77,7 @@ pub struct Control {
     intends_drain: AtomicBool,
     jobs: SyncSender<Job>,
     waker: Arc<Waker>,
+    report: SharedReport,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -89,6 +91,7 @@ impl Control {
         credentials: Arc<Credentials>,
         data_file: &Value,
         waker: Arc<Waker>,
+        report: SharedReport,
     ) -> io::Result<(Arc<Self>, OnLoop)> {
         let values = &config.values;
         let audit_folder = values.path("audit.folder").unwrap_or_else(|| config.state_folder().join("audit"));
@@ -119,6 +122,7 @@ impl Control {
             intends_drain: AtomicBool::new(false),
             jobs,
             waker,
+            report,
         });
         let sender = Arc::clone(&control);
         std::thread::Builder::new().name("witness".into()).spawn(move || sender.send_heads(&new_heads))?;
@@ -133,6 +137,7 @@ impl Control {
     /// Records a new configuration, and applies its keys and roles.
     pub fn reconfigure(&self, config: Config, credentials: Arc<Credentials>) {
         self.audit.set_key(credentials.signer.clone());
+        locked(&self.report).host.set_nodes(&config.nodes);
         // A reload must work without the log, because it may be what revokes a stolen key.
         let _ = self.audit.commit("configuration", describe(&config));
         let mut permits = locked(&self.permits);

@@ -3,11 +3,12 @@
 import http.client
 import json
 import re
+import shutil
 import subprocess
 
 from clients import curl
 from monitoring import ALERTS, DEPLOY, Prometheus, Writer, samples
-from servers import NO_RATE_LIMITS, PATIENCE, ROOT, get, wait_until
+from servers import BINARY, NO_RATE_LIMITS, PATIENCE, ROOT, get, wait_until
 
 RELEASED = """edge_connections edge_subscriptions edge_requests_in_flight edge_commands_total edge_requests_total
 edge_request_nanoseconds_total edge_deliveries_total edge_lagged_total edge_ignored_total shard_view shard_primary
@@ -122,6 +123,17 @@ def test_a_stopped_replica_lags_and_is_ready_only_when_it_has_caught_up(cluster)
     assert stopped.metric("replica_commit") >= committed
     assert stopped.metric("replica_repairs_total") > 0
     wait_until("the lag is gone", lambda: samples(primary.admin("/metrics"))[f"member_lag_ops{member}"] == 0)
+
+
+def test_a_replaced_node_is_listed_under_its_new_replica_id(cluster, tmp_path):
+    first, _, lost = cluster().nodes
+    lost.process.kill()
+    lost.process.wait()
+    shutil.rmtree(lost.folder / "data")
+    config = tmp_path / "operator/tigerchat.toml"
+    subprocess.run([BINARY, "ctl", "replace", "c", "--yes", "--no-wait", "--config", config], check=True)
+    series = 'node_linked{peer="c",replica="3",edge="true"}'
+    wait_until("it has the new id", lambda: series in samples(first.admin("/metrics")))
 
 
 def test_dev_has_the_released_series_and_those_of_its_replicas(dev):
