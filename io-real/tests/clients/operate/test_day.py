@@ -71,7 +71,7 @@ def history(site):
 
 
 def test_an_operators_day(tmp_path):
-    with Site(tmp_path / "live", "abce", {"audit.file_kib": 16}) as site:
+    with Site(tmp_path / "live", "abce", {"audit.file_kib": 16, "audit.commit_head_every": "1s"}) as site:
         assert site.start().ctl("status").startswith("healthy")
         site.chat("a").join("load").socket.close()
         writers = [Writer(site, user, first, interval=0.02) for first, user in enumerate(["ada", "bob"])]
@@ -129,4 +129,4 @@ def check_the_steps(site, rotation, backup):
     assert events("a", "configuration")[-1]["nodes"]["c"]["keys"] == [rotation["to"]]
     assert len({start["data_file"]["file_key"] for start in events("c", "started")}) == 2
     assert events("a", "backup") == [backup] and "backup" in commands["a"]
-    assert events("b", "commit_head")[0]["op"] > 0
+    assert any(head["digest"] and head["op"] > 0 for head in events("b", "commit_head"))
