@@ -14,10 +14,14 @@ use crate::disk::Mode;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
 use crate::net::peers::PeerOptions;
-use crate::server::admin::SharedReport;
+use crate::server::admin::{Report, SharedReport};
+use crate::server::metrics::Host;
 use crate::server::reactor::{Handle, Reactor};
 use crate::server::replica_address;
 use crate::server::startup::{self, ReplicaPlan, StartError};
+
+/// A replica's loop and its thread.
+type Running = (Handle, JoinHandle<()>);
 
 #[derive(Debug)]
 pub struct Replicas {
@@ -25,8 +29,9 @@ pub struct Replicas {
     mode: Mode,
     addresses: Vec<SocketAddr>,
     /// Empty once the cluster has stopped.
-    running: Mutex<Vec<Option<(Handle, JoinHandle<()>)>>>,
+    running: Mutex<Vec<Option<Running>>>,
     seen: Arc<Mutex<[Seen; REPLICAS as usize]>>,
+    reports: [SharedReport; REPLICAS as usize],
 }
 
 /// A replica's state after its last turn.
@@ -49,8 +54,14 @@ impl Replicas {
         let bound =
             (0..REPLICAS).map(|_| startup::bind(&any_port, "peers")).collect::<Result<Vec<_>, _>>()?;
         let (listeners, addresses): (Vec<_>, _) = bound.into_iter().unzip();
-        let replicas =
-            Self { folder: folder.into(), mode, addresses, running: Mutex::default(), seen: Arc::default() };
+        let replicas = Self {
+            folder: folder.into(),
+            mode,
+            addresses,
+            running: Mutex::default(),
+            seen: Arc::default(),
+            reports: Default::default(),
+        };
         let mut lines = Vec::new();
         for (id, listener) in (0..).zip(listeners) {
             let (running, line) = replicas.spawn(id, listener)?;
@@ -68,11 +79,11 @@ impl Replicas {
         *lock(&self.seen)
     }
 
-    fn spawn(
-        &self,
-        id: u16,
-        listener: TcpListener,
-    ) -> Result<((Handle, JoinHandle<()>), String), StartError> {
+    pub fn report(&self, id: u16) -> &SharedReport {
+        &self.reports[usize::from(id)]
+    }
+
+    fn spawn(&self, id: u16, listener: TcpListener) -> Result<(Running, String), StartError> {
         let (at, mut targets) = (usize::from(id), self.targets());
         targets.remove(at);
         let peers = PeerOptions {
@@ -81,11 +92,12 @@ impl Replicas {
             targets,
             ..PeerOptions::default()
         };
-        let mut reactor = Reactor::new(peers, SharedReport::default())?;
+        let path = self.folder.join(format!("replica-{id}.tigerchat"));
+        *lock(self.report(id)) = Report { host: Host::with_data_file(path.clone()), ..Report::default() };
+        let mut reactor = Reactor::new(peers, Arc::clone(self.report(id)))?;
         let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::default());
         let plan = ReplicaPlan { mode: self.mode, hold_release: false, key: None, timeouts, protocol };
-        let line =
-            startup::add_replica(&mut reactor, &self.folder.join(format!("replica-{id}.tigerchat")), &plan)?;
+        let line = startup::add_replica(&mut reactor, &path, &plan)?;
         let (handle, seen) = (reactor.handle(), Arc::clone(&self.seen));
         lock(&seen)[at].is_running = true;
         let thread = spawn(&format!("replica-{id}"), move || {

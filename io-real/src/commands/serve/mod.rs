@@ -22,15 +22,17 @@ use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::peers::{Identity, PeerOptions};
 use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
-use crate::server::admin::{self, SharedReport};
+use crate::server::admin::{self, Report, SharedReport};
 use crate::server::control::Control;
 use crate::server::control::client::learn_replica_ids;
 use crate::server::edge_options::EdgeOptions;
 use crate::server::logging;
+use crate::server::metrics::Host;
 use crate::server::reactor::{Handle, Reactor, Reload};
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
 use crate::server::status_log::StatusLog;
+use crate::server::systemd::Notifier;
 
 /// A configuration with the files that SIGHUP reads again.
 #[derive(Debug)]
@@ -80,7 +82,9 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let mut keyring = loaded.keyring();
     keyring.start()?;
     let redis = config.redis()?;
-    let mut reactor = start(loaded)?;
+    let report = SharedReport::new(Report { host: Host::of(&config), ..Report::default() }.into());
+    let mut reactor = start(loaded, Arc::clone(&report))?;
+    let mut systemd = Notifier::from_environment(Arc::clone(&report));
     if let Some(options) = redis {
         reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));
     }
@@ -90,14 +94,17 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let reloaded = control.clone();
     let on_hangup = move || {
         if let Err(error) =
-            reload(&path, &overrides, &mut running, &mut keyring, &handle, reloaded.as_deref())
+            reload(&path, &overrides, &mut running, &mut keyring, &handle, &report, reloaded.as_deref())
         {
             error!("reload failed, the previous configuration stays in use: {error}");
         }
     };
     signals.handle(vec![reactor.handle()], Some(Box::new(on_hangup)));
     let mut status = StatusLog::new(config.timeouts.replica.ping);
-    let result = reactor.run(|node| status.check(node));
+    let result = reactor.run(|node| {
+        status.check(node);
+        systemd.iter_mut().for_each(Notifier::tick);
+    });
     if let Some(control) = control {
         control.stop(result.as_ref().err().map(ToString::to_string));
     }
@@ -119,7 +126,10 @@ fn start_control(
 }
 
 /// All ports are bound before the data file is touched, so a node that cannot listen formats nothing.
-fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor, Failure> {
+fn start(
+    Loaded { config, credentials, tokens, edge }: Loaded,
+    report: SharedReport,
+) -> Result<Reactor, Failure> {
     let (listen, node, timeouts) = (config.listen(), &config.node, &config.timeouts);
     let peers = listen.peers.map(|address| bind_peers(&config, &address)).transpose()?;
     let has_tls = config.certificate_files().is_some();
@@ -132,7 +142,6 @@ fn start(Loaded { config, credentials, tokens, edge }: Loaded) -> Result<Reactor
     let line = listen.line.map(|address| startup::bind_clients(&address, "the line protocol")).transpose()?;
     let (admin, admin_address) =
         startup::bind(&listen.admin.expect("a node has an address"), "admin requests")?;
-    let report = SharedReport::default();
     admin::spawn(admin, Arc::clone(&report)).map_err(StartError::from)?;
     let data_file = node.replica.map(|replica| data_file::prepare(&config, replica)).transpose()?;
 
@@ -221,6 +230,7 @@ fn reload(
     running: &mut Config,
     keyring: &mut Arc<Keyring>,
     handle: &Handle,
+    report: &SharedReport,
     control: Option<&Control>,
 ) -> Result<(), Failure> {
     let (_changing, ids) = control.map(Control::begin_reload).unzip();
@@ -231,6 +241,7 @@ fn reload(
     loaded.keyring().start()?;
     *keyring = loaded.keyring();
     let Loaded { config, credentials, tokens, edge } = loaded;
+    report.lock().expect("nothing panics with the lock").host.set_nodes(&config.nodes);
     running.tenants.clone_from(&config.tenants);
     logging::set_level(config.values.choice("log.level"));
     if !pending.is_empty() {
