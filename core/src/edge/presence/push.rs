@@ -183,7 +183,7 @@ fn encode(
             let most = if pool.has_plenty(BATCH_MAX, 1) { BATCH_MAX } else { GATHER };
             for (next, change) in room.roster.changes(after) {
                 let write = |out: &mut Vec<u8>| {
-                    write_change(out, format.transport, name, &change.user, change.present)
+                    write_change(out, format.transport, name, &change.user, change.present);
                 };
                 let frame = format.frame(scratch, cluster, write);
                 if frames.len() + frame.len() > most {
