@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tigerchat_core::chat::Limits;
 use tigerchat_core::edge::{DeliveryOutcome, Webhook};
 use tigerchat_core::types::TenantId;
 
+use crate::support::cluster::Cluster;
 use crate::support::gateway::World;
 use crate::support::users::User;
 
@@ -17,7 +19,8 @@ fn configure(world: &mut World, edge: usize) {
 
 /// A sender on edge 0, a second candidate on edge 1, and a user there with the open rooms `a` and `b`.
 fn start() -> (World, User) {
-    let mut world = World::with_slots(256);
+    let limits = Limits { keys: 24_000, ..Limits::tiny() };
+    let mut world = World::on(Cluster::with_limits(limits).upgraded());
     for edge in 0..2 {
         configure(&mut world, edge);
         world.pass(200);
