@@ -26,17 +26,12 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     let [binary] = arguments else { return Err("expected the path of a tigerchat binary".into()) };
     let binary = fs::canonicalize(binary)?;
     let mut steps = steps_of(&fs::read_to_string(root().join("docs/getting-started.md"))?, "sh");
-    let examples = steps_of(&fs::read_to_string(root().join("README.md"))?, "js");
-    if steps.is_empty() || examples.is_empty() {
+    let readme = steps_of(&fs::read_to_string(root().join("README.md"))?, "sh");
+    let example = readme.into_iter().find(|step| !step.expected.is_empty()).and_then(in_two_terminals);
+    let Some(example) = example.filter(|_| !steps.is_empty()) else {
         return Err("expected commands in the tutorial and an example in the README".into());
-    }
-    steps.extend(examples.into_iter().map(|Step { commands, expected }| Step {
-        commands: format!(
-            "cat >example.mjs <<'EXAMPLE'\n{commands}EXAMPLE\ntigerchat dev --ephemeral >/dev/null &\nready localhost:7878\n\
-             head -n 1 < <(node --no-warnings --experimental-websocket example.mjs)\n"
-        ),
-        expected,
-    }));
+    };
+    steps.push(example);
     let outputs = execute(&steps, binary.parent().unwrap_or(Path::new(".")))?;
     let mut outputs = outputs.split_inclusive(SEPARATOR);
     let failed = steps.iter().find_map(|Step { commands, expected }| {
@@ -45,6 +40,17 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         (!passed).then(|| format!("these commands failed:\n{commands}expected:\n{expected}found:\n{output}"))
     });
     Ok(verdict("tutorial", failed.as_slice()))
+}
+
+/// Runs the first line until it has subscribed, then the second, and shows the first message that the first receives.
+fn in_two_terminals(Step { commands, expected }: Step) -> Option<Step> {
+    let (follow, publish) = commands.split_once('\n')?;
+    let commands = format!(
+        "tigerchat dev --ephemeral >/dev/null &\nready localhost:7878\nexec 3< <({follow} --silent)\n\
+         while read -r line <&3 && [ \"$line\" != 'event: subscribe' ]; do :; done\n\
+         {publish}grep --max-count 1 '\"body\"' <&3\n"
+    );
+    Some(Step { commands, expected })
 }
 
 fn steps_of(page: &str, language: &str) -> Vec<Step> {
