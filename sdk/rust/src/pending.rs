@@ -1,4 +1,4 @@
-//! The future of a command that is already under way.
+//! The future of a command that has already started.
 
 use std::fmt;
 use std::pin::Pin;

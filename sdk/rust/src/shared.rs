@@ -102,7 +102,7 @@ impl Shared {
         self.origin + at.since(Instant(0))
     }
 
-    /// Passes an output to whoever waits for it.
+    /// Passes an output to the task that waits for it.
     ///
     /// An application may call the client while it borrows a watched value, so those change without the lock.
     pub(crate) fn report(&self, output: Output) {
