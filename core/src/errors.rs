@@ -87,6 +87,8 @@ registry! {
     GoingAway = 12004, "going_away", true, "the edge is shutting down", "reconnect to another edge";
     TooManyEdges = 12005, "too_many_edges", true, "the shard has reached its edge limit and does not serve this edge", "connect to another edge; operators: stop an edge that is not needed";
     UpgradePending = 12006, "upgrade_pending", true, "the shard does not run release 2 yet, or has no space for its tables", "retry after a pause; operators: upgrade all replicas, and check `tigerchat members`";
+    WrongShard = 12007, "wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done", "retry after a pause; if it persists, the operator should check that the edge reaches the other nodes";
+    TenantUnplaced = 12008, "tenant_unplaced", true, "the tenant has no shards yet", "retry after a pause; if it persists, the operator should run `tigerctl tenant create`";
     RoomUnknown = 13001, "room_unknown", false, "no room of that name exists", "open the room first";
     KeyConflict = 13002, "key_conflict", false, "the idempotency key was already used with different content; seq is the original message", "use a new key for a new message";
     KeyTooOld = 13003, "key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work", "check the history first; if the message is not there, send it with a new key";
@@ -140,6 +142,11 @@ registry! {
     ControlFailed = 16020, "control_failed", false, "the node cannot carry out the operator's command", "correct the cause that is named";
     NotConfirmed = 16021, "not_confirmed", false, "a destructive command was not confirmed", "run it on a terminal and answer yes, or give --yes";
     WaitTimedOut = 16022, "wait_timed_out", true, "the node or cluster did not reach the state in time", "run `tigerctl status`, and repeat the command";
+    NoDirectory = 16023, "no_directory", false, "the cluster has a single shard and no directory", "run `tigerctl shard add` first";
+    DirectoryUnavailable = 16024, "directory_unavailable", true, "the directory has no leader, or cannot make this change yet; chat is not affected", "retry, and run `tigerctl shards` if it persists";
+    PlacementInvalid = 16025, "placement_invalid", false, "the request contradicts the directory's nodes, shards or tenants", "correct the cause that is named";
+    PlacementImpossible = 16026, "placement_impossible", false, "the cluster has too few nodes, shards or memory for the request", "add what is named";
+    PlacedByDirectory = 16027, "placed_by_directory", false, "the balancer manages the members of every shard of this cluster", "use `tigerctl node add` and `tigerctl node remove`";
     KeyMissing = 17001, "key_missing", false, "the master key is required and was not given", "name its file with --key or TIGERCHAT_MASTER_KEY_FILE, or set TIGERCHAT_MASTER_KEY";
     WrongKey = 17002, "wrong_key", false, "the data was encrypted with a different master key", "give the key with the required id; `tigerchat key id` prints a key's id";
     ForeignKey = 17003, "foreign_key", false, "the stored file key belongs to another file, or was altered", "restore the file's own superblock, or replace the replica";

@@ -8,6 +8,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::chat::Chat;
+use crate::directory::{Directory, Notice, Order, Steward};
 use crate::edge::Edge;
 use crate::errors::ErrorCode;
 use crate::io::{EdgeEffect, EdgeEffects, EdgeEvent, Effect, Effects, Event, FileId, Io};
@@ -34,6 +35,9 @@ pub struct Node {
     edge_members: u32,
     effects: Effects,
     edge_effects: EdgeEffects,
+    /// Present once an agent has sent it.
+    directory: Option<Arc<Directory>>,
+    notices: Vec<Notice>,
 }
 
 #[derive(Debug)]
@@ -46,6 +50,7 @@ struct Seat {
     /// The config number that was last reported to the IO layer.
     members: u32,
     stopped: bool,
+    steward: Steward,
 }
 
 /// These are not generic, so the replica is compiled with this crate's optimizations, and not with those of the IO layer.
@@ -75,11 +80,41 @@ impl Node {
     /// Adds a replica and performs the `effects` that opening it produced.
     pub fn add_replica(&mut self, file: FileId, replica: Replica<Chat>, effects: Effects, io: &mut impl Io) {
         let counter = io.now().wall.0 / 1_000;
-        self.replicas.push(Seat { file, replica, counter, members: 0, stopped: false });
+        self.replicas.push(Seat {
+            file,
+            replica,
+            counter,
+            members: 0,
+            stopped: false,
+            steward: Steward::default(),
+        });
         let at = self.replicas.len() - 1;
         self.effects.extend(effects);
         self.carry_out(at, io);
         io.turn_ended();
+    }
+
+    /// Drops a replica, as if its process had ended. Later events for its file are ignored.
+    pub fn remove_replica(&mut self, file: FileId) {
+        self.replicas.retain(|seat| seat.file != file);
+        self.effects.clear();
+    }
+
+    /// Carries out an order of this process's [agent](crate::directory::agent). A turn must follow.
+    pub fn obey(&mut self, order: &Order, io: &mut impl Io) {
+        if let Order::Directory(directory) = order {
+            self.directory = Some(directory.clone());
+        }
+        for at in 0..self.replicas.len() {
+            let Seat { steward, replica, stopped: false, .. } = &mut self.replicas[at] else { continue };
+            steward.obey(order, io.now(), replica, &mut self.effects);
+            self.carry_out(at, io);
+        }
+    }
+
+    /// What the agent has to learn. Call it after each turn, once an order has been obeyed.
+    pub fn take_notices(&mut self) -> impl Iterator<Item = Notice> {
+        self.notices.drain(..)
     }
 
     pub fn set_edge(&mut self, edge: Edge) {
@@ -194,6 +229,9 @@ impl Node {
         if seat.replica.deadline().is_some_and(|(deadline, _)| deadline <= now.mono) {
             seat.on_event(now, Event::Elapsed, &mut self.effects);
         }
+        if let Some(directory) = &self.directory {
+            self.notices.extend(seat.steward.tick(now, directory, &mut seat.replica, &mut self.effects));
+        }
         seat.turn_ended(now, &mut self.effects);
         let members = seat.replica.members();
         if members.number > seat.members {
@@ -250,8 +288,12 @@ impl Node {
         let seat = &mut self.replicas[at];
         let from = seat.replica.address();
         let incarnation = seat.replica.incarnation();
+        let steward = self.directory.as_ref().map(|_| Steward::address(&seat.replica));
         for effect in self.effects.drain(..) {
             match effect {
+                Effect::Send { to, frame } if Some(to) == steward => {
+                    Steward::on_frame(&frame, &mut self.notices);
+                }
                 Effect::Send { to, mut frame } => {
                     seat.counter += 1;
                     frame.seal(from, to, incarnation, seat.counter);

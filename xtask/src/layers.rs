@@ -11,12 +11,13 @@ use syn::{Attribute, ImplItemFn, Item, ItemMod, ItemUse, Macro, Path, UseTree};
 /// The top-level modules of core, highest layer first. Modules in one row do not use each other.
 const LAYERS: &[&[&str]] = &[
     &["node", "offline", "restore"],
-    &["edge", "client"],
+    &["edge", "client", "directory"],
     &["vsr", "chat"],
     &["machine"],
     &["store"],
     &["io"],
-    &["shard", "link"],
+    &["link"],
+    &["shard"],
     &["replay"],
     &["wire"],
     &["types", "errors", "pool", "sha256", "prefetch", "metrics"],

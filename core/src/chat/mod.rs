@@ -22,6 +22,7 @@ mod names;
 mod pages;
 mod presence;
 mod publish;
+mod ranges;
 mod retention;
 mod rooms;
 mod shape;
@@ -82,6 +83,8 @@ pub struct Chat {
     managed: Managed,
     forest: Forest,
     scratch: Scratch,
+    /// Commands executed by this process. Not part of the state.
+    commands: u64,
 }
 
 /// The context of one command: its log position, time, session and release.
@@ -134,6 +137,7 @@ impl Chat {
             managed: Managed::new(&forest, seed),
             forest,
             scratch: Scratch::new(&limits),
+            commands: 0,
         }
     }
 
@@ -150,6 +154,12 @@ impl Chat {
     #[must_use]
     pub fn release(&self) -> u32 {
         self.release
+    }
+
+    /// The number of commands that were executed since the state was last loaded, as a measure of load.
+    #[must_use]
+    pub fn commands(&self) -> u64 {
+        self.commands
     }
 
     /// The limits of `format`, with the sizes that the tables have grown to.
@@ -191,7 +201,7 @@ impl Chat {
             Some(id) => self.reader(id, user, turn.context.is_admin).map(|_| id),
             None if !is_room_name(name) => Err(ErrorCode::RoomUnknown),
             None => {
-                let is_possible = self.check_new_room(turn, tenant, self.creator(turn, user));
+                let is_possible = self.check_new_room(turn, (tenant, name), self.creator(turn, user));
                 is_possible.map(|()| self.add_room(turn, subject, feed))
             }
         };
@@ -319,6 +329,7 @@ impl Machine for Chat {
                 count += 1;
             }
         }
+        self.commands += u64::from(count);
         count
     }
 

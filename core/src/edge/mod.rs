@@ -285,6 +285,9 @@ impl Edge {
         }
     }
 
+    /// Makes the edge serve the shards of a directory.
+    pub fn set_shard_map(&mut self, _now: Now, _map: crate::shard::map::ShardMap) {}
+
     /// Handles one event and appends its effects.
     pub fn on_event(&mut self, now: Now, event: EdgeEvent<'_>, effects: &mut EdgeEffects) {
         self.now = now;

@@ -9,7 +9,7 @@ use crate::replay::Counters;
 use crate::sha256::Sha256;
 use crate::types::{Address, EdgeId};
 use crate::wire::entry::Digest;
-use crate::wire::frame::Frame;
+use crate::wire::frame::{Frame, FrameHeader};
 
 /// A node that the transport has authenticated, as the local configuration describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -121,14 +121,26 @@ impl Channel {
     /// Checks the next frame of the open batch. The caller has verified its digests
     /// ([`FrameHeader::decode`](crate::wire::frame::FrameHeader::decode) and [`Frame::join`]).
     pub fn admit(&mut self, frame: &Frame) -> Result<(), Rejection> {
+        self.skip(&frame.header)?;
+        self.peer.grant.check(self.edge, frame, None)
+    }
+
+    /// Like [`Self::admit`], for a frame of a replica or an agent that runs on the node whose key has the address `node`.
+    pub fn admit_hosted(&mut self, frame: &Frame, node: Address) -> Result<(), Rejection> {
+        self.skip(&frame.header)?;
+        self.peer.grant.check(self.edge, frame, Some(node))
+    }
+
+    /// Passes over the next frame of the open batch, which the caller drops.
+    pub fn skip(&mut self, header: &FrameHeader) -> Result<(), Rejection> {
         if self.remaining == 0 {
             return Err(Rejection::Signature);
         }
-        if self.is_signed && self.expected[self.expected.len() - self.remaining] != frame.header.digest {
+        if self.is_signed && self.expected[self.expected.len() - self.remaining] != header.digest {
             return Err(Rejection::Signature);
         }
         self.remaining -= 1;
-        self.peer.grant.check(self.edge, frame)
+        Ok(())
     }
 }
 

@@ -563,6 +563,10 @@ impl<M: Machine> Replica<M> {
         &self.machine
     }
 
+    pub(crate) fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
     #[must_use]
     pub fn sessions(&self) -> &Sessions {
         &self.sessions

@@ -23,9 +23,10 @@ impl Chat {
     pub(in crate::chat) fn check_new_room(
         &self,
         turn: Turn,
-        tenant: TenantId,
+        (tenant, room): (TenantId, &str),
         creator: &str,
     ) -> Result<(), ErrorCode> {
+        self.check_range(tenant, room)?;
         if self.rooms.is_full() {
             return Err(ErrorCode::TooManyRooms);
         }
@@ -98,7 +99,7 @@ impl Chat {
         }
         let creator = self.creator(turn, user);
         self.check_settings(None, settings)?;
-        self.check_new_room(turn, tenant, creator)?;
+        self.check_new_room(turn, (tenant, entry.room), creator)?;
         self.check_members_of(turn, (tenant, creator), roles.len() as u32)?;
         self.check_entry(turn, entry)?;
         let id = self.add_room(turn, Subject { tenant, room: entry.room, user }, feed);

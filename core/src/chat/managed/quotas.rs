@@ -72,6 +72,10 @@ impl Usage {
         }
     }
 
+    pub(in crate::chat) fn tenants_with_rooms(&self) -> impl Iterator<Item = TenantId> {
+        self.tenants.iter().filter(|(_, counts)| counts[Table::Rooms as usize] > 0).map(|(tenant, _)| *tenant)
+    }
+
     pub(in crate::chat) fn add_threads(&mut self, tenant: TenantId, room: RoomId, threads: i32) {
         self.threads[room as usize] = self.threads[room as usize].saturating_add_signed(threads);
         self.add(Table::Threads, tenant, "", threads);

@@ -19,7 +19,7 @@ use crate::errors::ErrorCode;
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::shard::membership::{Change, Members, Role};
-use crate::types::{Address, EdgeId, ReplicaId};
+use crate::types::{Address, EdgeId, Now, ReplicaId};
 use crate::vsr::diagnostics::marks::Mark;
 use crate::vsr::log::pipeline::Pending;
 use crate::vsr::log::progress::Acked;
@@ -111,6 +111,17 @@ impl<M: Machine> Replica<M> {
             answer.header.flags = (primary | bootstrapping).into();
             effects.push(Effect::Send { to: Address::Edge(operator), frame: answer });
         }
+    }
+
+    /// Queues a change that is based on the membership in use. It is refused as an operator's request would be.
+    pub(crate) fn change_members(&mut self, now: Now, change: &Change) -> Result<(), ErrorCode> {
+        self.now = now;
+        self.request_change(self.members.number.into(), change)
+    }
+
+    /// On the primary, whether a member is alive and close to the commit number.
+    pub(crate) fn is_caught_up(&self, id: ReplicaId) -> bool {
+        self.follows(id)
     }
 
     /// Validates a change and queues it. `base` is the config number that the operator saw.

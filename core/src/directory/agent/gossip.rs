@@ -1,0 +1,190 @@
+//! The frames between agents: heartbeats with reports, pieces of the directory's log, and orders for leader transfers.
+//!
+//! A node sends its report to the nodes that have a replica of the directory, and its log's length to one more node in
+//! turn. Whichever side has the longer log sends the next piece. So a node finds the directory wherever that has moved.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Agent, Output};
+use crate::directory::codec::{Field, variants};
+use crate::directory::observed::{NodeReport, Observed, SILENT, Sighting};
+use crate::directory::state::{NodeId, NodeState};
+use crate::directory::steward::Order;
+use crate::shard::map::{DIRECTORY, NODES};
+use crate::types::{Address, Instant, Now, ReplicaId, ShardId};
+use crate::wire::frame::{Command, Frame, FrameHeader};
+
+/// The interval of heartbeats, and the shortest when there is news.
+const HEARTBEAT: Duration = Duration::from_millis(250);
+const HURRIED: Duration = Duration::from_millis(20);
+
+#[derive(Debug)]
+pub(super) enum Message {
+    Heartbeat { log_end: u64, report: Option<NodeReport> },
+    Log { offset: u64, bytes: Vec<u8> },
+    Transfer { shard: ShardId, view: u64, to: ReplicaId },
+}
+variants!(Message: 1 => Heartbeat { log_end, report }, 2 => Log { offset, bytes }, 3 => Transfer { shard, view, to });
+
+#[derive(Debug)]
+pub(super) struct Gossip {
+    pub(super) due: Instant,
+    sent: Instant,
+    /// The wall-clock time of this process's start, and the number of frames since.
+    incarnation: u64,
+    counter: u64,
+    rounds: usize,
+    heard: BTreeMap<NodeId, Heard>,
+    has_noted_stuck: bool,
+}
+
+#[derive(Debug, Default)]
+struct Heard {
+    /// When the last report came, or when waiting for the first began.
+    at: Instant,
+    up_since: Option<Instant>,
+    /// The incarnation and counter of that report's frame.
+    frame: (u64, u64),
+    report: NodeReport,
+}
+
+impl Gossip {
+    pub(super) fn new(now: Now) -> Self {
+        let (due, incarnation) = (now.mono, now.wall.0);
+        Self {
+            due,
+            sent: due,
+            incarnation,
+            counter: 0,
+            rounds: 0,
+            heard: BTreeMap::new(),
+            has_noted_stuck: false,
+        }
+    }
+
+    /// Brings the next heartbeat forward.
+    pub(super) fn hurry(&mut self) {
+        self.due = self.due.min(self.sent.after(HURRIED));
+    }
+
+    /// Time in which this process did not run says nothing about other nodes.
+    pub(super) fn discount_stall(&mut self, elapsed: Duration) {
+        if let Some(stall) = elapsed.checked_sub(2 * HEARTBEAT) {
+            self.heard.values_mut().for_each(|heard| heard.at = heard.at.after(stall));
+        }
+    }
+}
+
+impl Agent {
+    /// Handles a frame whose header has the shard [`NODES`]. The driver has checked that `from` sent it.
+    pub fn on_frame(&mut self, now: Now, from: Address, frame: &Frame) {
+        self.advance(now.mono);
+        let header = &frame.header;
+        let is_ours = header.cluster.get() == self.config.cluster.0 && header.command() == Command::Signal;
+        let Some(message) = Message::from_bytes(frame.body()).ok().filter(|_| is_ours) else { return };
+        // A node that only has an edge may read the directory, and nothing else.
+        match (message, NodeId::of(from)) {
+            (Message::Heartbeat { log_end, report }, node) => {
+                self.compare_logs(from, log_end);
+                if let Some((node, report)) = node.zip(report) {
+                    self.record(node, (header.incarnation.get(), header.counter.get()), report);
+                }
+            }
+            (Message::Log { offset, bytes }, Some(_)) if offset == self.log.end() => {
+                self.log.extend(offset, &bytes);
+                self.send(from, &Message::Heartbeat { log_end: self.log.end(), report: None });
+            }
+            (Message::Transfer { shard, view, to }, Some(_)) => {
+                self.outputs.push_back(Output::Order(Order::Transfer { shard, view, to }));
+            }
+            _ => {}
+        }
+    }
+
+    fn compare_logs(&mut self, with: Address, log_end: u64) {
+        let rest = usize::try_from(log_end).ok().and_then(|offset| self.log.bytes().get(offset..));
+        match rest {
+            Some(rest @ [_, ..]) if self.node().is_some() => {
+                let bytes = rest[..rest.len().min(self.config.chunk)].into();
+                self.send(with, &Message::Log { offset: log_end, bytes });
+            }
+            None if log_end > self.log.end() && NodeId::of(with).is_some() => {
+                self.send(with, &Message::Heartbeat { log_end: self.log.end(), report: None });
+            }
+            _ => {}
+        }
+    }
+
+    fn record(&mut self, node: NodeId, frame: (u64, u64), report: NodeReport) {
+        let Some(heard) = self.gossip.heard.get_mut(&node) else { return };
+        let (is_up, is_same_process) = (self.now.since(heard.at) < SILENT, frame.0 == heard.frame.0);
+        if is_same_process && frame.1 <= heard.frame.1 {
+            return;
+        }
+        let up_since = heard.up_since.filter(|_| is_up && is_same_process).or(Some(self.now));
+        *heard = Heard { at: self.now, up_since, frame, report };
+        // Setting up takes several steps that each wait for a report.
+        self.coordinator.has_news |= !self.directory().is_complete;
+    }
+
+    pub(super) fn send(&mut self, to: Address, message: &Message) {
+        let bytes = message.to_bytes();
+        let Some(mut draft) = self.pool.draft(bytes.len()) else { return };
+        draft.extend(&bytes).expect("measured");
+        let header = FrameHeader::new(Command::Signal, self.config.cluster, NODES);
+        let mut frame = Frame { header, payload: Some(draft.seal()) };
+        self.gossip.counter += 1;
+        frame.seal(self.config.address, to, self.gossip.incarnation, self.gossip.counter);
+        self.outputs.push_back(Output::Send { to, frame });
+    }
+
+    pub(super) fn send_heartbeats(&mut self) {
+        let (now, directory, me) = (self.now, self.directory().clone(), self.node());
+        (self.gossip.sent, self.gossip.due) = (now, now.after(HEARTBEAT));
+        self.gossip.rounds += 1;
+        let keepers = directory.shards.get(&DIRECTORY).into_iter().flat_map(|shard| &shard.replicas);
+        let keepers: BTreeSet<NodeId> = keepers.map(|placed| placed.node).collect();
+        let (log_end, report) = (self.log.end(), me.map(|_| self.report()));
+        let is_listed =
+            |node: &NodeId| directory.nodes.get(node).is_none_or(|entry| entry.state != NodeState::Removed);
+        let all = self.config.nodes.iter().map(|node| node.id).chain(directory.nodes.keys().copied());
+        let others: BTreeSet<NodeId> =
+            all.filter(|node| is_listed(node) && Some(*node) != me && !keepers.contains(node)).collect();
+        if let Some(other) = others.iter().nth(self.gossip.rounds % others.len().max(1)) {
+            self.send(other.address(), &Message::Heartbeat { log_end, report: None });
+        }
+        for keeper in keepers.iter().filter(|keeper| Some(**keeper) != me) {
+            self.send(keeper.address(), &Message::Heartbeat { log_end, report: report.clone() });
+        }
+        // Only keepers get reports, so the silence of others counts from when this node became one.
+        let is_keeper = me.is_some_and(|me| keepers.contains(&me));
+        self.gossip.heard.retain(|node, _| is_keeper && is_listed(node));
+        for node in directory.nodes.keys().filter(|node| is_keeper && is_listed(node)) {
+            self.gossip.heard.entry(*node).or_insert_with(|| Heard { at: now, ..Heard::default() });
+        }
+        if let Some((me, report)) = me.zip(report) {
+            self.gossip.counter += 1;
+            self.record(me, (self.gossip.incarnation, self.gossip.counter), report);
+        }
+        if self.log.is_stuck() && !core::mem::replace(&mut self.gossip.has_noted_stuck, true) {
+            let text =
+                format!("cannot apply version {} of the directory: upgrade this node", directory.version + 1);
+            self.outputs.push_back(Output::Note { text, is_problem: true });
+        }
+    }
+
+    /// The reports that this node has. It is empty unless the node has a replica of the directory.
+    #[must_use]
+    pub fn observed(&self) -> Observed {
+        let sighting = |heard: &Heard| {
+            let silent = self.now.since(heard.at);
+            let up_for = heard.up_since.filter(|_| silent < SILENT).map(|since| self.now.since(since));
+            Sighting { silent, up_for, report: heard.report.clone() }
+        };
+        let nodes = self.gossip.heard.iter().map(|(node, heard)| (*node, sighting(heard))).collect();
+        Observed { nodes, barred: self.coordinator.barred(self.now) }
+    }
+}

@@ -1,0 +1,166 @@
+//! The replicas of this node: which run, when one that has failed starts again, and what is reported about them.
+//!
+//! Invariant: a data file is deleted only after the directory has dropped its replica, which it does only after the shard
+//! has removed that member (I61).
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::{Agent, Output};
+use crate::directory::observed::{Condition, NodeReport, ReplicaReport};
+use crate::directory::steward::Order;
+use crate::io::Fatal;
+use crate::types::{Instant, ReplicaId, ShardId};
+
+/// The wait before a replica is started again doubles between these.
+const RESTART: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(30));
+/// A replica whose loop has not reported it for this long counts as failing.
+const UNRESPONSIVE: Duration = Duration::from_secs(3);
+/// Its failures are forgotten when it has run for this long.
+const RECOVERED: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Hosted {
+    state: State,
+    /// The last report of this run, and when it came.
+    report: Option<(ReplicaReport, Instant)>,
+    failing_since: Option<Instant>,
+    restarts: u32,
+    /// Transfers that a drain has ordered, which try the other replicas in turn.
+    transfers: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Running { since: Instant },
+    Waiting { until: Instant },
+    Lost,
+}
+
+impl Hosted {
+    pub(super) fn started(since: Instant) -> Self {
+        Self { state: State::Running { since }, report: None, failing_since: None, restarts: 0, transfers: 0 }
+    }
+}
+
+/// Whether starting the replica again cannot help.
+fn is_permanent(why: Fatal) -> bool {
+    use Fatal::{FileOlder, FormattedAnew, Removed, StateDiffers, SuperblockLost};
+    matches!(why, Removed | FormattedAnew | FileOlder | StateDiffers | SuperblockLost)
+}
+
+impl Agent {
+    /// Reports that a replica has stopped by itself, or with `None`, that it has panicked or could not be started. The
+    /// driver has released its data file.
+    pub fn replica_stopped(&mut self, shard: ShardId, replica: ReplicaId, why: Option<Fatal>) {
+        let Some(hosted) = self.hosted.get_mut(&(shard, replica)) else { return };
+        let until = self.now.after(RESTART.0.saturating_mul(1 << hosted.restarts.min(8)).min(RESTART.1));
+        hosted.state = if why.is_some_and(is_permanent) { State::Lost } else { State::Waiting { until } };
+        (hosted.report, hosted.restarts) = (None, hosted.restarts.saturating_add(1));
+        hosted.failing_since.get_or_insert(self.now);
+        self.gossip.hurry();
+    }
+
+    /// What this node tells the coordinator.
+    #[must_use]
+    pub fn report(&self) -> NodeReport {
+        let describe = |(&(shard, id), hosted): (&(ShardId, ReplicaId), &Hosted)| {
+            let failed_for = hosted.failing_since.map_or(Duration::ZERO, |since| self.now.since(since));
+            let bare =
+                |condition| ReplicaReport { shard, id, condition, failed_for, ..ReplicaReport::default() };
+            match (hosted.state, &hosted.report) {
+                (State::Lost, _) => bare(Condition::Lost),
+                (State::Waiting { .. }, _) => bare(Condition::Failed),
+                (_, None) => bare(Condition::Starting),
+                (_, Some((_, at))) if self.now.since(*at) >= UNRESPONSIVE => {
+                    ReplicaReport { failed_for: self.now.since(*at), ..bare(Condition::Failed) }
+                }
+                (_, Some((report, _))) => ReplicaReport { failed_for, ..report.clone() },
+            }
+        };
+        let (version, replicas) = (self.directory().version, self.hosted.iter().map(describe).collect());
+        let Self { is_draining, clients, .. } = *self;
+        NodeReport { version, is_draining, clients, memory_mib: self.config.memory_mib, replicas }
+    }
+
+    /// The report of this node's replica of a shard, if it leads.
+    pub(super) fn leading(&self, shard: ShardId) -> Option<&ReplicaReport> {
+        let ours = self.hosted.range((shard, ReplicaId(0))..=(shard, ReplicaId(u16::MAX)));
+        let current = ours
+            .filter_map(|(_, hosted)| hosted.report.as_ref())
+            .filter(|(_, at)| self.now.since(*at) < UNRESPONSIVE);
+        current.map(|(report, _)| report).find(|report| report.leads_for.is_some())
+    }
+
+    pub(super) fn on_report(&mut self, report: ReplicaReport) {
+        let Some(hosted) = self.hosted.get_mut(&(report.shard, report.id)) else { return };
+        let State::Running { since } = hosted.state else { return };
+        if self.now.since(since) >= RECOVERED {
+            (hosted.failing_since, hosted.restarts) = (None, 0);
+        }
+        let gist = |it: &ReplicaReport| {
+            (it.condition, it.leads_for.is_some(), it.config, it.ranges_through, it.strays.len())
+        };
+        if hosted.report.as_ref().is_none_or(|(old, _)| gist(old) != gist(&report)) {
+            self.gossip.hurry();
+        }
+        hosted.report = Some((report, self.now));
+    }
+
+    /// Starts and stops replicas as the directory says.
+    pub(super) fn follow_placement(&mut self) {
+        let directory = self.directory().clone();
+        let Some(me) = self.node().filter(|_| directory.exists()) else { return };
+        for &(_, shard, replica) in self.log.dropped()[self.dropped..].iter().filter(|(node, ..)| *node == me)
+        {
+            self.hosted.remove(&(shard, replica));
+            self.outputs.push_back(Output::Stop { shard, replica, deletes: true });
+        }
+        self.dropped = self.log.dropped().len();
+        let wanted: Vec<_> = directory.replicas_on(me).map(|(shard, placed)| (shard.id, placed.id)).collect();
+        // A new node may have formatted a replica of the first shard before it knew of the directory.
+        let unplaced: Vec<_> = self.hosted.keys().copied().filter(|key| !wanted.contains(key)).collect();
+        for (shard, replica) in unplaced {
+            self.hosted.remove(&(shard, replica));
+            self.outputs.push_back(Output::Stop { shard, replica, deletes: false });
+        }
+        for key in wanted {
+            if !self.hosted.contains_key(&key) {
+                self.hosted.insert(key, Hosted::started(self.now));
+                self.start(key);
+            }
+        }
+    }
+
+    fn start(&mut self, (shard, replica): (ShardId, ReplicaId)) {
+        let Some(entry) = self.log.directory().shards.get(&shard) else { return };
+        let config =
+            entry.sizes.config(self.config.cluster, shard, replica).expect("the directory has checked them");
+        self.outputs.push_back(Output::Start { config, members: entry.first_members(replica) });
+    }
+
+    /// Restarts the replicas whose wait is over, and moves the leaders off a draining node.
+    pub(super) fn look_after_replicas(&mut self) {
+        let (now, mut due) = (self.now, Vec::new());
+        if !self.directory().exists() {
+            return;
+        }
+        for (key, hosted) in &mut self.hosted {
+            if matches!(hosted.state, State::Waiting { until } if until <= now) {
+                hosted.state = State::Running { since: now };
+                due.push(*key);
+            }
+            let Some((report, _)) = hosted.report.as_ref().filter(|_| self.is_draining) else { continue };
+            let others = report.voters.iter().filter(|id| **id != report.id && report.caught_up.contains(id));
+            if let Some(&to) = others.cycle().nth(hosted.transfers % report.voters.len().max(1)) {
+                hosted.transfers += 1;
+                self.outputs.push_back(Output::Order(Order::Transfer {
+                    shard: key.0,
+                    view: report.view,
+                    to,
+                }));
+            }
+        }
+        due.into_iter().for_each(|key| self.start(key));
+    }
+}

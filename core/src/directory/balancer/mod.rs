@@ -1,0 +1,200 @@
+//! The balancer: a pure function from the directory and the nodes' reports to the next step.
+//!
+//! Invariant: each step that is not a repair lowers a measure that no other such step raises, so an undisturbed cluster
+//! reaches a state without steps (I62, H58). In order of priority, the measures are: replicas on retiring nodes, replicas
+//! that share a zone, the spread of replicas, misplaced leaders, the spread of leaders, and the load of the busiest node.
+
+mod forecast;
+mod leaders;
+mod replicas;
+#[cfg(test)]
+mod tests;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+pub use self::forecast::forecast;
+pub(super) use self::replicas::place;
+use super::observed::{Observed, Sighting};
+use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
+use crate::shard::map::DIRECTORY;
+use crate::types::{ReplicaId, ShardId};
+
+/// A node gets replicas or leaders only after it has been up for this many pauses, so one that flaps gets none.
+const STEADY_PAUSES: u32 = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    pub action: Action,
+    /// What it does and why, for an operator.
+    pub reason: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    Change(Change),
+    /// Leader transfers that belong together.
+    Transfer(Vec<Transfer>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    pub shard: ShardId,
+    /// The primary's node and view.
+    pub from: NodeId,
+    pub view: u64,
+    pub to: NodeId,
+    pub replica: ReplicaId,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    pub next: Option<Step>,
+    /// What is in progress, and what cannot be done now.
+    pub waits: Vec<String>,
+}
+
+impl Plan {
+    /// Whether the placement is as wanted, and every node and shard is up.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.next.is_none() && self.waits.is_empty()
+    }
+}
+
+/// The next step, and what the balancer waits for.
+#[must_use]
+pub fn plan(directory: &Directory, observed: &Observed) -> Plan {
+    let mut balancer = Balancer { directory, observed, waits: Vec::new() };
+    balancer.note_waits();
+    let mut next = finish(directory, observed);
+    if next.is_none() {
+        next = balancer.move_replica().or_else(|| balancer.move_leaders());
+        if let Some(step) = next.take_if(|_| directory.settings.is_paused) {
+            balancer.waits.push(format!("the balancer is paused. Its next step: {}", step.reason));
+        }
+    }
+    Plan { next, waits: balancer.waits }
+}
+
+/// A step that only records what has happened. It needs no pause, and is taken while the balancer is paused too.
+#[must_use]
+pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
+    let step = |change, reason| Some(Step { action: Action::Change(change), reason });
+    for shard in directory.shards.values().filter(|shard| shard.is_moving()) {
+        let Some((_, leader)) = observed.leader(shard) else { continue };
+        // Until the others have adopted the new membership, they may need the old member for a view change.
+        let mut others = shard.staying().filter_map(|placed| observed.replica(shard.id, placed));
+        let is_adopted =
+            others.all(|other| other.config >= leader.config || !leader.caught_up.contains(&other.id));
+        if let Some(left) =
+            shard.replicas.iter().find(|it| it.is_leaving && is_adopted && leader.excludes(it.id))
+        {
+            let reason = format!(
+                "delete the old replica of {} on node {}",
+                title(shard.id),
+                name(directory, left.node)
+            );
+            return step(Change::Drop { shard: shard.id, replica: left.id }, reason);
+        }
+    }
+    for tenant in directory.tenants.iter().filter(|tenant| !tenant.is_ready) {
+        let has_range = |id| {
+            observed.leader(&directory.shards[id]).is_some_and(|(_, it)| it.ranges_through >= tenant.since)
+        };
+        if tenant.shards.iter().all(has_range) {
+            return step(
+                Change::TenantReady { id: tenant.id },
+                format!("start serving tenant {}", tenant.name),
+            );
+        }
+    }
+    for node in directory.nodes.values().filter(|node| node.state == NodeState::Retiring) {
+        let is_done = |it: &Sighting| it.report.clients == 0 && it.report.replicas.is_empty();
+        if directory.replicas_on(node.id).next().is_none() && observed.live(node.id).is_none_or(is_done) {
+            let change = Change::SetNodeState { node: node.id, state: NodeState::Removed };
+            return step(change, format!("remove node {}, which is empty", node.name));
+        }
+    }
+    None
+}
+
+struct Balancer<'a> {
+    directory: &'a Directory,
+    observed: &'a Observed,
+    waits: Vec<String>,
+}
+
+impl Balancer<'_> {
+    fn name(&self, node: NodeId) -> &str {
+        name(self.directory, node)
+    }
+
+    /// Whether a node is meant to have replicas and leaders, and is up.
+    fn is_wanted(&self, node: NodeId) -> bool {
+        self.directory.nodes[&node].state == NodeState::Active
+            && self.observed.live(node).is_some_and(|sighting| !sighting.report.is_draining)
+    }
+
+    fn is_steady(&self, node: NodeId) -> bool {
+        let least = self.directory.settings.step_pause.saturating_mul(STEADY_PAUSES);
+        self.is_wanted(node)
+            && self.observed.live(node).is_some_and(|sighting| sighting.up_for >= Some(least))
+    }
+
+    /// Whether all of a shard's replicas are voters that have caught up.
+    fn is_healthy(&self, shard: &ShardEntry) -> bool {
+        self.observed.leader(shard).is_some_and(|(_, leader)| {
+            let serves = |id| leader.voters.contains(id) && leader.caught_up.contains(id);
+            shard.replicas.iter().all(|placed| !placed.is_leaving && serves(&placed.id))
+        })
+    }
+
+    fn note_waits(&mut self) {
+        let (directory, observed) = (self.directory, self.observed);
+        for node in directory.nodes.values().filter(|node| node.state != NodeState::Removed) {
+            let (name, silent) =
+                (&node.name, observed.nodes.get(&node.id).map_or(0, |it| it.silent.as_secs()));
+            let wait = match observed.live(node.id) {
+                None if directory.replicas_on(node.id).next().is_none() => continue,
+                None => {
+                    let after = directory.settings.replace_after.as_secs();
+                    format!(
+                        "node {name} has been down for {silent} s. Its replicas are replaced after {after} s"
+                    )
+                }
+                Some(_) if node.state == NodeState::Retiring => format!("node {name} is being emptied"),
+                Some(_) if self.is_wanted(node.id) && !self.is_steady(node.id) => {
+                    format!("node {name} has just started")
+                }
+                Some(_) => continue,
+            };
+            self.waits.push(wait);
+        }
+        for shard in directory.shards.values() {
+            let (title, newest) =
+                (title(shard.id), shard.replicas.last().map(|placed| self.name(placed.node)));
+            let wait = match observed.leader(shard) {
+                None => format!("{title} has no leader. A new shard starts once all of its nodes are up"),
+                Some(_) if shard.is_moving() => {
+                    format!("{title} is moving a replica to node {}", newest.unwrap_or_default())
+                }
+                Some(_) if !self.is_healthy(shard) => format!("{title} has a replica that is down or behind"),
+                Some(_) => continue,
+            };
+            self.waits.push(wait);
+        }
+        let pending = directory.tenants.iter().filter(|tenant| !tenant.is_ready);
+        self.waits.extend(pending.map(|tenant| format!("tenant {} waits for its shards", tenant.name)));
+        self.waits.extend((!directory.is_complete).then(|| "the directory is being set up".into()));
+    }
+}
+
+fn name(directory: &Directory, node: NodeId) -> &str {
+    &directory.nodes[&node].name
+}
+
+fn title(shard: ShardId) -> String {
+    if shard == DIRECTORY { "the directory".into() } else { format!("shard {}", shard.0) }
+}

@@ -1,0 +1,210 @@
+//! Where replicas go: those of a new shard, and those that must or should move.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use super::{Action, Balancer, Step, title};
+use crate::directory::observed::{Condition, Observed};
+use crate::directory::requests::Refusal;
+use crate::directory::state::{Change, Directory, NodeId, NodeState, Placed, ShardEntry};
+use crate::errors::ErrorCode;
+use crate::shard::map::DIRECTORY;
+use crate::shard::membership::MEMBERS_MAX;
+
+/// Moves in progress from which no further repair starts, and no further move of another kind.
+const REPAIRS_MAX: usize = 4;
+const MOVES_MAX: usize = 2;
+
+/// What a node has: its staying replicas of data shards, and the memory of all its replicas.
+#[derive(Clone, Copy, Default)]
+struct Hosted {
+    count: usize,
+    memory_mib: u64,
+}
+
+type Census = BTreeMap<NodeId, Hosted>;
+
+fn census(directory: &Directory) -> Census {
+    let mut census: Census = directory.nodes.keys().map(|node| (*node, Hosted::default())).collect();
+    for shard in directory.shards.values() {
+        for placed in &shard.replicas {
+            let hosted = census.entry(placed.node).or_default();
+            hosted.count += usize::from(!placed.is_leaving && shard.id != DIRECTORY);
+            hosted.memory_mib += u64::from(shard.sizes.memory_mib);
+        }
+    }
+    census
+}
+
+/// The nodes for the replicas of a new shard. The first becomes its leader.
+pub(in crate::directory) fn place(
+    directory: &Directory,
+    observed: &Observed,
+    replicas: usize,
+    memory_mib: u32,
+) -> Result<Vec<NodeId>, Refusal> {
+    let (balancer, census) = (Balancer { directory, observed, waits: Vec::new() }, census(directory));
+    let up: Vec<NodeId> = directory.nodes.keys().copied().filter(|node| balancer.is_wanted(*node)).collect();
+    let mut chosen = Vec::new();
+    while chosen.len() < replicas {
+        let free = up
+            .iter()
+            .copied()
+            .filter(|node| !chosen.contains(node) && balancer.has_memory(&census, *node, memory_mib));
+        let Some(node) = balancer.best(free, &chosen, &census) else {
+            let (up, fit) = (up.len(), chosen.len());
+            let cause = format!(
+                "a new shard needs {replicas} nodes that are up and have {memory_mib} MiB left in their memory budget: {up} are up, \
+                 and {fit} of those have the memory"
+            );
+            return Err(Refusal::new(ErrorCode::PlacementImpossible, cause));
+        };
+        chosen.push(node);
+    }
+    let first_of =
+        |node: NodeId| directory.data_shards().filter(|shard| shard.replicas[0].node == node).count();
+    chosen.sort_by_cached_key(|node| (first_of(*node), *node));
+    Ok(chosen)
+}
+
+impl Balancer<'_> {
+    fn has_memory(&self, census: &Census, node: NodeId, memory_mib: u32) -> bool {
+        self.observed
+            .live(node)
+            .is_some_and(|it| census[&node].memory_mib + u64::from(memory_mib) <= it.report.memory_mib)
+    }
+
+    /// How many of `others` are in the node's zone. A node without a zone shares none.
+    fn neighbours(&self, node: NodeId, others: &[NodeId]) -> usize {
+        let zone = |node: &NodeId| &self.directory.nodes[node].zone;
+        others.iter().filter(|other| !zone(&node).is_empty() && zone(other) == zone(&node)).count()
+    }
+
+    /// Of `nodes`, the one that suits a shard best whose other replicas are on `others`.
+    fn best(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        others: &[NodeId],
+        census: &Census,
+    ) -> Option<NodeId> {
+        nodes.min_by_key(|node| (self.neighbours(*node, others), census[node].count, *node))
+    }
+
+    /// Whether a replica can never serve again under its id.
+    fn is_lost(&self, shard: &ShardEntry, placed: &Placed) -> bool {
+        self.observed.replica(shard.id, placed).is_some_and(|report| report.condition == Condition::Lost)
+            || self.observed.leader(shard).is_some_and(|(_, leader)| leader.excludes(placed.id))
+    }
+
+    /// The best node for a replica that replaces `old`, and the nodes of the other replicas.
+    fn target(&self, shard: &ShardEntry, old: &Placed, census: &Census) -> Option<(NodeId, Vec<NodeId>)> {
+        let others: Vec<NodeId> =
+            shard.staying().filter(|placed| placed.id != old.id).map(|placed| placed.node).collect();
+        let is_free = |node: &NodeId| {
+            let mut here = shard.replicas.iter().filter(|placed| placed.node == *node);
+            // A replica that is lost takes no memory, so its replacement fits on the same node.
+            let fits = *node == old.node || self.has_memory(census, *node, shard.sizes.memory_mib);
+            fits && self.is_steady(*node)
+                && !others.contains(node)
+                && here.all(|placed| self.is_lost(shard, placed))
+        };
+        Some((self.best(census.keys().copied().filter(is_free), &others, census)?, others))
+    }
+
+    /// Why a replica has to be replaced, if it does.
+    fn defect(&self, shard: &ShardEntry, placed: &Placed) -> Option<String> {
+        let (after, node) = (self.directory.settings.replace_after, self.observed.nodes.get(&placed.node)?);
+        let failed_for = self.observed.replica(shard.id, placed).map(|report| report.failed_for);
+        if self.is_lost(shard, placed) {
+            Some("it is lost".into())
+        } else if node.up_for.is_none() && self.directory.nodes[&placed.node].state == NodeState::Retiring {
+            Some("the node is down, and is being removed".into())
+        } else if node.up_for.is_none() && node.silent >= after {
+            Some(format!("the node has been down for {} s", node.silent.as_secs()))
+        } else {
+            failed_for
+                .filter(|time| *time >= after)
+                .map(|time| format!("it has been failing for {} s", time.as_secs()))
+        }
+    }
+
+    pub(super) fn move_replica(&mut self) -> Option<Step> {
+        let (directory, census) = (self.directory, census(self.directory));
+        let led: Vec<&ShardEntry> =
+            directory.shards.values().filter(|shard| self.observed.leader(shard).is_some()).collect();
+        // A move that cannot progress must not hold up those of other shards.
+        let progresses = |shard: &&&ShardEntry| {
+            let runs =
+                |placed| self.observed.replica(shard.id, placed).is_some_and(|it| it.failed_for.is_zero());
+            shard.is_moving() && shard.staying().all(runs)
+        };
+        let moving = led.iter().filter(progresses).count();
+        let repair = self.evict(&led, &census, Self::defect).filter(|_| moving < REPAIRS_MAX);
+        if repair.is_some() || moving >= MOVES_MAX {
+            return repair;
+        }
+        let healthy: Vec<&ShardEntry> = led.into_iter().filter(|shard| self.is_healthy(shard)).collect();
+        let retires = |it: &Self, _: &ShardEntry, placed: &Placed| {
+            (it.directory.nodes[&placed.node].state == NodeState::Retiring)
+                .then(|| "the node is being removed".into())
+        };
+        self.evict(&healthy, &census, retires).or_else(|| self.spread(&healthy, &census))
+    }
+
+    /// Moves the first replica for which there is a cause and a node.
+    fn evict(
+        &mut self,
+        shards: &[&ShardEntry],
+        census: &Census,
+        cause: impl Fn(&Self, &ShardEntry, &Placed) -> Option<String>,
+    ) -> Option<Step> {
+        for shard in shards.iter().filter(|shard| shard.replicas.len() < MEMBERS_MAX) {
+            for placed in shard.staying() {
+                let Some(cause) = cause(self, shard, placed) else { continue };
+                if let Some((to, _)) = self.target(shard, placed, census) {
+                    return Some(self.step(shard, placed, to, &cause));
+                }
+                let (title, name) = (title(shard.id), self.name(placed.node));
+                self.waits.push(format!(
+                    "no node can take the replica of {title} on node {name} ({cause}): add a node"
+                ));
+            }
+        }
+        None
+    }
+
+    /// Moves a replica to a zone that has fewer of its shard or else, from the fullest node, to one with two fewer.
+    fn spread(&self, shards: &[&ShardEntry], census: &Census) -> Option<Step> {
+        let candidates =
+            shards.iter().flat_map(|shard| shard.replicas.iter().map(move |placed| (*shard, placed)));
+        let moves = candidates.filter_map(|(shard, placed)| {
+            let (to, others) = self.target(shard, placed, census)?;
+            let (before, after) = (self.neighbours(placed.node, &others), self.neighbours(to, &others));
+            let (here, there) = (census[&placed.node].count, census[&to].count);
+            let evens = before == after && shard.id != DIRECTORY && here >= there + 2;
+            let leads = self.observed.leader(shard).is_some_and(|(node, _)| node == placed.node);
+            (after < before || evens).then_some(((evens, Reverse(here), there, leads), shard, placed, to))
+        });
+        let ((evens, Reverse(here), there, _), shard, placed, to) = moves.min_by_key(|(rank, ..)| *rank)?;
+        let cause = if evens {
+            format!("they have {here} and {there} replicas")
+        } else {
+            "it shares a zone with another".into()
+        };
+        Some(self.step(shard, placed, to, &cause))
+    }
+
+    fn step(&self, shard: &ShardEntry, placed: &Placed, to: NodeId, cause: &str) -> Step {
+        let (title, from) = (title(shard.id), self.name(placed.node));
+        Step {
+            action: Action::Change(Change::Move { shard: shard.id, replica: placed.id, to }),
+            reason: format!(
+                "move the replica of {title} from node {from} to node {}: {cause}",
+                self.name(to)
+            ),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! A node's copy of the directory's log: each change with a 32-bit length before it.
+//!
+//! Invariant: all copies are prefixes of the same bytes, so any node can continue another's copy from its length.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::state::{Change, Directory, NodeId};
+use crate::types::{ReplicaId, ShardId};
+use crate::wire::codec::{Malformed, Put as _, Reader};
+
+#[derive(Clone, Debug, Default)]
+pub struct DirectoryLog {
+    /// The last change may be incomplete.
+    bytes: Vec<u8>,
+    /// The length of the changes that have been applied.
+    applied: usize,
+    directory: Arc<Directory>,
+    /// Every replica that the directory has forgotten, with its node.
+    dropped: Vec<(NodeId, ShardId, ReplicaId)>,
+    is_stuck: bool,
+}
+
+impl DirectoryLog {
+    /// Reads what [`Self::bytes`] returned.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let mut log = Self::default();
+        log.extend(0, bytes);
+        if log.applied == bytes.len() { Ok(log) } else { Err(Malformed) }
+    }
+
+    /// The complete changes.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes[..self.applied]
+    }
+
+    #[must_use]
+    pub fn directory(&self) -> &Arc<Directory> {
+        &self.directory
+    }
+
+    /// Whether the next change is one that this binary cannot apply, probably that of a newer release.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        self.is_stuck
+    }
+
+    /// The offset at which the next bytes are wanted.
+    pub(super) fn end(&self) -> u64 {
+        self.bytes.len() as u64
+    }
+
+    pub(super) fn dropped(&self) -> &[(NodeId, ShardId, ReplicaId)] {
+        &self.dropped
+    }
+
+    /// The encoded change that made this version.
+    pub(super) fn entry(&self, version: u64) -> Option<&[u8]> {
+        let mut reader = Reader::new(self.bytes());
+        core::iter::from_fn(|| reader.long().ok()).nth(usize::try_from(version.checked_sub(1)?).ok()?)
+    }
+
+    /// Adds the committed change that makes `version`, if that is the next one.
+    pub fn append(&mut self, version: u64, entry: &[u8]) {
+        if version == self.directory.version + 1 && !self.is_stuck {
+            self.bytes.truncate(self.applied);
+            self.bytes.put_long(entry).expect("a Vec is never full");
+            self.apply();
+        }
+    }
+
+    /// Adds bytes of another copy, if they continue this one.
+    pub(super) fn extend(&mut self, offset: u64, bytes: &[u8]) {
+        if offset == self.end() {
+            self.bytes.extend_from_slice(bytes);
+            self.apply();
+        }
+    }
+
+    fn apply(&mut self) {
+        let (mut reader, mut next) = (Reader::new(&self.bytes[self.applied..]), None);
+        while let Some(entry) = reader.long().ok().filter(|_| !self.is_stuck) {
+            let directory = next.get_or_insert_with(|| Directory::clone(&self.directory));
+            let Ok(dropped) = Change::decode(entry).and_then(|change| apply(directory, &change)) else {
+                // The failed change may have been applied in part.
+                *self = Self {
+                    is_stuck: true,
+                    bytes: self.bytes.clone(),
+                    ..Self::decode(self.bytes()).expect("applied")
+                };
+                return;
+            };
+            self.dropped.extend(dropped);
+            self.applied += 4 + entry.len();
+        }
+        if let Some(directory) = next {
+            self.directory = Arc::new(directory);
+        }
+    }
+}
+
+/// Applies a change, and returns the replicas that it drops.
+fn apply(directory: &mut Directory, change: &Change) -> Result<Vec<(NodeId, ShardId, ReplicaId)>, Malformed> {
+    let (shard, only) = match *change {
+        Change::Drop { shard, replica } => (Some(shard), Some(replica)),
+        Change::RemoveShard { shard } => (Some(shard), None),
+        _ => (None, None),
+    };
+    let entry = shard.and_then(|shard| directory.shards.get(&shard)).into_iter();
+    let all = entry.flat_map(|shard| shard.replicas.iter().map(|placed| (placed.node, shard.id, placed.id)));
+    let dropped = all.filter(|(.., id)| only.is_none_or(|only| only == *id)).collect();
+    directory.apply(change).map(|()| dropped)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::founding;
+    use super::*;
+
+    fn log_with_a_move() -> DirectoryLog {
+        let (shard, replica, mut log) = (ShardId(1), ReplicaId(0), DirectoryLog::default());
+        let found = founding(&["", "", "", ""], 1).change().unwrap();
+        for change in [found, Change::Move { shard, replica, to: NodeId(3) }, Change::Drop { shard, replica }]
+        {
+            log.append(log.directory().version + 1, &change.encode());
+        }
+        log
+    }
+
+    #[test]
+    fn a_copy_made_in_pieces_of_any_size_is_the_same() {
+        let log = log_with_a_move();
+        assert_eq!(
+            (log.directory().version, log.dropped()),
+            (3, &[(NodeId(0), ShardId(1), ReplicaId(0))][..])
+        );
+        for size in [1, 7, 4096] {
+            let mut copy = DirectoryLog::default();
+            for (at, piece) in log.bytes().chunks(size).enumerate() {
+                copy.extend((at * size) as u64, piece);
+                copy.extend((at * size) as u64, piece);
+            }
+            assert_eq!(
+                (copy.bytes(), copy.directory(), copy.dropped()),
+                (log.bytes(), log.directory(), log.dropped())
+            );
+        }
+        assert!(DirectoryLog::decode(&log.bytes()[..log.bytes().len() - 1]).is_err());
+    }
+
+    #[test]
+    fn h60_nothing_is_applied_after_a_change_that_this_binary_cannot_apply() {
+        let again = Change::Move { shard: ShardId(1), replica: ReplicaId(1), to: NodeId(3) };
+        for entry in [alloc::vec![200], again.encode()] {
+            let mut log = log_with_a_move();
+            let before = log.directory().clone();
+            log.append(4, &entry);
+            log.append(4, &Change::Complete.encode());
+            assert_eq!((log.is_stuck(), log.directory()), (true, &before));
+        }
+    }
+}

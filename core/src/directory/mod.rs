@@ -1,0 +1,36 @@
+//! The directory of a cluster with many shards: its nodes, tenants and shards, and where their replicas should be.
+//!
+//! Invariant: the directory is the result of one committed log of [`Change`]s, and every node acts on a prefix of that
+//! log. Acting on an old prefix can delay a change, but cannot undo one.
+//!
+//! | module | job |
+//! |---|---|
+//! | `state`, `log`, `codec` | the directory, its changes and their bytes |
+//! | `observed` | what nodes report about their replicas |
+//! | `requests` | an operator's requests, as changes |
+//! | [`balancer`] | the next step from the wanted and the observed state |
+//! | `steward` | beside each replica: membership, bucket ranges and the directory's log |
+//! | [`agent`] | in each process: heartbeats, the cached log, hosting, and the coordinator |
+//!
+//! `docs/internals/directory.md` has the protocol.
+
+pub mod agent;
+pub mod balancer;
+mod codec;
+mod log;
+mod observed;
+mod requests;
+mod state;
+mod steward;
+#[cfg(test)]
+mod testing;
+
+pub use self::log::DirectoryLog;
+pub use self::observed::{Condition, NodeReport, Observed, ReplicaReport, Sighting};
+pub use self::requests::{Founding, Refusal, Request};
+pub use self::state::{
+    Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Placed, Settings, ShardEntry, Sizes,
+    TenantEntry,
+};
+pub(crate) use self::steward::Steward;
+pub use self::steward::{Notice, Order};

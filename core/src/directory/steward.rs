@@ -1,0 +1,376 @@
+//! The work beside one replica that makes its shard follow the directory.
+//!
+//! Invariant: a steward keeps no state that matters. At each tick it compares its replica with the directory, and repeats
+//! a command whose effect it does not see. Every such command is idempotent or conditional.
+//!
+//! On a primary it changes the membership, puts bucket ranges into the log, and appends to the directory's log. On any
+//! replica it reports, and reads new entries of the directory's log.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use zerocopy::IntoBytes as _;
+
+use super::observed::{Condition, ReplicaReport};
+use super::state::{Directory, ShardEntry};
+use crate::chat::Chat;
+use crate::io::{Effects, Event};
+use crate::shard::map::{DIRECTORY, DIRECTORY_ROOM, FIRST_SHARD, RANGES_ROOM, SYSTEM};
+use crate::shard::membership::Change;
+use crate::types::{Address, EdgeId, Instant, Now, ReplicaId, ShardId};
+use crate::vsr::replica::{Replica, Status};
+use crate::wire::chat::{
+    AnswerHead, Command as ChatCommand, JSON, KIND_MESSAGE, Key, Publish, Query, RoomEvent,
+};
+use crate::wire::codec::Reader;
+use crate::wire::entry::{RequestHeader, RequestKind};
+use crate::wire::frame::{Command, Frame, FrameHeader};
+use crate::wire::rooms::{
+    Action, Asker, Change as RoomChange, Context, KIND_ROOM, MemberList, ROOMS_RELEASE, RoomCommand,
+    RoomKind, Settings,
+};
+
+/// The interval of a steward with work, and of one without.
+const BUSY: Duration = Duration::from_millis(20);
+const IDLE: Duration = Duration::from_millis(100);
+/// A steward whose commands have had no effect for this many ticks, as on a full shard, waits for [`STUCK`].
+const ATTEMPTS: u32 = 25;
+const STUCK: Duration = Duration::from_secs(1);
+/// A peer counts toward the primary's quorum for this long after its last frame.
+const HEARD: Duration = Duration::from_secs(1);
+/// The time over which the load is averaged.
+const LOAD_WINDOW: Duration = Duration::from_secs(10);
+/// Bucket ranges in one request, and entries in one read.
+const BATCH: usize = 8;
+const AUTHOR: &str = "directory";
+
+/// What an agent tells the loops that host its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Order {
+    /// For every loop. Replicas have no steward before the first.
+    Directory(Arc<Directory>),
+    /// Starts a leader transfer, if the shard's replica here is still the primary of this view.
+    Transfer { shard: ShardId, view: u64, to: ReplicaId },
+    /// Makes `entry` this version of the directory, unless another entry has. The first shard stores version 1.
+    Append { version: u64, entry: Vec<u8> },
+}
+
+/// What those loops tell the agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Notice {
+    Report(ReplicaReport),
+    /// The committed change that makes this version of the directory.
+    Entry {
+        version: u64,
+        entry: Vec<u8>,
+    },
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Steward {
+    due: Instant,
+    /// The counter of its last frame.
+    counter: u64,
+    attempts: u32,
+    append: Option<(u64, Vec<u8>)>,
+    ranges_through: u64,
+    /// The view that the replica leads, and since when.
+    leads: Option<(u64, Instant)>,
+    /// The number of commands at the last tick, its time, and the commands per 1,000 s.
+    commands: u64,
+    counted: Instant,
+    load: u64,
+}
+
+impl Steward {
+    /// The client as which it talks to its replica. The ids of edges are odd.
+    pub(crate) fn address(replica: &Replica<Chat>) -> Address {
+        Address::Edge(client(replica))
+    }
+
+    pub(crate) fn obey(
+        &mut self,
+        order: &Order,
+        now: Now,
+        replica: &mut Replica<Chat>,
+        effects: &mut Effects,
+    ) {
+        let (own, state) = (replica.config().shard, replica.observe());
+        match order {
+            // A refusal shows in the next report.
+            Order::Transfer { shard, view, to } if (*shard, *view) == (own, state.view) => {
+                let _ = replica.hand_over(now, Some(*to), effects);
+            }
+            Order::Append { version, entry } if own == keeper_of(*version) => {
+                self.append = Some((*version, entry.clone()));
+            }
+            Order::Directory(_) => {}
+            _ => return,
+        }
+        (self.due, self.attempts) = (now.mono, 0);
+    }
+
+    /// Does what is due. It has no deadline of its own, because a replica's heartbeats and pings cause enough turns.
+    pub(crate) fn tick(
+        &mut self,
+        now: Now,
+        directory: &Directory,
+        replica: &mut Replica<Chat>,
+        effects: &mut Effects,
+    ) -> Option<Notice> {
+        if now.mono < self.due {
+            return None;
+        }
+        let (shard, is_primary) = (replica.config().shard, replica.observe().is_primary);
+        let wanted = directory.shards.get(&shard);
+        if let Some(wanted) = wanted.filter(|_| is_primary) {
+            change_members(now, wanted, replica, effects);
+        }
+        self.append.take_if(|(version, _)| !is_primary || stored(replica) >= *version);
+        let mut commands = Vec::new();
+        if replica.machine().release() >= ROOMS_RELEASE {
+            self.ranges(directory, replica, &mut commands);
+            self.entry(replica, &mut commands);
+        }
+        let writes = is_primary && !commands.is_empty();
+        if writes {
+            self.submit(now, &commands, replica, effects);
+        }
+        let reads = shard == keeper_of(directory.version + 1) && stored(replica) > directory.version;
+        if reads {
+            self.read(now, directory.version + 1, replica, effects);
+        }
+        self.attempts = if writes || reads { self.attempts.saturating_add(1) } else { 0 };
+        let pause = match self.attempts {
+            0 => IDLE,
+            1..=ATTEMPTS => BUSY,
+            _ => STUCK,
+        };
+        self.due = now.mono.after(pause);
+        Some(Notice::Report(self.report(now.mono, directory, replica)))
+    }
+
+    /// Takes a frame that the replica has sent to [`Self::address`].
+    pub(crate) fn on_frame(frame: &Frame, notices: &mut Vec<Notice>) {
+        let mut reader = Reader::new(frame.body());
+        if frame.header.command() != Command::Answer || AnswerHead::decode(&mut reader).is_err() {
+            return;
+        }
+        while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
+            let version = message.seq - u64::from(frame.header.shard.get() == FIRST_SHARD.0);
+            notices.push(Notice::Entry { version, entry: message.body.into() });
+        }
+    }
+
+    /// Encodes the commands for the ranges that the shard lacks, and notes up to which version it has all.
+    fn ranges(&mut self, directory: &Directory, replica: &Replica<Chat>, commands: &mut Vec<u8>) {
+        let (shard, chat) = (replica.config().shard, replica.machine());
+        if self.ranges_through >= directory.version || !directory.shards.contains_key(&shard) {
+            return;
+        }
+        if !chat.has_ranges() {
+            return create(RANGES_ROOM, None, commands);
+        }
+        let new = directory.tenants.iter().filter(|tenant| tenant.since > self.ranges_through);
+        let missing = new.filter_map(|tenant| Some((tenant, tenant.range_on(shard)?)));
+        let mut through = directory.version;
+        for (tenant, range) in missing.filter(|(tenant, _)| chat.range_of(tenant.id).is_none()).take(BATCH) {
+            create(
+                &format!("{RANGES_ROOM}.{}", tenant.id.0),
+                Some(&format!("{}-{}", range.start, range.end - 1)),
+                commands,
+            );
+            through = through.min(tenant.since - 1);
+        }
+        self.ranges_through = through;
+    }
+
+    /// Encodes the command for the pending entry, unless there are others: together they might not fit in a request.
+    fn entry(&self, replica: &Replica<Chat>, commands: &mut Vec<u8>) {
+        let Some((version, body)) = self.append.as_ref().filter(|_| commands.is_empty()) else { return };
+        let room = &log_room(replica);
+        if replica.machine().room(SYSTEM, room).is_none() {
+            return create(room, None, commands);
+        }
+        let key = Key::opaque(&format!("{room} {version} {}", crate::wire::entry::Digest::of(body)));
+        let (expect_seq, content_type) = (Some(sequence_of(*version) - 1), "application/octet-stream");
+        let publish =
+            Publish { key, kind: KIND_MESSAGE, expect_seq, content_type, body, ..system_entry(room) };
+        encode(Action::Plain(ChatCommand::Publish(publish)), commands);
+    }
+
+    /// Sends a request as the next of its session, or registers one.
+    fn submit(&mut self, now: Now, commands: &[u8], replica: &mut Replica<Chat>, effects: &mut Effects) {
+        let session = replica
+            .sessions()
+            .of_client(client(replica).0)
+            .map(|session| (session.session, session.number + 1));
+        let (kind, commands) = if session.is_some() {
+            (RequestKind::Commands, commands)
+        } else {
+            (RequestKind::Register, &[][..])
+        };
+        let (session, number) = session.unwrap_or_default();
+        let header = RequestHeader {
+            client: client(replica).0.into(),
+            session: session.into(),
+            number: number.into(),
+            size: (commands.len() as u32).into(),
+            kind: (kind as u32).into(),
+            digest: RequestHeader::digest_of(commands).into(),
+        };
+        self.send(now, Command::Request, &[header.as_bytes(), commands].concat(), replica, effects);
+    }
+
+    fn read(&mut self, now: Now, version: u64, replica: &mut Replica<Chat>, effects: &mut Effects) {
+        let (room, mut query) = (&log_room(replica), Vec::new());
+        let page = Query::History { tenant: SYSTEM, room, from: sequence_of(version), limit: BATCH as u32 };
+        Asker::TRUSTED
+            .encode(&mut query)
+            .and_then(|()| page.encode(&mut query))
+            .expect("a Vec is never full");
+        self.send(now, Command::Query, &query, replica, effects);
+    }
+
+    fn send(
+        &mut self,
+        now: Now,
+        command: Command,
+        payload: &[u8],
+        replica: &mut Replica<Chat>,
+        effects: &mut Effects,
+    ) {
+        let Some(mut draft) = replica.pool().draft(payload.len()) else { return };
+        draft.extend(payload).expect("measured");
+        let (config, from) = (replica.config(), Self::address(replica));
+        let mut frame = Frame {
+            header: FrameHeader::new(command, config.cluster, config.shard),
+            payload: Some(draft.seal()),
+        };
+        self.counter += 1;
+        frame.header.set_question_id(self.counter.into());
+        frame.seal(from, replica.address(), replica.incarnation(), self.counter);
+        replica.on_event(now, Event::Received { from, frame }, effects);
+    }
+
+    fn report(&mut self, now: Instant, directory: &Directory, replica: &Replica<Chat>) -> ReplicaReport {
+        let (state, members, config) = (replica.observe(), replica.members(), replica.config());
+        let (heard, needed) = replica.quorum_heard(HEARD);
+        let since = self.leads.filter(|(view, _)| *view == state.view).map_or(now, |(_, since)| since);
+        self.leads = (state.is_primary && heard >= needed).then_some((state.view, since));
+        let (window, commands) = (LOAD_WINDOW.as_millis() as u64, replica.machine().commands());
+        let elapsed = (now.since(core::mem::replace(&mut self.counted, now)).as_millis() as u64).min(window);
+        let new = commands.saturating_sub(core::mem::replace(&mut self.commands, commands));
+        self.load = self.load - self.load * elapsed / window + new * 1_000_000 / window;
+        let serves = state.status == Status::Normal && !state.state_lost && !state.transferring;
+        let is_migrating = config.shard == FIRST_SHARD && self.ranges_through > 0 && !directory.is_complete;
+        ReplicaReport {
+            shard: config.shard,
+            id: config.replica,
+            condition: if serves { Condition::Serving } else { Condition::Starting },
+            failed_for: Duration::ZERO,
+            view: state.view,
+            commit: state.commit,
+            leads_for: self.leads.map(|(_, since)| now.since(since)),
+            config: members.number,
+            highest: members.highest,
+            voters: members.voters().collect(),
+            standbys: members.ids().filter(|id| !members.is_voter(*id)).collect(),
+            caught_up: members.ids().filter(|id| state.is_primary && replica.is_caught_up(*id)).collect(),
+            load: u32::try_from(self.load / 1_000).unwrap_or(u32::MAX),
+            ranges_through: self.ranges_through,
+            strays: if is_migrating {
+                replica.machine().tenants_without_range().take(BATCH).collect()
+            } else {
+                Vec::new()
+            },
+        }
+    }
+}
+
+/// Takes the next step from the membership toward the placement. A new replica votes before an old one leaves (H57).
+fn change_members(now: Now, wanted: &ShardEntry, replica: &mut Replica<Chat>, effects: &mut Effects) {
+    let (members, me) = (replica.members(), replica.config().replica);
+    // A member above the highest id comes from a newer directory.
+    let is_leaving =
+        |id: &ReplicaId| wanted.replica(*id).map_or(*id <= wanted.highest, |placed| placed.is_leaving);
+    let staying = || wanted.staying().map(|placed| placed.id);
+    let is_surplus = members.voters().count() > staying().count();
+    let surplus = members.voters().filter(|id| is_surplus && is_leaving(id));
+    let surplus = surplus.min_by_key(|id| (replica.is_caught_up(*id), *id == me));
+    let standby = members.ids().find(|id| !members.is_voter(*id) && is_leaving(id));
+    let can_vote =
+        |id: &ReplicaId| members.get(*id).is_some() && !members.is_voter(*id) && replica.is_caught_up(*id);
+    let changes = [
+        standby.map(|id| Change::Remove { id }),
+        staying().find(|id| *id > members.highest).map(|id| Change::Standby { id, address: Vec::new() }),
+        surplus.filter(|id| *id != me).map(|id| Change::Remove { id }),
+        staying().find(can_vote).filter(|_| !is_surplus).map(|id| Change::Promote { id }),
+    ];
+    let successor = staying().find(|id| members.is_voter(*id) && replica.is_caught_up(*id));
+    if changes.iter().flatten().any(|change| replica.change_members(now, change).is_ok()) {
+        return;
+    }
+    if surplus == Some(me) && successor.is_some() {
+        // If it is refused, the next tick tries again.
+        let _ = replica.hand_over(now, successor, effects);
+    }
+}
+
+fn client(replica: &Replica<Chat>) -> EdgeId {
+    EdgeId(2 * (u64::from(replica.config().replica.0) + 1))
+}
+
+/// The shard whose log holds this version. The first shard decides between two attempts to found a directory.
+fn keeper_of(version: u64) -> ShardId {
+    if version == 1 { FIRST_SHARD } else { DIRECTORY }
+}
+
+/// The sequence of a version in its room, whose first entry is its creation.
+fn sequence_of(version: u64) -> u64 {
+    version.max(2)
+}
+
+/// The name has the cluster's id, so that a restored cluster does not find the directory of the old one.
+fn log_room(replica: &Replica<Chat>) -> String {
+    format!("{DIRECTORY_ROOM}.{}", replica.config().cluster)
+}
+
+/// The last version of the directory that a replica of its keeper has executed.
+fn stored(replica: &Replica<Chat>) -> u64 {
+    let head = replica.machine().room(SYSTEM, &log_room(replica)).map_or(0, |room| room.head);
+    if replica.config().shard == FIRST_SHARD { head.saturating_sub(1) } else { head }
+}
+
+fn system_entry(room: &str) -> Publish<'_> {
+    let (tenant, user, key) = (SYSTEM, AUTHOR, Key::opaque(room));
+    Publish {
+        tenant,
+        room,
+        user,
+        key,
+        kind: KIND_ROOM,
+        parent: 0,
+        expect_seq: None,
+        salt: [0; 16],
+        content_type: JSON,
+        body: b"{}",
+    }
+}
+
+/// Encodes the creation of a system room that neither retention nor a command can remove.
+fn create(room: &str, title: Option<&str>, commands: &mut Vec<u8>) {
+    let settings = Settings { title, is_immutable: true, ..Settings::default() };
+    let change = RoomChange::Create { kind: RoomKind::Open, settings, members: MemberList::default() };
+    encode(Action::Entry(system_entry(room), change), commands);
+}
+
+fn encode(action: Action<'_>, commands: &mut Vec<u8>) {
+    let context = Context { is_admin: true, ..Context::default() };
+    RoomCommand { context, action }.encode(commands).expect("a Vec is never full");
+}

@@ -1,0 +1,62 @@
+//! Directories and reports for tests.
+
+use alloc::format;
+use core::time::Duration;
+
+use super::*;
+use crate::shard::limits::Limits;
+use crate::store::layout::Layout;
+use crate::store::superblock::ShardConfig;
+use crate::types::{ClusterId, ReplicaId, ShardId};
+
+pub(super) fn sizes() -> Sizes {
+    let layout = Layout { wal_slots: 32, slot_sectors: 2, block_sectors: 1, blocks_max: 4096, grid_step: 16 };
+    let (cluster, shard, replica, limits) = (ClusterId(1), ShardId(1), ReplicaId(0), Limits::tiny());
+    Sizes::of(
+        &ShardConfig { cluster, shard, replica, pipeline: 4, sessions: 8, window: 2, layout, limits },
+        100,
+    )
+}
+
+pub(super) fn node(id: u16, zone: &str) -> NodeEntry {
+    NodeEntry { id: NodeId(id), name: format!("n{id}"), zone: zone.into(), ..NodeEntry::default() }
+}
+
+/// Nodes in these zones, of which the first three have all shards.
+pub(super) fn founding(zones: &[&str], shards: u32) -> Founding {
+    Founding {
+        nodes: (0..).zip(zones).map(|(id, zone)| node(id, zone)).collect(),
+        voters: (0..3).map(ReplicaId).collect(),
+        highest: ReplicaId(2),
+        first_sizes: sizes(),
+        directory_sizes: sizes(),
+        shards: Some((shards, sizes())),
+        memory_mib: u64::MAX,
+    }
+}
+
+/// A complete directory, and the reports of a healthy cluster in which each shard's first replica leads.
+pub(super) fn cluster(zones: &[&str], shards: u32) -> (Directory, Observed) {
+    let (mut directory, mut observed) = (Directory::default(), Observed::default());
+    directory.apply(&founding(zones, shards).change().unwrap()).unwrap();
+    directory.apply(&Change::Complete).unwrap();
+    for node in directory.nodes.keys() {
+        let report = |(shard, placed): (&ShardEntry, &Placed)| ReplicaReport {
+            shard: shard.id,
+            id: placed.id,
+            condition: Condition::Serving,
+            leads_for: (placed.id == ReplicaId(0)).then_some(Duration::from_secs(3_600)),
+            highest: shard.highest,
+            voters: (0..3).map(ReplicaId).collect(),
+            caught_up: (0..3).map(ReplicaId).collect(),
+            ranges_through: directory.version,
+            ..ReplicaReport::default()
+        };
+        let replicas = directory.replicas_on(*node).map(report).collect();
+        let report = NodeReport { memory_mib: u64::MAX, replicas, ..NodeReport::default() };
+        observed
+            .nodes
+            .insert(*node, Sighting { silent: Duration::ZERO, up_for: Some(Duration::MAX), report });
+    }
+    (directory, observed)
+}
