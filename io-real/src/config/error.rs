@@ -14,6 +14,8 @@ pub enum Origin {
     File(PathBuf, Option<usize>),
     Variable(String),
     Flag,
+    /// A node that only the directory lists.
+    Directory,
 }
 
 impl Origin {
@@ -33,6 +35,7 @@ impl fmt::Display for Origin {
             Self::File(path, None) => path.display().fmt(f),
             Self::Variable(name) => write!(f, "environment variable {}", name.escape_debug()),
             Self::Flag => f.write_str("command line"),
+            Self::Directory => f.write_str("the directory"),
         }
     }
 }

@@ -3,8 +3,10 @@
 //! `settings` and `timeouts` define what can be set, `values` layers the file, the environment and flags, and `nodes` reads
 //! the list of nodes. [`Config`] is the result, checked as a whole. `edge` derives the options of its edge, and `secrets` reads
 //! the key files that it names. `tenants` reads the tenants, and `tokens` their keys and static tokens.
-//! `roles` reads what operators may do, and `replica_ids` the ids of replaced nodes.
+//! `roles` reads what operators may do, and `replica_ids` the ids of replaced nodes. `directory` joins it with the
+//! directory of a cluster with many shards.
 
+pub mod directory;
 mod edge;
 mod error;
 mod file;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use tigerchat_core::directory::{NodeEntry, NodeId, NodeState};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Grant;
 use tigerchat_core::types::ReplicaId;
@@ -19,7 +20,7 @@ use crate::net::tls::TrustedNode;
 use crate::server::{SHARD, replica_address};
 
 /// The keys of a node's table, with their values and help.
-pub const FIELDS: [(&str, &str, &str); 5] = [
+pub const FIELDS: [(&str, &str, &str); 6] = [
     (
         "address",
         "HOST or HOST:PORT",
@@ -30,7 +31,16 @@ pub const FIELDS: [(&str, &str, &str); 5] = [
         "a list of \"replica\", \"edge\" and \"operator\"",
         "What the node runs, and what its keys allow.",
     ),
-    ("replica", "0 to 65535", "The id of its replica. Required with the role `replica`."),
+    (
+        "replica",
+        "0 to 65535",
+        "The id of its replica or, with [many shards](../operating/shards.md), of the node. Required with the role `replica`.",
+    ),
+    (
+        "zone",
+        "1 to 63 of a-z, 0-9, - and _",
+        "Its failure domain. The directory keeps a shard's replicas in different zones.",
+    ),
     (
         "keys",
         "a list of public keys of 64 hexadecimal digits",
@@ -47,6 +57,7 @@ pub const FIELDS: [(&str, &str, &str); 5] = [
 pub struct Node {
     pub name: String,
     pub address: Option<Endpoint>,
+    pub zone: Option<String>,
     pub replica: Option<ReplicaId>,
     pub edge: bool,
     pub operator: bool,
@@ -102,6 +113,7 @@ impl Node {
             return Err(origin.error(ErrorCode::ConfigValueInvalid, cause));
         };
         let (mut address, mut replica, mut roles, mut keys, mut role) = (None, None, None, None, None);
+        let mut zone = None;
         for Entry { name: field, value, origin } in file.entries(table) {
             let Some((_, expected, _)) = FIELDS.iter().find(|(known, ..)| *known == field) else {
                 return Err(unknown(&origin, field, FIELDS.iter().map(|(known, ..)| *known)));
@@ -124,6 +136,7 @@ impl Node {
                         scalar(value).and_then(|id| id.parse().ok()).map(ReplicaId).ok_or_else(invalid)?,
                     );
                 }
+                "zone" => zone = Some(scalar(value).filter(|zone| is_node_name(zone)).ok_or_else(invalid)?),
                 "roles" => {
                     roles = Some(list(value).filter(|roles| roles.iter().all(is_role)).ok_or_else(invalid)?);
                 }
@@ -140,7 +153,7 @@ impl Node {
         let (roles, keys) = (roles.ok_or_else(|| missing("roles"))?, keys.ok_or_else(|| missing("keys"))?);
         let [is_replica, edge, operator] =
             ["replica", "edge", "operator"].map(|role| roles.iter().any(|has| has == role));
-        let node = Self { name: name.into(), address, replica, edge, operator, role, keys, origin };
+        let node = Self { name: name.into(), address, zone, replica, edge, operator, role, keys, origin };
         node.check_roles(is_replica).map(|()| node)
     }
 
@@ -183,6 +196,24 @@ impl Node {
         roles.into_iter().filter_map(|(role, has)| has.then_some(role)).collect()
     }
 
+    /// Its id in a directory, if it can host replicas.
+    pub fn id(&self) -> Option<NodeId> {
+        self.replica.map(|replica| NodeId(replica.0))
+    }
+
+    /// The node as a directory lists it, if it can host replicas.
+    pub fn entry(&self) -> Option<NodeEntry> {
+        Some(NodeEntry {
+            id: self.id()?,
+            name: self.name.clone(),
+            zone: self.zone.clone().unwrap_or_default(),
+            address: self.address.as_ref()?.to_string(),
+            keys: self.keys.iter().map(|key| key.to_bytes()).collect(),
+            has_edge: self.edge,
+            state: NodeState::Active,
+        })
+    }
+
     pub fn trusted(&self) -> TrustedNode {
         let replicas = self.replica.map(|replica| (SHARD, replica)).into_iter().collect();
         let grant = Grant { replicas, edge: self.edge, operator: self.operator };
@@ -203,8 +234,9 @@ impl Node {
         let (address, replica) = (address.unwrap_or_default(), replica.unwrap_or_default());
         let role =
             self.role.as_ref().map(|role| format!("operator_role = \"{}\"\n", role.name)).unwrap_or_default();
+        let zone = self.zone.as_ref().map(|zone| format!("zone = \"{zone}\"\n")).unwrap_or_default();
         format!(
-            "[nodes.{}]\n{address}roles = {:?}\n{role}{replica}keys = {keys:?}\n",
+            "[nodes.{}]\n{address}{zone}roles = {:?}\n{role}{replica}keys = {keys:?}\n",
             self.name,
             self.roles()
         )

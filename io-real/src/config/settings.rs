@@ -67,6 +67,7 @@ const fn setting(key: &'static str, kind: Kind, default: Unset, help: &'static s
 #[rustfmt::skip]
 const GENERAL: &[Setting] = &[
     setting("cluster.id", Kind::ClusterId, Required, "The same on every node."),
+    setting("cluster.shards", Kind::Integer(1, 256), Derived("one shard and no directory"), "The number of [shards](../operating/shards.md) that a new cluster creates at its first start. Later, use `tigerctl shard add`."),
     setting("node.name", Kind::NodeName, Required, "Which entry of `[nodes]` this node is."),
     setting("node.key_file", Kind::Path, Value("node.key"), "The node's private key, as `tigerchat key make-signing` writes it."),
     setting("listen.peers", Kind::Endpoint, Derived("the node's `address`"), "Where the node accepts peer links and operator commands. Set it if peers reach the node through NAT or a proxy."),

@@ -86,6 +86,7 @@ fn plan(args: &cli::Init, known: &[Node], first_replica: u16) -> Result<Vec<Node
     let node = |name: &str, address, replica| {
         let (name, operator) = (name.into(), Option::is_none(&address));
         Node {
+            zone: None,
             name,
             address,
             replica,

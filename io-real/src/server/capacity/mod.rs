@@ -8,6 +8,7 @@ mod memory_limit;
 use std::path::Path;
 
 use tigerchat_core::chat::{Chat, Limits};
+use tigerchat_core::directory::Sizes;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::vsr::CACHED_MAX;
@@ -68,6 +69,11 @@ pub fn memory(config: &ShardConfig) -> u64 {
     let messages = 3 * config.layout.interval_bytes();
     let cache = (CACHED_MAX * config.layout.grid().block_bytes()) as u64;
     tables + messages + cache + BUFFERS * config.layout.entry_max() as u64
+}
+
+/// A shard's sizes as the directory records them.
+pub fn sizes(config: &ShardConfig) -> Sizes {
+    Sizes::of(config, u32::try_from(memory(config).div_ceil(MIB)).unwrap_or(u32::MAX))
 }
 
 /// [`memory`], formatted for output.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tigerchat_core::chat::Chat;
+use tigerchat_core::directory::agent::Agent;
 use tigerchat_core::edge::ConnectionInfo;
 use tigerchat_core::io::{EdgeEffect, Io, Transport};
 use tigerchat_core::node::Node;
@@ -38,6 +39,7 @@ impl std::fmt::Debug for Job {
 pub struct Turn<'a> {
     pub peers: &'a mut Peers,
     node: &'a mut Node,
+    agent: Option<&'a mut Agent>,
     control: &'a mut OnLoop,
     now: Now,
     effects: Vec<EdgeEffect>,
@@ -94,7 +96,7 @@ impl OnLoop {
 
     /// Returns what the jobs have to send to clients.
     pub fn run(&mut self, jobs: Vec<Job>, node: &mut Node, peers: &mut Peers, now: Now) -> Vec<EdgeEffect> {
-        let mut turn = Turn { peers, node, control: self, now, effects: Vec::new() };
+        let mut turn = Turn { peers, node, agent: None, control: self, now, effects: Vec::new() };
         jobs.into_iter().for_each(|job| job.0(&mut turn));
         turn.effects
     }
@@ -189,6 +191,11 @@ impl Filter {
 }
 
 impl Turn<'_> {
+    /// The node's agent. Its outputs are carried out after the jobs.
+    pub fn agent(&mut self) -> Option<&mut Agent> {
+        self.agent.as_deref_mut()
+    }
+
     pub fn status(&self) -> NodeStatus {
         let edge = self.node.edge().map(|edge| (edge.is_ready(), edge.stats()));
         NodeStatus {
