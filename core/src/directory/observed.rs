@@ -42,6 +42,8 @@ pub struct ReplicaReport {
     pub highest: ReplicaId,
     pub voters: Vec<ReplicaId>,
     pub standbys: Vec<ReplicaId>,
+    /// The voters that it takes both to commit and to choose a primary.
+    pub quorum: u8,
     /// On the primary, the members that are alive and caught up.
     pub caught_up: Vec<ReplicaId>,
     /// Commands per second, averaged over about ten seconds.
@@ -52,8 +54,8 @@ pub struct ReplicaReport {
     pub strays: Vec<TenantId>,
 }
 fields!(ReplicaReport:
-    shard, id, condition, failed_for, view, commit, leads_for, config, highest, voters, standbys, caught_up, load,
-    ranges_through, strays
+    shard, id, condition, failed_for, view, commit, leads_for, config, highest, voters, standbys, quorum, caught_up,
+    load, ranges_through, strays
 );
 
 impl ReplicaReport {
@@ -75,6 +77,17 @@ pub struct NodeReport {
     pub replicas: Vec<ReplicaReport>,
 }
 fields!(NodeReport: version, is_draining, clients, memory_mib, replicas);
+
+impl NodeReport {
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.to_bytes()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        Self::from_bytes(bytes)
+    }
+}
 
 /// A node's last report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -281,6 +281,7 @@ impl Steward {
             highest: members.highest,
             voters: members.voters().collect(),
             standbys: members.ids().filter(|id| !members.is_voter(*id)).collect(),
+            quorum: members.quorums().replication.max(members.quorums().view_change),
             caught_up: members.ids().filter(|id| state.is_primary && replica.is_caught_up(*id)).collect(),
             load: u32::try_from(self.load / 1_000).unwrap_or(u32::MAX),
             ranges_through: self.ranges_through,

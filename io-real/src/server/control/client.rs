@@ -3,8 +3,10 @@
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use data_encoding::BASE64;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::link::Rejection;
 
 use super::protocol::{Reply, Request};
@@ -25,6 +27,10 @@ const ACT: Duration = Duration::from_secs(20);
 /// How long to wait for a first node's replica ids, and then for those of the others.
 const FIRST_IDS: Duration = Duration::from_secs(1);
 const OTHER_IDS: Duration = Duration::from_millis(50);
+/// The wait for the others after a node has said that it knows no directory. It may be a new node.
+const AFTER_NO_LOG: Duration = Duration::from_millis(500);
+/// The most bytes that are accepted as a directory's log, or as the nodes' reports.
+const FETCH_MAX: usize = 256 << 20;
 
 /// The control service of one node. The connection is opened when needed, and kept.
 #[derive(Debug)]
@@ -62,6 +68,25 @@ impl Remote {
             }
             result => result,
         }
+    }
+
+    /// Sends a request whose answer is bytes in pieces.
+    pub fn fetch(&mut self, request: &Request) -> Result<Vec<u8>, LinkError> {
+        let mut bytes = Some(Vec::new());
+        let is_complete: bool = self.call(request, ANSWER, |piece| {
+            let piece = piece.as_str().and_then(|text| BASE64.decode(text.as_bytes()).ok());
+            match (&mut bytes, piece) {
+                (Some(all), Some(piece)) if all.len() + piece.len() <= FETCH_MAX => all.extend(piece),
+                _ => bytes = None,
+            }
+        })?;
+        Ok(bytes.filter(|_| is_complete).ok_or(Rejection::Malformed)?)
+    }
+
+    /// `known`, continued with what the node has beyond it.
+    pub fn directory(&mut self, known: &DirectoryLog) -> Result<DirectoryLog, LinkError> {
+        let rest = self.fetch(&Request::Directory { from: known.bytes().len() })?;
+        DirectoryLog::decode(&[known.bytes(), &rest].concat()).map_err(|_| Rejection::Malformed.into())
     }
 
     /// Signs an action and sends it.
@@ -103,6 +128,27 @@ pub fn each<T: Send>(remotes: &mut [Remote], call: impl Fn(&mut Remote) -> T + S
         let threads: Vec<_> = remotes.iter_mut().map(|remote| scope.spawn(|| call(remote))).collect();
         threads.into_iter().map(|thread| thread.join().expect("a call does not panic")).collect()
     })
+}
+
+/// The longest directory log among the other nodes that answer quickly. It is empty if none has one.
+pub fn fetch_directory(config: &Config, credentials: &Arc<Credentials>) -> DirectoryLog {
+    let (sender, answers) = mpsc::channel();
+    let is_other = |node: &Node| node.replica.is_some() && (node.name != config.node.name || node.operator);
+    for mut remote in Remote::all(config, credentials, is_other) {
+        let sender = sender.clone();
+        std::thread::spawn(move || {
+            remote.directory(&DirectoryLog::default()).map(|log| sender.send(log).is_ok())
+        });
+    }
+    drop(sender);
+    let (mut end, mut longest) = (Instant::now() + CONNECT, DirectoryLog::default());
+    while let Ok(log) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
+        end = end.min(Instant::now() + if log.directory().exists() { OTHER_IDS } else { AFTER_NO_LOG });
+        if log.bytes().len() > longest.bytes().len() {
+            longest = log;
+        }
+    }
+    longest
 }
 
 /// Applies the replica ids that the running replicas know, and stores them if the folder allows it.

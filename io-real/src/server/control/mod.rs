@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `protocol`, `client` | the messages, and the calling side |
 //! | `service`, `actions`, `backup` | a thread per connection, and the actions that it carries out |
+//! | `directory` | the directory's log, and the coordinator's view of the nodes |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
 //! | `witness` | sending the audit head to the other nodes |
@@ -14,6 +15,7 @@
 mod actions;
 mod backup;
 pub mod client;
+mod directory;
 mod drain;
 pub mod frames;
 pub mod on_loop;

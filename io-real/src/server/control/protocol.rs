@@ -1,7 +1,9 @@
 //! The messages of the control channel. A request gets any number of `Progress` replies, then `Done` or `Refused`.
 
+use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tigerchat_core::directory::NodeReport;
 use tigerchat_core::errors::ErrorCode;
 
 use crate::config::replica_ids::ReplicaIds;
@@ -22,6 +24,10 @@ pub enum Request {
     AuditFiles,
     /// Gives a part of an audit file, in Base64.
     AuditRead { file: String, offset: u64 },
+    /// Gives the directory's log from this offset, as `Progress` replies in Base64, and then whether all were sent.
+    Directory { from: usize },
+    /// Gives the coordinator's `Observed` in the same way.
+    Observed,
     /// Records an action, and carries it out or permits its frames.
     Act(SignedStatement),
 }
@@ -60,6 +66,12 @@ pub struct NodeStatus {
     pub edge: Option<EdgeStatus>,
     pub audit_problem: Option<String>,
     pub replica_ids: ReplicaIds,
+    /// Its `NodeReport` in Base64. A release that knows no directory sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<String>,
+    /// It takes requests that change the directory, or that create it.
+    #[serde(default)]
+    pub coordinates: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -114,6 +126,10 @@ impl ReplicaStatus {
 }
 
 impl NodeStatus {
+    pub fn decode_report(&self) -> Option<NodeReport> {
+        NodeReport::decode(&BASE64.decode(self.report.as_ref()?.as_bytes()).ok()?).ok()
+    }
+
     pub fn is_leaving(&self) -> bool {
         self.draining || self.stopping
     }

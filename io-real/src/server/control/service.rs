@@ -121,6 +121,8 @@ impl Control {
             Request::AuditRead { file, offset } => {
                 authorize(caller, &["audit"]).and_then(|()| self.audit_read(&file, offset))
             }
+            Request::Directory { from } => self.send_log(from, progress),
+            Request::Observed => self.send_observed(progress),
             Request::Act(signed) => self.act(signed, caller, key, progress),
         }
     }
@@ -128,11 +130,15 @@ impl Control {
     pub(super) fn status(&self) -> Result<NodeStatus, Refusal> {
         // Read first: the intention ends only after the drain has begun on the loop.
         let intends_drain = self.intends_drain.load(Ordering::SeqCst);
-        let status = self.on_loop(|turn| turn.status())?;
+        let (status, agent) = self.on_loop(|turn| {
+            (turn.status(), turn.agent().map(|agent| (agent.report().encode(), agent.coordinates())))
+        })?;
         Ok(NodeStatus {
             draining: status.draining || intends_drain,
             audit_problem: self.audit.state().problem.map(|problem| problem.to_string()),
             replica_ids: self.current().config.assigned.clone(),
+            coordinates: agent.as_ref().is_some_and(|(_, coordinates)| *coordinates),
+            report: agent.map(|(report, _)| BASE64.encode(&report)),
             ..status
         })
     }

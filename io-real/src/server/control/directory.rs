@@ -1,0 +1,38 @@
+//! The directory's log and the coordinator's view, as other nodes and operators read them.
+
+use data_encoding::BASE64;
+use serde_json::{Value, json};
+use tigerchat_core::errors::ErrorCode;
+
+use super::Control;
+use super::protocol::Refusal;
+
+/// Bytes in one reply.
+const PIECE: usize = 256 * 1024;
+
+impl Control {
+    pub(super) fn send_log(
+        &self,
+        from: usize,
+        progress: &mut dyn FnMut(Value) -> bool,
+    ) -> Result<Value, Refusal> {
+        let rest = self.on_loop(move |turn| Some(turn.agent()?.log().bytes().get(from..)?.to_vec()))?;
+        Ok(send(&rest.unwrap_or_default(), progress))
+    }
+
+    pub(super) fn send_observed(&self, progress: &mut dyn FnMut(Value) -> bool) -> Result<Value, Refusal> {
+        let observed = self.on_loop(|turn| {
+            let agent = turn.agent().filter(|agent| agent.directory().exists() && agent.coordinates());
+            agent.map(|agent| agent.observed().encode())
+        })?;
+        Ok(send(&observed.ok_or_else(not_coordinating)?, progress))
+    }
+}
+
+pub(super) fn not_coordinating() -> Refusal {
+    Refusal::new(ErrorCode::DirectoryUnavailable, "this node does not lead the directory")
+}
+
+fn send(bytes: &[u8], progress: &mut dyn FnMut(Value) -> bool) -> Value {
+    json!(bytes.chunks(PIECE).all(|piece| progress(json!(BASE64.encode(piece)))))
+}
