@@ -183,7 +183,7 @@ impl CloseCode {
     pub const RATE_LIMITED: Self = Self(3004);
     /// The connection's token has expired. The client may reconnect with a new one.
     pub const TOKEN_EXPIRED: Self = Self(3005);
-    /// The key of the token in a header is being fetched. The client may retry with the same token.
+    /// The token in a header cannot be checked yet, for example because its key is being fetched. The client may retry with the same token.
     pub const KEY_PENDING: Self = Self(3006);
     pub const UNAUTHENTICATED: Self = Self(3500);
     pub const PROTOCOL: Self = Self(3501);

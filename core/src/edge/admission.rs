@@ -140,7 +140,7 @@ impl Edge {
         if self.connections.len() >= self.config.limits.connections as usize {
             return Err((ErrorCode::TooManyConnections.into(), CloseCode::TOO_MANY_CONNECTIONS));
         }
-        if self.session.is_refused() {
+        if self.shards.map.is_none() && self.is_refused() {
             return Err((ErrorCode::TooManyEdges.into(), CloseCode::GOING_AWAY));
         }
         let (now, payer) = (self.now.mono, Payer { user: None, tenant: None, source });
@@ -164,7 +164,9 @@ impl Edge {
         }
         token.map(|token| self.authenticate(token)).transpose().map_err(|refusal| {
             self.rates.charge_command(payer, now);
-            (refusal, refusal.close_code())
+            // The token is valid, but its tenant's shards are not ready.
+            let waits = matches!(refusal.error, ErrorCode::TenantUnplaced | ErrorCode::Behind);
+            (refusal, if waits { CloseCode::KEY_PENDING } else { refusal.close_code() })
         })
     }
 
@@ -187,7 +189,8 @@ impl Edge {
         self.unwatch_inbox(connection);
         let Some(mut client) = self.connections.remove(&connection) else { return };
         if client.questions > 0 {
-            self.reads.forget(|reader, _| reader == Some(connection));
+            self.each_shard(|edge| edge.shard.reads.forget(|reader, _| reader == Some(connection)));
+            self.forget_gathers(connection);
         }
         self.admission.release(&mut client);
         self.auth.holders.remove(connection, client.user.as_ref());

@@ -9,6 +9,7 @@ use super::envelope::{Envelope, Members, bad_id};
 use super::managed::parse::{self as managed, Managed, TenantMethod};
 use super::page;
 use super::refusal::Refusal;
+use super::shards::Floors;
 use crate::errors::ErrorCode;
 use crate::types::{ClusterId, ShardId};
 use crate::wire::chat::{Key, USER_NAME_MAX};
@@ -19,8 +20,8 @@ use crate::wire::page::Span;
 pub(super) enum Method<'a> {
     Connect {
         token: Cow<'a, str>,
-        /// The highest op whose effects the user has seen on any connection. No read returns older state.
-        floor: u64,
+        /// The highest ops whose effects the user has seen on any connection. No read returns older state.
+        floors: Floors,
         /// The cluster that the client's floor and positions belong to, if given.
         cluster: Option<ClusterId>,
     },
@@ -117,9 +118,13 @@ pub(super) enum Since {
 pub(super) const PAGE_MAX: u32 = 200;
 
 /// Parses a JSON envelope into its id, which is zero if it has no valid one, and its command.
-pub(super) fn parse_for(shard: ShardId, bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
+/// `route` gives the shard of a room.
+pub(super) fn parse_for<'a>(
+    route: &dyn Fn(&str) -> Option<ShardId>,
+    bytes: &'a [u8],
+) -> (u64, Result<Method<'a>, Refusal>) {
     let Some(mut envelope) = Envelope::parse(bytes) else { return (0, Err(ErrorCode::Malformed.into())) };
-    envelope.method.iter_mut().for_each(|members| members.shard = shard);
+    envelope.method.iter_mut().for_each(|members| members.route(route));
     let id = match envelope.id() {
         Ok(id) => id,
         Err(refusal) => return (0, Err(refusal)),
@@ -137,7 +142,7 @@ pub(super) fn parse_for(shard: ShardId, bytes: &[u8]) -> (u64, Result<Method<'_>
 
 #[cfg(test)]
 pub(super) fn parse_json(bytes: &[u8]) -> (u64, Result<Method<'_>, Refusal>) {
-    parse_for(ShardId(1), bytes)
+    parse_for(&|_| None, bytes)
 }
 
 fn on_behalf<'a>(acting: Option<Cow<'a, str>>, method: Method<'a>) -> Result<Method<'a>, Refusal> {
@@ -165,7 +170,7 @@ fn method<'a>(members: &Members<'a>) -> Result<Method<'a>, Refusal> {
                 cluster.transpose().map_err(|_| Refusal::of_member("cluster", "must be hexadecimal"))?;
             Method::Connect {
                 token: members.required("token", Members::text)?,
-                floor: members.floor()?,
+                floors: members.floors()?,
                 cluster: cluster.map(ClusterId),
             }
         }

@@ -13,9 +13,10 @@ use super::framing::{Encoding, Format};
 use super::line::LineState;
 use super::presence::PresenceCursor;
 use super::rate::{Payer, Source};
+use super::shards::Floors;
 use crate::io::{EdgeEffect, EdgeEffects, Transport};
 use crate::pool::{Draft, Pool, SharedBuffer};
-use crate::types::{ConnectionId, Instant};
+use crate::types::{ConnectionId, Instant, ShardId};
 
 /// Size in bytes of the buffers that collect long replies to one client. A short reply takes a smaller buffer.
 pub(super) const GATHER: usize = 4096;
@@ -42,8 +43,7 @@ pub(super) struct Connection {
     /// Reads in flight, other than those of subscriptions.
     pub(super) questions: u32,
     pub(super) subscriptions: Vec<Subscription>,
-    /// The highest op whose effects this client has seen. No read returns older state (I15).
-    pub(super) floor: u64,
+    pub(super) floors: Floors,
     pub(super) opened: Instant,
     pub(super) heard: Instant,
     pub(super) pinged: Instant,
@@ -75,8 +75,6 @@ pub(super) struct Connection {
     pub(super) broken: bool,
     /// The subscription to consider first for the next page, for round-robin fairness.
     pub(super) reads_next: usize,
-    /// The connection is queued for a free read slot.
-    pub(super) waits: bool,
     /// A subscription's presence cursor may be behind its room.
     pub(super) lags_presence: bool,
     /// Presence buffers queued since the socket last accepted bytes.
@@ -88,6 +86,7 @@ pub(super) struct Connection {
 pub(super) struct Subscription {
     /// Index of the room.
     pub(super) room: usize,
+    pub(super) shard: ShardId,
     /// Position of the connection in the room's list of subscribers.
     pub(super) slot: usize,
     /// The next sequence to deliver.
@@ -119,6 +118,10 @@ pub(super) enum SubscriptionState {
 }
 
 impl Subscription {
+    pub(super) fn wants_page(&self) -> bool {
+        !self.asked && self.state != SubscriptionState::Live
+    }
+
     /// Whether the `subscribe` command has been answered.
     pub(super) fn is_open(&self) -> bool {
         !matches!(self.state, SubscriptionState::Opening { .. })
@@ -139,7 +142,7 @@ impl Connection {
             opening_rooms: 0,
             questions: 0,
             subscriptions: Vec::new(),
-            floor: 0,
+            floors: Floors::default(),
             opened: now,
             heard: now,
             pinged: now,
@@ -157,7 +160,6 @@ impl Connection {
             is_cut: false,
             broken: false,
             reads_next: 0,
-            waits: false,
             lags_presence: false,
             unread_batches: 0,
         }
@@ -274,9 +276,9 @@ impl Connection {
         }
     }
 
-    /// The subscription whose next page should be requested.
-    pub(super) fn next_to_read(&self) -> Option<usize> {
-        let wants = |one: &Subscription| !one.asked && one.state != SubscriptionState::Live;
+    /// The subscription on a shard whose next page should be requested.
+    pub(super) fn next_to_read(&self, shard: ShardId) -> Option<usize> {
+        let wants = |one: &Subscription| one.shard == shard && one.wants_page();
         let later = self.subscriptions.iter().skip(self.reads_next).position(wants);
         let later = later.map(|index| self.reads_next + index);
         later.or_else(|| self.subscriptions.iter().position(wants))

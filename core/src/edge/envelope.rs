@@ -12,6 +12,8 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use serde_json::value::RawValue;
 
 use super::refusal::Refusal;
+use super::shards::Floors;
+use crate::shard::map::FIRST_SHARD;
 use crate::types::ShardId;
 
 /// Maximum number of members of one method.
@@ -197,13 +199,13 @@ pub(super) struct Members<'a> {
     /// The member `as`, which every method has. Ignoring it would run a command with a server's authority.
     acting: Option<&'a RawValue>,
     /// The shard that the command goes to.
-    pub(super) shard: ShardId,
+    shard: ShardId,
     mistake: Option<Refusal>,
 }
 
 impl<'a> Members<'a> {
     fn of((name, names): Signature) -> Self {
-        Self { name, names, values: [None; MEMBERS_MAX], acting: None, shard: ShardId(1), mistake: None }
+        Self { name, names, values: [None; MEMBERS_MAX], acting: None, shard: FIRST_SHARD, mistake: None }
     }
 
     /// A member's JSON text, even if it is null.
@@ -233,14 +235,30 @@ impl<'a> Members<'a> {
         self.given(member).map(|json| json.parse().map_err(|_| wrong)).transpose()
     }
 
-    /// The higher of `floor` and this shard's entry in `floors`, or zero.
+    /// The floor for the shard that the command goes to, or zero.
     pub(super) fn floor(&self) -> Result<u64, Refusal> {
+        Ok(self.floors()?.of(self.shard))
+    }
+
+    /// The member `floors`, raised by `floor`, which is for the first shard.
+    pub(super) fn floors(&self) -> Result<Floors, Refusal> {
         let wrong = Refusal::of_member("floors", "must be an object from shard numbers to ops");
-        let floors: Option<BTreeMap<u32, &RawValue>> =
+        let given: Option<BTreeMap<u32, &RawValue>> =
             self.given("floors").map(serde_json::from_str).transpose().map_err(|_| wrong)?;
-        let own = floors.and_then(|floors| floors.get(&self.shard.0).copied());
-        let own = own.map(|op| whole_number(op.get()).ok_or(wrong)).transpose()?;
-        Ok(self.number("floor")?.max(own).unwrap_or(0))
+        let mut floors = Floors::default();
+        for (shard, op) in given.unwrap_or_default() {
+            floors.raise(ShardId(shard), whole_number(op.get()).ok_or(wrong)?);
+        }
+        floors.raise(FIRST_SHARD, self.number("floor")?.unwrap_or(0));
+        Ok(floors)
+    }
+
+    /// Finds the shard of a read's room, whose floor applies.
+    pub(super) fn route(&mut self, route: &dyn Fn(&str) -> Option<ShardId>) {
+        if self.names.contains(&"floors") && self.names.contains(&"room") {
+            self.shard =
+                self.text("room").ok().flatten().and_then(|room| route(&room)).unwrap_or(FIRST_SHARD);
+        }
     }
 
     /// A number that is capped at `most`.

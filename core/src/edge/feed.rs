@@ -38,6 +38,8 @@ pub(super) struct Feed {
     followings: u32,
     /// A new follow request is needed, for example after a gap. Frames of the old one will be ignored.
     pub(super) follow_due: bool,
+    /// The next replica that answers a ping is followed.
+    is_choosing: bool,
 }
 
 /// Evidence that another replica had executed ops beyond the cursor when it was pinged.
@@ -77,7 +79,13 @@ impl Feed {
             ahead: None,
             followings: 0,
             follow_due: true,
+            is_choosing: false,
         }
+    }
+
+    /// Follows `meanwhile` until a replica answers a ping. The first to answer is up, and probably the nearest.
+    pub(super) fn follow_first_to_answer(&mut self, meanwhile: ReplicaId) {
+        (self.replica, self.is_choosing) = (meanwhile, true);
     }
 
     /// The op at which a follow request starts. Zero means now; missed messages are then read from history.
@@ -96,7 +104,7 @@ impl Feed {
             return Step::Old;
         }
         (self.heard, self.owed) = (now, None);
-        let (last, first, part) = (header.op.get(), header.first_op(), header.part());
+        let (last, first, part) = (header.op.get(), header.first_op(), header.part_index());
         let flags = header.flags.get();
         if flags & RESET != 0 {
             if last <= self.cursor {
@@ -127,6 +135,9 @@ impl Feed {
 
     /// Handles a pong: replica `from` has executed the log up to `executed` and sent it to its followers.
     pub(super) fn on_pong(&mut self, from: ReplicaId, executed: u64, asked: Instant, now: Instant) {
+        if core::mem::take(&mut self.is_choosing) && from != self.replica {
+            return self.move_on(from, now);
+        }
         if from != self.replica {
             if executed > self.cursor && self.ahead.is_none_or(|ahead| ahead.op <= self.cursor) {
                 self.ahead = Some(Ahead { replica: from, op: executed, asked });

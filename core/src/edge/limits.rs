@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::connection;
+use super::reads::{QUERY, READS_MAX};
 use crate::pool::Class;
 
 /// The number of connections that the smallest pool is sized for.
@@ -57,6 +58,15 @@ impl EdgeLimits {
             window,
             ping: Duration::from_secs(25),
         }
+    }
+
+    /// The classes of one shard's own pool: its queries, and its requests and filters. The network may hold some of each.
+    pub(super) fn shard_classes(&self) -> [Class; 2] {
+        let size = (self.request as usize).max(2 * QUERY);
+        [
+            Class { size: QUERY, count: READS_MAX + 64 },
+            Class { size, count: 4 * usize::from(self.window) + 24 },
+        ]
     }
 
     /// The buffer pool classes that an edge with these limits needs.

@@ -2,6 +2,7 @@
 
 use super::Edge;
 use super::reads::READS_MAX;
+use super::shards::Upstream;
 use crate::errors::REGISTRY;
 use crate::metrics::{Histogram, Load};
 
@@ -34,20 +35,20 @@ impl Edge {
         &self.measures.refusals
     }
 
-    /// Whether the edge has no unsent or unanswered requests for the shard.
+    /// Whether the edge has no unsent or unanswered requests for any shard.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.session.holds() == (0, 0)
+        self.upstreams().all(|shard| shard.session.holds() == (0, 0))
     }
 
     /// Number of unanswered reads.
     #[must_use]
     pub fn questions(&self) -> usize {
-        self.reads.holds()
+        self.upstreams().map(|shard| shard.reads.holds()).sum()
     }
 
     /// The occupancy and limit of every queue and table that grows with input, in a fixed order. Per-connection
-    /// entries report the fullest connection.
+    /// entries report the fullest connection, and per-shard entries the fullest shard.
     #[must_use]
     pub fn loads(&self) -> [Load; LOADS] {
         let limits = &self.config.limits;
@@ -56,9 +57,10 @@ impl Edge {
             in_flight = in_flight.max(client.in_flight as usize);
             queued = queued.max(client.queued);
         }
-        let (held, sent) = self.session.holds();
-        let (held_max, sent_max) = self.session.limits();
-        let (heard, senders) = self.windows.holds();
+        let most = |holds: fn(&Upstream) -> usize| self.upstreams().map(holds).max().unwrap_or(0);
+        let (held, sent) = (most(|shard| shard.session.holds().0), most(|shard| shard.session.holds().1));
+        let (held_max, sent_max) = self.shard.session.limits();
+        let (heard, senders) = (most(|shard| shard.windows.holds().0), self.shard.windows.holds().1);
         let load = |what, holds, limit| Load { what, holds, limit };
         [
             load("connections", self.connections.len(), limits.connections as usize),
@@ -67,7 +69,7 @@ impl Edge {
             load("bytes that wait for a connection", queued, limits.unread()),
             load("requests that are not answered", held, held_max),
             load("requests in flight to the shard", sent, sent_max),
-            load("questions to the shard", self.reads.holds(), READS_MAX),
+            load("questions to the shard", most(|shard| shard.reads.holds()), READS_MAX),
             load("replicas whose frames count once", heard, senders),
         ]
     }

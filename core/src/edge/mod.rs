@@ -1,4 +1,4 @@
-//! The edge: a gateway between clients and the shard that holds only soft state.
+//! The edge: a gateway between clients and the shards that holds only soft state.
 //!
 //! Invariant: a client receives only committed messages, each once and in room order (H51 to H55). A
 //! subscription is a cursor. A live event is delivered if it is the cursor's next one; otherwise the cursor
@@ -6,6 +6,7 @@
 //!
 //! | modules | job |
 //! |---|---|
+//! | `shards` | routing, the state for each shard, and the filter of its feed |
 //! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
 //! | `rooms` | subscriptions and fan-out |
 //! | `presence` | rosters, presence pushes, reports to the shard |
@@ -45,19 +46,21 @@ mod refusal;
 mod rooms;
 mod serve;
 mod session;
+mod shards;
 mod signals;
 mod text;
 mod timeouts;
 mod timers;
 mod webhooks;
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{Rng, SeedableRng};
+use rand_chacha::rand_core::SeedableRng;
 
 use self::admission::Admission;
 use self::auth::{Auth, TokenIndex};
@@ -65,7 +68,6 @@ pub use self::auth::{Cap, Claims, InvalidCap, TOKEN_LIFETIME_MAX, TokenError, To
 use self::connection::Connection;
 pub use self::control::ConnectionInfo;
 use self::drain::Drain;
-use self::feed::{Feed, Step};
 pub use self::framing::{Encoding, Record};
 pub use self::limits::EdgeLimits;
 use self::liveness::Busy;
@@ -73,26 +75,19 @@ pub use self::presence::PRESENCE_COUNTS_ABOVE;
 use self::presence::{Batches, Presence};
 use self::rate::RateLimiter;
 pub use self::rate::{Rate, RateLimits};
-use self::reads::Reads;
 use self::refusal::Refusal;
 use self::rooms::Rooms;
-use self::session::{Answered, Session};
+use self::shards::{Shards, Upstream};
 use self::signals::Signals;
 pub use self::signals::{Bus, SIGNALS_PER_SECOND};
 pub use self::timeouts::EdgeTimeouts;
 use self::timers::Timers;
 use self::webhooks::Webhooks;
 pub use self::webhooks::{Delivery, DeliveryOutcome, WEBHOOK_EVENTS, Webhook, WebhookStatus};
-use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
 use crate::pool::Pool;
-use crate::replay::Windows;
-use crate::shard::membership::{MEMBERS_MAX, Members};
+use crate::shard::membership::Members;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId};
-use crate::wire::codec::Reader;
-use crate::wire::flags::pong_client::NORMAL;
-use crate::wire::flags::relay::PASSED_ON;
-use crate::wire::frame::{Command, Frame};
 
 /// Content type of a body published as JSON.
 pub(crate) use crate::wire::chat::JSON;
@@ -172,12 +167,12 @@ pub struct Edge {
     now: Now,
     connections: BTreeMap<ConnectionId, Connection>,
     rooms: Rooms,
-    session: Session,
-    members: Option<Members>,
-    feed: Feed,
-    reads: Reads,
-    windows: Windows,
-    follow_at: Instant,
+    /// The shard that is being worked on. See [`shards`].
+    shard: Box<Upstream>,
+    shards: Shards,
+    has_been_ready: bool,
+    /// Effects of calls between turns.
+    deferred: EdgeEffects,
     sweep_at: Instant,
     /// Timers for heartbeats and timeouts.
     checks: Timers,
@@ -225,9 +220,10 @@ impl Edge {
         now: Now,
     ) -> Self {
         Self {
-            session: Session::new(&config, timeouts),
-            windows: Windows::new(if config.hears_once { 2 * MEMBERS_MAX } else { 0 }),
-            members: None,
+            shard: Upstream::new(&config, timeouts, pool.clone(), now.mono),
+            shards: Shards::default(),
+            has_been_ready: false,
+            deferred: EdgeEffects::new(),
             token_index: TokenIndex::new(&config.tokens),
             config,
             timeouts,
@@ -236,9 +232,6 @@ impl Edge {
             now,
             connections: BTreeMap::new(),
             rooms: Rooms::default(),
-            feed: Feed::new(timeouts, now.mono),
-            reads: Reads::default(),
-            follow_at: now.mono,
             sweep_at: now.mono,
             checks: Timers::default(),
             wakeups: Timers::default(),
@@ -285,12 +278,10 @@ impl Edge {
         }
     }
 
-    /// Makes the edge serve the shards of a directory.
-    pub fn set_shard_map(&mut self, _now: Now, _map: crate::shard::map::ShardMap) {}
-
     /// Handles one event and appends its effects.
     pub fn on_event(&mut self, now: Now, event: EdgeEvent<'_>, effects: &mut EdgeEffects) {
         self.now = now;
+        self.flush_deferred(effects);
         self.expire_tokens(effects);
         match event {
             EdgeEvent::Opened { connection, transport, token } => {
@@ -301,13 +292,7 @@ impl Edge {
             EdgeEvent::Drained { connection, bytes } => self.drained(connection, bytes),
             EdgeEvent::Closed { connection } => self.closed(connection),
             EdgeEvent::Received { from, frame } => self.on_frame(from, &frame, effects),
-            EdgeEvent::PeerReset(address) => {
-                if address == self.session.address(self.feed.replica) {
-                    self.feed.move_on(self.session.next_replica(self.feed.replica), now.mono);
-                    self.follow_at = now.mono;
-                }
-                self.session.on_peer_reset(address, now.mono, effects);
-            }
+            EdgeEvent::PeerReset(address) => self.on_peer_reset(address, effects),
             EdgeEvent::Elapsed => self.on_timers(effects),
         }
     }
@@ -316,21 +301,18 @@ impl Edge {
     /// event.
     pub fn turn_ended(&mut self, now: Now, effects: &mut EdgeEffects) {
         self.now = now;
+        self.flush_deferred(effects);
         self.expire_tokens(effects);
-        if self.feed.follow_due {
-            self.follow(effects);
-        }
+        self.each_shard(|edge| edge.follow_if_due(effects));
         self.admission.arriving.clear();
         self.push_changed_rooms(effects);
-        self.push_inboxes(effects);
+        self.each_shard(|edge| edge.push_inboxes(effects));
         for at in 0..self.touched.len() {
             self.run_lines(self.touched[at], effects);
         }
-        self.exchange_signals(effects);
-        self.report_rest();
-        self.run_webhooks(effects);
-        self.session.turn_ended(now.mono, &self.pool, effects);
-        self.resume_waiting_reads(effects);
+        self.has_been_ready = self.has_been_ready || self.is_ready();
+        self.poll_bus();
+        self.each_shard(|edge| edge.end_shard_turn(effects));
         let mut touched = core::mem::take(&mut self.touched);
         let mut batches = Batches::default();
         for connection in touched.drain(..) {
@@ -357,8 +339,6 @@ impl Edge {
 
     #[must_use]
     pub fn deadline(&self) -> Option<(Instant, EdgeTimer)> {
-        let again = [self.session.deadline(), self.reads.deadline()].into_iter().flatten().min();
-        let again = again.map(|at| (at, EdgeTimer::Resend));
         let drain = self.drain.as_ref().map(|drain| drain.next_step);
         let clients = [
             self.checks.deadline(),
@@ -366,14 +346,10 @@ impl Edge {
             drain,
             self.auth.holders.deadline(self.now),
             self.managed.deadline(),
-            self.signals.deadline(),
-            self.webhooks.deadline(),
         ];
         let clients = clients.into_iter().flatten().fold(self.sweep_at, Instant::min);
-        [again, Some((self.follow_at, EdgeTimer::Follow)), Some((clients, EdgeTimer::Ping))]
-            .into_iter()
-            .flatten()
-            .min()
+        let clients = if self.deferred.is_empty() { clients } else { self.now.mono };
+        Some(self.upstreams().map(Upstream::deadline).fold((clients, EdgeTimer::Ping), Ord::min))
     }
 
     #[must_use]
@@ -391,156 +367,56 @@ impl Edge {
         EdgeStats {
             connections: self.connections.len() as u64,
             subscriptions: self.rooms.subscriptions,
-            requests_in_flight: self.session.in_flight() as u64,
+            requests_in_flight: self.upstreams().map(|shard| shard.session.in_flight() as u64).sum(),
             ..self.stats
         }
     }
 
     /// Readiness: the session is registered, the primary is reachable and has a quorum, the feed has
-    /// started, the revocations are loaded, and the edge is not draining.
+    /// started, the revocations are loaded, and the edge is not draining. With a directory, one shard
+    /// that answers is enough.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.session.hears_primary(self.now.mono) && self.knows_shard() && self.drain.is_none()
+        let serves = match &self.shards.map {
+            Some(map) => self.serves_some_shard(map),
+            None => self.shard.session.hears_primary(self.now.mono) && self.knows_shard(),
+        };
+        serves && self.drain.is_none()
     }
 
-    /// Whether the shard refused this edge because it has reached its edge limit.
+    /// Whether a shard refused this edge because it has reached its edge limit.
     #[must_use]
     pub fn is_refused(&self) -> bool {
-        self.session.is_refused()
+        self.upstreams().any(|shard| shard.session.is_refused())
     }
 
-    /// The op that registered the edge's session, or zero if it has none.
+    /// The op that registered the edge's session with the shard of its configuration, or zero if it has none.
     #[must_use]
     pub fn session(&self) -> u64 {
-        self.session.session
+        self.shard.session.session
     }
 
-    /// The last known view and primary.
+    /// That shard's last known view and primary.
     #[must_use]
     pub fn leader(&self) -> (u64, ReplicaId) {
-        (self.session.view, self.session.primary)
-    }
-
-    fn on_frame(&mut self, from: Address, frame: &Frame, effects: &mut EdgeEffects) {
-        let header = &frame.header;
-        let ours = header.cluster.get() == self.config.cluster.0
-            && header.from() == Some(from)
-            && header.to() == Some(self.address())
-            && matches!(from, Address::Replica { shard, .. } if shard == self.config.shard);
-        if !ours || !self.counts(from, frame) {
-            self.stats.ignored += 1;
-            return;
-        }
-        let cursor = self.feed.cursor;
-        match header.command() {
-            Command::Reply => match self.session.on_reply(frame, self.now.mono) {
-                Answered::Nothing => self.stats.ignored += 1,
-                Answered::Registered { refused } => {
-                    for waiter in refused {
-                        self.give_up(waiter, ErrorCode::Overloaded, effects);
-                    }
-                    self.report_presence();
-                }
-                Answered::Reply { waiters, since, request } => {
-                    self.answered(frame, (waiters, &request), since, effects);
-                }
-            },
-            Command::PongClient => {
-                self.session.on_pong_client(frame, self.now.mono, &self.pool, effects);
-                self.on_position(from, frame);
-            }
-            Command::Eviction => {
-                if self.session.on_eviction(frame, self.now.mono) {
-                    self.disconnect_all_clients(effects);
-                }
-            }
-            Command::Committed => match self.feed.on_committed(frame, self.now.mono) {
-                Step::Take => {
-                    self.on_events(frame.body(), header.op.get(), effects);
-                    self.copy_events(frame.body());
-                }
-                Step::Reset => {
-                    self.rescan_webhooks();
-                    self.reload_rosters(cursor);
-                    self.reload_managed();
-                    self.feed_was_reset();
-                }
-                Step::Gap => self.feed.follow_due = true,
-                Step::Old => {}
-            },
-            Command::Answer => self.on_answer(frame, effects),
-            Command::Signal => self.on_signals(frame),
-            Command::Members => self.on_members(frame),
-            _ => self.stats.ignored += 1,
-        }
-    }
-
-    /// Passes a replica's own commit position to the feed. A pong relayed from the primary does not describe
-    /// its sender.
-    fn on_position(&mut self, from: Address, pong: &Frame) {
-        let header = &pong.header;
-        let is_its_own = header.flags.get() & (PASSED_ON | NORMAL) == NORMAL;
-        if let Address::Replica { replica, .. } = from
-            && let Some(asked) = header.ping_time()
-            && is_its_own
-        {
-            self.feed.on_pong(replica, header.commit.get(), asked, self.now.mono);
-        }
-    }
-
-    /// The replay filter: whether a frame is new and comes from the sender's current incarnation.
-    fn counts(&mut self, from: Address, frame: &Frame) -> bool {
-        let (header, now, session) = (&frame.header, self.now.mono, &self.session);
-        let keeps = |other| session.replicas.iter().any(|replica| session.address(*replica) == other);
-        let asked = || header.ping_time().unwrap_or_default();
-        self.windows.hear(from, header, now, keeps)
-            || (header.command() == Command::PongClient && self.windows.answers(from, header, asked(), now))
-    }
-
-    /// Disconnects all clients so that they use other edges: the shard has no session for this one.
-    fn disconnect_all_clients(&mut self, effects: &mut EdgeEffects) {
-        let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
-        for connection in connections {
-            self.send_error(connection, 0, ErrorCode::TooManyEdges, effects);
-            self.close(connection, CloseCode::GOING_AWAY, effects);
-        }
-        // No clients remain. They retry their unanswered commands elsewhere, with the same keys.
-        self.presence.unreported.clear();
-        self.session.forget_requests();
-    }
-
-    fn on_members(&mut self, frame: &Frame) {
-        let Ok(members) = Members::decode(&mut Reader::new(frame.body())) else {
-            self.stats.ignored += 1;
-            return;
-        };
-        self.session.on_members(&members, self.now.mono);
-        if self.members.as_ref().is_none_or(|known| known.number < members.number) {
-            self.members = Some(members);
-        }
+        (self.shard.session.view, self.shard.session.primary)
     }
 
     /// The shard's membership, once it has changed from the one that the edge started with.
     #[must_use]
     pub fn members(&self) -> Option<&Members> {
-        self.members.as_ref()
+        self.shard.members.as_ref()
     }
 
     fn on_timers(&mut self, effects: &mut EdgeEffects) {
         let now = self.now.mono;
-        while let Some((_, timer)) = self.deadline().filter(|(at, _)| *at <= now) {
+        while let Some(due @ (_, timer)) = self.deadline().filter(|(at, _)| *at <= now) {
             match timer {
-                EdgeTimer::Resend => {
-                    self.session.on_deadline(now, &self.pool, effects);
-                    self.ask_again(effects);
-                }
-                EdgeTimer::Follow => {
-                    self.feed.look_around(self.session.next_replica(self.feed.replica), now);
-                    if !self.feed.follow_due {
-                        self.send_follow(effects);
-                    }
-                    self.session.renew(now, effects);
-                    self.follow_at = now.after(self.timeouts.follow_renew);
+                EdgeTimer::Resend | EdgeTimer::Follow => {
+                    let shard = self.upstreams().find(|shard| shard.deadline() == due).map(|shard| shard.id);
+                    self.if_open(shard.expect("only shards have these"), |edge| {
+                        edge.on_shard_timer(timer, effects)
+                    });
                 }
                 EdgeTimer::Ping => {
                     if self.sweep_at <= now {
@@ -548,41 +424,22 @@ impl Edge {
                     }
                     self.expire_tokens(effects);
                     self.check_clients(effects);
-                    self.send_signals(effects);
+                    self.each_shard(|edge| edge.send_signals(effects));
                     self.wake_lines();
                     self.drain_step(effects);
-                    self.ask_for_revocations(effects);
-                    self.push_inboxes(effects);
-                    self.run_webhooks(effects);
+                    self.end_overdue_gathers(effects);
+                    self.each_shard(|edge| edge.on_shard_timer(timer, effects));
                 }
             }
         }
     }
 
     fn sweep(&mut self, effects: &mut EdgeEffects) {
-        let (now, retry) = (self.now.mono, self.timeouts.presence_retry);
-        self.sweep_at = now.after(SWEEP_EVERY);
-        if self.presence.refused_at.take_if(|since| now.since(*since) >= retry).is_some() {
-            self.report_presence();
-        }
-        for waiter in self.session.overdue(now) {
-            self.give_up(waiter, ErrorCode::OutcomeUnknown, effects);
-        }
+        self.sweep_at = self.now.mono.after(SWEEP_EVERY);
+        self.each_shard(|edge| edge.sweep_shard(effects));
+        self.open_needed_shards();
+        self.close_idle_shards();
         self.sweep_busy(effects);
-    }
-
-    /// Sends a new follow request with a fresh nonce.
-    fn follow(&mut self, effects: &mut EdgeEffects) {
-        let nonce = u128::from(self.random.next_u64()) + 1;
-        self.feed.followed(nonce, self.now.mono);
-        self.send_follow(effects);
-    }
-
-    fn send_follow(&self, effects: &mut EdgeEffects) {
-        let mut frame = self.session.frame(Command::Follow);
-        frame.header.op = self.feed.wanted().into();
-        frame.header.set_follow_id(self.feed.nonce);
-        effects.push(EdgeEffect::Send { to: self.session.address(self.feed.replica), frame });
     }
 
     fn touch(&mut self, connection: ConnectionId) {

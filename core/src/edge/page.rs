@@ -110,7 +110,8 @@ impl Edge {
             return self.close_if_http(connection, effects);
         }
         let Some(client) = self.connections.get(&connection) else { return };
-        let (transport, op, is_timed) = (client.transport, client.floor, client.is_timed());
+        let (transport, op, is_timed) =
+            (client.transport, client.floors.of(self.shard.id), client.is_timed());
         let mut messages = Vec::new();
         while messages.len() < head.count as usize
             && let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader)
@@ -131,7 +132,7 @@ impl Edge {
         }
         let annotations: Vec<Annotation<'_>> =
             core::iter::from_fn(|| Annotation::decode(&mut reader).ok()).collect();
-        let shard = self.config.shard;
+        let shard = self.shard.id;
         let write = |out: &mut Vec<u8>, _| {
             write_head(out, (id, shard, op), thread, head);
             write_messages(out, (shard, thread), &messages, is_current.then_some(&annotations));

@@ -8,7 +8,7 @@
 //! suspended reads a new floor, and they are repeated.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -30,7 +30,7 @@ use crate::wire::presence::PresenceQuery;
 use crate::wire::rooms::{Asker, RoomQuery};
 
 /// Maximum bytes of an encoded query.
-const QUERY: usize = 512;
+pub(super) const QUERY: usize = 512;
 /// Maximum reads in flight. The last slot is reserved for a barrier.
 pub(super) const READS_MAX: usize = 1024;
 /// Read slots reserved for subscriptions, so that history requests cannot starve subscribers that are catching
@@ -61,6 +61,10 @@ pub(super) enum Purpose {
     /// A command that continues with the answer.
     Held {
         id: u64,
+    },
+    /// One shard's page for a `rooms` command.
+    Rooms {
+        gather: u64,
     },
     /// A page of a connected user's memberships.
     Memberships,
@@ -173,6 +177,7 @@ pub(super) struct Reads {
     wants_barrier: bool,
     /// Connections whose subscriptions are waiting for a read slot, served in FIFO order.
     waiting: VecDeque<ConnectionId>,
+    is_waiting: BTreeSet<ConnectionId>,
 }
 
 impl Reads {
@@ -244,10 +249,10 @@ impl Edge {
         (floor, linearizable): (u64, bool),
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
-        if !self.reads.has_slot(purpose) {
+        if !self.shard.reads.has_slot(purpose) {
             return Err(ErrorCode::Overloaded);
         }
-        let mut draft = self.pool.draft(QUERY).ok_or(ErrorCode::Overloaded)?;
+        let mut draft = self.shard.pool.draft(QUERY).ok_or(ErrorCode::Overloaded)?;
         let encoded = asker.map_or(Ok(()), |asker| asker.encode(&mut draft)).and_then(|()| match question {
             Question::Chat(query) => query.encode(&mut draft),
             Question::Presence(query) => query.encode(&mut draft),
@@ -261,32 +266,36 @@ impl Edge {
             client.questions += u32::from(purpose.command().is_some());
         }
         let now = self.now.mono;
-        self.reads.started += 1;
+        self.shard.reads.started += 1;
         let read = Read {
             nonce: u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64()),
             connection,
             purpose,
             held,
-            number: self.reads.started,
+            number: self.shard.reads.started,
             floor,
             linearizable,
             confirmation: if is_confirmed { Confirmation::Given } else { Confirmation::Missing },
             is_in_window: purpose.is_windowed(),
             query: draft.seal(),
-            replica: if linearizable { self.session.primary } else { replica.unwrap_or(self.feed.replica) },
+            replica: if linearizable {
+                self.shard.session.primary
+            } else {
+                replica.unwrap_or(self.shard.feed.replica)
+            },
             asked: now,
             again: now.after(self.timeouts.read_retry),
             patience: self.timeouts.read_behind,
             since: now,
         };
         effects.push(self.question(&read));
-        self.reads.push(read);
+        self.shard.reads.push(read);
         Ok(())
     }
 
     fn end_read(&mut self, at: usize) -> Read {
-        self.reads.leave_window(at);
-        let read = self.reads.list.swap_remove(at);
+        self.shard.reads.leave_window(at);
+        let read = self.shard.reads.list.swap_remove(at);
         if let Some(client) = read.connection.and_then(|connection| self.connections.get_mut(&connection)) {
             client.questions -= u32::from(read.purpose.command().is_some());
         }
@@ -297,15 +306,15 @@ impl Edge {
     pub(super) fn resume_waiting_reads(&mut self, effects: &mut EdgeEffects) {
         self.start_barrier(effects);
         self.ask_for_revocations(effects);
-        while self.reads.has_window() {
+        while self.shard.reads.has_window() {
             let has_loaded = self.load_next_roster(effects) | self.load_next_inbox(effects);
-            let Some(connection) = self.reads.has_window().then(|| self.reads.waiting.pop_front()).flatten()
+            let Some(connection) =
+                self.shard.reads.has_window().then(|| self.shard.reads.waiting.pop_front()).flatten()
             else {
                 if has_loaded { continue } else { return }
             };
-            let Some(client) = self.connections.get_mut(&connection) else { continue };
-            client.waits = false;
-            if !self.read_on(connection, effects) {
+            self.shard.reads.is_waiting.remove(&connection);
+            if !self.read_pages(connection, effects) {
                 return;
             }
         }
@@ -313,71 +322,73 @@ impl Edge {
 
     /// Queues a connection whose subscription could not get a read slot.
     pub(super) fn wait_to_read(&mut self, connection: ConnectionId) {
-        if let Some(client) = self.connections.get_mut(&connection)
-            && !core::mem::replace(&mut client.waits, true)
-        {
-            self.reads.waiting.push_back(connection);
+        let Reads { waiting, is_waiting, .. } = &mut self.shard.reads;
+        if is_waiting.insert(connection) {
+            waiting.push_back(connection);
         }
         // Closed connections are removed lazily, in amortized constant time.
-        if self.reads.waiting.len() > 2 * self.connections.len() {
-            self.reads.waiting.retain(|connection| self.connections.contains_key(connection));
+        if waiting.len() > 2 * self.connections.len() {
+            waiting.retain(|connection| self.connections.contains_key(connection));
+            is_waiting.retain(|connection| self.connections.contains_key(connection));
         }
     }
 
     /// Starts a barrier for the suspended reads, unless one is in flight. A read stays out of it until its
     /// client's `room_open` commands are answered, so that it sees those rooms.
     fn start_barrier(&mut self, effects: &mut EdgeEffects) {
-        if !self.reads.wants_barrier || self.reads.list.iter().any(|read| read.purpose == Purpose::Barrier) {
+        if !self.shard.reads.wants_barrier
+            || self.shard.reads.list.iter().any(|read| read.purpose == Purpose::Barrier)
+        {
             return;
         }
         let is_ready = |edge: &Self, at: usize| {
-            let read = &edge.reads.list[at];
+            let read = &edge.shard.reads.list[at];
             let client = read.connection.and_then(|connection| edge.connections.get(&connection));
             read.confirmation == Confirmation::Wanted && client.is_none_or(|client| client.opening_rooms == 0)
         };
-        let ready: Vec<usize> = (0..self.reads.list.len()).filter(|at| is_ready(self, *at)).collect();
+        let ready: Vec<usize> = (0..self.shard.reads.list.len()).filter(|at| is_ready(self, *at)).collect();
         // No room has this name. Only the answer's commit number matters.
         let question = Question::Chat(Query::History { tenant: TenantId(0), room: "", from: 0, limit: 0 });
         if !ready.is_empty() && self.ask(None, Purpose::Barrier, question.into(), (0, true), effects).is_ok()
         {
-            ready.into_iter().for_each(|at| self.reads.list[at].confirmation = Confirmation::Pending);
+            ready.into_iter().for_each(|at| self.shard.reads.list[at].confirmation = Confirmation::Pending);
         }
-        self.reads.wants_barrier =
-            self.reads.list.iter().any(|read| read.confirmation == Confirmation::Wanted);
+        self.shard.reads.wants_barrier =
+            self.shard.reads.list.iter().any(|read| read.confirmation == Confirmation::Wanted);
     }
 
     /// Repeats the reads that waited for the barrier, with its commit number as their floor.
     fn pass_barrier(&mut self, commit: u64, effects: &mut EdgeEffects) {
         let (now, again) = (self.now.mono, self.now.mono.after(self.timeouts.read_retry));
-        for at in 0..self.reads.list.len() {
-            let read = &mut self.reads.list[at];
+        for at in 0..self.shard.reads.list.len() {
+            let read = &mut self.shard.reads.list[at];
             if read.confirmation == Confirmation::Pending {
                 (read.confirmation, read.floor) = (Confirmation::Given, read.floor.max(commit));
                 (read.asked, read.again, read.patience) = (now, again, self.timeouts.read_behind);
-                effects.push(self.question(&self.reads.list[at]));
+                effects.push(self.question(&self.shard.reads.list[at]));
             }
         }
-        self.reads.due = self.reads.due.min(again);
+        self.shard.reads.due = self.shard.reads.due.min(again);
     }
 
     fn question(&self, read: &Read) -> EdgeEffect {
-        let mut frame = self.session.frame(Command::Query);
+        let mut frame = self.shard.session.frame(Command::Query);
         frame.header.set_question_id(read.nonce);
         frame.header.op = read.floor.into();
         frame.header.flags = if read.linearizable { LINEARIZABLE } else { 0 }.into();
         frame.payload = Some(read.query.clone());
         if read.linearizable {
-            return self.session.to_primary(frame);
+            return self.shard.session.to_primary(frame);
         }
-        EdgeEffect::Send { to: self.session.address(read.replica), frame }
+        EdgeEffect::Send { to: self.shard.session.address(read.replica), frame }
     }
 
     /// Retries unanswered reads, at another replica where possible, and fails those that have timed out.
     pub(super) fn ask_again(&mut self, effects: &mut EdgeEffects) {
         let now = self.now.mono;
         let mut at = 0;
-        while at < self.reads.list.len() {
-            let age = now.since(self.reads.list[at].since);
+        while at < self.shard.reads.list.len() {
+            let age = now.since(self.shard.reads.list[at].since);
             if age >= self.timeouts.read {
                 let read = self.end_read(at);
                 self.gave_up(&read, effects);
@@ -386,25 +397,25 @@ impl Edge {
                 continue;
             }
             if age >= WINDOW_TIMEOUT {
-                self.reads.leave_window(at);
+                self.shard.reads.leave_window(at);
             }
-            let read = &mut self.reads.list[at];
+            let read = &mut self.shard.reads.list[at];
             if read.again <= now {
                 if read.linearizable {
-                    read.replica = self.session.primary;
+                    read.replica = self.shard.session.primary;
                     if now.since(read.asked) >= self.timeouts.read_retry {
-                        self.session.begin_search(now);
+                        self.shard.session.begin_search(now);
                     }
                 } else if now.since(read.asked) >= self.timeouts.read_retry {
-                    read.replica = self.session.next_replica(read.replica);
+                    read.replica = self.shard.session.next_replica(read.replica);
                 }
                 (read.asked, read.again) = (now, now.after(self.timeouts.read_retry));
-                let question = self.question(&self.reads.list[at]);
+                let question = self.question(&self.shard.reads.list[at]);
                 effects.push(question);
             }
             at += 1;
         }
-        self.reads.due = self.reads.list.iter().map(|read| read.again).min().unwrap_or_default();
+        self.shard.reads.due = self.shard.reads.list.iter().map(|read| read.again).min().unwrap_or_default();
     }
 
     fn gave_up(&mut self, read: &Read, effects: &mut EdgeEffects) {
@@ -414,18 +425,19 @@ impl Edge {
             }
             (Some(connection), purpose) => self.fail_read(connection, purpose, ErrorCode::Behind, effects),
             (None, Purpose::Roster { room }) => {
-                self.presence.to_load.insert(room);
+                self.shard.presence.to_load.insert(room);
             }
             (None, Purpose::Webhook { hook, reading }) => {
                 self.on_webhook_answer((hook, reading), &read.query, None, effects);
             }
+            (None, Purpose::Rooms { gather }) => self.on_rooms_page(gather, None, effects),
             (None, Purpose::Memberships) => self.on_memberships(&read.query, None),
             (None, Purpose::Revocations { from }) => self.retry_revocations(from),
             (None, _) => {
                 for read in
-                    self.reads.list.iter_mut().filter(|read| read.confirmation == Confirmation::Pending)
+                    self.shard.reads.list.iter_mut().filter(|read| read.confirmation == Confirmation::Pending)
                 {
-                    (read.confirmation, self.reads.wants_barrier) = (Confirmation::Wanted, true);
+                    (read.confirmation, self.shard.reads.wants_barrier) = (Confirmation::Wanted, true);
                 }
             }
         }
@@ -478,7 +490,7 @@ impl Edge {
         };
         let mut reader = Reader::new(frame.body());
         let (Some(at), Ok(head)) =
-            (self.reads.list.iter().position(is_awaited), AnswerHead::decode(&mut reader))
+            (self.shard.reads.list.iter().position(is_awaited), AnswerHead::decode(&mut reader))
         else {
             self.stats.ignored += 1;
             return;
@@ -486,8 +498,8 @@ impl Edge {
         if head.error == Some(ErrorCode::Malformed) && self.ask_without_asker(at, effects) {
             return;
         }
-        self.reads.leave_window(at);
-        let Read { connection, purpose, .. } = self.reads.list[at];
+        self.shard.reads.leave_window(at);
+        let Read { connection, purpose, .. } = self.shard.reads.list[at];
         let is_short = connection.is_some() && self.is_short_for(frame.body().len());
         if let Some(connection) = connection.filter(|connection| is_short && self.has_fair_share(*connection))
         {
@@ -495,23 +507,26 @@ impl Edge {
             return self.shed_answer(connection, purpose, effects);
         }
         let floor = if purpose == Purpose::Memberships {
-            self.managed.inboxes.floor
+            self.shard.inboxes.floor
         } else {
-            self.presence_floor(&self.reads.list[at].query)
+            self.presence_floor(&self.shard.reads.list[at].query)
         };
-        let is_early = self.reads.is_overtaking(&self.reads.list[at]);
-        let read = &mut self.reads.list[at];
+        let query = self.shard.reads.list[at].query.clone();
+        let filtered = self.interest_floor(purpose, &query, reader.clone());
+        let floor = floor.max(filtered.unwrap_or(0));
+        let is_early = filtered.is_none() || self.shard.reads.is_overtaking(&self.shard.reads.list[at]);
+        let read = &mut self.shard.reads.list[at];
         read.floor = read.floor.max(floor);
         let is_behind = head.error == Some(ErrorCode::Behind) || commit < read.floor;
         if is_behind || is_short || is_early {
             let soon = now.after(read.patience);
             (read.again, read.patience) = (soon, (read.patience * 2).min(self.timeouts.read_retry));
-            self.reads.due = self.reads.due.min(soon);
+            self.shard.reads.due = self.shard.reads.due.min(soon);
             return;
         }
         if read.confirmation == Confirmation::Missing && head.error.is_some_and(is_negative) {
             (read.confirmation, read.again) = (Confirmation::Wanted, read.since.after(self.timeouts.read));
-            self.reads.wants_barrier = true;
+            self.shard.reads.wants_barrier = true;
             return;
         }
         let read = self.end_read(at);
@@ -521,16 +536,16 @@ impl Edge {
     /// Repeats a query without its user, for a replica of release 0.1.0, which has no private rooms. Returns false
     /// if it has none, or if such a replica does not know the query either.
     fn ask_without_asker(&mut self, at: usize, effects: &mut EdgeEffects) -> bool {
-        let (asker, plain) = Asker::split(&self.reads.list[at].query);
+        let (asker, plain) = Asker::split(&self.shard.reads.list[at].query);
         if asker.is_none() || Query::decode(plain).is_err() {
             return false;
         }
-        if let Some(mut draft) = self.pool.draft(QUERY) {
+        if let Some(mut draft) = self.shard.pool.draft(QUERY) {
             draft.extend(plain).expect("it is shorter");
-            let read = &mut self.reads.list[at];
+            let read = &mut self.shard.reads.list[at];
             // Late answers to the other form must not count.
             (read.query, read.nonce) = (draft.seal(), read.nonce.wrapping_add(1));
-            effects.push(self.question(&self.reads.list[at]));
+            effects.push(self.question(&self.shard.reads.list[at]));
         }
         true
     }
@@ -544,7 +559,7 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         if let Some(client) = read.connection.and_then(|connection| self.connections.get_mut(&connection)) {
-            client.floor = client.floor.max(commit);
+            client.floors.raise(self.shard.id, commit);
         }
         match (read.connection, read.purpose) {
             (_, Purpose::Barrier) => self.pass_barrier(commit, effects),
@@ -557,6 +572,9 @@ impl Edge {
             }
             (_, Purpose::Webhook { hook, reading }) => {
                 self.on_webhook_answer((hook, reading), &read.query, Some((head, commit, reader)), effects);
+            }
+            (_, Purpose::Rooms { gather }) => {
+                self.on_rooms_page(gather, Some((head, commit, reader)), effects)
             }
             (_, Purpose::Memberships) => self.on_memberships(&read.query, Some((head, commit, reader))),
             (_, Purpose::Revocations { .. }) => self.on_revocations(head, commit, reader, effects),

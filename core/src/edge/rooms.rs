@@ -22,11 +22,12 @@ use crate::pool::SharedBuffer;
 use crate::types::{ConnectionId, ShardId, TenantId};
 use crate::wire::chat::{AnswerHead, KIND_ERASURE, KIND_MESSAGE, MessageEvent, Query, RoomEvent};
 use crate::wire::codec::Reader;
+use crate::wire::filter::FilterKey;
 use crate::wire::rooms::ShardEvent;
 
 /// Messages per page while catching up.
 const CATCH_UP: u32 = 100;
-/// Maximum catch-up reads in flight per client. A client that resubscribes to 200 rooms receives them a few at
+/// Maximum catch-up reads in flight per client and shard. A client that resubscribes to 200 rooms receives them a few at
 /// a time, as fast as it reads.
 const PAGES: usize = 4;
 
@@ -34,6 +35,7 @@ const PAGES: usize = 4;
 pub(super) struct Room {
     pub(super) tenant: TenantId,
     pub(super) name: Arc<str>,
+    pub(super) shard: ShardId,
     /// The epoch and sequence of the last entry seen on the feed.
     epoch: u64,
     seen: u64,
@@ -70,12 +72,13 @@ impl Rooms {
     }
 
     /// `op` is the last op of which the feed has delivered any event.
-    fn find_or_make(&mut self, tenant: TenantId, name: &str, op: u64) -> usize {
+    fn find_or_make(&mut self, tenant: TenantId, name: &str, (shard, op): (ShardId, u64)) -> usize {
         if let Some(room) = self.find(tenant, name) {
             return room;
         }
         let (name, presence) = (Arc::<str>::from(name), RoomPresence::new(op));
-        let room = Room { tenant, name: name.clone(), epoch: 0, seen: 0, subscribers: Vec::new(), presence };
+        let room =
+            Room { tenant, name: name.clone(), shard, epoch: 0, seen: 0, subscribers: Vec::new(), presence };
         let at = self.free.pop().unwrap_or(self.list.len());
         if at == self.list.len() {
             self.list.push(None);
@@ -152,7 +155,8 @@ impl Edge {
             Since::Last(last) => (0, last),
             Since::Position { seq, .. } => (seq.saturating_add(1), CATCH_UP),
         };
-        let at = self.rooms.find_or_make(user.tenant, name, self.feed.last_seen());
+        let at = self.rooms.find_or_make(user.tenant, name, (self.shard.id, self.shard.feed.last_seen()));
+        self.shard.interest.want(FilterKey::room(user.tenant, name));
         let slot = self.rooms.enter(at, connection, client.subscriptions.len());
         let epoch = if let Since::Position { epoch: Some(epoch), .. } = since { epoch } else { 0 };
         let state = SubscriptionState::Opening { id, epoch, limit };
@@ -164,6 +168,7 @@ impl Edge {
         let presence = PresenceCursor::new(wants_counts);
         client.subscriptions.push(Subscription {
             room: at,
+            shard: self.shard.id,
             slot,
             next,
             state,
@@ -188,14 +193,14 @@ impl Edge {
         let Some(index) = client.subscriptions.iter().position(|one| one.room == room) else { return };
         let Subscription { slot, asked, .. } = client.subscriptions.remove(index);
         if asked {
-            self.reads.forget(|reader, purpose| {
+            self.shard.reads.forget(|reader, purpose| {
                 (reader, purpose) == (Some(connection), Purpose::Subscription { room })
             });
         }
         if self.rooms.get(room).is_some_and(|room| room.subscribers.len() == 1 && room.presence.is_loading())
-            && !self.presence.to_load.remove(&room)
+            && !self.shard.presence.to_load.remove(&room)
         {
-            self.reads.forget(|_, purpose| purpose == Purpose::Roster { room });
+            self.shard.reads.forget(|_, purpose| purpose == Purpose::Roster { room });
         }
         if let Some(moved) = self.rooms.leave(room, slot, client.subscriptions.len()) {
             let moved = self.connections.get_mut(&moved).and_then(|client| client.subscription(room));
@@ -206,11 +211,19 @@ impl Edge {
     /// Ends a subscription. The user's presence ends with their last one.
     pub(super) fn unsubscribe(&mut self, connection: ConnectionId, room: usize) {
         let Some(client) = self.connections.get(&connection) else { return };
-        let opened = client.subscriptions.iter().any(|one| one.room == room && one.is_open());
-        if opened && let Some(user) = client.user.clone() {
-            self.count_user(connection, room, &user.name, false);
-        }
-        self.drop_subscription(connection, room);
+        let Some(subscription) = client.subscriptions.iter().find(|one| one.room == room) else { return };
+        let user = client.user.clone().filter(|_| subscription.is_open());
+        self.on_shard(subscription.shard, |edge| {
+            user.into_iter().for_each(|user| edge.count_user(connection, room, &user.name, false));
+            edge.drop_subscription(connection, room);
+        });
+    }
+
+    /// The index of a room of the current shard, if it has subscribers.
+    pub(super) fn room_here(&self, tenant: TenantId, name: &str) -> Option<usize> {
+        self.rooms
+            .find(tenant, name)
+            .filter(|at| self.rooms.get(*at).is_some_and(|room| room.shard == self.shard.id))
     }
 
     /// Delivers the events of an op, in order.
@@ -227,7 +240,7 @@ impl Edge {
             match RoomEvent::decode(&mut reader) {
                 Ok(RoomEvent::Message(message)) => self.deliver(&message, op, effects),
                 Ok(RoomEvent::Presence { tenant, room, user, present }) => {
-                    if let Some(at) = self.rooms.find(tenant, room) {
+                    if let Some(at) = self.room_here(tenant, room) {
                         self.presence_changed(at, user, present, op);
                     }
                 }
@@ -242,11 +255,11 @@ impl Edge {
 
     /// Delivers a live message to every subscriber whose cursor is at it. It is encoded once per encoding.
     fn deliver(&mut self, message: &MessageEvent<'_>, op: u64, effects: &mut EdgeEffects) {
-        self.webhooks.note(message, self.config.shard);
-        let Some(at) = self.rooms.find(message.tenant, message.room) else { return };
+        self.shard.webhooks.note(message, self.shard.id);
+        let Some(at) = self.room_here(message.tenant, message.room) else { return };
         let room = self.rooms.get_mut(at).expect("found");
         (room.epoch, room.seen) = (room.epoch, room.seen).max((message.epoch, message.seq));
-        let shard = self.config.shard;
+        let shard = self.shard.id;
         let mut encoded: [Option<SharedBuffer>; Format::SHARED] = Default::default();
         let budget = self.config.limits.send_queue as usize;
         for connection in &room.subscribers {
@@ -279,7 +292,7 @@ impl Edge {
                 continue;
             };
             subscription.next += 1;
-            client.floor = client.floor.max(op);
+            client.floors.raise(self.shard.id, op);
             self.busy.note(*connection, client, self.now.mono);
             client.share(*connection, bytes, effects);
             self.stats.deliveries += 1;
@@ -289,33 +302,48 @@ impl Edge {
     /// After a feed jump, makes every live subscription catch up from history.
     pub(super) fn feed_was_reset(&mut self) {
         for (connection, client) in &mut self.connections {
-            for subscription in &mut client.subscriptions {
+            let mut is_concerned = false;
+            for subscription in client.subscriptions.iter_mut().filter(|one| one.shard == self.shard.id) {
                 if subscription.state == SubscriptionState::Live {
                     subscription.state = SubscriptionState::CatchingUp;
                 }
+                is_concerned = true;
             }
-            if !client.subscriptions.is_empty() && !client.touched {
+            if is_concerned && !client.touched {
                 client.touched = true;
                 self.touched.push(*connection);
             }
         }
     }
 
-    /// Requests the next pages of a client's subscriptions, if its send queue has space. Returns false if no
-    /// read could be started.
-    pub(super) fn read_on(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) -> bool {
+    /// Requests the next pages of a client's subscriptions, from each of their shards.
+    pub(super) fn read_on(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) {
+        let mut done = None;
+        while let Some(client) = self.connections.get(&connection)
+            && let wanted =
+                client.subscriptions.iter().filter(|one| one.wants_page() && Some(one.shard) > done)
+            && let Some(shard) = wanted.map(|one| one.shard).min()
+        {
+            self.on_shard(shard, |edge| edge.read_pages(connection, effects));
+            done = Some(shard);
+        }
+    }
+
+    /// The same for the current shard, if the client's send queue has space. Returns false if no read could be started.
+    pub(super) fn read_pages(&mut self, connection: ConnectionId, effects: &mut EdgeEffects) -> bool {
         let budget = self.config.limits.send_queue as usize / 2;
         let Some(client) = self.connections.get(&connection).filter(|client| client.queued < budget) else {
             return true;
         };
-        let under_way = client.subscriptions.iter().filter(|one| one.asked).count();
+        let under_way =
+            client.subscriptions.iter().filter(|one| one.asked && one.shard == self.shard.id).count();
         // The page must include everything that the feed has already delivered. The answering replica may be
         // behind the followed one, or may have restarted.
-        let floor = client.floor.max(self.feed.last_seen());
+        let floor = client.floors.of(self.shard.id).max(self.shard.feed.last_seen());
         let Some(user) = client.user.clone() else { return true };
         for _ in under_way..PAGES {
             let Some(client) = self.connections.get_mut(&connection) else { return true };
-            let Some(index) = client.next_to_read() else { return true };
+            let Some(index) = client.next_to_read(self.shard.id) else { return true };
             let Subscription { room: at, next: from, state, .. } = client.subscriptions[index];
             let limit = if let SubscriptionState::Opening { limit, .. } = state { limit } else { CATCH_UP };
             let room = self.rooms.get(at).expect("it has a subscriber");
@@ -371,7 +399,7 @@ impl Edge {
         subscription.asked = false;
         let Subscription { state, mut next, thread, .. } = *subscription;
         let is_replaced = subscription.is_open() && head.epoch != subscription.epoch;
-        let was_unconfirmed = subscription.confirmed < self.feed.jumped_to;
+        let was_unconfirmed = subscription.confirmed < self.shard.feed.jumped_to;
         (subscription.epoch, subscription.confirmed) = (head.epoch, commit);
         if let SubscriptionState::Opening { id, epoch, .. } = state {
             let error =
@@ -393,7 +421,7 @@ impl Edge {
         }
         let Some(client) = self.connections.get_mut(&connection) else { return };
         client.lags_presence |= was_unconfirmed;
-        let (is_timed, shard) = (client.is_timed(), self.config.shard);
+        let (is_timed, shard) = (client.is_timed(), self.shard.id);
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
             if message.seq == next && concerns(thread, &message) {
                 let write =
@@ -414,7 +442,7 @@ impl Edge {
         // A page older than the feed's last jump does not cover the skipped ops. Example: a page is requested
         // at op 150, the feed jumps from 160 to 191, and the page arrives as of op 155 with head 84. Going live
         // now would miss messages 85 to 100, which were in the skipped ops.
-        if next > seen && commit >= self.feed.jumped_to {
+        if next > seen && commit >= self.shard.feed.jumped_to {
             subscription.state = SubscriptionState::Live;
             let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
             self.frame_for(connection, |out, transport| write_live(out, transport, &name, next - 1), effects);
@@ -440,7 +468,7 @@ impl Edge {
         }
         let name = self.rooms.get(at).map(|room| room.name.clone()).unwrap_or_default();
         let Some(client) = self.connections.get(&connection) else { return };
-        let (op, shard) = (client.floor, self.config.shard);
+        let (op, shard) = (client.floors.of(self.shard.id), self.shard.id);
         self.frame_for(
             connection,
             |out, transport| write_subscribed(out, transport, id, &name, (next, shard, op), head),
@@ -466,7 +494,7 @@ impl Edge {
             && self.rooms.get(at).is_some()
         {
             // Another connection of the user may be in a new room of that name, which has not heard of them.
-            self.presence.unreported.insert((tenant, name.clone(), user.name.clone()));
+            self.shard.presence.unreported.insert((tenant, name.clone(), user.name.clone()));
         }
         self.frame_for(connection, |out, transport| write_lost(out, transport, &name, error, first), effects);
     }

@@ -75,9 +75,11 @@ impl Edge {
         };
         // An oversized frame is parsed too, so that the client learns which command failed.
         let translated = (encoding == Encoding::Protobuf).then(|| proto::command_to_json(bytes));
+        let tenant = client.user.as_ref().map(|user| user.tenant);
+        let route = |room: &str| Some(self.floor_name(self.route(tenant?, room).ok()?));
         let (id, mut method) = match &translated {
-            None => command::parse_for(self.config.shard, bytes),
-            Some(Ok(json)) => command::parse_for(self.config.shard, json),
+            None => command::parse_for(&route, bytes),
+            Some(Ok(json)) => command::parse_for(&route, json),
             Some(Err(invalid)) => {
                 let (id, field, cause) = invalid.explain();
                 (id, Err(field.map_or(Refusal::malformed(cause), |field| Refusal::of_member(field, cause))))
@@ -128,7 +130,9 @@ impl Edge {
             Method::InRoom(room, method) => {
                 let user = self.acting_user(connection, acting)?;
                 user.authorize(&room, &method)?;
-                return self.serve_room(connection, id, user, &room, method, effects);
+                let shard = self.route(user.tenant, &room)?;
+                return self
+                    .on_shard(shard, |edge| edge.serve_room(connection, id, user, &room, method, effects));
             }
             Method::InTenant(method) => {
                 return self.serve_tenant(
@@ -146,10 +150,13 @@ impl Edge {
             Method::Connect { cluster: Some(cluster), .. } if cluster != self.config.cluster => {
                 return Err(ErrorCode::ClusterReplaced.into());
             }
-            Method::Connect { token, floor, .. } => {
+            Method::Connect { token, floors, .. } => {
                 self.connect(connection, id, (token.as_bytes(), acting), effects)?;
-                if let Some(client) = self.connections.get_mut(&connection) {
-                    client.floor = client.floor.max(floor);
+                for shard in
+                    self.user(connection).map_or(Vec::new(), |user| self.shards_of(user.tenant).into())
+                {
+                    let floor = floors.of(self.floor_name(shard));
+                    self.connections.entry(connection).and_modify(|client| client.floors.raise(shard, floor));
                 }
             }
             Method::Whoami => {
@@ -157,8 +164,8 @@ impl Edge {
                 self.frame_for(connection, |out, _| write_whoami(out, id, &user), effects);
             }
             Method::Status => {
-                self.user(connection)?;
-                self.status(connection, id, effects);
+                let home = self.home(self.user(connection)?.tenant)?;
+                self.on_shard(home, |edge| edge.status(connection, id, effects));
             }
         }
         self.close_if_http(connection, effects);
@@ -275,22 +282,33 @@ impl Edge {
         read: Reading,
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
+        self.check_reader(connection)?;
+        // A per-read floor applies only to that read, so an unreachable floor does not block later reads.
+        let sees =
+            (self.connections[&connection].floors.of(self.shard.id).max(read.floor), read.linearizable);
+        self.ask(Some(connection), purpose, asking, sees, effects)
+    }
+
+    /// Whether a client may start another read.
+    pub(super) fn check_reader(&self, connection: ConnectionId) -> Result<(), ErrorCode> {
         let client = self.connections.get(&connection).ok_or(ErrorCode::NotConnected)?;
         if client.queued >= self.config.limits.send_queue as usize {
             // The client requests faster than it reads.
             return Err(ErrorCode::Overloaded);
         }
-        // A per-read floor applies only to that read, so an unreachable floor does not block later reads.
-        let sees = (client.floor.max(read.floor), read.linearizable);
         if client.questions >= self.config.limits.questions {
-            return Err(ErrorCode::TooManyInFlight);
+            Err(ErrorCode::TooManyInFlight)
+        } else {
+            Ok(())
         }
-        self.ask(Some(connection), purpose, asking, sees, effects)
     }
 
     fn status(&mut self, connection: ConnectionId, id: u64, effects: &mut EdgeEffects) {
-        let (view, primary) = (self.session.view, self.session.primary.0);
-        let (replicas, commit) = (self.session.replicas.len() as u64, self.feed.cursor);
+        let (view, primary) = (self.shard.session.view, self.shard.session.primary.0);
+        // A filtered feed reports the ops that it leaves out only now and then.
+        let acknowledged = if self.shard.interest.version > 0 { self.shard.signals.acknowledged } else { 0 };
+        let (replicas, commit) =
+            (self.shard.session.replicas.len() as u64, self.shard.feed.cursor.max(acknowledged));
         let write = |out: &mut Vec<u8>, _| write_status(out, id, view, primary, replicas, commit);
         self.frame_for(connection, write, effects);
     }
@@ -331,14 +349,17 @@ impl Edge {
         if what != Waiting::Revoke && !crate::chat::is_room_id(action.subject().room) {
             return Err(ErrorCode::RoomNameInvalid);
         }
-        if self.session.is_full(self.now.mono) {
+        if self.shard.session.is_refused() {
+            return Err(ErrorCode::TooManyEdges);
+        }
+        if self.shard.session.is_full(self.now.mono) {
             return Err(ErrorCode::StorageFull);
         }
-        if !self.session.can_hold(command) {
+        if !self.shard.session.can_hold(command) {
             return Err(ErrorCode::BodyTooLarge);
         }
         let waiter = Waiter { connection, id, what };
-        if !self.session.push(command, waiter, self.now.mono, &self.pool) {
+        if !self.shard.session.push(command, waiter, self.now.mono, &self.shard.pool) {
             return Err(ErrorCode::Overloaded);
         }
         client.in_flight += 1;
@@ -382,7 +403,8 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) -> Result<(), ErrorCode> {
         let client = self.connections.get(&connection).ok_or(ErrorCode::NotConnected)?;
-        let rooms: Vec<usize> = client.subscriptions.iter().map(|one| one.room).collect();
+        let rooms: Vec<(ShardId, usize)> =
+            client.subscriptions.iter().map(|one| (one.shard, one.room)).collect();
         if !rooms.is_empty() && client.user.as_ref().is_some_and(|previous| previous.tenant != user.tenant) {
             return Err(ErrorCode::AlreadyConnected);
         }
@@ -394,10 +416,12 @@ impl Edge {
         self.admission.release(client);
         client.is_guest = false;
         if let Some(previous) = client.user.replace(user).filter(|previous| previous.name != name) {
-            for room in rooms {
-                self.count_user(connection, room, &previous.name, false);
-                self.count_user(connection, room, &name, true);
-                self.confirm_again(connection, room);
+            for (shard, room) in rooms {
+                self.on_shard(shard, |edge| {
+                    edge.count_user(connection, room, &previous.name, false);
+                    edge.count_user(connection, room, &name, true);
+                    edge.confirm_again(connection, room);
+                });
             }
         }
         self.watch_inbox(connection);
@@ -474,12 +498,12 @@ impl Edge {
                 self.stats.ignored += 1;
                 break;
             };
-            self.signals.acknowledged = self.signals.acknowledged.max(outcome.op);
+            self.shard.signals.acknowledged = self.shard.signals.acknowledged.max(outcome.op);
             let command = commands.clone();
             commands.long().expect("this edge encoded one for each waiter");
             self.tell(*waiter, &outcome, command, effects);
         }
-        self.session.recycle(waiters);
+        self.shard.session.recycle(waiters);
     }
 
     /// Answers a waiter with an error, because no outcome will be delivered.
@@ -505,17 +529,17 @@ impl Edge {
         mut command: Reader<'_>,
         effects: &mut EdgeEffects,
     ) {
-        let (Waiter { connection, id, what }, shard) = (waiter, self.config.shard);
+        let (Waiter { connection, id, what }, shard) = (waiter, self.shard.id);
         let mut action = || RoomCommand::decode(&mut command).expect("this edge encoded it").action;
         if outcome.error == Some(ErrorCode::TooManyPresent) {
-            self.presence.refused_at.get_or_insert(self.now.mono);
+            self.shard.presence.refused_at.get_or_insert(self.now.mono);
         }
         if what == Waiting::Nobody {
             return;
         }
         let Some(client) = self.connections.get_mut(&connection) else { return };
         client.in_flight = client.in_flight.saturating_sub(1);
-        client.floor = client.floor.max(outcome.op);
+        client.floors.raise(self.shard.id, outcome.op);
         client.opening_rooms = client.opening_rooms.saturating_sub(u32::from(what.opens_room()));
         // Lines are answered in order, so only the last one in flight can wait for a search.
         let may_search = client.transport != Transport::Line || client.in_flight == 0;
@@ -572,7 +596,7 @@ impl Edge {
         outcome: &Outcome,
         effects: &mut EdgeEffects,
     ) {
-        let shard = self.config.shard;
+        let shard = self.shard.id;
         let write = |out: &mut Vec<u8>, transport| match transport {
             Transport::Line => {
                 text::text(out, "* sent #");

@@ -109,7 +109,7 @@ pub(super) struct Session {
     window: usize,
     /// Maximum requests held in any state. Sent requests return to the queue after an eviction.
     held_max: usize,
-    request_max: usize,
+    pub(super) request_max: usize,
     /// Maximum commands per request, so that their outcomes fit in one reply.
     commands_max: usize,
     /// The presumed primary, and the latest known view.
@@ -370,11 +370,11 @@ impl Session {
         EdgeEffect::Send { to: self.address(self.relay.unwrap_or(self.primary)), frame }
     }
 
-    /// Drops all queued requests. There must be no session.
-    pub(super) fn forget_requests(&mut self) {
+    /// Drops all queued requests, and returns their waiters. There must be no session.
+    pub(super) fn forget_requests(&mut self) -> Vec<Waiter> {
         assert_eq!((self.session, self.sent.len()), (0, 0), "what is sent belongs to a session");
-        self.filling = None;
-        self.waiting.clear();
+        let waiting = self.waiting.drain(..).flat_map(|request| request.waiters);
+        waiting.chain(self.filling.take().into_iter().flat_map(|filling| filling.waiters)).collect()
     }
 
     /// Keeps an answered request's waiter list for reuse, to avoid allocation.
@@ -451,6 +451,32 @@ impl Session {
                 self.begin_search(now);
             }
         }
+    }
+
+    /// Adopts the directory's list of replicas. Members with higher ids are newer than that list.
+    pub(super) fn on_placement(&mut self, placed: &[ReplicaId], now: Instant) {
+        self.replicas.retain(|id| self.members > 0 && Some(id) > placed.last());
+        self.replicas.splice(..0, placed.iter().copied());
+        self.relay = self.relay.filter(|relay| self.replicas.contains(relay));
+        if !self.replicas.contains(&self.primary) {
+            self.primary = self.replicas[0];
+            self.begin_search(now);
+        }
+    }
+
+    /// The newest session that the edge has had.
+    pub(super) fn last(&self) -> u64 {
+        self.session.max(self.lost)
+    }
+
+    /// Prepares a new state for a shard with which the edge has had the session `last`, which may still exist.
+    pub(super) fn resume_after(&mut self, last: u64) {
+        (self.lost, self.primary) = (last, self.replicas[0]);
+    }
+
+    /// Whether a primary with a quorum has answered within this time.
+    pub(super) fn has_answered(&self, now: Instant, within: Duration) -> bool {
+        self.session != 0 && self.has_quorum && now.since(self.heard) < within
     }
 
     /// The next replica in round-robin order.
@@ -531,7 +557,7 @@ impl Session {
 
     /// Whether the primary has answered recently and has a quorum.
     pub(super) fn hears_primary(&self, now: Instant) -> bool {
-        self.session != 0 && self.has_quorum && now.since(self.heard) < self.timeouts.not_ready
+        self.has_answered(now, self.timeouts.not_ready)
     }
 
     /// Handles an eviction: all unanswered requests wait for a new session, in the same order.

@@ -70,6 +70,11 @@ pub(super) struct Signals {
     /// Allocated by the first signal.
     buckets: Buckets,
     seed: Option<u64>,
+}
+
+/// The signals for the rooms of one shard.
+#[derive(Debug, Default)]
+pub(super) struct ShardSignals {
     /// The encoded signals of each batch for the other edges.
     outgoing: Vec<Vec<u8>>,
     next_send: Instant,
@@ -94,16 +99,11 @@ impl Default for Signals {
             rate: Rate::new(SIGNALS_PER_SECOND, 2 * SIGNALS_PER_SECOND),
             buckets: Buckets::default(),
             seed: None,
-            outgoing: Vec::new(),
-            next_send: Instant(0),
-            own: Vec::new(),
-            arrived: Vec::new(),
-            acknowledged: 0,
         }
     }
 }
 
-impl Signals {
+impl ShardSignals {
     pub(super) fn deadline(&self) -> Option<Instant> {
         (!self.outgoing.is_empty()).then_some(self.next_send)
     }
@@ -139,7 +139,7 @@ impl Edge {
         let at = self.subscribed_room(connection, room).ok_or(ErrorCode::NotSubscribed)?;
         let is_open =
             self.connections[&connection].subscriptions.iter().any(|one| one.room == at && one.is_open());
-        match self.managed.inboxes.state(user, room).filter(|_| !user.is_admin) {
+        match self.shard.inboxes.state(user, room).filter(|_| !user.is_admin) {
             _ if !is_open => Err(ErrorCode::NotSubscribed.into()),
             Some(state) if state.role == Role::Reader => Err(ErrorCode::Forbidden.into()),
             Some(state) if state.muted_until > self.now.wall.0 => Err(ErrorCode::Muted.into()),
@@ -170,7 +170,7 @@ impl Edge {
         self.scratch.clear();
         let signal = Signal { tenant: user.tenant, room, user: &user.name, body: body.as_bytes() };
         signal.encode(&mut self.scratch).expect("a Vec is never full");
-        signals.queue(&self.scratch, BATCH_MAX.min(self.config.limits.request as usize));
+        self.shard.signals.queue(&self.scratch, BATCH_MAX.min(self.config.limits.request as usize));
         let write = |out: &mut Vec<u8>, _| {
             out.push(b'{');
             text::id(out, id);
@@ -182,7 +182,7 @@ impl Edge {
 
     /// Handles a batch from a replica. One that the edge no longer follows may still send a copy.
     pub(super) fn on_signals(&mut self, frame: &Frame) {
-        if frame.header.follow_id() == self.feed.nonce {
+        if frame.header.follow_id() == self.shard.feed.nonce {
             self.accept_batch(frame.body());
         } else {
             self.stats.ignored += 1;
@@ -191,11 +191,15 @@ impl Edge {
 
     fn accept_batch(&mut self, batch: &[u8]) {
         let mut reader = Reader::new(batch);
-        let has_space = batch.len() <= BATCH_MAX && self.signals.arrived.len() < ARRIVED_MAX;
+        let has_space = batch.len() <= BATCH_MAX && self.shard.signals.arrived.len() < ARRIVED_MAX;
         match BatchHead::decode(&mut reader) {
             Ok(head) if head.origin == self.config.edge => {}
             Ok(BatchHead { op, .. }) if has_space => {
-                self.signals.arrived.push(Arrived { op, at: self.now.mono, signals: reader.rest().to_vec() });
+                self.shard.signals.arrived.push(Arrived {
+                    op,
+                    at: self.now.mono,
+                    signals: reader.rest().to_vec(),
+                });
             }
             _ => self.stats.ignored += 1,
         }
@@ -203,14 +207,17 @@ impl Edge {
 
     /// Sends the queued signals to the other edges, if the pace allows.
     pub(super) fn send_signals(&mut self, effects: &mut EdgeEffects) {
-        if self.signals.deadline().is_none_or(|at| at > self.now.mono) {
+        if self.shard.signals.deadline().is_none_or(|at| at > self.now.mono) {
             return;
         }
-        self.signals.next_send = self.now.mono.after(PACE);
-        for signals in core::mem::take(&mut self.signals.outgoing) {
+        self.shard.signals.next_send = self.now.mono.after(PACE);
+        for signals in core::mem::take(&mut self.shard.signals.outgoing) {
             let (batch, head) = (
                 &mut self.scratch,
-                BatchHead { origin: self.config.edge, op: self.feed.cursor.max(self.signals.acknowledged) },
+                BatchHead {
+                    origin: self.config.edge,
+                    op: self.shard.feed.cursor.max(self.shard.signals.acknowledged),
+                },
             );
             batch.clear();
             head.encode(batch).expect("a Vec is never full");
@@ -220,34 +227,52 @@ impl Edge {
             }
             let Some(mut draft) = self.pool.draft_of_plenty(batch.len()) else { return };
             draft.extend(batch).expect("measured");
-            let frame = Frame { payload: Some(draft.seal()), ..self.session.frame(Command::Signal) };
-            effects.push(EdgeEffect::Send { to: self.session.address(self.feed.replica), frame });
+            let frame = Frame { payload: Some(draft.seal()), ..self.shard.session.frame(Command::Signal) };
+            effects.push(EdgeEffect::Send { to: self.shard.session.address(self.shard.feed.replica), frame });
         }
+    }
+
+    /// Takes the batches that have come over the external bus. Each has the signals of one shard.
+    pub(super) fn poll_bus(&mut self) {
+        let Some(bus) = self.signals.bus.clone() else { return };
+        bus.set_edge_ready(self.is_ready());
+        for batch in core::iter::from_fn(|| bus.receive_signals()).take(ARRIVED_MAX) {
+            let first = Signal::decode(&mut Reader::new(batch.get(BatchHead::SIZE..).unwrap_or_default()));
+            let shard = first.ok().and_then(|signal| self.route(signal.tenant, signal.room).ok());
+            self.if_open(shard.unwrap_or(self.shard.id), |edge| edge.accept_batch(&batch));
+        }
+    }
+
+    /// Whether the bus wants every event of every shard.
+    pub(super) fn copies_events(&self) -> bool {
+        self.signals.bus.as_ref().is_some_and(|bus| bus.wants_events())
     }
 
     /// Sends and delivers the signals of a turn. Those of one room share one buffer for each encoding.
     pub(super) fn exchange_signals(&mut self, effects: &mut EdgeEffects) {
         self.send_signals(effects);
-        if let Some(bus) = &self.signals.bus {
-            bus.set_edge_ready(self.is_ready());
+        let copies_events = self.copies_events();
+        self.shard.interest.pass_all(copies_events);
+        let (now, cursor) = (self.now.mono, self.shard.feed.cursor);
+        let own = core::mem::take(&mut self.shard.signals.own);
+        if !own.is_empty() && self.shard.signals.arrived.len() <= ARRIVED_MAX {
+            self.shard.signals.arrived.push(Arrived {
+                op: self.shard.signals.acknowledged,
+                at: now,
+                signals: own,
+            });
         }
-        for _ in 0..ARRIVED_MAX {
-            let Some(batch) = self.signals.bus.as_ref().and_then(|bus| bus.receive_signals()) else { break };
-            self.accept_batch(&batch);
-        }
-        let (now, cursor) = (self.now.mono, self.feed.cursor);
-        let own = core::mem::take(&mut self.signals.own);
-        if !own.is_empty() && self.signals.arrived.len() <= ARRIVED_MAX {
-            self.signals.arrived.push(Arrived { op: self.signals.acknowledged, at: now, signals: own });
-        }
-        self.signals.arrived.retain(|batch| now.since(batch.at) < FEED_WAIT);
-        let ready = self.signals.arrived.extract_if(.., |batch| batch.op <= cursor);
+        self.shard.signals.arrived.retain(|batch| now.since(batch.at) < FEED_WAIT);
+        let ready = self.shard.signals.arrived.extract_if(.., |batch| batch.op <= cursor);
         let ready: Vec<Vec<u8>> = ready.map(|batch| batch.signals).collect();
+        if !self.shard.signals.arrived.is_empty() {
+            self.shard.interest.nudge();
+        }
         let mut by_room = BTreeMap::<usize, Vec<Signal<'_>>>::new();
         for signals in &ready {
             let mut reader = Reader::new(signals);
             while let Ok(signal) = Signal::decode(&mut reader) {
-                let at = self.rooms.find(signal.tenant, signal.room).filter(|_| has_portable_body(&signal));
+                let at = self.room_here(signal.tenant, signal.room).filter(|_| has_portable_body(&signal));
                 at.into_iter().for_each(|at| by_room.entry(at).or_default().push(signal));
             }
         }
@@ -301,7 +326,7 @@ impl Edge {
             text::text(out, ",\"room\":");
             text::string(out, message.room);
             text::text(out, ",\"event\":");
-            text::event(out, self.config.shard, &message);
+            text::event(out, self.shard.id, &message);
             out.push(b'}');
             bus.send_event(message.tenant, message.room, out);
         }

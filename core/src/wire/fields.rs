@@ -53,6 +53,8 @@ macro_rules! integers {
     };
 }
 
+const PART_BITS: u32 = 20;
+
 impl FrameHeader {
     integers! {
         /// The op of the sender's durable checkpoint.
@@ -92,6 +94,23 @@ impl FrameHeader {
         /// A reply does not return the id of its request.
         question_id, set_question_id: u128 =
             nonce of RequestStartView | StartView | Query | Answer | Reconfigure | Members | HandOver | Request;
+    }
+
+    /// The version of the filter that a follow request carries, or that a feed frame was made with. Zero for none.
+    pub(crate) fn filter_version(&self) -> u64 {
+        assert_command!(self, Follow | Committed);
+        self.b.get() >> PART_BITS
+    }
+
+    /// Sets [`Self::filter_version`], after any [`Self::set_part`].
+    pub(crate) fn set_filter_version(&mut self, version: u64) {
+        assert_command!(self, Follow | Committed);
+        self.b |= version << PART_BITS;
+    }
+
+    /// [`Self::part`] without the version of the filter, which shares its field.
+    pub(crate) fn part_index(&self) -> u64 {
+        self.part() & ((1 << PART_BITS) - 1)
     }
 
     /// The first half of the digest of the entry that is acknowledged or wanted. Zero in a request for

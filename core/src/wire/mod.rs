@@ -7,6 +7,7 @@ pub mod chat;
 pub mod codec;
 pub mod entry;
 pub mod fields;
+pub(crate) mod filter;
 pub mod flags;
 pub mod frame;
 pub mod page;

@@ -171,7 +171,12 @@ impl super::Edge {
         self.auth.verifier = verifier;
     }
 
-    pub(super) fn authenticate(&self, token: &[u8]) -> Result<User, Refusal> {
+    pub(super) fn authenticate(&mut self, token: &[u8]) -> Result<User, Refusal> {
+        let user = self.identify(token)?;
+        self.check_tenant(user.tenant, user.validity().is_some()).map(|()| user)
+    }
+
+    fn identify(&self, token: &[u8]) -> Result<User, Refusal> {
         let (of_user, of_server) = (token.strip_prefix(DEMO), token.strip_prefix(DEMO_SERVER));
         if let Some(name) = of_user.or(of_server).filter(|_| self.config.demo) {
             let name = core::str::from_utf8(name).map_err(|_| "the user name is not UTF-8");

@@ -66,7 +66,7 @@ fn revoke(edge: &mut Edge, tenant: u32, user: Option<&str>, before: u64) -> Vec<
 }
 
 fn refusal(edge: &Edge, token: &str) -> Option<ErrorCode> {
-    edge.authenticate(token.as_bytes()).err().map(|refusal| refusal.error)
+    edge.identify(token.as_bytes()).err().map(|refusal| refusal.error)
 }
 
 #[test]

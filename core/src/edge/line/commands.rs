@@ -45,7 +45,10 @@ impl Edge {
     ) -> Result<(), Refusal> {
         match command {
             LineCommand::Common(method) => self.serve(connection, 0, method, effects)?,
-            LineCommand::Join { room, leaves } => self.join(connection, room, leaves, effects)?,
+            LineCommand::Join { room, leaves } => {
+                let shard = self.route(self.user(connection)?.tenant, room)?;
+                self.on_shard(shard, |edge| edge.join(connection, room, leaves, effects))?;
+            }
             LineCommand::Name(name) => {
                 if !self.config.demo {
                     return Err(Refusal::because(ErrorCode::Forbidden, "your token decides your name"));
@@ -62,7 +65,11 @@ impl Edge {
             }
             LineCommand::Floor => {
                 self.user(connection)?;
-                let floor = self.connections.get(&connection).map_or(0, |client| client.floor);
+                let floors = &self.connections[&connection].floors;
+                let others = floors.others().iter().filter(|(shard, _)| *shard != self.config.shard);
+                let floor = others.fold(format!("{}", floors.of(self.config.shard)), |text, (shard, op)| {
+                    format!("{text},{}:{op}", shard.0)
+                });
                 let notice =
                     format!("* floor {floor}: `login TOKEN {floor}` on any edge shows nothing older");
                 self.notice(connection, &notice, effects);

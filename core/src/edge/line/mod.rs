@@ -194,13 +194,18 @@ impl Edge {
     /// Whether a client has all its answers and, unless the feed is late, the messages that preceded them.
     fn may_end(&mut self, connection: ConnectionId) -> bool {
         let now = self.now.mono;
-        let Some(client) = self.connections.get_mut(&connection).filter(|client| client.is_answered()) else {
+        let Some(client) = self.connections.get(&connection).filter(|client| client.is_answered()) else {
             return false;
         };
-        let is_fed = self.feed.cursor >= client.floor;
-        let has_echo = client.subscriptions.iter().all(|one| is_fed && one.state == SubscriptionState::Live);
-        let Some(state) = client.line.as_mut() else { return false };
-        let may_end = has_echo || now.since(*state.closing_since.get_or_insert(now)) >= ECHO_WAIT;
+        let is_fed = |shard| self.upstream(shard).is_some_and(|it| it.feed.cursor >= client.floors.of(shard));
+        let late = client
+            .subscriptions
+            .iter()
+            .find(|one| !is_fed(one.shard) || one.state != SubscriptionState::Live);
+        let late = late.map(|one| one.shard);
+        late.into_iter().for_each(|shard| self.on_shard(shard, |edge| edge.shard.interest.nudge()));
+        let Some(state) = self.line_state(connection) else { return false };
+        let may_end = late.is_none() || now.since(*state.closing_since.get_or_insert(now)) >= ECHO_WAIT;
         if !may_end {
             self.wake_after(connection, POLL);
         }

@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 use crate::edge::command::{Method, NewMessage, Reading, RoomMethod, parse_key};
 use crate::edge::page;
 use crate::edge::refusal::Refusal;
+use crate::edge::shards::Floors;
 use crate::errors::ErrorCode;
+use crate::types::ShardId;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::edge) enum LineCommand<'a> {
@@ -24,6 +26,16 @@ pub(in crate::edge) enum LineCommand<'a> {
     Floor,
     Help,
     Exit,
+}
+
+/// Parses what `floor` prints: the first shard's op, and then any others as in `9001,3:17`.
+fn floors(text: &str) -> Option<Floors> {
+    let mut floors = Floors::default();
+    for part in text.trim().split_terminator(',') {
+        let (shard, op) = part.split_once(':').unwrap_or(("1", part));
+        floors.raise(ShardId(shard.parse().ok()?), op.parse().ok()?);
+    }
+    Some(floors)
 }
 
 /// Applies backspace and DEL, which a terminal without line editing passes on, and strips what surrounds the
@@ -78,9 +90,9 @@ pub(in crate::edge) fn parse<'a>(line: &'a [u8], room: Option<&'a str>) -> Resul
         "" => Method::Ping,
         "login" => {
             let (token, floor) = split_word(rest);
-            let floor = if floor.is_empty() { Ok(0) } else { floor.trim().parse() };
-            let floor = floor.map_err(|_| Refusal::malformed("expected a token, and optionally a floor"))?;
-            Method::Connect { token: token.into(), floor, cluster: None }
+            let floors =
+                floors(floor).ok_or(Refusal::malformed("expected a token, and optionally a floor"))?;
+            Method::Connect { token: token.into(), floors, cluster: None }
         }
         "refresh" => Method::Refresh { token: rest.into() },
         "leave" if !rest.is_empty() => Method::InRoom(rest.into(), RoomMethod::Unsubscribe),
@@ -140,11 +152,14 @@ mod tests {
 
     #[test]
     fn h48_login_takes_a_floor() {
-        let login = |floor| {
-            Ok(LineCommand::Common(Method::Connect { token: "demo:ada".into(), floor, cluster: None }))
+        let login = |ops: &[(u32, u64)]| {
+            let mut floors = Floors::default();
+            ops.iter().for_each(|(shard, op)| floors.raise(ShardId(*shard), *op));
+            Ok(LineCommand::Common(Method::Connect { token: "demo:ada".into(), floors, cluster: None }))
         };
-        assert_eq!(parse(b"login demo:ada", None), login(0));
-        assert_eq!(parse(b"login demo:ada 9001\r\n", None), login(9001));
+        assert_eq!(parse(b"login demo:ada", None), login(&[]));
+        assert_eq!(parse(b"login demo:ada 9001\r\n", None), login(&[(1, 9001)]));
+        assert_eq!(parse(b"login demo:ada 9001,3:17", None), login(&[(1, 9001), (3, 17)]));
         for wrong in [&b"login demo:ada x"[..], b"login demo:ada -1", b"login demo:ada 1 2"] {
             assert_eq!(parse(wrong, None).unwrap_err().error, ErrorCode::Malformed);
         }

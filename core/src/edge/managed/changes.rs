@@ -64,7 +64,10 @@ impl Edge {
         let members = members.map_err(|_| ErrorCode::UserNameInvalid)?;
         let (change, key) =
             (Change::Create { kind: RoomKind::Direct, settings: Settings::default(), members }, self.mint());
-        self.submit_entry(to, Waiting::Direct, (user, &room), (key, 0, &body_of(&change)), change)
+        let shard = self.route(user.tenant, &room)?;
+        self.on_shard(shard, |edge| {
+            edge.submit_entry(to, Waiting::Direct, (user, &room), (key, 0, &body_of(&change)), change)
+        })
     }
 
     pub(super) fn revoke(
@@ -122,7 +125,7 @@ impl Edge {
         (room, outcome): (&str, &Outcome),
         effects: &mut EdgeEffects,
     ) {
-        let shard = self.config.shard;
+        let shard = self.shard.id;
         let write = |out: &mut Vec<u8>, _| {
             let (method, numbers): (_, &[_]) = match what {
                 Waiting::Entry(method) => return text::published(out, (id, method), shard, outcome),

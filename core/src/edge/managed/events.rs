@@ -20,10 +20,11 @@ impl Edge {
         op: u64,
         effects: &mut EdgeEffects,
     ) {
-        self.managed.inboxes.apply(&event, op);
+        self.shard.inboxes.apply(&event, op);
         match event {
             ShardEvent::Member { tenant, room, user, state, may_read } => {
-                self.managed.support.has_members = true;
+                self.shard.support.has_members = true;
+                self.follow_new_room((tenant, user), room, op);
                 let error = if state.role == Role::Banned { ErrorCode::Banned } else { ErrorCode::NotMember };
                 let is_theirs = |client: &Connection| {
                     client.user.as_ref().is_some_and(|it| *it.name == *user && !it.is_admin)
@@ -44,7 +45,7 @@ impl Edge {
 
     /// Makes the shard confirm a subscription before it continues, because its connection has another user.
     pub(in crate::edge) fn confirm_again(&mut self, connection: ConnectionId, at: usize) {
-        let has_members = self.managed.support.has_members;
+        let has_members = self.shard.support.has_members;
         let client = self.connections.get_mut(&connection).filter(|_| has_members);
         let Some(subscription) = client.and_then(|client| client.subscription(at)) else { return };
         if subscription.is_open() {
@@ -57,7 +58,7 @@ impl Edge {
     fn repeat_page(&mut self, connection: ConnectionId, at: usize) {
         let client = self.connections.get_mut(&connection);
         client.and_then(|client| client.subscription(at)).into_iter().for_each(|one| one.asked = false);
-        self.reads.forget(|reader, purpose| {
+        self.shard.reads.forget(|reader, purpose| {
             (reader, purpose) == (Some(connection), Purpose::Subscription { room: at })
         });
         self.touch(connection);
@@ -73,7 +74,7 @@ impl Edge {
         error: ErrorCode,
         effects: &mut EdgeEffects,
     ) {
-        let Some(at) = self.rooms.find(tenant, room) else { return };
+        let Some(at) = self.room_here(tenant, room) else { return };
         let subscribers = self.rooms.get(at).into_iter().flat_map(|room| room.subscribers.iter().copied());
         let chosen: Vec<ConnectionId> =
             subscribers.filter(|id| self.connections.get(id).is_some_and(&is_chosen)).collect();

@@ -20,6 +20,7 @@ use crate::io::{EdgeEffects, Transport};
 use crate::types::{ConnectionId, Instant, TenantId};
 use crate::wire::chat::AnswerHead;
 use crate::wire::codec::Reader;
+use crate::wire::filter::FilterKey;
 use crate::wire::rooms::{Asker, Membership, Role, RoomQuery, ShardEvent};
 
 /// The least time between two rounds of pushes, and the pause that each push adds.
@@ -121,7 +122,19 @@ impl Tenant {
 }
 
 impl Inboxes {
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(in crate::edge) fn has_users(&self) -> bool {
+        self.tenants.values().any(|tenant| !tenant.users.is_empty())
+    }
+
+    /// What the feed must pass for them.
+    pub(in crate::edge) fn keys(&self) -> impl Iterator<Item = FilterKey> {
+        self.tenants.iter().flat_map(|(id, tenant)| {
+            let users = tenant.users.keys().map(|user| FilterKey::user(*id, user));
+            users.chain(tenant.rooms.keys().map(|room| FilterKey::room(*id, room)))
+        })
+    }
+
+    pub(in crate::edge) fn deadline(&self) -> Option<Instant> {
         (self.has_changed_rooms || !self.owed.is_empty()).then_some(self.paused_until)
     }
 
@@ -190,15 +203,19 @@ impl Edge {
         let client = self.connections.get(&connection);
         let client =
             client.filter(|client| client.transport != Transport::Http && !client.encoding.is_stream());
-        let Some(user) = client.and_then(|client| client.user.as_ref()).filter(|user| !user.is_admin) else {
-            return;
-        };
-        let inboxes = &mut self.managed.inboxes;
+        if let Some(user) = client.and_then(|client| client.user.clone()).filter(|user| !user.is_admin) {
+            self.each_shard_of(user.tenant, |edge| edge.watch_here(connection, &user));
+        }
+    }
+
+    fn watch_here(&mut self, connection: ConnectionId, user: &User) {
+        self.shard.interest.want(FilterKey::user(user.tenant, &user.name));
+        let inboxes = &mut self.shard.inboxes;
         let inbox =
             inboxes.tenants.entry(user.tenant).or_default().users.entry(user.name.clone()).or_default();
         if inbox.connections.is_empty() {
             inbox.connections.reserve_exact(1);
-            if self.managed.support.has_members {
+            if self.shard.support.has_members {
                 inboxes.to_load.insert((user.tenant, user.name.clone()), 0);
             }
         }
@@ -217,10 +234,15 @@ impl Edge {
 
     /// Call before a connection ends or changes its user.
     pub(in crate::edge) fn unwatch_inbox(&mut self, connection: ConnectionId) {
-        let Some(user) = self.connections.get(&connection).and_then(|client| client.user.as_ref()) else {
-            return;
-        };
-        let inboxes = &mut self.managed.inboxes;
+        let client = self.connections.get(&connection).filter(|client| client.transport != Transport::Http);
+        let Some(user) = client.and_then(|client| client.user.clone()) else { return };
+        for at in 0..self.shards_of(user.tenant).len() {
+            self.if_open(self.shards_of(user.tenant)[at], |edge| edge.unwatch_here(connection, &user));
+        }
+    }
+
+    fn unwatch_here(&mut self, connection: ConnectionId, user: &User) {
+        let inboxes = &mut self.shard.inboxes;
         inboxes.owed.remove(&connection);
         let Some(tenant) = inboxes.tenants.get_mut(&user.tenant) else { return };
         let Some(inbox) = tenant.users.get_mut(&user.name) else { return };
@@ -234,9 +256,18 @@ impl Edge {
         }
     }
 
+    /// Reads a user's memberships again if the feed may have left out a room's events after they joined it at `op`.
+    pub(super) fn follow_new_room(&mut self, (id, user): (TenantId, &str), room: &str, op: u64) {
+        let Inboxes { tenants, to_load, .. } = &mut self.shard.inboxes;
+        let is_watched = tenants.get(&id).is_some_and(|tenant| tenant.state(user, room).is_some());
+        if is_watched && self.shard.interest.want(FilterKey::room(id, room)).is_none_or(|since| since >= op) {
+            to_load.insert((id, user.into()), 0);
+        }
+    }
+
     /// Requests one waiting page of memberships. Returns false if it requested none.
     pub(in crate::edge) fn load_next_inbox(&mut self, effects: &mut EdgeEffects) -> bool {
-        let Some(((tenant, user), from)) = self.managed.inboxes.to_load.pop_first() else { return false };
+        let Some(((tenant, user), from)) = self.shard.inboxes.to_load.pop_first() else { return false };
         let asker = Some(Asker { user: &user, ..Asker::default() });
         let asking = Asking {
             asker,
@@ -245,9 +276,9 @@ impl Edge {
             replica: None,
         };
         let is_asked =
-            self.ask(None, Purpose::Memberships, asking, (self.feed.cursor, false), effects).is_ok();
+            self.ask(None, Purpose::Memberships, asking, (self.shard.feed.cursor, false), effects).is_ok();
         if !is_asked {
-            self.managed.inboxes.to_load.insert((tenant, user), from);
+            self.shard.inboxes.to_load.insert((tenant, user), from);
         }
         is_asked
     }
@@ -260,7 +291,7 @@ impl Edge {
     ) {
         let (Some(Asker { user, .. }), query) = Asker::split(query) else { return };
         let Ok(RoomQuery::Memberships { tenant: id, from }) = RoomQuery::decode(query) else { return };
-        let Inboxes { tenants, to_load, owed, has_changed_rooms, .. } = &mut self.managed.inboxes;
+        let Inboxes { tenants, to_load, owed, has_changed_rooms, .. } = &mut self.shard.inboxes;
         let Some(tenant) = tenants.get_mut(&id) else { return };
         let Some(is_known) = tenant.users.get(user).map(|inbox| inbox.is_known) else { return };
         let Some((head, op, mut reader)) = answer else {
@@ -285,7 +316,7 @@ impl Edge {
         let inbox = tenant.users.get_mut(user).expect("found");
         inbox.is_known = true;
         // What no page has confirmed ended in ops that the feed skipped.
-        let ended = inbox.rooms.iter().filter(|(_, (_, known))| *known < self.feed.jumped_to);
+        let ended = inbox.rooms.iter().filter(|(_, (_, known))| *known < self.shard.feed.jumped_to);
         for room in ended.map(|(room, _)| room.clone()).collect::<Vec<Name>>() {
             if tenant.put(user, &room, None, op) {
                 tenant.owe(user, &room, owed);
@@ -295,7 +326,7 @@ impl Edge {
 
     /// Sends a round of pushes, if one is due. A client that is behind stays owed.
     pub(in crate::edge) fn push_inboxes(&mut self, effects: &mut EdgeEffects) {
-        let (now, inboxes) = (self.now.mono, &mut self.managed.inboxes);
+        let (now, inboxes) = (self.now.mono, &mut self.shard.inboxes);
         if inboxes.deadline().is_none_or(|at| at > now) {
             return;
         }
@@ -313,7 +344,7 @@ impl Edge {
             pushes += self.push_inbox(*connection, rooms, effects);
             !rooms.is_empty()
         });
-        let inboxes = &mut self.managed.inboxes;
+        let inboxes = &mut self.shard.inboxes;
         (inboxes.owed, inboxes.paused_until) = (owed, now.after(PAUSE.max(PAUSE_PER_PUSH * pushes)));
     }
 
@@ -338,7 +369,7 @@ impl Edge {
         for room in
             core::iter::from_fn(|| rooms.pop_first()).take(count).filter(|room| user.may(room, Right::Read))
         {
-            let state = self.managed.inboxes.state(&user, &room).filter(|state| state.role.is_member());
+            let state = self.shard.inboxes.state(&user, &room).filter(|state| state.role.is_member());
             let write = |out: &mut Vec<u8>, _| {
                 text::text(out, "{\"push\":{");
                 text::string(text::member(out, "room"), &room);

@@ -105,7 +105,7 @@ impl Edge {
             if search.reads >= READS_MAX {
                 return unknown;
             }
-            if self.reads.held().filter(|held| held.is_long_search()).count() >= LONG_SEARCHES_MAX {
+            if self.shard.reads.held().filter(|held| held.is_long_search()).count() >= LONG_SEARCHES_MAX {
                 return Err(ErrorCode::Overloaded.into());
             }
             head.thread[0]

@@ -11,7 +11,7 @@ use crate::edge::{Edge, page};
 use crate::errors::ErrorCode;
 use crate::io::EdgeEffects;
 use crate::types::{ConnectionId, ShardId};
-use crate::wire::chat::{AnswerHead, RoomEvent};
+use crate::wire::chat::{AnswerHead, MessageEvent, RoomEvent};
 use crate::wire::codec::{Malformed, Reader};
 use crate::wire::rooms::{Annotation, InboxItem, MemberItem, Membership, RoomInfo, Settings};
 
@@ -24,7 +24,7 @@ impl Edge {
         (head, mut reader): (&AnswerHead, Reader<'_>),
         effects: &mut EdgeEffects,
     ) -> Result<(), Refusal> {
-        let (shard, now, mut reply) = (self.config.shard, self.now.wall.0, Vec::new());
+        let (shard, now, mut reply) = (self.shard.id, self.now.wall.0, Vec::new());
         let (out, reader) = (&mut reply, &mut reader);
         let written = match step {
             Step::Members => members(text::open_reply(out, id, "members"), head, reader, now),
@@ -32,7 +32,11 @@ impl Edge {
             _ => inbox(text::open_reply(out, id, "rooms"), (user, shard), head, reader, now),
         };
         written.map_err(|Malformed| ErrorCode::Internal)?;
-        text::op(out, shard, self.connections.get(&connection).map_or(0, |client| client.floor));
+        text::op(
+            out,
+            shard,
+            self.connections.get(&connection).map_or(0, |client| client.floors.of(self.shard.id)),
+        );
         text::text(out, "}}");
         self.frame_for(connection, |out, _| out.append(&mut reply), effects);
         self.close_if_http(connection, effects);
@@ -93,10 +97,51 @@ fn info(out: &mut Vec<u8>, head: &AnswerHead, reader: &mut Reader<'_>, now: u64)
     Ok(())
 }
 
+/// A room of a user's inbox, with its last message.
+pub(super) struct Listed<'a> {
+    pub(super) item: InboxItem<'a>,
+    last: Option<(MessageEvent<'a>, Annotation<'a>)>,
+}
+
+impl<'a> Listed<'a> {
+    pub(super) fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let item = InboxItem::decode(reader)?;
+        let last = match item.has_last.then(|| RoomEvent::decode(reader)).transpose()? {
+            Some(RoomEvent::Message(message)) => Some((message, Annotation::decode(reader)?)),
+            _ => None,
+        };
+        Ok(Self { item, last })
+    }
+}
+
 /// Rooms that the token does not allow are left out, but still move the cursor.
-fn inbox(
+pub(super) fn write_room(
     out: &mut Vec<u8>,
     (user, shard): (&User, ShardId),
+    Listed { item, last }: &Listed<'_>,
+    now: u64,
+) {
+    if !user.may(item.room, Right::Read) {
+        return;
+    }
+    text::item(out).push(b'{');
+    string(member(out, "room"), item.room);
+    string(member(out, "kind"), item.kind.name());
+    string(member(out, "title"), item.title);
+    big(member(out, "time"), item.time);
+    write_state(out, &item.state, now);
+    match last {
+        Some((message, annotation)) => {
+            page::write_current(member(out, "last"), shard, message, Some(annotation))
+        }
+        None => text::text(member(out, "last"), "null"),
+    }
+    out.push(b'}');
+}
+
+fn inbox(
+    out: &mut Vec<u8>,
+    asker: (&User, ShardId),
     head: &AnswerHead,
     reader: &mut Reader<'_>,
     now: u64,
@@ -104,28 +149,9 @@ fn inbox(
     member(out, "rooms").push(b'[');
     let mut oldest = None;
     for _ in 0..head.count {
-        let item = InboxItem::decode(reader)?;
-        let last = match item.has_last.then(|| RoomEvent::decode(reader)).transpose()? {
-            Some(RoomEvent::Message(message)) => Some((message, Annotation::decode(reader)?)),
-            _ => None,
-        };
-        oldest = Some(item.time);
-        if !user.may(item.room, Right::Read) {
-            continue;
-        }
-        text::item(out).push(b'{');
-        string(member(out, "room"), item.room);
-        string(member(out, "kind"), item.kind.name());
-        string(member(out, "title"), item.title);
-        big(member(out, "time"), item.time);
-        write_state(out, &item.state, now);
-        match last {
-            Some((message, annotation)) => {
-                page::write_current(member(out, "last"), shard, &message, Some(&annotation));
-            }
-            None => text::text(member(out, "last"), "null"),
-        }
-        out.push(b'}');
+        let listed = Listed::decode(reader)?;
+        oldest = Some(listed.item.time);
+        write_room(out, asker, &listed, now);
     }
     out.push(b']');
     number(member(out, "unread"), head.thread[0]);

@@ -9,12 +9,14 @@
 //! | `changes` | commands that go straight to the shard, and their replies |
 //! | `lookups`, `key_search` | commands that read first |
 //! | `listings` | the answers to `members`, `room_info` and `rooms` |
+//! | `gather` | `rooms` over several shards |
 //! | `receipt` | statements that the replicas sign |
 //! | `events`, `inbox` | the feed's events, and `room_changed` pushes |
 //! | `support` | whether the shard runs release 2, and its revocations |
 
 mod changes;
 mod events;
+mod gather;
 mod inbox;
 mod key_search;
 mod listings;
@@ -29,11 +31,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 pub(super) use self::changes::body_of;
-use self::inbox::Inboxes;
+use self::gather::Gathers;
+pub(super) use self::inbox::Inboxes;
 use self::key_search::KeySearch;
 use self::parse::{Managed, TenantMethod};
 use self::receipt::Collection;
-use self::support::Support;
+pub(super) use self::support::Support;
 use super::Edge;
 use super::auth::User;
 use super::command::Reading;
@@ -48,14 +51,13 @@ use crate::wire::rooms::{Context, Quotas, RoomQuery};
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    support: Support,
-    pub(super) inboxes: Inboxes,
+    gathers: Gathers,
     quotas: BTreeMap<TenantId, Quotas>,
 }
 
 impl State {
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.support.deadline().into_iter().chain(self.inboxes.deadline()).min()
+        self.gathers.deadline()
     }
 }
 
@@ -93,14 +95,21 @@ impl Held {
 }
 
 impl Edge {
-    /// Replaces the tenants' quotas. A tenant that is not listed has none.
+    /// Replaces the tenants' quotas. A tenant that is not listed has none. With a directory, the edge also loads the
+    /// revocations of these tenants ahead of their first login.
     pub fn set_quotas(&mut self, quotas: impl IntoIterator<Item = (TenantId, Quotas)>) {
         self.managed.quotas = quotas.into_iter().collect();
+        self.shards.served.extend(self.managed.quotas.keys());
+        self.open_needed_shards();
     }
 
     /// The context of a user's commands. It is empty unless the shard can read one.
     pub(super) fn context(&self, tenant: TenantId, is_admin: bool) -> Context {
-        let quotas = self.managed.quotas.get(&tenant).copied().unwrap_or_default();
+        let mut quotas = self.managed.quotas.get(&tenant).copied().unwrap_or_default();
+        if self.shards.map.as_ref().and_then(|map| map.tenants.get(&tenant)).is_some_and(|it| it.is_dedicated)
+        {
+            quotas.tenant_percent = 0;
+        }
         if self.has_rooms() { Context { is_admin, quotas } } else { Context::default() }
     }
 
@@ -140,16 +149,24 @@ impl Edge {
         method: TenantMethod<'_>,
         effects: &mut EdgeEffects,
     ) -> Result<(), Refusal> {
+        let home = self.home(user.tenant)?;
         match method {
             TenantMethod::DirectOpen(users) => self.open_direct(to, &user, &users),
-            TenantMethod::Revoke(subject) => self.revoke(to, &user, subject.as_deref()),
-            TenantMethod::Rooms { before, limit, read } => {
-                // Later changes are pushed, so the list must include all that the feed has passed.
-                let read = Reading { floor: read.floor.max(self.feed.last_seen()), ..read };
-                self.managed.inboxes.listed(&user);
-                let query = Question::Rooms(RoomQuery::Inbox { tenant: user.tenant, before, limit });
-                self.hold(to, (user, ""), Step::Inbox, (query, read), effects)
+            TenantMethod::Revoke(subject) => {
+                self.on_shard(home, |edge| edge.revoke(to, &user, subject.as_deref()))
             }
+            TenantMethod::Rooms { before, limit, floors, linearizable }
+                if self.shards_of(user.tenant).len() > 1 =>
+            {
+                Ok(self.gather_rooms(to, &user, (before, limit), (&floors, linearizable), effects)?)
+            }
+            TenantMethod::Rooms { before, limit, floors, linearizable } => self.on_shard(home, |edge| {
+                // Later changes are pushed, so the list must include all that the feed has passed.
+                let floor = floors.of(edge.floor_name(home)).max(edge.shard.feed.last_seen());
+                edge.shard.inboxes.listed(&user);
+                let query = Question::Rooms(RoomQuery::Inbox { tenant: user.tenant, before, limit });
+                edge.hold(to, (user, ""), Step::Inbox, (query, Reading { floor, linearizable }), effects)
+            }),
         }
     }
 

@@ -12,6 +12,7 @@ use crate::edge::body::check_portable;
 use crate::edge::command::{Reading, parse_keys};
 use crate::edge::envelope::{Members, Text};
 use crate::edge::refusal::Refusal;
+use crate::edge::shards::Floors;
 use crate::errors::ErrorCode;
 use crate::wire::chat::{Key, USER_NAME_MAX};
 use crate::wire::rooms::{EMOJI_MAX, META_MAX, Role, RoomKind, Settings, TITLE_MAX};
@@ -82,7 +83,8 @@ pub(in crate::edge) enum TenantMethod<'a> {
     Rooms {
         before: u64,
         limit: u32,
-        read: Reading,
+        floors: Floors,
+        linearizable: bool,
     },
     /// A user, or the whole tenant.
     Revoke(Option<Cow<'a, str>>),
@@ -129,7 +131,8 @@ pub(in crate::edge) fn tenant_method<'a>(members: &Members<'a>) -> Result<Option
         "rooms" => TenantMethod::Rooms {
             before: members.number("before")?.unwrap_or(u64::MAX),
             limit: members.count("limit", ROOMS_PAGE.1)?.unwrap_or(ROOMS_PAGE.0),
-            read: Reading::parse(members)?,
+            linearizable: Reading::parse(members)?.linearizable,
+            floors: members.floors()?,
         },
         "revoke" => match (members.text("user")?, members.flag("all")?) {
             (Some(user), None | Some(false)) => TenantMethod::Revoke(Some(known_user(user)?)),

@@ -75,10 +75,11 @@ impl Edge {
             return Ok(());
         }
         let others =
-            core::iter::successors(Some(new.replica), |at| Some(self.session.next_replica(*at))).skip(1);
+            core::iter::successors(Some(new.replica), |at| Some(self.shard.session.next_replica(*at)))
+                .skip(1);
         let has_signed = |replica: &ReplicaId| signatures.iter().any(|it| it.replica == *replica);
-        let next = others.take(self.session.replicas.len()).find(|replica| !has_signed(replica));
-        if next.is_none() || *answers >= 2 * self.session.replicas.len() {
+        let next = others.take(self.shard.session.replicas.len()).find(|replica| !has_signed(replica));
+        if next.is_none() || *answers >= 2 * self.shard.session.replicas.len() {
             return Err(Refusal::because(
                 ErrorCode::Behind,
                 "too few replicas are reachable to sign a receipt",
@@ -94,7 +95,7 @@ impl Edge {
         Collection { epoch, signatures, .. }: &Collection,
         effects: &mut EdgeEffects,
     ) {
-        let (cluster, shard) = (self.config.cluster, self.config.shard);
+        let (cluster, shard) = (self.config.cluster, self.shard.id);
         let hex = |out: &mut Vec<u8>, bytes: &[u8]| {
             out.push(b'"');
             text::hex(out, bytes);

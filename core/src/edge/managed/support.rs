@@ -18,11 +18,11 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Support {
+pub(in crate::edge) struct Support {
     /// `None` until the first answer.
     has_rooms: Option<bool>,
     /// Some room has, or has had, a member.
-    pub(super) has_members: bool,
+    pub(in crate::edge) has_members: bool,
     /// The cursor of the next page to read, and from when.
     wanted: Option<(u32, Instant)>,
     /// The op of the last negative answer, until the feed passes it.
@@ -30,10 +30,24 @@ pub(super) struct Support {
     pause: Duration,
     /// The edge uses only release 1, and never asks.
     is_disabled: bool,
+    /// The directory vouches for release 2.
+    is_assumed: bool,
 }
 
 impl Support {
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(in crate::edge) fn has_rooms(&self) -> bool {
+        self.is_assumed || self.has_rooms == Some(true)
+    }
+
+    pub(in crate::edge) fn assume_rooms(&mut self) {
+        self.is_assumed = true;
+    }
+
+    pub(in crate::edge) fn is_loaded(&self) -> bool {
+        self.has_rooms.is_some()
+    }
+
+    pub(in crate::edge) fn deadline(&self) -> Option<Instant> {
         self.wanted.map(|(_, at)| at)
     }
 }
@@ -42,36 +56,38 @@ impl Edge {
     /// Whether the shard is known to run release 2, with its private rooms, edits and inbox.
     #[must_use]
     pub fn has_rooms(&self) -> bool {
-        self.managed.support.has_rooms == Some(true)
+        self.shard.support.has_rooms()
     }
 
     pub(in crate::edge) fn has_members(&self) -> bool {
-        self.managed.support.has_members
+        self.shard.support.has_members
     }
 
     /// Makes a new edge use only release 1, whichever release the shard runs. The simulator runs edges of an older
     /// binary this way. Such an edge loads no revocations, so it must not accept signed tokens.
     pub fn use_first_release(&mut self) {
-        self.managed.support = Support { has_rooms: Some(false), is_disabled: true, ..Support::default() };
+        self.shard.support = Support { has_rooms: Some(false), is_disabled: true, ..Support::default() };
     }
 
     /// Whether the edge knows the shard's features, and has loaded its revocations once.
     pub(in crate::edge) fn knows_shard(&self) -> bool {
-        self.managed.support.has_rooms.is_some()
+        self.shard.support.is_loaded()
     }
 
     /// Reads revocations and memberships again, because the feed has started or skipped ops.
     pub(in crate::edge) fn reload_managed(&mut self) {
-        if self.managed.support.is_disabled {
+        if self.shard.support.is_disabled {
             return;
         }
-        self.reads.forget(|_, purpose| matches!(purpose, Purpose::Revocations { .. } | Purpose::Memberships));
-        (self.managed.support.wanted, self.managed.support.denied_at) = (Some((0, self.now.mono)), None);
+        self.shard
+            .reads
+            .forget(|_, purpose| matches!(purpose, Purpose::Revocations { .. } | Purpose::Memberships));
+        (self.shard.support.wanted, self.shard.support.denied_at) = (Some((0, self.now.mono)), None);
     }
 
     /// Starts the next read of revocations, if it is due.
     pub(in crate::edge) fn ask_for_revocations(&mut self, effects: &mut EdgeEffects) {
-        let (now, cursor, support) = (self.now.mono, self.feed.cursor, &mut self.managed.support);
+        let (now, cursor, support) = (self.now.mono, self.shard.feed.cursor, &mut self.shard.support);
         if support.denied_at.take_if(|op| *op < cursor).is_some() {
             support.wanted = Some((0, now.after(support.pause)));
             support.pause = (support.pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
@@ -84,7 +100,7 @@ impl Edge {
     }
 
     pub(in crate::edge) fn retry_revocations(&mut self, from: u32) {
-        self.managed.support.wanted = Some((from, self.now.mono.after(PAUSE_MIN)));
+        self.shard.support.wanted = Some((from, self.now.mono.after(PAUSE_MIN)));
     }
 
     pub(in crate::edge) fn on_revocations(
@@ -95,21 +111,22 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         if head.error.is_some() {
-            let support = &mut self.managed.support;
+            let support = &mut self.shard.support;
             (support.has_rooms, support.denied_at) = (support.has_rooms.or(Some(false)), Some(op));
             return;
         }
         while let Ok(event @ ShardEvent::Revoked { .. }) = ShardEvent::decode(&mut reader) {
             self.on_shard_event(event, op, effects);
         }
-        let support = &mut self.managed.support;
+        let support = &mut self.shard.support;
         if head.more {
             support.wanted = Some((head.thread[0] as u32, self.now.mono));
             return;
         }
         (support.has_rooms, support.has_members) = (Some(true), support.has_members || head.thread[1] > 0);
         if support.has_members {
-            self.managed.inboxes.reload();
+            self.shard.inboxes.reload();
         }
+        self.update_interest();
     }
 }

@@ -34,6 +34,11 @@ pub(super) struct Presence {
     counts_above: u32,
     /// Rooms whose subscribers need an update at the end of the turn.
     changed: BTreeSet<usize>,
+}
+
+/// The presence state for one shard.
+#[derive(Debug, Default)]
+pub(super) struct ShardPresence {
     /// Rooms whose next roster page waits for a read slot.
     pub(super) to_load: BTreeSet<usize>,
     /// Tenant, room and user of the changes that could not be queued for the shard yet.
@@ -44,8 +49,7 @@ pub(super) struct Presence {
 
 impl Default for Presence {
     fn default() -> Self {
-        let (changed, to_load, unreported) = Default::default();
-        Self { counts_above: PRESENCE_COUNTS_ABOVE, changed, to_load, unreported, refused_at: None }
+        Self { counts_above: PRESENCE_COUNTS_ABOVE, changed: BTreeSet::new() }
     }
 }
 
@@ -124,7 +128,7 @@ impl Edge {
         };
         if room.presence.load == Load::NotStarted {
             room.presence.load = Load::Running { after: String::new() };
-            self.presence.to_load.insert(at);
+            self.shard.presence.to_load.insert(at);
         }
         if let Some(subscription) = client.subscription(at) {
             subscription.presence.version = room.presence.roster.version;
@@ -138,21 +142,21 @@ impl Edge {
 
     /// Reads every roster again, because the feed has skipped the ops after `from`.
     pub(super) fn reload_rosters(&mut self, from: u64) {
-        self.reads.forget(|_, purpose| matches!(purpose, Purpose::Roster { .. }));
-        for (at, room) in self.rooms.iter_mut() {
+        self.shard.reads.forget(|_, purpose| matches!(purpose, Purpose::Roster { .. }));
+        for (at, room) in self.rooms.iter_mut().filter(|(_, room)| room.shard == self.shard.id) {
             let presence = &mut room.presence;
-            presence.roster.skip(from, self.feed.cursor, self.now.mono);
+            presence.roster.skip(from, self.shard.feed.cursor, self.now.mono);
             if presence.load != Load::NotStarted {
                 (presence.load, presence.roster.announces_new) =
                     (Load::Running { after: String::new() }, true);
-                self.presence.to_load.insert(at);
+                self.shard.presence.to_load.insert(at);
             }
         }
     }
 
     /// Requests the next page of one waiting roster. Returns false if it requested none.
     pub(super) fn load_next_roster(&mut self, effects: &mut EdgeEffects) -> bool {
-        let Some(&at) = self.presence.to_load.first() else { return false };
+        let Some(&at) = self.shard.presence.to_load.first() else { return false };
         let room = self.rooms.get(at).expect("a removed room is not loaded");
         let Load::Running { after } = &room.presence.load else { unreachable!("only a running load waits") };
         let (tenant, room, after) = (room.tenant, &room.name.clone(), &after.clone());
@@ -161,7 +165,7 @@ impl Edge {
             "" => Question::Chat(Query::Presence { tenant, room }),
             after => Question::Presence(PresenceQuery { tenant, room, after, limit: u32::MAX }),
         };
-        let sees = (self.feed.cursor, false);
+        let sees = (self.shard.feed.cursor, false);
         self.ask(
             None,
             Purpose::Roster { room: at },
@@ -170,13 +174,19 @@ impl Edge {
             effects,
         )
         .is_ok()
-            && self.presence.to_load.remove(&at)
+            && self.shard.presence.to_load.remove(&at)
     }
 
     /// The op that an answer to a presence query must include before it can be merged.
     pub(super) fn presence_floor(&self, query: &[u8]) -> u64 {
-        let at = subject(query).and_then(|(tenant, room, ..)| self.rooms.find(tenant, room));
-        at.and_then(|at| self.rooms.get(at)).map_or(0, |room| room.presence.roster.floor)
+        self.presence_room(query)
+            .and_then(|at| self.rooms.get(at))
+            .map_or(0, |room| room.presence.roster.floor)
+    }
+
+    /// The room of a presence query, if it has subscribers.
+    pub(super) fn presence_room(&self, query: &[u8]) -> Option<usize> {
+        subject(query).and_then(|(tenant, room, ..)| self.room_here(tenant, room))
     }
 
     pub(super) fn roster_page(&mut self, at: usize, head: &AnswerHead, op: u64, reader: Reader<'_>) {
@@ -190,7 +200,7 @@ impl Edge {
                 presence.load = Load::Complete;
             } else if let Some(last) = page.names.last() {
                 presence.load = Load::Running { after: String::from(*last) };
-                self.presence.to_load.insert(at);
+                self.shard.presence.to_load.insert(at);
             }
         }
         presence.roster.announces_new |= presence.load == Load::Complete;
@@ -218,7 +228,9 @@ impl Edge {
         if page.more && self.line_state(connection).is_some() {
             self.notice(connection, "* more users are here than fit in one answer", effects);
         }
-        if let Some(at) = self.subscribed_room(connection, room) {
+        if let Some(at) =
+            self.subscribed_room(connection, room).filter(|_| self.presence_room(query).is_some())
+        {
             self.reconcile(connection, at, &page);
         }
         self.close_if_http(connection, effects);

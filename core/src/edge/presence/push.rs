@@ -114,7 +114,9 @@ impl Edge {
         effects: &mut EdgeEffects,
     ) {
         // The ops that the feed has skipped may have ended the user's access.
-        let confirmed = if self.has_rooms() { self.feed.jumped_to } else { 0 };
+        let shard = self.rooms.get(at).and_then(|room| self.upstream(room.shard));
+        let confirmed =
+            shard.filter(|shard| shard.support.has_rooms()).map_or(0, |shard| shard.feed.jumped_to);
         let (Some(client), Some(room)) = (self.connections.get_mut(&connection), self.rooms.get(at)) else {
             return;
         };
@@ -156,7 +158,7 @@ impl Edge {
             subscription.presence.count =
                 (update == Update::Count { counts_only: true }).then_some(roster.count);
             // Raise the floor, so that a later presence read includes these changes.
-            client.floor = client.floor.max(batch.op);
+            client.floors.raise(room.shard, batch.op);
             client.unread_batches += 1;
             self.busy.note(connection, client, self.now.mono);
             client.share(connection, &batch.bytes, effects);

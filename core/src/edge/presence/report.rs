@@ -52,8 +52,10 @@ impl Edge {
         let client = self.connections.get_mut(&connection).filter(|client| enters && client.line.is_some());
         let waiter =
             if client.is_some() { Waiter { connection, id: 0, what: Waiting::Enter } } else { NOBODY };
-        if self.session.is_backlogged() || !self.session.push(&command, waiter, self.now.mono, &self.pool) {
-            self.presence.unreported.insert((room.tenant, room.name.clone(), name.clone()));
+        if self.shard.session.is_backlogged()
+            || !self.shard.session.push(&command, waiter, self.now.mono, &self.shard.pool)
+        {
+            self.shard.presence.unreported.insert((room.tenant, room.name.clone(), name.clone()));
         } else if let Some(client) = client {
             client.in_flight += 1;
             self.busy.note(connection, client, self.now.mono);
@@ -62,24 +64,28 @@ impl Edge {
 
     /// Reports all present users, for example to a new session.
     pub(in crate::edge) fn report_presence(&mut self) {
-        for (_, room) in self.rooms.iter_mut() {
+        for (_, room) in self.rooms.iter_mut().filter(|(_, room)| room.shard == self.shard.id) {
             let names = room.presence.local.keys();
-            self.presence.unreported.extend(names.map(|name| (room.tenant, room.name.clone(), name.clone())));
+            self.shard
+                .presence
+                .unreported
+                .extend(names.map(|name| (room.tenant, room.name.clone(), name.clone())));
         }
         self.report_rest();
     }
 
     /// Retries deferred reports using the current state, so that a user who has left does not stay present.
     pub(in crate::edge) fn report_rest(&mut self) {
-        while let Some((tenant, name, user)) = self.presence.unreported.first() {
-            let room = self.rooms.find(*tenant, name).and_then(|at| self.rooms.get(at));
+        while let Some((tenant, name, user)) = self.shard.presence.unreported.first() {
+            let room = self.room_here(*tenant, name).and_then(|at| self.rooms.get(at));
             let is_here = room.is_some_and(|room| room.presence.local.contains_key(user));
             let command = self.report((*tenant, name, user), is_here);
-            if self.session.is_backlogged() || !self.session.push(&command, NOBODY, self.now.mono, &self.pool)
+            if self.shard.session.is_backlogged()
+                || !self.shard.session.push(&command, NOBODY, self.now.mono, &self.shard.pool)
             {
                 return;
             }
-            self.presence.unreported.pop_first();
+            self.shard.presence.unreported.pop_first();
         }
     }
 }

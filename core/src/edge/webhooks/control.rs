@@ -17,15 +17,15 @@ use crate::edge::session::NOBODY;
 use crate::edge::{Edge, JSON, managed};
 use crate::errors::ErrorCode;
 use crate::io::EdgeEffects;
-use crate::types::{EdgeId, Instant, Now, TenantId};
+use crate::shard::map::SYSTEM;
+use crate::types::{EdgeId, Instant, Now};
 use crate::wire::chat::{Command, Key, MessageEvent, Publish, Query};
+use crate::wire::filter::FilterKey;
 use crate::wire::rooms::{
     Action, Asker, Change, Context, KIND_ROOM, MemberList, RoomCommand, RoomInfo, RoomKind, RoomQuery,
     Settings,
 };
 
-/// No configuration can name this tenant.
-const SYSTEM: TenantId = TenantId(0);
 /// The interval of the election, and the shortest between two writes of the cursor.
 const TICK: Duration = Duration::from_secs(1);
 /// The first interval while the room or this edge's presence is missing. It doubles up to [`TICK`].
@@ -89,7 +89,7 @@ impl Edge {
     /// Stores the cursor if it has moved, and asks who the candidates are.
     pub(super) fn tick_control(&mut self, hook: u32, effects: &mut EdgeEffects) {
         let (now, has_rooms) = (self.now.mono, self.has_rooms());
-        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
+        let Some(Hook { control, backlog, .. }) = self.shard.webhooks.hooks.get_mut(&hook) else { return };
         if control.tick_at > now {
             return;
         }
@@ -107,13 +107,13 @@ impl Edge {
     }
 
     fn read_control(&mut self, hook: u32, reading: Reading, effects: &mut EdgeEffects) {
-        let (tenant, room) = (SYSTEM, &self.webhooks.hooks[&hook].control.room.clone());
+        let (tenant, room) = (SYSTEM, &self.shard.webhooks.hooks[&hook].control.room.clone());
         let question = match reading {
             Reading::Cursor => Question::Rooms(RoomQuery::Info { tenant, room }),
             _ => Question::Chat(Query::Presence { tenant, room }),
         };
         let is_reading = self.read_for_webhook((hook, reading), question, 0, effects);
-        self.webhooks.hooks.get_mut(&hook).expect("indexed").control.is_reading = is_reading;
+        self.shard.webhooks.hooks.get_mut(&hook).expect("indexed").control.is_reading = is_reading;
     }
 
     /// Starts a read that includes `floor` and all that the feed has delivered. Returns false if it cannot.
@@ -124,14 +124,16 @@ impl Edge {
         floor: u64,
         effects: &mut EdgeEffects,
     ) -> bool {
-        let (asking, floor) =
-            (Asking { asker: Some(Asker::TRUSTED), ..question.into() }, floor.max(self.feed.last_seen()));
+        let (asking, floor) = (
+            Asking { asker: Some(Asker::TRUSTED), ..question.into() },
+            floor.max(self.shard.feed.last_seen()),
+        );
         self.ask(None, Purpose::Webhook { hook, reading }, asking, (floor, false), effects).is_ok()
     }
 
     pub(super) fn on_candidates(&mut self, hook: u32, answer: Answer<'_>, effects: &mut EdgeEffects) {
         let now = self.now.mono;
-        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
+        let Some(Hook { control, backlog, .. }) = self.shard.webhooks.hooks.get_mut(&hook) else { return };
         control.is_reading = false;
         // Without an answer, another edge has probably taken over.
         let Some((head, _, mut reader)) = answer else { return self.stop_sending(hook) };
@@ -164,38 +166,47 @@ impl Edge {
     }
 
     pub(super) fn on_cursor(&mut self, hook: u32, answer: Answer<'_>) {
-        let Some(Hook { control, backlog, .. }) = self.webhooks.hooks.get_mut(&hook) else { return };
+        let Some(Hook { config, control, backlog, .. }) = self.shard.webhooks.hooks.get_mut(&hook) else {
+            return;
+        };
         control.is_reading = false;
         let Some((_, commit, mut reader)) = answer.filter(|_| !control.is_retired) else { return };
+        // The first scan covers what the feed has passed, and the feed must have all that follows.
+        if [config.tenant, SYSTEM]
+            .map(|tenant| self.shard.interest.want(FilterKey::tenant(tenant)))
+            .contains(&None)
+        {
+            return control.tick_soon(self.now.mono);
+        }
         let Ok(info) = RoomInfo::decode(&mut reader) else { return };
         let cursor = cursor_in(info.settings.meta.unwrap_or_default().as_bytes()).unwrap_or(control.began);
         (*backlog, control.stored) = (Some(Backlog::new(cursor, commit)), None);
     }
 
     fn forget_webhook(&mut self, hook: u32) {
-        let Control { room, candidate, .. } = &self.webhooks.hooks[&hook].control;
+        let Control { room, candidate, .. } = &self.shard.webhooks.hooks[&hook].control;
         let leave = Command::Leave { tenant: SYSTEM, room, user: candidate }.into();
-        if self.session.push(&leave, NOBODY, self.now.mono, &self.pool) {
-            self.webhooks.hooks.remove(&hook);
+        if self.shard.session.push(&leave, NOBODY, self.now.mono, &self.shard.pool) {
+            self.shard.webhooks.hooks.remove(&hook);
         }
     }
 
     /// Like all writes here, it is repeated until a read or the feed shows its effect.
     fn report_candidate(&mut self, hook: u32, enters: bool) {
-        let Control { room, candidate: user, .. } = &self.webhooks.hooks[&hook].control;
+        let Control { room, candidate: user, .. } = &self.shard.webhooks.hooks[&hook].control;
         let tenant = SYSTEM;
         let command = if enters {
             Command::Enter { tenant, room, user }
         } else {
             Command::Leave { tenant, room, user }
         };
-        if !self.session.is_backlogged() {
-            self.session.push(&command.into(), NOBODY, self.now.mono, &self.pool);
+        if !self.shard.session.is_backlogged() {
+            self.shard.session.push(&command.into(), NOBODY, self.now.mono, &self.shard.pool);
         }
     }
 
     fn store_cursor(&mut self, hook: u32, cursor: u64, creates: bool) {
-        let Control { room, candidate: user, .. } = &self.webhooks.hooks[&hook].control;
+        let Control { room, candidate: user, .. } = &self.shard.webhooks.hooks[&hook].control;
         let meta = format!("{{\"cursor\":\"{cursor}\"}}");
         let settings = Settings { meta: Some(&meta), ..Settings::default() };
         let change = if creates {
@@ -221,8 +232,8 @@ impl Edge {
         };
         let context = Context { is_admin: true, ..Context::default() };
         let command = RoomCommand { context, action: Action::Entry(entry, change) };
-        if !self.session.is_backlogged() && self.session.can_hold(&command) {
-            self.session.push(&command, NOBODY, self.now.mono, &self.pool);
+        if !self.shard.session.is_backlogged() && self.shard.session.can_hold(&command) {
+            self.shard.session.push(&command, NOBODY, self.now.mono, &self.shard.pool);
         }
     }
 }

@@ -98,13 +98,19 @@ pub struct WebhookStatus<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Webhooks {
+    configured: Vec<Webhook>,
+    offered: VecDeque<Delivery>,
+    tickets: u64,
+}
+
+/// The webhooks of the tenants on one shard. Each shard elects its own sender, and has its own cursor.
+#[derive(Debug, Default)]
+pub(super) struct ShardWebhooks {
     /// By a number that is never reused.
     hooks: BTreeMap<u32, Hook>,
     added: u32,
-    offered: VecDeque<Delivery>,
     /// The webhook and room of each delivery that has not ended, by ticket.
     in_flight: BTreeMap<u64, (u32, Arc<str>)>,
-    tickets: u64,
     ended: Vec<(u64, DeliveryOutcome)>,
 }
 
@@ -131,7 +137,16 @@ pub(super) enum Reading {
     Offline,
 }
 
-impl Webhooks {
+impl ShardWebhooks {
+    pub(super) fn has_hooks(&self) -> bool {
+        !self.hooks.is_empty()
+    }
+
+    /// The tenants whose entries this edge sends.
+    pub(super) fn sending_tenants(&self) -> impl Iterator<Item = TenantId> {
+        self.hooks.values().filter(|hook| hook.backlog.is_some()).map(|hook| hook.config.tenant)
+    }
+
     pub(super) fn deadline(&self) -> Option<Instant> {
         let of = |hook: &Hook| {
             hook.backlog.iter().filter_map(Backlog::deadline).fold(hook.control.tick_at, Ord::min)
@@ -153,7 +168,27 @@ impl Edge {
     /// Replaces the webhooks. One that keeps its tenant and name keeps its state. A new one starts at its stored
     /// cursor, or now if it has none.
     pub fn set_webhooks(&mut self, webhooks: &[Webhook]) {
-        let state = &mut self.webhooks;
+        self.webhooks.configured = webhooks.into();
+        self.place_webhooks();
+    }
+
+    /// Gives each shard the webhooks of its tenants.
+    pub(super) fn place_webhooks(&mut self) {
+        for at in 0..self.webhooks.configured.len() {
+            self.each_shard_of(self.webhooks.configured[at].tenant, |_| {});
+        }
+        self.each_shard(|edge| {
+            let here = edge
+                .webhooks
+                .configured
+                .iter()
+                .filter(|it| edge.shards_of(it.tenant).contains(&edge.shard.id));
+            edge.set_shard_webhooks(&here.cloned().collect::<Vec<_>>());
+        });
+    }
+
+    fn set_shard_webhooks(&mut self, webhooks: &[Webhook]) {
+        let state = &mut self.shard.webhooks;
         state.hooks.values_mut().for_each(|hook| hook.control.is_retired = true);
         for config in webhooks {
             let is_same =
@@ -181,19 +216,31 @@ impl Edge {
 
     /// Reports the end of an attempt. It takes effect in the next turn.
     pub fn delivery_ended(&mut self, ticket: u64, outcome: DeliveryOutcome) {
-        self.webhooks.ended.push((ticket, outcome));
+        let shard = self
+            .upstreams()
+            .find(|shard| shard.webhooks.in_flight.contains_key(&ticket))
+            .map(|shard| shard.id);
+        shard
+            .into_iter()
+            .for_each(|id| self.on_shard(id, |edge| edge.shard.webhooks.ended.push((ticket, outcome))));
     }
 
+    /// The state of each webhook, over all shards of its tenant.
     pub fn webhook_status(&self) -> impl Iterator<Item = WebhookStatus<'_>> {
-        self.webhooks.hooks.values().filter(|hook| !hook.control.is_retired).map(|hook| {
-            let oldest = hook.backlog.as_ref().and_then(|backlog| backlog.oldest);
-            WebhookStatus {
-                webhook: &hook.config,
-                is_sender: hook.backlog.is_some(),
-                lag: Duration::from_nanos(oldest.map_or(0, |time| self.now.wall.0.saturating_sub(time))),
-                accepted: hook.accepted,
-                failed: hook.failed,
+        self.webhooks.configured.iter().map(|webhook| {
+            let hooks = self.upstreams().flat_map(|shard| shard.webhooks.hooks.values());
+            let mut status =
+                WebhookStatus { webhook, is_sender: false, lag: Duration::ZERO, accepted: 0, failed: 0 };
+            for hook in hooks.filter(|hook| hook.config == *webhook) {
+                let oldest = hook.backlog.as_ref().and_then(|backlog| backlog.oldest);
+                status.lag = status
+                    .lag
+                    .max(Duration::from_nanos(oldest.map_or(0, |time| self.now.wall.0.saturating_sub(time))));
+                status.is_sender |= hook.backlog.is_some();
+                (status.accepted, status.failed) =
+                    (status.accepted + hook.accepted, status.failed + hook.failed);
             }
+            status
         })
     }
 
@@ -201,7 +248,7 @@ impl Edge {
     pub(super) fn run_webhooks(&mut self, effects: &mut EdgeEffects) {
         self.end_deliveries();
         let mut next = 0;
-        while let Some((&hook, _)) = self.webhooks.hooks.range(next..).next() {
+        while let Some((&hook, _)) = self.shard.webhooks.hooks.range(next..).next() {
             self.tick_control(hook, effects);
             self.work_backlog(hook, effects);
             next = hook + 1;

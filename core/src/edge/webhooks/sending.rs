@@ -32,30 +32,32 @@ const PAUSE: Duration = Duration::from_millis(100);
 impl Edge {
     /// Drops the backlog, if there is one. Attempts in flight end without effect.
     pub(super) fn stop_sending(&mut self, hook: u32) {
-        if self.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.take()).is_some() {
+        if self.shard.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.take()).is_some() {
             self.forget_webhook_reads(hook, &[Reading::ChangedRooms, Reading::Page, Reading::Offline]);
-            self.webhooks.in_flight.retain(|_, (of, _)| *of != hook);
+            self.shard.webhooks.in_flight.retain(|_, (of, _)| *of != hook);
         }
     }
 
     fn forget_webhook_reads(&mut self, hook: u32, readings: &[Reading]) {
-        self.reads.forget(|_, purpose| {
+        self.shard.reads.forget(|_, purpose| {
             readings.iter().any(|&reading| purpose == Purpose::Webhook { hook, reading })
         });
     }
 
     /// Makes the senders search for the entries that the feed has skipped.
     pub(in crate::edge) fn rescan_webhooks(&mut self) {
-        let backlogs = self.webhooks.hooks.values_mut().filter_map(|hook| hook.backlog.as_mut());
-        backlogs.for_each(|backlog| backlog.skipped(self.feed.cursor));
-        self.reads
+        let backlogs = self.shard.webhooks.hooks.values_mut().filter_map(|hook| hook.backlog.as_mut());
+        backlogs.for_each(|backlog| backlog.skipped(self.shard.feed.cursor));
+        self.shard
+            .reads
             .forget(|_, purpose| matches!(purpose, Purpose::Webhook { reading: Reading::ChangedRooms, .. }));
     }
 
     /// Starts the next read of the scan, and the steps of as many rooms as may be active.
     pub(super) fn work_backlog(&mut self, hook: u32, effects: &mut EdgeEffects) {
         let (now, has_members) = (self.now.mono, self.has_members());
-        while let Some(Hook { config, backlog: Some(backlog), .. }) = self.webhooks.hooks.get_mut(&hook) {
+        while let Some(Hook { config, backlog: Some(backlog), .. }) = self.shard.webhooks.hooks.get_mut(&hook)
+        {
             backlog.paused_until.take_if(|until| *until <= now);
             if backlog.paused_until.is_some() {
                 return;
@@ -98,7 +100,7 @@ impl Edge {
                 }
             };
             if !self.read_for_webhook((hook, reading), question, floor, effects) {
-                let backlog = self.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.as_mut());
+                let backlog = self.shard.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.as_mut());
                 let backlog = backlog.expect("a failed read changes nothing");
                 backlog.retry_at(name, now);
                 backlog.paused_until = Some(now.after(PAUSE));
@@ -107,7 +109,8 @@ impl Edge {
     }
 
     pub(super) fn on_changed_rooms(&mut self, hook: u32, answer: Answer<'_>) {
-        let Some(backlog) = self.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.as_mut()) else {
+        let Some(backlog) = self.shard.webhooks.hooks.get_mut(&hook).and_then(|hook| hook.backlog.as_mut())
+        else {
             return;
         };
         let Some(scan) = &mut backlog.scan else { return };
@@ -126,7 +129,8 @@ impl Edge {
     /// Handles a room's page, or its offline members.
     pub(super) fn on_room_answer(&mut self, hook: u32, query: &[u8], answer: Answer<'_>) {
         let (now, query) = (self.now.mono, Asker::split(query).1);
-        let Some(Hook { config, backlog: Some(backlog), .. }) = self.webhooks.hooks.get_mut(&hook) else {
+        let Some(Hook { config, backlog: Some(backlog), .. }) = self.shard.webhooks.hooks.get_mut(&hook)
+        else {
             return;
         };
         let (name, is_page) = match (Query::decode(query), RoomQuery::decode(query)) {
@@ -144,7 +148,7 @@ impl Edge {
                 Ok(RoomEvent::Message(entry)) => Some(entry),
                 _ => None,
             });
-            backlog.add_page(name, entries, (!head.more).then_some(commit), (config, self.config.shard));
+            backlog.add_page(name, entries, (!head.more).then_some(commit), (config, self.shard.id));
         } else {
             let (room, members) =
                 (backlog.room(name), core::iter::from_fn(|| MemberItem::decode(&mut reader).ok()));
@@ -162,7 +166,7 @@ impl Edge {
 
     /// Offers the first entry of a room's queue.
     fn offer(&mut self, hook: u32, name: Arc<str>) {
-        let state = &mut self.webhooks;
+        let state = &mut self.shard.webhooks;
         let Some(Hook { config, backlog: Some(backlog), .. }) = state.hooks.get_mut(&hook) else { return };
         let room = backlog.room(&name);
         let (entry, mut data) = (room.queue.front().expect("the step needs one"), Vec::from(*b"{"));
@@ -182,10 +186,10 @@ impl Edge {
             );
         }
         data.push(b'}');
-        state.tickets += 1;
-        let (cluster, shard, (op, index)) = (self.config.cluster.0, self.config.shard.0, entry.place);
-        state.offered.push_back(Delivery {
-            ticket: state.tickets,
+        self.webhooks.tickets += 1;
+        let (cluster, shard, (op, index)) = (self.config.cluster.0, self.shard.id.0, entry.place);
+        self.webhooks.offered.push_back(Delivery {
+            ticket: self.webhooks.tickets,
             tenant: config.tenant,
             webhook: config.name.clone(),
             id: format!("evt_{cluster:032x}_{shard}_{op}_{index}"),
@@ -193,15 +197,15 @@ impl Edge {
             time: entry.time,
             data,
         });
-        state.in_flight.insert(state.tickets, (hook, name));
+        state.in_flight.insert(self.webhooks.tickets, (hook, name));
     }
 
     pub(super) fn end_deliveries(&mut self) {
         let now = self.now.mono;
-        for (ticket, outcome) in core::mem::take(&mut self.webhooks.ended) {
-            let Some((hook, name)) = self.webhooks.in_flight.remove(&ticket) else { continue };
+        for (ticket, outcome) in core::mem::take(&mut self.shard.webhooks.ended) {
+            let Some((hook, name)) = self.shard.webhooks.in_flight.remove(&ticket) else { continue };
             let Some(Hook { backlog: Some(backlog), accepted, failed, .. }) =
-                self.webhooks.hooks.get_mut(&hook)
+                self.shard.webhooks.hooks.get_mut(&hook)
             else {
                 continue;
             };

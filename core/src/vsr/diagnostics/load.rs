@@ -5,7 +5,7 @@
 use crate::machine::Machine;
 use crate::shard::PIPELINE_MAX;
 use crate::vsr::checkpoint::block_io::{FETCHES_MAX, SERVED_MAX};
-use crate::vsr::edges::feed::{FOLLOWERS, RING};
+use crate::vsr::edges::feed::RING;
 use crate::vsr::edges::reads::{QUERIES_MAX, READS_MAX};
 use crate::vsr::log::repair::{BUDGET, READS};
 use crate::vsr::replica::Replica;
@@ -49,7 +49,7 @@ impl<M: Machine> Replica<M> {
             load("blocks being read for peers", served, SERVED_MAX),
             load("queries that wait for blocks", self.reads.parked(), QUERIES_MAX),
             load("reads that wait", self.reads.waiting(), READS_MAX),
-            load("followers", followers, FOLLOWERS),
+            load("followers", followers, self.followers_max()),
             load("frames that the feed remembers", pieces, RING),
             load("senders whose frames count once", heard, senders),
             load("edges whose requests are passed on", self.edges.relay.holds(), sessions),

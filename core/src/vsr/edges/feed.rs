@@ -2,7 +2,10 @@
 //!
 //! Invariant: the feed is a cursor over the committed log, never fire-and-forget (H51). Frames may be lost.
 //! A follower with a gap resubscribes from there, or is told where the feed now starts.
+//!
+//! A follower with a filter gets no frame for an op without events for it. Its next frame covers that op too.
 
+use alloc::borrow::ToOwned as _;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -12,12 +15,13 @@ use crate::machine::Machine;
 use crate::pool::{Pool, SharedBuffer};
 use crate::types::{Address, EdgeId, Instant};
 use crate::vsr::replica::{Ignored, Replica, Status};
+use crate::wire::filter::{EventKeys, is_bitmap, passes_signals};
 use crate::wire::flags::committed::{PARTIAL, RESET};
 use crate::wire::frame::{Command, Frame};
 
 /// Number of recent frames kept for replay.
 pub(in crate::vsr) const RING: usize = 48;
-/// Maximum number of followers of one replica.
+/// A replica takes as many followers as its shard has sessions, and at least this many.
 pub(in crate::vsr) const FOLLOWERS: usize = 64;
 
 #[derive(Debug)]
@@ -33,6 +37,81 @@ struct Follower {
     edge: EdgeId,
     nonce: u128,
     heard: Instant,
+    /// The version of its filter, or zero, and the bitmap.
+    version: u64,
+    filter: Vec<u8>,
+    /// The last op that it has been sent or that was left out, and the first of those left out since its last frame.
+    through: u64,
+    left_out: Option<u64>,
+}
+
+impl Follower {
+    /// Adopts the filter of a follow request, if that has a newer one.
+    fn take_filter(&mut self, frame: &Frame) {
+        if frame.header.filter_version() > self.version && is_bitmap(frame.body()) {
+            self.version = frame.header.filter_version();
+            frame.body().clone_into(&mut self.filter);
+        }
+    }
+
+    /// A frame for the ops from `first` to that of the piece. `blank` is the replica's empty feed frame.
+    fn frame(&self, blank: &Frame, first: u64, piece: &Piece) -> Frame {
+        let mut frame = Frame { header: blank.header, payload: piece.events.clone() };
+        frame.header.op = piece.op.into();
+        frame.header.set_first_op(first);
+        frame.header.set_part(piece.part);
+        frame.header.set_filter_version(self.version);
+        frame.header.commit = piece.op.into();
+        frame.header.flags = if piece.last { 0 } else { PARTIAL }.into();
+        frame.header.set_follow_id(self.nonce);
+        frame
+    }
+
+    /// Tells it where the feed is, and with that which filter is in use.
+    fn send_position(&mut self, blank: &Frame, effects: &mut Effects) {
+        let first = self.left_out.take().unwrap_or(self.through + 1);
+        let frame = self.frame(blank, first, &Piece { op: self.through, part: 0, last: true, events: None });
+        effects.push(Effect::Send { to: Address::Edge(self.edge), frame });
+    }
+
+    /// Sends what its filter passes of a piece, whose events have these keys.
+    fn send(
+        &mut self,
+        (piece, keys): (&Piece, &[EventKeys]),
+        blank: &Frame,
+        pool: &Pool,
+        effects: &mut Effects,
+    ) {
+        let is_whole = piece.part == 0 && piece.last;
+        // A frame never covers an op that the ring has missed, nor more than one op if it is a part.
+        if self.left_out.is_some() && (piece.op != self.through + 1 || !is_whole) {
+            self.send_position(blank, effects);
+        }
+        self.through = piece.op;
+        let passes = |event: &&EventKeys| self.version == 0 || event.passes(&self.filter);
+        let size: usize = keys.iter().filter(passes).map(|event| event.size).sum();
+        if self.version > 0 && size == 0 && is_whole {
+            self.left_out.get_or_insert(piece.op);
+            return;
+        }
+        let mut frame = self.frame(blank, self.left_out.unwrap_or(piece.op), piece);
+        if self.version > 0 && size == 0 {
+            frame.payload = None;
+        } else if self.version > 0
+            && size < frame.body().len()
+            // While buffers are scarce, it gets all events.
+            && let Some(mut draft) = pool.draft_of_plenty(size)
+        {
+            let mut rest = frame.body();
+            for event in keys {
+                let bytes = rest.split_off(..event.size).expect("the keys are of these events");
+                draft.extend(if passes(&event) { bytes } else { &[] }).expect("measured");
+            }
+            frame.payload = Some(draft.seal());
+        }
+        self.left_out = None;
+        effects.push(Effect::Send { to: Address::Edge(self.edge), frame });
+    }
 }
 
 #[derive(Debug)]
@@ -42,11 +121,18 @@ pub(in crate::vsr) struct Feed {
     /// The erasure count when the ring was last cleared. The ring holds no data that those erasures
     /// removed.
     erasures: u64,
+    /// The keys of the piece that is being sent.
+    keys: Vec<EventKeys>,
 }
 
 impl Feed {
     pub(in crate::vsr) fn new() -> Self {
-        Self { ring: VecDeque::with_capacity(RING), followers: Vec::with_capacity(FOLLOWERS), erasures: 0 }
+        Self {
+            ring: VecDeque::with_capacity(RING),
+            followers: Vec::with_capacity(FOLLOWERS),
+            erasures: 0,
+            keys: Vec::new(),
+        }
     }
 
     /// Numbers of followers and of kept frames.
@@ -54,10 +140,37 @@ impl Feed {
         (self.followers.len(), self.ring.len())
     }
 
-    /// The edges whose lease is current, with their follow ids.
-    pub(super) fn followers(&self, now: Instant, lease: Duration) -> impl Iterator<Item = (EdgeId, u128)> {
+    /// The edges whose lease is current and that need a batch of signals, with their follow ids.
+    pub(super) fn listeners(
+        &self,
+        batch: &[u8],
+        now: Instant,
+        lease: Duration,
+    ) -> impl Iterator<Item = (EdgeId, u128)> {
         let current = self.followers.iter().filter(move |follower| now.since(follower.heard) < lease);
-        current.map(|follower| (follower.edge, follower.nonce))
+        current
+            .filter(|it| it.version == 0 || passes_signals(batch, &it.filter))
+            .map(|it| (it.edge, it.nonce))
+    }
+
+    /// Sends the pieces of the ring from `first_piece` on to the followers from `first_follower` on.
+    fn send(
+        &mut self,
+        (first_piece, first_follower): (usize, usize),
+        blank: &Frame,
+        pool: &Pool,
+        effects: &mut Effects,
+    ) {
+        let followers = &mut self.followers[first_follower..];
+        let has_filter = followers.iter().any(|follower| follower.version > 0);
+        for piece in self.ring.iter().skip(first_piece) {
+            self.keys.clear();
+            self.keys
+                .extend(piece.events.iter().filter(|_| has_filter).flat_map(|events| EventKeys::all(events)));
+            followers
+                .iter_mut()
+                .for_each(|follower| follower.send((piece, &self.keys), blank, pool, effects));
+        }
     }
 
     /// Drops all kept frames.
@@ -125,24 +238,19 @@ impl<M: Machine> Replica<M> {
             self.feed.erasures = erasures;
         }
         let added = self.feed.push(op, &self.scratch.feed, max, &self.pool);
-        let pieces = self.feed.ring.len() - added;
-        for piece in self.feed.ring.iter().skip(pieces) {
-            for follower in &self.feed.followers {
-                effects.push(self.committed_frame(piece, follower));
-            }
-        }
+        let blank = self.frame(Command::Committed);
+        self.feed.send((self.feed.ring.len() - added, 0), &blank, &self.pool, effects);
     }
 
-    fn committed_frame(&self, piece: &Piece, follower: &Follower) -> Effect {
-        let mut frame = self.frame(Command::Committed);
-        frame.header.op = piece.op.into();
-        frame.header.set_first_op(piece.op);
-        frame.header.set_part(piece.part);
-        frame.header.commit = piece.op.into();
-        frame.header.flags = if piece.last { 0 } else { PARTIAL }.into();
-        frame.header.set_follow_id(follower.nonce);
-        frame.payload = piece.events.clone();
-        Effect::Send { to: Address::Edge(follower.edge), frame }
+    /// Reports the ops that an edge's filter has left out, so that the pong that follows does not look like a loss.
+    pub(super) fn send_feed_position(&mut self, edge: EdgeId, effects: &mut Effects) {
+        let blank = self.frame(Command::Committed);
+        let follower = self.feed.followers.iter_mut().find(|it| it.edge == edge && it.left_out.is_some());
+        follower.into_iter().for_each(|follower| follower.send_position(&blank, effects));
+    }
+
+    pub(in crate::vsr) fn followers_max(&self) -> usize {
+        FOLLOWERS.max(self.config.sessions.into())
     }
 
     pub(in crate::vsr) fn on_follow(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
@@ -150,33 +258,39 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::NotNow);
         }
         let (from, nonce, heard) = (frame.header.op.get(), frame.header.follow_id(), self.now.mono);
+        let (blank, commit) = (self.frame(Command::Committed), self.commit_min());
         let known = |follower: &&mut Follower| follower.edge == edge && follower.nonce == nonce;
         if let Some(follower) = self.feed.followers.iter_mut().find(known) {
             // Only a renewal: a follower with a gap would subscribe with a new nonce.
             follower.heard = heard;
+            follower.take_filter(frame);
+            if frame.payload.is_some() || follower.left_out.is_some() {
+                follower.send_position(&blank, effects);
+            }
             return;
         }
-        self.feed.followers.retain(|follower| follower.edge != edge);
-        if self.feed.followers.len() == FOLLOWERS {
+        let lease = self.protocol_timeouts.follow_lease;
+        self.feed.followers.retain(|follower| follower.edge != edge && heard.since(follower.heard) < lease);
+        if self.feed.followers.len() >= self.followers_max() {
             return self.ignore(Ignored::NoRoom);
         }
-        let follower = Follower { edge, nonce, heard };
-        let commit = self.commit_min();
+        let mut follower =
+            Follower { edge, nonce, heard, version: 0, filter: Vec::new(), through: commit, left_out: None };
+        follower.take_filter(frame);
         let oldest = self.feed.ring.iter().find(|piece| piece.part == 0).map_or(u64::MAX, |piece| piece.op);
         if from > 0 && from <= commit && from >= oldest {
-            for piece in self.feed.ring.iter().filter(|piece| piece.op >= from) {
-                effects.push(self.committed_frame(piece, &follower));
-            }
+            self.feed.followers.push(follower);
+            let first =
+                (self.feed.ring.partition_point(|piece| piece.op < from), self.feed.followers.len() - 1);
+            self.feed.send(first, &blank, &self.pool, effects);
+            self.send_feed_position(edge, effects);
         } else {
-            let begins = Piece { op: commit, part: 0, last: true, events: None };
-            let mut effect = self.committed_frame(&begins, &follower);
-            if let Effect::Send { frame, .. } = &mut effect {
-                frame.header.set_first_op(commit + 1);
-                frame.header.flags = RESET.into();
-            }
-            effects.push(effect);
+            let mut frame =
+                follower.frame(&blank, commit + 1, &Piece { op: commit, part: 0, last: true, events: None });
+            frame.header.flags = RESET.into();
+            effects.push(Effect::Send { to: Address::Edge(edge), frame });
+            self.feed.followers.push(follower);
         }
-        self.feed.followers.push(follower);
     }
 }
 

@@ -119,6 +119,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(super) fn send_pong_client(&mut self, edge: EdgeId, to: &Frame, effects: &mut Effects) {
+        self.send_feed_position(edge, effects);
         let mut frame = self.frame(Command::PongClient);
         frame.header.set_answer_to(&to.header);
         frame.header.op = self.journal.head.into();

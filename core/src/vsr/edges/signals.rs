@@ -35,7 +35,7 @@ impl<M: Machine> Replica<M> {
         if origin.is_some() {
             self.broadcast(&copy, effects);
         }
-        let followers = self.feed.followers(now, self.protocol_timeouts.follow_lease);
+        let followers = self.feed.listeners(frame.body(), now, self.protocol_timeouts.follow_lease);
         for (edge, follow_id) in followers.filter(|(edge, _)| Some(*edge) != origin) {
             let mut frame = copy.clone();
             frame.header.set_follow_id(follow_id);

@@ -74,9 +74,9 @@ pub enum ShardEvent<'a> {
 }
 
 const ACTIVITY: u8 = 5;
-const MEMBER: u8 = 6;
-const DELETED: u8 = 7;
-const REVOKED: u8 = 8;
+pub(crate) const MEMBER: u8 = 6;
+pub(crate) const DELETED: u8 = 7;
+pub(crate) const REVOKED: u8 = 8;
 
 impl<'a> ShardEvent<'a> {
     pub fn encode(&self, out: &mut impl Put) -> Result<(), Full> {

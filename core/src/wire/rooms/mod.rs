@@ -2,7 +2,7 @@
 //! capacity. Layouts are in `docs/reference/rooms-format.md`.
 
 mod command;
-mod event;
+pub(super) mod event;
 mod query;
 
 pub use self::command::{
