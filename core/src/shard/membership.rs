@@ -164,6 +164,13 @@ impl Members {
         Ok(next)
     }
 
+    /// For a change that removes a voter, whether every replication quorum contains, without that voter, a
+    /// replication quorum of `next` that is also a majority.
+    pub(crate) fn covers(&self, next: &Self) -> bool {
+        let Quorums { replicas, replication, .. } = next.quorums;
+        self.quorums.replication > replication && replication > replicas / 2
+    }
+
     /// Records the disk that owns this voter's vote.
     pub(crate) fn bind(&mut self, id: ReplicaId, disk: Option<DiskId>) {
         self.list.iter_mut().filter(|member| member.id == id).for_each(|member| member.disk = disk);

@@ -6,7 +6,8 @@
 //!   Earlier proposals are then decided, and a quorum uses the newest membership.
 //! - No entry follows a change in the pipeline. Only the new members count for later entries.
 //! - A departing voter does not count towards the change that removes it, even under a later primary. So
-//!   earlier commits are on a full quorum of the remaining disks.
+//!   earlier commits are on a full quorum of the remaining disks. It does count if every quorum has that
+//!   property anyway, as with 3 of 4 voters. The change would otherwise need all three that stay.
 //! - A promotion names the disk that caught up. Another disk with that id exits when it learns of it (H23).
 //! - Votes and acknowledgements count only between replicas with the same config number. A replica that is
 //!   behind is sent the membership, and adopts it once it is in its superblock.
@@ -164,7 +165,7 @@ impl<M: Machine> Replica<M> {
         if !self.is_changing() {
             return Err(ErrorCode::Overloaded);
         }
-        self.reconfiguration.leaving = change.leaving();
+        self.reconfiguration.leaving = change.leaving().filter(|_| !self.members.covers(&next));
         Ok(())
     }
 
@@ -235,6 +236,7 @@ impl<M: Machine> Replica<M> {
             let leaves = |next: &Members| self.members.voters().find(|id| !next.is_voter(*id));
             let newer = members.filter(|next| next.number > self.members.number);
             self.reconfiguration.leaving = newer.as_ref().and_then(leaves);
+            self.reconfiguration.leaving.take_if(|_| newer.is_some_and(|next| self.members.covers(&next)));
             if self.reconfiguration.leaving.is_some() {
                 self.mark(Mark::ChangeInherited);
             }

@@ -70,6 +70,16 @@ fn h57_a_departing_voter_does_not_count_for_its_removal() {
     assert_eq!(IDS.map(|id| one.reconfiguration.counts(id)), [true, true, false]);
 }
 
+/// Otherwise the shard would stop permanently if one of the three that stay died during the change.
+#[test]
+fn h57_any_three_of_four_voters_commit_the_removal_of_one() {
+    let mut one = one_of(voters(4), 0);
+    execute(&mut one, &[]);
+    (1..4).for_each(|id| acknowledge(&mut one, ReplicaId(id), 1));
+    assert_eq!(ask(&mut one, &Change::Remove { id: ReplicaId(3) }), None);
+    assert!(one.reconfiguration.counts(ReplicaId(3)));
+}
+
 #[test]
 fn h57_a_departing_voter_does_not_count_for_an_inherited_removal() {
     use RequestKind::{Commands, Reconfigure};

@@ -148,12 +148,14 @@ impl Durability {
     }
 
     /// Checks that an op that removes a voter was committed by a quorum of the remaining voters (H57). A
-    /// removal is detected at the following op, the first of the new configuration.
+    /// removal is detected at the following op, the first of the new configuration. That is the old quorum, or
+    /// the new one if it is smaller and a majority.
     fn stays(&mut self, op: u64, holders: Vec<ReplicaId>) -> Result<(), Violation> {
         let before = self.last.replace((op, holders));
         let Some((change, holders)) = before.filter(|(before, _)| before + 1 == op) else { return Ok(()) };
         let members = |op: u64| self.config_of.get(&op).and_then(|config| self.quorums.get(config));
-        let (Some((quorum, old)), Some((_, new))) = (members(change), members(op)) else { return Ok(()) };
+        let (Some((quorum, old)), Some((next, new))) = (members(change), members(op)) else { return Ok(()) };
+        let quorum = if *next > new.len() / 2 { quorum.min(next) } else { quorum };
         let leaves = |id: &ReplicaId| old.contains(id) && !new.contains(id);
         let staying = holders.iter().filter(|id| old.contains(id) && !leaves(id)).count();
         if !old.iter().any(leaves) || staying >= *quorum {
