@@ -322,6 +322,16 @@ fn h23_a_disk_that_was_made_to_join_anew_does_not_vote() {
     assert_eq!(cluster.outside[3].stopped, Some(Fatal::FormattedAnew));
 }
 
+#[test]
+fn h23_a_first_voter_that_is_formatted_to_join_exits_although_the_members_never_changed() {
+    let mut cluster = started(3);
+    cluster.register();
+    cluster.format_to_join(2);
+    cluster.start(2);
+    cluster.pass(LONG);
+    assert_eq!(cluster.outside[2].stopped, Some(Fatal::FormattedAnew));
+}
+
 /// A single-replica shard has grown. Its first replica may rejoin, even if its superblock lacks the new
 /// members. A new file under its id may not: that bootstraps alone and knows no peers.
 #[test]

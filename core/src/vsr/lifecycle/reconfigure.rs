@@ -390,7 +390,7 @@ impl<M: Machine> Replica<M> {
     ) -> bool {
         if number < self.members.number {
             self.tell_members(with, effects);
-        } else if number > self.superblock.wanted().members.number && !tells {
+        } else if !tells && (number > self.superblock.wanted().members.number || self.members.is_unknown()) {
             let ask = self.frame(Command::Members);
             self.send(with, ask, effects);
         }
@@ -404,9 +404,14 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Handles a peer's membership. A frame without a payload is a request, which `compare_members`
-    /// answered.
+    /// answered, unless the membership has never changed. A replica without one has the same config number then.
     pub(in crate::vsr) fn on_members(&mut self, frame: &Frame, effects: &mut Effects) {
         if frame.payload.is_none() {
+            if let (Some(Address::Replica { replica, .. }), 0) = (frame.header.from(), self.members.number)
+                && self.is_primary()
+            {
+                self.tell_members(replica, effects);
+            }
             return;
         }
         let is_from_primary = frame.header.primary().is_some_and(|id| frame.header.sender == u64::from(id.0));
