@@ -303,7 +303,10 @@ fn change_members(now: Now, wanted: &ShardEntry, replica: &mut Replica<Chat>, ef
     let staying = || wanted.staying().map(|placed| placed.id);
     let is_surplus = members.voters().count() > staying().count();
     let surplus = members.voters().filter(|id| is_surplus && is_leaving(id));
-    let surplus = surplus.min_by_key(|id| (replica.is_caught_up(*id), *id == me));
+    let node_of = |id: ReplicaId| wanted.replica(id).map(|placed| placed.node);
+    let has_own_node =
+        |id: ReplicaId| members.voters().all(|other| other == id || node_of(other) != node_of(id));
+    let surplus = surplus.min_by_key(|id| (replica.is_caught_up(*id), has_own_node(*id), *id == me));
     let standby = members.ids().find(|id| !members.is_voter(*id) && is_leaving(id));
     let can_vote =
         |id: &ReplicaId| members.get(*id).is_some() && !members.is_voter(*id) && replica.is_caught_up(*id);

@@ -104,14 +104,18 @@ impl Balancer<'_> {
         let others: Vec<NodeId> =
             shard.staying().filter(|placed| placed.id != old.id).map(|placed| placed.node).collect();
         let is_free = |node: &NodeId| {
-            let mut here = shard.replicas.iter().filter(|placed| placed.node == *node);
             // A replica that is lost takes no memory, so its replacement fits on the same node.
             let fits = *node == old.node || self.has_memory(census, *node, shard.sizes.memory_mib);
-            fits && self.is_steady(*node)
-                && !others.contains(node)
-                && here.all(|placed| self.is_lost(shard, placed))
+            fits && self.is_steady(*node) && !others.contains(node)
         };
-        Some((self.best(census.keys().copied().filter(is_free), &others, census)?, others))
+        let best = |allows_leaving: bool| {
+            let is_spent =
+                |placed: &Placed| self.is_lost(shard, placed) || (allows_leaving && placed.is_leaving);
+            let is_empty = |node: &NodeId| shard.replicas.iter().filter(|it| it.node == *node).all(is_spent);
+            self.best(census.keys().copied().filter(is_free).filter(is_empty), &others, census)
+        };
+        // If a node dies during a move, the node that the move leaves may be the only one for the repair.
+        Some((best(false).or_else(|| best(true))?, others))
     }
 
     /// Why a replica has to be replaced, if it does.

@@ -85,6 +85,16 @@ fn a_lost_replica_is_replaced_on_its_own_node_if_there_is_no_other() {
 }
 
 #[test]
+fn a_move_to_a_node_that_has_died_returns_to_the_node_that_it_leaves() {
+    let (mut directory, mut observed) = cluster(&["", "", "", ""], 1);
+    let shard = ShardId(1);
+    directory.apply(&Change::Move { shard, replica: ReplicaId(2), to: NodeId(3) }).unwrap();
+    *sighting(&mut observed, 3) = Sighting { silent: Duration::from_secs(600), ..Sighting::default() };
+    let step = plan(&directory, &observed).next.unwrap();
+    assert_eq!(step.action, Action::Change(Change::Move { shard, replica: ReplicaId(3), to: NodeId(2) }));
+}
+
+#[test]
 fn a_retiring_node_is_emptied_and_then_removed() {
     let (mut directory, observed) = cluster(&["", "", "", ""], 3);
     ask(&mut directory, &observed, &Request::RetireNode(NodeId(0))).unwrap();
