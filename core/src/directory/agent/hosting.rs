@@ -75,6 +75,13 @@ impl Agent {
                 (_, Some((_, at))) if self.now.since(*at) >= UNRESPONSIVE => {
                     ReplicaReport { failed_for: self.now.since(*at), ..bare(Condition::Failed) }
                 }
+                // The time for which it has been serving again is no reason to replace it.
+                (State::Running { since }, Some((report, _))) if report.condition == Condition::Serving => {
+                    ReplicaReport {
+                        failed_for: failed_for.saturating_sub(self.now.since(since)),
+                        ..report.clone()
+                    }
+                }
                 (_, Some((report, _))) => ReplicaReport { failed_for, ..report.clone() },
             }
         };
