@@ -38,6 +38,8 @@ pub struct Node {
     /// Present once an agent has sent it.
     directory: Option<Arc<Directory>>,
     notices: Vec<Notice>,
+    /// The replica whose code is running.
+    running: Option<FileId>,
 }
 
 #[derive(Debug)]
@@ -98,6 +100,19 @@ impl Node {
     pub fn remove_replica(&mut self, file: FileId) {
         self.replicas.retain(|seat| seat.file != file);
         self.effects.clear();
+        self.running = None;
+    }
+
+    /// After a panic, the replica in which it happened. Once that is removed, the node can continue.
+    #[must_use]
+    pub fn interrupted(&self) -> Option<FileId> {
+        self.running
+    }
+
+    /// Whether the cluster has a directory, as far as this node has been told.
+    #[must_use]
+    pub fn has_directory(&self) -> bool {
+        self.directory.as_ref().is_some_and(|directory| directory.exists())
     }
 
     /// Carries out an order of this process's [agent](crate::directory::agent). A turn must follow.
@@ -106,7 +121,10 @@ impl Node {
             self.directory = Some(directory.clone());
         }
         for at in 0..self.replicas.len() {
-            let Seat { steward, replica, stopped: false, .. } = &mut self.replicas[at] else { continue };
+            let Seat { file, steward, replica, stopped: false, .. } = &mut self.replicas[at] else {
+                continue;
+            };
+            self.running = Some(*file);
             steward.obey(order, io.now(), replica, &mut self.effects);
             self.carry_out(at, io);
         }
@@ -153,6 +171,7 @@ impl Node {
                 NodeEvent::Replica(file, event) => {
                     if let Some(at) = self.replicas.iter().position(|seat| seat.file == file && !seat.stopped)
                     {
+                        self.running = Some(file);
                         self.replicas[at].on_event(now, event, &mut self.effects);
                         self.carry_out(at, io);
                     }
@@ -193,6 +212,7 @@ impl Node {
     ) -> Result<(), ErrorCode> {
         let at = self.replicas.iter().position(|seat| seat.file == file && !seat.stopped);
         let at = at.ok_or(ErrorCode::NoLeader)?;
+        self.running = Some(file);
         let result = self.replicas[at].replica.hand_over(io.now(), target, &mut self.effects);
         self.carry_out(at, io);
         result
@@ -226,6 +246,7 @@ impl Node {
         if seat.stopped {
             return;
         }
+        self.running = Some(seat.file);
         if seat.replica.deadline().is_some_and(|(deadline, _)| deadline <= now.mono) {
             seat.on_event(now, Event::Elapsed, &mut self.effects);
         }
@@ -247,7 +268,9 @@ impl Node {
         if seat.stopped {
             return;
         }
+        self.running = Some(seat.file);
         seat.work(&mut self.effects);
+        self.running = None;
         if !self.effects.is_empty() {
             self.carry_out(at, io);
             io.turn_ended();
@@ -285,6 +308,7 @@ impl Node {
     }
 
     fn carry_out(&mut self, at: usize, io: &mut impl Io) {
+        self.running = None;
         let seat = &mut self.replicas[at];
         let from = seat.replica.address();
         let incarnation = seat.replica.incarnation();

@@ -12,7 +12,7 @@ use tigerchat_core::wire::frame::{FRAME_HEADER, FrameHeader};
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::decode::{Decoded, history, lines, websocket};
-use super::frame_decoder::{Guard, Next, Receiver, next};
+use super::frame_decoder::{Guard, Hosts, Next, Receiver, next};
 use super::manifest::About;
 use super::parse::{At, MASTER_KEY_WORD, SIGNING_KEY_WORD, parse_cluster, parse_secret};
 use super::tokens_file::parse_tokens;
@@ -172,10 +172,10 @@ fn decode_all(stream: &[u8], piece: usize, mut guard: Guard<Verdict>) -> (Vec<Ve
     for piece in stream.chunks(piece) {
         waiting.extend(piece);
         loop {
-            let len = match next(waiting.make_contiguous(), &mut guard, &receivers) {
+            let len = match next(waiting.make_contiguous(), &mut guard, &receivers, &mut Hosts::default()) {
                 Ok(Next::Partial) => break,
                 Ok(Next::Starved) => panic!("the buffer of the last frame was returned"),
-                Ok(Next::Batch(len)) => len,
+                Ok(Next::Batch(len) | Next::Skipped(len)) => len,
                 Ok(Next::Frame { from, to, frame }) => {
                     assert_eq!((Some(from), to), (frame.header.from(), ME));
                     frames.push([frame.header.as_bytes(), frame.body()].concat());

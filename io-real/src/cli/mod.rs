@@ -25,6 +25,7 @@ pub use self::node::{Init, Log, Serve};
 pub use self::token::{Signed, Token};
 use crate::cli::parse::{At, Chain, Period};
 use crate::commands::admin::retention::{Age, Count};
+use crate::config::settings::EDGES_MAX;
 use crate::crypto::signing::PublicKey;
 use crate::disk::Mode;
 use crate::gateway::http::origin::Pattern;
@@ -147,6 +148,9 @@ pub struct Dev {
     /// The port for the line protocol; 0 picks a free one.
     #[arg(long, default_value_t = 7879)]
     pub line_port: u16,
+    /// Create a directory and this many shards. A folder keeps those that it has [default: one shard, no directory].
+    #[arg(long, value_name = "NUMBER", value_parser = node::shard_count())]
+    pub shards: Option<u32>,
     /// The IO mode of the data files.
     #[arg(long, value_enum, default_value_t = Mode::Auto)]
     pub io: Mode,
@@ -241,6 +245,9 @@ pub struct FormatLimits {
     /// [default: 65536; 8192 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub present: Option<u32>,
+    /// Maximum number of edges and operator commands that use the shard at once, up to 1024 [default: 64].
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=i64::from(EDGES_MAX)))]
+    pub edges: Option<u16>,
     /// The capacity of the log in entries, an even number. At most half are replayed after a restart. Each takes
     /// --entry-size of disk space at once [default: 8192; 256 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
@@ -268,7 +275,8 @@ fn sectors_of_kib(text: &str) -> Result<u32, InvalidKib> {
 }
 
 impl FormatLimits {
-    pub fn apply(&self, ShardConfig { limits, layout, .. }: &mut ShardConfig) {
+    pub fn apply(&self, ShardConfig { limits, layout, sessions, .. }: &mut ShardConfig) {
+        *sessions = self.edges.unwrap_or(*sessions);
         let rule = |rule| if rule == FOREVER { 0 } else { rule };
         limits.room_messages = rule(self.retain_messages.0);
         limits.room_age_s = rule(self.retain_age.0);
@@ -714,6 +722,9 @@ pub struct Bench {
     /// Start a development cluster in a temporary folder, and measure that.
     #[arg(long)]
     pub dev: bool,
+    /// The number of shards of that cluster, up to 16. Give --rooms too, because a room is on one shard.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "edge", value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub shards: Option<u32>,
     /// Address of a running edge.
     #[arg(long, conflicts_with = "dev", required_unless_present = "dev")]
     pub edge: Option<Endpoint>,

@@ -8,7 +8,7 @@ use tigerchat_core::types::ClusterId;
 
 use super::parse::parse_cluster;
 use crate::config::nodes::is_reachable;
-use crate::config::settings::{Kind, is_node_name};
+use crate::config::settings::{Kind, SHARDS_MAX, is_node_name};
 use crate::config::{ADMIN_PORT, PEERS_PORT};
 use crate::net::endpoint::Endpoint;
 use crate::server::data_file::Size;
@@ -35,8 +35,14 @@ pub struct Init {
     /// The cluster id of data files that exist already [default: a new id].
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     pub cluster: Option<ClusterId>,
+    /// Create a directory and this many shards, which the cluster spreads over its nodes [default: one shard, no directory].
+    #[arg(long, value_name = "NUMBER", value_parser = shard_count())]
+    pub shards: Option<u32>,
+    /// The zone of a --node, such as a rack or data center. A shard's replicas are kept in different zones. Repeatable.
+    #[arg(long = "zone", value_name = "NODE=ZONE", value_parser = zone)]
+    pub zones: Vec<(String, String)>,
     /// Add nodes to the cluster in DIR, which must have the operator's folder.
-    #[arg(long, conflicts_with_all = ["size", "timeouts", "cluster"])]
+    #[arg(long, conflicts_with_all = ["size", "timeouts", "cluster", "shards"])]
     pub add: bool,
 }
 
@@ -56,6 +62,17 @@ pub enum InvalidArgument {
     Host,
     #[error("expected SECTION.NAME=VALUE, such as edge.max_connections=50000")]
     Assignment,
+    #[error("expected NODE=ZONE, each of {}", Kind::NodeName)]
+    Zone,
+}
+
+pub fn shard_count() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=i64::from(SHARDS_MAX))
+}
+
+fn zone(text: &str) -> Result<(String, String), InvalidArgument> {
+    let parts = text.split_once('=').filter(|(node, zone)| is_node_name(node) && is_node_name(zone));
+    parts.map(|(node, zone)| (node.into(), zone.into())).ok_or(InvalidArgument::Zone)
 }
 
 impl FromStr for NamedHost {

@@ -3,13 +3,13 @@
 //! Invariant: the cache is replaced atomically, so it is always a prefix of the directory's log.
 
 use std::io::{self, ErrorKind, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tigerchat_core::chat::Limits;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeEntry, NodeState, Sizes};
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 use tigerchat_core::store::superblock::ShardConfig;
-use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
+use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
 use super::nodes::Node;
@@ -53,7 +53,7 @@ impl Config {
         if shard == FIRST_SHARD && self.node.replica == Some(replica) {
             return self.data_file(replica);
         }
-        self.state_folder().join(format!("shard-{}-replica-{}.tigerchat", shard.0, replica.0))
+        self.state_folder().join(replica_file_name(shard, replica))
     }
 
     /// The sizes of a new shard.
@@ -68,30 +68,58 @@ impl Config {
 
     /// The cached log. It is empty if there is none, or none that can be used: the other nodes supply it again.
     pub fn read_directory(&self) -> DirectoryLog {
-        let path = self.state_folder().join(FILE);
-        let log = match std::fs::read(&path) {
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-                return DirectoryLog::default();
-            }
-            Err(error) => Err(error.to_string()),
-            Ok(bytes) => decode(&bytes, self.cluster).map_err(String::from),
-        };
-        log.unwrap_or_else(|cause| {
-            tracing::warn!(file = %path.display(), "ignoring the cached directory: {cause}");
-            DirectoryLog::default()
-        })
+        read_cache(&self.state_folder(), self.cluster)
     }
 
     /// Replaces the cached log by what [`DirectoryLog::bytes`] returned.
     pub fn write_directory(&self, log: &[u8]) -> io::Result<()> {
-        let folder = self.state_folder();
-        disk::create_private_folder(&folder)?;
-        let (mut file, path) = (tempfile::NamedTempFile::new_in(&folder)?, folder.join(FILE));
-        file.write_all(&encode(log, self.cluster))?;
-        file.as_file().sync_all()?;
-        file.persist(&path)?;
-        disk::flush_folder_of(&path)
+        write_cache(&self.state_folder(), self.cluster, log)
     }
+
+    /// The nodes and tenants that a directory starts with.
+    pub fn founding(&self) -> (Vec<NodeEntry>, Vec<(TenantId, String)>) {
+        let tenants = self.tenants.iter().map(|tenant| (tenant.id, tenant.name.clone()));
+        (self.nodes.iter().filter_map(Node::entry).collect(), tenants.collect())
+    }
+
+    /// The memory that this node's replicas may take together.
+    pub fn memory_mib(&self) -> u64 {
+        self.values.optional("storage.memory_mib").unwrap_or_else(capacity::default_budget_mib)
+    }
+
+    /// The number of event loops for replicas, the main loop included.
+    pub fn loops(&self) -> usize {
+        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+        self.values.optional("node.loops").unwrap_or_else(cores)
+    }
+}
+
+pub fn replica_file_name(shard: ShardId, replica: ReplicaId) -> String {
+    format!("shard-{}-replica-{}.tigerchat", shard.0, replica.0)
+}
+
+pub fn read_cache(folder: &Path, cluster: ClusterId) -> DirectoryLog {
+    let path = folder.join(FILE);
+    let log = match std::fs::read(&path) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return DirectoryLog::default();
+        }
+        Err(error) => Err(error.to_string()),
+        Ok(bytes) => decode(&bytes, cluster).map_err(String::from),
+    };
+    log.unwrap_or_else(|cause| {
+        tracing::warn!(file = %path.display(), "ignoring the cached directory: {cause}");
+        DirectoryLog::default()
+    })
+}
+
+pub fn write_cache(folder: &Path, cluster: ClusterId, log: &[u8]) -> io::Result<()> {
+    disk::create_private_folder(folder)?;
+    let (mut file, path) = (tempfile::NamedTempFile::new_in(folder)?, folder.join(FILE));
+    file.write_all(&encode(log, cluster))?;
+    file.as_file().sync_all()?;
+    file.persist(&path)?;
+    disk::flush_folder_of(&path)
 }
 
 /// The directory's group has one room and one author, and every replica is its own only client.

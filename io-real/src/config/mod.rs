@@ -158,6 +158,7 @@ impl Config {
             rooms: values.optional("shard.rooms"),
             keys: values.optional("shard.keys"),
             present: values.optional("shard.present"),
+            edges: values.optional("shard.edges"),
             log_entries: values.optional("shard.log_entries"),
             file_max: values.optional("shard.file_max_gib"),
             entry_size: sectors("shard.entry_kib"),

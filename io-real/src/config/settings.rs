@@ -51,6 +51,11 @@ pub enum Kind {
     PathPrefix,
 }
 
+/// The most shards that a cluster starts with.
+pub const SHARDS_MAX: u32 = 256;
+/// The most edges of one shard.
+pub const EDGES_MAX: u16 = 1024;
+
 const BOOLEAN: Kind = Kind::Choice(&["true", "false"]);
 const UNITS_KIB: Kind = Kind::Choice(&["64", "128", "256", "512"]);
 const TABLE_MAX: u32 = 1 << 24;
@@ -67,9 +72,10 @@ const fn setting(key: &'static str, kind: Kind, default: Unset, help: &'static s
 #[rustfmt::skip]
 const GENERAL: &[Setting] = &[
     setting("cluster.id", Kind::ClusterId, Required, "The same on every node."),
-    setting("cluster.shards", Kind::Integer(1, 256), Derived("one shard and no directory"), "The number of [shards](../operating/shards.md) that a new cluster creates at its first start. Later, use `tigerctl shard add`."),
+    setting("cluster.shards", Kind::Integer(1, SHARDS_MAX), Derived("one shard and no directory"), "The number of [shards](../operating/shards.md) that a new cluster creates at its first start. Later, use `tigerctl shard add`."),
     setting("node.name", Kind::NodeName, Required, "Which entry of `[nodes]` this node is."),
     setting("node.key_file", Kind::Path, Value("node.key"), "The node's private key, as `tigerchat key make-signing` writes it."),
+    setting("node.loops", Kind::Integer(1, 256), Derived("the number of cores"), "Event loops that share the node's replicas. The first also runs the links and the edge."),
     setting("listen.peers", Kind::Endpoint, Derived("the node's `address`"), "Where the node accepts peer links and operator commands. Set it if peers reach the node through NAT or a proxy."),
     setting("listen.clients", Kind::Endpoint, Derived("the node's host, port 7878"), "Where the edge accepts WebSocket and HTTP clients."),
     setting("listen.admin", Kind::Endpoint, Derived("the node's host, port 7880"), "Where `/livez`, `/readyz` and `/metrics` are served."),
@@ -81,6 +87,7 @@ const GENERAL: &[Setting] = &[
     setting("storage.encrypt", BOOLEAN, Value("true"), "Whether a new data file is encrypted."),
     setting("storage.io", Kind::Choice(&["auto", "direct", "buffered"]), Value("auto"), "Whether the data file bypasses the page cache. `auto` does where the file system allows it."),
     setting("storage.hold_release", BOOLEAN, Value("false"), "Keep the shard at its current release during a rolling upgrade."),
+    setting("storage.memory_mib", Kind::Integer(1, 1 << 30), Derived("80 % of the machine's or container's memory"), "The memory that the node's replicas may need together. The directory places no more on it."),
     setting("storage.backup_folder", Kind::Path, Derived("`backups` in the data file's folder"), "Where `tigerctl backup` writes."),
     setting("audit.folder", Kind::Path, Derived("`audit` in the data file's folder"), "The folder of the [audit log](../operating/audit.md). On an edge-only node the default is `data/audit`."),
     setting("audit.file_kib", Kind::Integer(1, 1 << 22), Value("65536"), "The size at which the log continues in a new file."),
@@ -92,6 +99,7 @@ const GENERAL: &[Setting] = &[
     setting("shard.threads", Kind::Integer(0, TABLE_MAX), BY_SIZE, "Maximum number of threads with replies."),
     setting("shard.keys", Kind::Integer(1, TABLE_MAX), BY_SIZE, "How many idempotency keys are remembered."),
     setting("shard.present", Kind::Integer(1, TABLE_MAX), BY_SIZE, "Maximum number of present users, counted per room and edge."),
+    setting("shard.edges", Kind::Integer(1, EDGES_MAX as u32), Value("64"), "Maximum number of edges and operator commands that use the shard at once."),
     setting("shard.log_entries", Kind::Integer(16, 1 << 20), BY_SIZE, "Slots of the write-ahead log, an even number."),
     setting("shard.entry_kib", UNITS_KIB, BY_SIZE, "The largest log entry."),
     setting("shard.block_kib", UNITS_KIB, BY_SIZE, "The size of a storage block, at most `entry_kib`."),

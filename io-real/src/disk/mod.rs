@@ -1,11 +1,12 @@
-//! A data file and the threads that work on it.
+//! A data file and the tasks that work on it, on [`threads`] that all files share.
 //!
 //! Invariant: a durable write completes after a flush that began after it was written. All durable writes that are waiting
 //! when a flush begins share it (group commit).
 //!
-//! Durable writes and flushes run on the commit thread in order of arrival. Reads and other writes run on [`workers`], so a
-//! commit waits neither for a checkpoint's blocks nor for a reader's. A `Sync` covers every write submitted before it. Only
-//! the commit thread flushes, because the kernel reports a write-back error to just one of two concurrent flushes.
+//! Durable writes and flushes run in the file's one commit task, in order of arrival. Reads and other writes run on
+//! [`workers`], so a commit waits neither for a checkpoint's blocks nor for a reader's. A `Sync` covers every write submitted
+//! before it. Only the commit task flushes, because the kernel reports a write-back error to just one of two concurrent
+//! flushes. Different files flush in parallel.
 //!
 //! The grid grows by whole steps, before the write that needs them. A full disk refuses that write or a later one.
 
@@ -17,16 +18,14 @@ pub mod platform;
 mod reader;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod workers;
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use mio::Waker;
 use tigerchat_core::io::{DiskError, DiskOp, Token};
@@ -40,30 +39,47 @@ pub use self::data_file::{
 use self::fault_log::FaultLog;
 pub use self::files::{NewFile, create_private_folder, flush_folder_of, private_file, private_folder};
 pub use self::reader::{DirectReader, open_read_only};
+use self::threads::Task;
 use self::workers::{Span, Workers};
 
-/// Batches that wait for the commit thread.
-const BATCHES_MAX: usize = 1024;
-
-/// A data file that this process holds.
+/// A data file that this process holds. Dropping it waits until the file is closed.
 #[derive(Debug)]
 pub struct Disk {
     batch: Vec<DiskOp>,
-    /// Batches that found the thread's queue full.
-    waiting: VecDeque<Vec<DiskOp>>,
-    to_thread: Option<SyncSender<Vec<DiskOp>>>,
-    completions: Completions,
-    thread: Option<JoinHandle<()>>,
+    commits: Arc<Commits>,
+    is_closing: bool,
 }
 
-/// The disk's threads cannot continue, and the replica must stop.
+/// The commit task.
+#[derive(Debug)]
+struct Commits {
+    queue: Mutex<Queue>,
+    closed: Condvar,
+    /// Locked by the running task only. `None` once the file is closed.
+    open: Mutex<Option<(Growing, Workers)>>,
+    done: Completions,
+    span: tracing::Span,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// As many as the replica has in flight, which its pool limits.
+    ops: Vec<DiskOp>,
+    /// The task is queued or running.
+    is_started: bool,
+    is_closing: bool,
+    is_closed: bool,
+    has_failed: bool,
+}
+
+/// The file's tasks cannot continue, and the replica must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Failed;
 
 /// A file and its length.
 #[derive(Debug)]
 struct Growing {
-    file: File,
+    file: Arc<File>,
     grid: GridShape,
     len: u64,
     log: Arc<FaultLog>,
@@ -111,47 +127,27 @@ fn refusal(error: &io::Error) -> DiskError {
     }
 }
 
-/// Starts a thread that logs in the caller's span, and calls `on_failure` if `work` fails or panics.
-fn spawn(
-    name: String,
-    work: impl FnOnce() -> Result<(), Failed> + Send + 'static,
-    on_failure: impl FnOnce() + Send + 'static,
-) -> JoinHandle<()> {
-    let span = tracing::Span::current();
-    let run = move || {
-        let outcome = catch_unwind(AssertUnwindSafe(|| span.in_scope(work)));
-        if outcome.is_err() {
-            tracing::error!(parent: &span, "a disk thread panicked; the replica stops");
-        }
-        if !matches!(outcome, Ok(Ok(()))) {
-            on_failure();
-        }
-    };
-    std::thread::Builder::new().name(name).spawn(run).expect("a thread can be started")
+/// Runs `work` so that it logs in `span`. A panic counts as a failure.
+fn guarded(span: &tracing::Span, work: impl FnOnce() -> Result<(), Failed>) -> Result<(), Failed> {
+    catch_unwind(AssertUnwindSafe(|| span.in_scope(work))).unwrap_or_else(|_| {
+        tracing::error!(parent: span, "a disk thread panicked; the replica stops");
+        Err(Failed)
+    })
 }
 
 impl Disk {
-    /// Starts the threads. They wake the loop through `waker`, and log in the current `tracing` span.
+    /// Its tasks wake the loop through `waker`, and log in the current `tracing` span.
     pub fn start(file: File, grid: GridShape, waker: Arc<Waker>) -> Self {
-        let (to_thread, from_loop) = sync_channel(BATCHES_MAX);
-        let (completions, log) = (Completions::new(waker), Arc::<FaultLog>::default());
+        let (done, log, file) = (Completions::new(waker), Arc::<FaultLog>::default(), Arc::new(file));
         // If the length is unknown, the whole file is allocated again, which changes nothing.
         let len = file.metadata().map_or(0, |data| data.len());
-        let shared = file.try_clone().expect("a file can be held twice");
-        let workers = Workers::start(shared, completions.clone(), Arc::clone(&log), workers::THREADS);
-        let mut file = Growing { file, grid, len, log };
-        let (done, failed) = (completions.clone(), completions.clone());
-        let thread = spawn(
-            "disk".into(),
-            move || commit(&mut file, &from_loop, &done, &workers),
-            move || failed.fail(),
-        );
+        let workers = Workers::new(Arc::clone(&file), done.clone(), Arc::clone(&log), workers::THREADS);
+        let open = Mutex::new(Some((Growing { file, grid, len, log }, workers)));
+        let (queue, closed, span) = (Mutex::default(), Condvar::new(), tracing::Span::current());
         Self {
             batch: Vec::new(),
-            waiting: VecDeque::new(),
-            to_thread: Some(to_thread),
-            completions,
-            thread: Some(thread),
+            commits: Arc::new(Commits { queue, closed, open, done, span }),
+            is_closing: false,
         }
     }
 
@@ -162,67 +158,104 @@ impl Disk {
     /// Hands over the operations of this turn.
     pub fn turn_ended(&mut self) {
         if !self.batch.is_empty() {
-            self.completions.register(&self.batch);
-            self.waiting.push_back(std::mem::take(&mut self.batch));
+            self.hand_over();
         }
-        let Some(to_thread) = &self.to_thread else { return };
-        while let Some(batch) = self.waiting.pop_front() {
-            match to_thread.try_send(batch) {
-                // A thread that has ended fails everything that is registered.
-                Ok(()) | Err(TrySendError::Disconnected(_)) => {}
-                Err(TrySendError::Full(batch)) => return self.waiting.push_front(batch),
-            }
+    }
+
+    fn hand_over(&mut self) {
+        self.commits.done.register(&self.batch);
+        let mut queue = self.commits.lock();
+        queue.ops.append(&mut self.batch);
+        queue.is_closing = self.is_closing;
+        let was_started = std::mem::replace(&mut queue.is_started, true);
+        drop(queue);
+        if !was_started {
+            threads::start(Arc::clone(&self.commits) as _);
         }
     }
 
     /// The operations that have completed since the last call.
     pub fn completions(&self) -> Vec<Completion> {
-        self.completions.take()
+        self.commits.done.take()
     }
 
-    /// Returns when every submitted operation has completed.
+    /// Returns at once. The file is closed, and its lock released, when every submitted operation has completed.
+    pub fn close(mut self) {
+        self.begin_close();
+    }
+
+    /// Returns when every submitted operation has completed, and the file is closed.
     pub fn stop(&mut self) {
-        self.turn_ended();
-        if let Some(to_thread) = self.to_thread.take() {
-            let _ = self.waiting.drain(..).try_for_each(|batch| to_thread.send(batch));
-        }
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
+        self.begin_close();
+        drop(self.commits.closed.wait_while(self.commits.lock(), |queue| !queue.is_closed));
+    }
+
+    fn begin_close(&mut self) {
+        if !std::mem::replace(&mut self.is_closing, true) {
+            self.hand_over();
         }
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        self.stop();
+        if !self.is_closing {
+            self.stop();
+        }
     }
 }
 
-/// The commit thread.
-fn commit(
-    file: &mut Growing,
-    from_loop: &Receiver<Vec<DiskOp>>,
-    done: &Completions,
-    workers: &Workers,
-) -> Result<(), Failed> {
-    while let Ok(batch) = from_loop.recv() {
-        let mut completions = Vec::with_capacity(batch.len());
-        let mut durable = Vec::new();
-        // Batches that arrived meanwhile share the flush.
-        for op in std::iter::once(batch).chain(from_loop.try_iter()).flatten() {
-            carry_out(file, op, workers, &mut completions, &mut durable)?;
-        }
-        workers.wake();
-        if !durable.is_empty() {
-            // After a failed flush, a later one can succeed without having written the data (H31), so none follows.
-            file.file.sync_data().map_err(|error| {
-                tracing::error!(operation = "flush", %error, "a flush of the data file failed; the replica stops");
-                Failed
-            })?;
-            completions.extend(durable.into_iter().map(|token| (token, Ok(None))));
-        }
-        done.put(completions);
+impl Commits {
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+impl Task for Commits {
+    fn run(self: Arc<Self>) -> bool {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.lock();
+        // All turns that ended since the last run share the flush.
+        let (ops, is_last, has_failed) = (std::mem::take(&mut queue.ops), queue.is_closing, queue.has_failed);
+        drop(queue);
+        if let Some((file, workers)) = open.as_mut().filter(|_| !has_failed)
+            && guarded(&self.span, || commit(file, ops, &self.done, workers)).is_err()
+        {
+            self.lock().has_failed = true;
+            self.done.fail();
+        }
+        if let Some((file, workers)) = open.take_if(|_| is_last) {
+            workers.finish();
+            // A worker's task may hold the descriptor a little longer.
+            let _ = file.file.unlock();
+        }
+        drop(open);
+        let mut queue = self.lock();
+        if is_last {
+            queue.is_closed = true;
+            self.closed.notify_all();
+            return false;
+        }
+        queue.is_started = !queue.ops.is_empty() || queue.is_closing;
+        queue.is_started
+    }
+}
+
+fn commit(file: &mut Growing, ops: Vec<DiskOp>, done: &Completions, workers: &Workers) -> Result<(), Failed> {
+    let (mut completions, mut durable) = (Vec::with_capacity(ops.len()), Vec::new());
+    for op in ops {
+        carry_out(file, op, workers, &mut completions, &mut durable)?;
+    }
+    workers.wake();
+    if !durable.is_empty() {
+        // After a failed flush, a later one can succeed without having written the data (H31), so none follows.
+        file.file.sync_data().map_err(|error| {
+            tracing::error!(operation = "flush", %error, "a flush of the data file failed; the replica stops");
+            Failed
+        })?;
+        completions.extend(durable.into_iter().map(|token| (token, Ok(None))));
+    }
+    done.put(completions);
     Ok(())
 }
 

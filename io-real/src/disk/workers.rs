@@ -1,4 +1,4 @@
-//! Threads that do a file's reads and its non-durable writes concurrently.
+//! Tasks that do a file's reads and its non-durable writes concurrently.
 //!
 //! Invariant: operations on the same bytes are carried out in order of submission, unless both only read.
 //!
@@ -11,16 +11,16 @@ use std::io::{IoSlice, IoSliceMut};
 use std::mem::discriminant;
 use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
 
 use rustix::io::{preadv, pwritev};
 use tigerchat_core::io::DiskOp;
 
 use super::completions::{Completion, Completions};
 use super::fault_log::FaultLog;
-use super::{Failed, platform, spawn, write};
+use super::threads::{self, Task};
+use super::{Failed, guarded, platform, write};
 
-/// Enough to fetch a page's blocks in parallel, and to keep one thread from holding all of the disk's requests.
+/// A file's share of the threads, besides its commit task. It is enough to fetch a page's blocks in parallel.
 pub(super) const THREADS: usize = 3;
 /// The most operations in a row. A commit that reaches the disk after a row waits for all of it.
 const ROW_MAX: usize = 8;
@@ -53,12 +53,12 @@ impl Span {
 
 #[derive(Debug)]
 struct Shared {
-    file: File,
+    file: Arc<File>,
     done: Completions,
     log: Arc<FaultLog>,
+    span: tracing::Span,
+    tasks_max: usize,
     state: Mutex<State>,
-    /// Signals new work or shutdown.
-    todo: Condvar,
     /// Signals a completed operation.
     ended: Condvar,
 }
@@ -68,8 +68,12 @@ struct State {
     queue: VecDeque<DiskOp>,
     /// The spans of all queued and running operations.
     busy: Vec<Span>,
-    stopping: bool,
-    /// A worker panicked, so the spans in `busy` may never become free.
+    /// Tasks that are queued or running, and how many of them have not taken a row yet.
+    tasks: usize,
+    looking: usize,
+    /// Rows that are being carried out.
+    running: usize,
+    /// A worker panicked, so an operation may have been left half done.
     has_failed: bool,
 }
 
@@ -89,23 +93,16 @@ impl State {
     }
 }
 
-/// The worker pool. Only one thread submits operations.
+/// The workers of one file. Only its commit task submits operations.
 #[derive(Debug)]
 pub(super) struct Workers {
     shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
 }
 
 impl Workers {
-    pub(super) fn start(file: File, done: Completions, log: Arc<FaultLog>, threads: usize) -> Self {
-        let (todo, ended) = (Condvar::new(), Condvar::new());
-        let shared = Arc::new(Shared { file, done, log, state: Mutex::default(), todo, ended });
-        let thread = |number| {
-            let (working, failing) = (Arc::clone(&shared), Arc::clone(&shared));
-            spawn(format!("disk-{number}"), move || working.work(), move || failing.fail())
-        };
-        let threads = (0..threads).map(thread).collect();
-        Self { shared, threads }
+    pub(super) fn new(file: Arc<File>, done: Completions, log: Arc<FaultLog>, tasks_max: usize) -> Self {
+        let (span, state, ended) = (tracing::Span::current(), Mutex::default(), Condvar::new());
+        Self { shared: Arc::new(Shared { file, done, log, span, tasks_max, state, ended }) }
     }
 
     /// Queues an operation behind all that conflict with it. It may not start before [`Self::wake`].
@@ -127,29 +124,35 @@ impl Workers {
         self.shared.wait_while_any(|busy| busy.conflicts(&span)).map(drop)
     }
 
-    /// Returns once no write or discard is in flight. The caller carries out queued ones itself, because all workers may be
-    /// busy with reads.
+    /// Returns once no write or discard is in flight.
     pub(super) fn finish_writes(&self) -> Result<(), Failed> {
-        loop {
-            let mut state = self.shared.lock();
-            let row = state.take_row(|op| Span::of(op).writes);
-            self.shared.wake_one(state);
-            if row.is_empty() {
-                return self.shared.wait_while_any(|busy| busy.writes).map(drop);
-            }
-            self.shared.complete(row);
-        }
+        self.shared.wait_while_any(|busy| busy.writes).map(drop)
+    }
+
+    /// Returns once nothing touches the file any more, also after a failure.
+    pub(super) fn finish(self) {
+        let _ = guarded(&self.shared.span, || self.shared.wait_while_any(|_| true).map(drop));
+        let mut state = self.shared.lock();
+        state.queue.clear();
+        drop(self.shared.ended.wait_while(state, |state| state.running > 0));
     }
 }
 
-impl Drop for Workers {
-    /// Waits for all submitted operations.
-    fn drop(&mut self) {
-        self.shared.lock().stopping = true;
-        self.shared.todo.notify_all();
-        for thread in self.threads.drain(..) {
-            let _ = thread.join();
+impl Task for Shared {
+    fn run(self: Arc<Self>) -> bool {
+        let mut state = self.lock();
+        state.looking -= 1;
+        let row = state.take_row(|_| true);
+        if !row.is_empty() {
+            state = self.complete(state, row);
         }
+        let has_more = !state.queue.is_empty();
+        if has_more {
+            state.looking += 1;
+        } else {
+            state.tasks -= 1;
+        }
+        has_more
     }
 }
 
@@ -158,55 +161,57 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes one worker if work is queued. That worker wakes the next.
-    fn wake_one(&self, state: MutexGuard<'_, State>) {
-        let waits = !state.queue.is_empty();
-        drop(state);
-        if waits {
-            self.todo.notify_one();
+    /// Starts one task if work is queued that none is about to take. That task starts the next.
+    fn wake_one(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        if !state.queue.is_empty() && state.looking == 0 && state.tasks < self.tasks_max {
+            (state.tasks, state.looking) = (state.tasks + 1, 1);
+            drop(state);
+            threads::start(Arc::clone(self) as _);
         }
     }
 
-    fn wait_while_any(&self, blocks: impl Fn(&Span) -> bool) -> Result<MutexGuard<'_, State>, Failed> {
+    /// The caller carries out blocking operations that are still queued, because no thread may be free for them.
+    fn wait_while_any(
+        self: &Arc<Self>,
+        blocks: impl Fn(&Span) -> bool,
+    ) -> Result<MutexGuard<'_, State>, Failed> {
         let mut state = self.lock();
         while !state.has_failed && state.busy.iter().any(&blocks) {
-            // The blocking operation may still be in the queue.
-            self.todo.notify_one();
-            state = self.ended.wait(state).unwrap_or_else(PoisonError::into_inner);
+            let row = state.take_row(|op| blocks(&Span::of(op)));
+            state = if row.is_empty() {
+                self.ended.wait(state).unwrap_or_else(PoisonError::into_inner)
+            } else {
+                self.complete(state, row)
+            };
         }
         if state.has_failed { Err(Failed) } else { Ok(state) }
     }
 
-    fn work(&self) -> Result<(), Failed> {
-        loop {
-            let is_idle = |state: &mut State| state.queue.is_empty() && !state.stopping;
-            let mut state = self.todo.wait_while(self.lock(), is_idle).map_err(|_| Failed)?;
-            let row = state.take_row(|_| true);
-            if row.is_empty() {
-                return Ok(());
-            }
-            self.wake_one(state);
-            self.complete(row);
-        }
-    }
-
-    fn complete(&self, row: Vec<DiskOp>) {
+    /// Carries out a row without the lock.
+    fn complete(
+        self: &Arc<Self>,
+        mut state: MutexGuard<'_, State>,
+        row: Vec<DiskOp>,
+    ) -> MutexGuard<'_, State> {
+        state.running += 1;
+        self.wake_one(state);
         let spans: Vec<Span> = row.iter().map(Span::of).collect();
-        // Before their bytes count as free, so that an operation that waits for them completes later.
-        self.done.put(carry_out(&self.file, row, &self.log));
+        let outcome = guarded(&self.span, || {
+            // Before their bytes count as free, so that an operation that waits for them completes later.
+            self.done.put(carry_out(&self.file, row, &self.log));
+            Ok(())
+        });
+        if outcome.is_err() {
+            self.done.fail();
+        }
         let mut state = self.lock();
+        (state.running, state.has_failed) = (state.running - 1, state.has_failed || outcome.is_err());
         for span in spans {
             let at = state.busy.iter().position(|busy| *busy == span).expect("it is in flight");
             state.busy.swap_remove(at);
         }
-        drop(state);
         self.ended.notify_all();
-    }
-
-    fn fail(&self) {
-        self.done.fail();
-        self.lock().has_failed = true;
-        self.ended.notify_all();
+        state
     }
 }
 
@@ -335,7 +340,7 @@ mod tests {
     fn a_sync_waits_for_every_earlier_write_and_for_no_read() {
         let (ops, poll) = (Ops::new(), mio::Poll::new().unwrap());
         let done = Completions::new(Arc::new(mio::Waker::new(poll.registry(), mio::Token(0)).unwrap()));
-        let workers = Workers::start(file_of(6), done.clone(), Arc::default(), 0);
+        let workers = Workers::new(file_of(6).into(), done.clone(), Arc::default(), 0);
         let batch = [ops.read(0), ops.write(1), ops.read(3), ops.write(2), ops.write(5)];
         done.register(&batch);
         batch.into_iter().try_for_each(|op| workers.submit(op)).unwrap();

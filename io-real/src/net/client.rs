@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token};
+use tigerchat_core::directory::NodeId;
 use tigerchat_core::link::EdgeNonce;
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::types::{Address, EdgeId};
@@ -14,7 +15,7 @@ use tigerchat_core::wire::frame::{Frame, FrameHeader};
 
 use super::dialer::Target;
 use super::error::LinkError;
-use super::frame_decoder::Receiver;
+use super::frame_decoder::{Hosts, Receiver};
 use super::link::{self, Arrived, Identity, Link};
 use super::tls::Credentials;
 use crate::crypto::entropy;
@@ -103,9 +104,11 @@ impl Client {
             _ => {}
         }
         let mut arrived = Vec::new();
-        let read = self.link.read(&self.receiver, &mut arrived);
+        let mut hosts = Hosts { is_one_node: true, ..Hosts::default() };
+        let read = self.link.read(&self.receiver, &mut hosts, &mut arrived);
         self.received.extend(arrived.into_iter().filter_map(|arrived| match arrived {
-            Arrived::Frame { frame, .. } => Some(frame),
+            // On a plain link, a node cannot tell an operator from an edge, which has an agent.
+            Arrived::Frame { from, frame, .. } => NodeId::of(from).is_none().then_some(frame),
             Arrived::Reset(_) => None,
         }));
         read.and_then(|()| self.link.write())

@@ -138,6 +138,12 @@ impl Dialer {
         }
     }
 
+    /// With a directory, every configured node is wanted, whatever the members of one shard are.
+    pub fn forget_members(&mut self) {
+        self.members.clear();
+        self.nodes.retain(|node| node.is_configured);
+    }
+
     /// Replaces every link by a new one. The old link serves until the new one is open.
     pub fn renew_all(&mut self) {
         for node in self.nodes.iter_mut().filter(|node| node.down_since.is_none()) {

@@ -13,7 +13,7 @@ use tigerchat_core::wire::frame::{FRAME_HEADER, Frame};
 
 use super::control::{self, CONTROL_HELLO};
 use super::error::LinkError;
-use super::frame_decoder::{self, Guard, Next, Receiver};
+use super::frame_decoder::{self, Guard, Hosts, Next, Receiver, SKIPPED_MAX};
 use super::output::Output;
 use super::tls::Credentials;
 use super::transport::Transport;
@@ -24,7 +24,7 @@ use crate::crypto::signing::PublicKey;
 const HEARTBEAT_EVERY: Duration = Duration::from_millis(250);
 /// The least size of an open link's input buffer.
 const INPUT_MIN: usize = 256 * 1024;
-const _: () = assert!(INPUT_MIN >= BATCH_HEADER_MAX);
+const _: () = assert!(INPUT_MIN >= BATCH_HEADER_MAX && SKIPPED_MAX >= crate::server::PAYLOAD_MAX);
 /// Bytes that one link may deliver in one turn, so that it cannot starve the others.
 const TURN_BYTES: usize = 2 << 20;
 
@@ -98,6 +98,8 @@ pub struct Link {
     pub identity: Identity,
     pub output: Output,
     pub backlog: Option<Backlog>,
+    /// Frames that were skipped, until the owner of the link counts them.
+    pub skipped: u64,
     pub created: Instant,
     transport: Transport,
     stage: Stage,
@@ -129,6 +131,7 @@ impl Link {
             identity,
             output: Output::default(),
             backlog: None,
+            skipped: 0,
             created: now,
             transport,
             stage: Stage::Connecting,
@@ -204,11 +207,16 @@ impl Link {
     }
 
     /// Reads until the socket would block, or sets `backlog`.
-    pub fn read(&mut self, receivers: &[Receiver], arrived: &mut Vec<Arrived>) -> Result<(), LinkError> {
+    pub fn read(
+        &mut self,
+        receivers: &[Receiver],
+        hosts: &mut Hosts,
+        arrived: &mut Vec<Arrived>,
+    ) -> Result<(), LinkError> {
         let mut budget = TURN_BYTES;
         self.backlog = None;
         loop {
-            self.decode(receivers, arrived)?;
+            self.decode(receivers, hosts, arrived)?;
             if self.backlog.is_some() || self.is_connecting() || self.is_control() {
                 return Ok(());
             }
@@ -225,7 +233,12 @@ impl Link {
         }
     }
 
-    fn decode(&mut self, receivers: &[Receiver], arrived: &mut Vec<Arrived>) -> Result<(), LinkError> {
+    fn decode(
+        &mut self,
+        receivers: &[Receiver],
+        hosts: &mut Hosts,
+        arrived: &mut Vec<Arrived>,
+    ) -> Result<(), LinkError> {
         if self.expected.is_none()
             && matches!(self.stage, Stage::Handshake(_))
             && self.input[..self.filled] == CONTROL_HELLO
@@ -240,17 +253,20 @@ impl Link {
         }
         let Stage::Open(guard) = &mut self.stage else { return Ok(()) };
         if self.input.len() == HELLO {
-            let largest = receivers.iter().map(|receiver| FRAME_HEADER + receiver.payload_max).max();
-            self.input = vec![0; largest.unwrap_or(0).max(INPUT_MIN)];
+            self.input = vec![0; INPUT_MIN];
         }
         let mut used = 0;
         loop {
-            used += match frame_decoder::next(&self.input[used..self.filled], guard, receivers)? {
+            used += match frame_decoder::next(&self.input[used..self.filled], guard, receivers, hosts)? {
                 Next::Partial => break,
                 Next::Starved => {
                     // The silence is ours: nothing is read until there is a buffer.
                     (self.backlog, self.last_received) = (Some(Backlog::Starved), Instant::now());
                     break;
+                }
+                Next::Skipped(len) => {
+                    self.skipped += 1;
+                    len
                 }
                 Next::Batch(len) => len,
                 Next::Frame { from, to, frame } => {
@@ -263,6 +279,9 @@ impl Link {
         if used > 0 {
             self.input.copy_within(used..self.filled, 0);
             self.filled -= used;
+        } else if self.filled == self.input.len() {
+            // The decoder refuses any frame that this cannot hold.
+            self.input.resize(FRAME_HEADER + SKIPPED_MAX, 0);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The admin port: `/livez`, `/readyz`, `/metrics` and the console.
+//! The admin port: `/livez`, `/readyz`, `/metrics`, `/placement` and the console.
 //!
 //! It runs on a side thread and answers from a report that the event loop publishes, so probes neither wait for the loop nor
 //! compete with clients for connections.
@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::task::JoinHandle;
 
 use super::console;
-use super::metrics::{self, Host, Snapshot};
+use super::metrics::{self, Host, Placement, Snapshot};
 
 /// The loop reports twice a second. After this long without a report it counts as stuck.
 const STUCK: Duration = Duration::from_secs(10);
@@ -42,6 +42,8 @@ pub struct Report {
     pub edge_not_ready: Option<&'static str>,
     /// `None` until the loop runs.
     pub metrics: Option<Arc<Snapshot>>,
+    /// `None` for a loop without an agent.
+    pub placement: Option<Arc<Placement>>,
     pub host: Host,
 }
 
@@ -54,7 +56,14 @@ impl Report {
 impl Default for Report {
     fn default() -> Self {
         let starting = Some(STARTING);
-        Self { at: None, not_ready: starting, edge_not_ready: starting, metrics: None, host: Host::default() }
+        Self {
+            at: None,
+            not_ready: starting,
+            edge_not_ready: starting,
+            metrics: None,
+            placement: None,
+            host: Host::default(),
+        }
     }
 }
 
@@ -107,6 +116,7 @@ async fn respond(request: Request<Incoming>, report: &SharedReport) -> Response<
         "/livez" => probe(stuck),
         "/readyz" => probe(stuck.or(not_ready)),
         "/metrics" => metrics(report).await,
+        "/placement" => placement(placement_of(report).as_deref()),
         path => (path.strip_prefix('/').and_then(console::file))
             .unwrap_or_else(|| text(StatusCode::NOT_FOUND, "expected /livez, /readyz, /metrics or /console")),
     }
@@ -132,6 +142,18 @@ pub async fn metrics(report: &SharedReport) -> Response<String> {
     response.body(metrics::encode(snapshot)).expect("the headers are valid")
 }
 
+pub fn placement_of(report: &SharedReport) -> Option<Arc<Placement>> {
+    report.lock().expect("nothing panics with the lock").placement.clone()
+}
+
+/// The answer to `/placement`, which the console draws.
+pub fn placement(placement: Option<&Placement>) -> Response<String> {
+    let body = serde_json::json!({"placement": placement.map(Placement::to_json)}).to_string();
+    let response =
+        Response::builder().header(CACHE_CONTROL, "no-store").header(CONTENT_TYPE, "application/json");
+    response.body(body).expect("the headers are valid")
+}
+
 /// All metrics, or `None` if the loop does not start in time.
 pub async fn snapshot(report: &SharedReport) -> Option<Snapshot> {
     let latest = || {
@@ -142,6 +164,8 @@ pub async fn snapshot(report: &SharedReport) -> Option<Snapshot> {
     loop {
         if let Some((snapshot, host, not_ready)) = latest() {
             let mut snapshot = Arc::unwrap_or_clone(snapshot);
+            snapshot.merge_loops();
+            placement_of(report).into_iter().for_each(|placement| placement.collect(&mut snapshot));
             host.complete(&mut snapshot, not_ready);
             return Some(snapshot);
         }

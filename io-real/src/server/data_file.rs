@@ -188,6 +188,16 @@ pub fn is_dev(config: &ShardConfig) -> bool {
     config.layout.grid_step == dev.grid_step
 }
 
+/// Whether a file is to be formatted at `path`. A dangling link or an unreadable folder is no reason for that.
+pub fn is_absent(path: &Path) -> bool {
+    path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
+pub fn create_folder_of(path: &Path) -> Result<(), InFile<disk::CreateError>> {
+    let Some(folder) = path.parent() else { return Ok(()) };
+    disk::create_private_folder(folder).map_err(disk::CreateError::Create).in_file(folder)
+}
+
 /// Creates a replica's data file, encrypted if there is a key.
 pub fn format(
     path: &Path,

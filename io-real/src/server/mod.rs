@@ -1,4 +1,4 @@
-//! The event loop, and what starts and monitors it.
+//! The event loops, and what starts and monitors them.
 
 pub mod admin;
 pub mod audit;
@@ -8,8 +8,10 @@ pub mod console;
 pub mod control;
 pub mod data_file;
 pub mod edge_options;
+pub mod hosting;
 pub mod logging;
 pub mod metrics;
+mod outside;
 pub mod reactor;
 pub mod signals;
 pub mod startup;
@@ -20,7 +22,7 @@ use tigerchat_core::types::{Address, ReplicaId, ShardId};
 
 use self::data_file::UNITS_KIB;
 
-/// The id of the only shard.
+/// The shard that every cluster has, and the only one without a directory.
 pub const SHARD: ShardId = ShardId(1);
 /// The largest payload that any shard sends, in bytes.
 pub const PAYLOAD_MAX: usize = UNITS_KIB[UNITS_KIB.len() - 1] * 1024;

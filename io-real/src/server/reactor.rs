@@ -1,32 +1,29 @@
-//! The event loop: the sockets, disks and deadlines around one [`Node`].
+//! The main event loop: the sockets, disks and deadlines around one [`Node`], and the agent. [`Hosting`] has further loops.
 //!
 //! Each wake-up is one turn. Everything that arrived goes to the node together, and everything that it produces goes out
 //! together, with one write per socket and one flush per file.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant as StdInstant, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant as StdInstant};
 
 use mio::{Events, Poll, Token, Waker};
-use tigerchat_core::chat::Chat;
+use tigerchat_core::directory::NodeEntry;
 use tigerchat_core::edge::{Bus, Edge, TokenEntry};
-use tigerchat_core::io::{
-    Clients, Clock, DiskOp, EdgeEffect, EdgeEvent, Effects, Event, Fatal, FileId, Io, Network, Storage,
-};
+use tigerchat_core::io::{EdgeEffect, Fatal, Io as _};
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::shard::membership::Members;
-use tigerchat_core::types::{Address, Instant, Now, ShardId, UnixNanos};
-use tigerchat_core::vsr::replica::Replica;
-use tigerchat_core::wire::frame::Frame;
+use tigerchat_core::types::{Now, TenantId};
 
 use super::admin::SharedReport;
 use super::control::Control;
 use super::control::on_loop::{Job, OnLoop};
 use super::edge_options::EdgeOptions;
+use super::hosting::seats::{self, Seats};
+use super::hosting::{AgentPlan, Hosting};
 use super::metrics;
-use crate::disk::{Completion, Disk};
+use super::outside::{Outside, REPORT_EVERY, read_clocks};
+use super::startup::Opened;
 use crate::gateway::turn::{ClientEvent, Turn};
 use crate::gateway::{self, Gateway, Listeners};
 use crate::net::dialer::Target;
@@ -37,8 +34,6 @@ use crate::net::webhooks::Senders;
 
 const WAKE: Token = Token(0);
 const PEERS: Token = Token(1);
-/// The greatest age of what `/metrics` shows, and the longest sleep of the loop.
-const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// How long clients get to read their last frames when the loop ends.
 const GOODBYE: Duration = Duration::from_millis(500);
 /// How long a stopping process waits for a leader transfer, which has a shorter timeout of its own by default.
@@ -49,16 +44,31 @@ const LEAVING: Duration = Duration::from_secs(2);
 pub struct Handle {
     stop: Arc<AtomicBool>,
     abort: Arc<AtomicBool>,
-    reload: Arc<Mutex<Option<Reload>>>,
+    pending: Arc<Mutex<Pending>>,
     waker: Arc<Waker>,
 }
 
 /// A new configuration for a running loop, already checked.
 #[derive(Debug, Default)]
 pub struct Reload {
-    pub peers: Option<(Option<Arc<Credentials>>, Vec<Target>)>,
+    pub nodes: Option<Nodes>,
     pub tokens: Vec<TokenEntry>,
     pub edge: Option<EdgeOptions>,
+}
+
+/// The part of a configuration that a directory changes too.
+#[derive(Debug)]
+pub struct Nodes {
+    pub credentials: Option<Arc<Credentials>>,
+    pub targets: Vec<Target>,
+    /// The nodes and tenants for the agent.
+    pub founding: (Vec<NodeEntry>, Vec<(TenantId, String)>),
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    nodes: Option<Nodes>,
+    reload: Option<Reload>,
 }
 
 impl Handle {
@@ -73,9 +83,18 @@ impl Handle {
         let _ = self.waker.wake();
     }
 
-    pub fn reload(&self, reload: Reload) {
-        *self.reload.lock().expect("nothing panics with the lock") = Some(reload);
+    pub fn reload(&self, mut reload: Reload) {
+        *self.pending() = Pending { nodes: reload.nodes.take(), reload: Some(reload) };
         let _ = self.waker.wake();
+    }
+
+    pub fn set_nodes(&self, nodes: Nodes) {
+        self.pending().nodes = Some(nodes);
+        let _ = self.waker.wake();
+    }
+
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().expect("nothing panics with the lock")
     }
 }
 
@@ -96,77 +115,20 @@ pub struct Reactor {
     node: Node,
     outside: Outside,
     handle: Handle,
-    /// The data file of each replica.
-    files: BTreeMap<Address, FileId>,
+    hosting: Hosting,
     arrived: Vec<Arrived>,
+    events: Vec<NodeEvent<'static>>,
     turn: Turn,
     webhooks: Senders,
     control: Option<OnLoop>,
-    /// How often replicas ping each other.
-    ping: Duration,
+    /// The edge has been drained, because the node is being removed.
+    is_retired: bool,
     /// The time over which a stopping edge disconnects its clients.
     drain: Duration,
     monitor: metrics::Monitor,
     report: SharedReport,
     /// When the report was written, and the readiness of the node and of its edge in it.
     reported: Option<(StdInstant, [Option<&'static str>; 2])>,
-}
-
-/// Everything that is not the node.
-#[derive(Debug)]
-struct Outside {
-    started: StdInstant,
-    now: Now,
-    disks: BTreeMap<FileId, Disk>,
-    peers: Peers,
-    gateway: Option<Gateway>,
-    stopped: Option<Fatal>,
-}
-
-impl Clock for Outside {
-    fn now(&self) -> Now {
-        self.now
-    }
-}
-
-impl Network for Outside {
-    fn send(&mut self, from: Address, to: Address, frame: Frame) {
-        self.peers.send(from, to, frame);
-    }
-}
-
-impl Storage for Outside {
-    fn submit(&mut self, file: FileId, op: DiskOp) {
-        if let Some(disk) = self.disks.get_mut(&file) {
-            disk.submit(op);
-        }
-    }
-
-    fn turn_ended(&mut self) {
-        self.disks.values_mut().for_each(Disk::turn_ended);
-        self.peers.flush();
-    }
-}
-
-impl Io for Outside {
-    fn clients(&mut self) -> &mut dyn Clients {
-        self.gateway.as_mut().expect("an edge comes with a gateway")
-    }
-
-    fn members_changed(&mut self, shard: ShardId, members: &Members) {
-        self.peers.members_changed(shard, members);
-    }
-
-    fn stop(&mut self, _file: FileId, why: Fatal) {
-        self.stopped = Some(why);
-    }
-}
-
-/// Reads both clocks. Monotonic time counts from the start of the loop.
-fn read_clocks(started: StdInstant) -> Now {
-    let mono = Instant(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now { mono, wall: UnixNanos(u64::try_from(wall.as_nanos()).unwrap_or(u64::MAX)) }
 }
 
 impl Reactor {
@@ -181,13 +143,14 @@ impl Reactor {
             poll,
             node: Node::new(),
             webhooks: Senders::new(Arc::clone(&waker)),
-            outside: Outside { started, now, disks: BTreeMap::new(), peers, gateway: None, stopped: None },
-            handle: Handle { stop: Arc::default(), abort: Arc::default(), reload: Arc::default(), waker },
+            outside: Outside { started, now, seats: Seats::new(Arc::clone(&waker)), peers, gateway: None },
+            hosting: Hosting::new(Arc::clone(&waker)),
+            handle: Handle { stop: Arc::default(), abort: Arc::default(), pending: Arc::default(), waker },
             control: None,
-            files: BTreeMap::new(),
             arrived: Vec::new(),
+            events: Vec::new(),
             turn: Turn::default(),
-            ping: Duration::ZERO,
+            is_retired: false,
             drain: Duration::ZERO,
             monitor: metrics::Monitor::default(),
             report,
@@ -207,21 +170,15 @@ impl Reactor {
         self.outside.now
     }
 
-    /// `effects` are those of opening the replica.
-    pub fn add_replica(
-        &mut self,
-        receiver: Receiver,
-        disk: Disk,
-        replica: Replica<Chat>,
-        effects: Effects,
-        ping: Duration,
-    ) {
-        let file = FileId(u32::try_from(self.files.len()).expect("few replicas"));
-        self.ping = ping;
-        self.files.insert(receiver.address, file);
-        self.outside.peers.add_receiver(receiver);
-        self.outside.disks.insert(file, disk);
-        self.node.add_replica(file, replica, effects, &mut self.outside);
+    /// `ping` is how often replicas ping each other.
+    pub fn add_replica(&mut self, opened: Opened, ping: Duration) {
+        self.hosting.ping = ping;
+        self.hosting.add(opened, &mut self.node, &mut self.outside);
+    }
+
+    /// Call it after [`Self::add_replica`] and [`Self::add_edge`].
+    pub fn set_agent(&mut self, plan: AgentPlan) -> io::Result<()> {
+        self.hosting.set_agent(plan, &mut self.node, &mut self.outside)
     }
 
     pub fn add_edge(
@@ -242,9 +199,9 @@ impl Reactor {
         Ok(())
     }
 
-    /// Has the replicas that were added sign receipts with the node's key.
+    /// Has all replicas sign receipts with the node's key.
     pub fn set_receipt_key(&mut self, credentials: Option<Arc<Credentials>>) {
-        self.node.set_receipt_key(credentials.map(|key| key as _).as_ref());
+        self.hosting.set_receipt_key(credentials.map(|key| key as _), &mut self.node, &mut self.outside);
     }
 
     /// Gives the edge an external bus, which wakes the loop with [`Self::waker`].
@@ -256,6 +213,7 @@ impl Reactor {
 
     pub fn set_control(&mut self, control: Arc<Control>, on_loop: OnLoop) {
         self.outside.peers.set_supervisor(control);
+        self.hosting.recorder = Some(on_loop.recorder.clone());
         self.control = Some(on_loop);
     }
 
@@ -274,18 +232,16 @@ impl Reactor {
             let jobs = self.control.as_ref().map(OnLoop::take_jobs).unwrap_or_default();
             self.apply_reload();
             self.gather(&events);
-            self.one_turn(jobs, leaving.is_some());
+            let outcome = self.one_turn(jobs, leaving.is_some());
             self.update_report(leaving.is_some());
             every_turn(&self.node);
-            if let Some(why) = self.outside.stopped {
-                return Err(LoopError::Replica(why));
-            }
+            outcome?;
             if self.outside.gateway.as_ref().is_some_and(Gateway::has_failed) {
                 return Err(LoopError::Gateway);
             }
             if leaving.is_none() && self.handle.stop.load(Ordering::SeqCst) {
                 leaving = Some(StdInstant::now() + LEAVING);
-                self.node.give_up_lead(&mut self.outside);
+                self.hosting.give_up_lead(&mut self.node, &mut self.outside);
                 self.outside.peers.flush();
                 if let Some(edge) = self.node.edge_mut() {
                     edge.begin_drain(self.outside.now, self.drain);
@@ -297,7 +253,7 @@ impl Reactor {
 
     /// Whether a stopping node still has a leader transfer or clients to finish with.
     fn is_leaving(&self, transfer_end: StdInstant) -> bool {
-        (self.node.is_handing_over() && StdInstant::now() < transfer_end)
+        (self.hosting.is_handing_over(&self.node) && StdInstant::now() < transfer_end)
             || self.node.edge().is_some_and(|edge| !edge.is_drained())
     }
 
@@ -309,11 +265,12 @@ impl Reactor {
     }
 
     fn timeout(&self) -> Duration {
-        if self.reported.is_none() {
+        if self.reported.is_none() || !self.hosting.may_sleep() {
             return Duration::ZERO;
         }
         let mono = read_clocks(self.outside.started).mono;
-        let node = self.node.deadline().map(|at| at.since(mono));
+        let node =
+            self.node.deadline().into_iter().chain(self.hosting.deadline()).min().map(|at| at.since(mono));
         let clients = self.outside.gateway.as_ref().and_then(Gateway::deadline);
         let sockets = self.outside.peers.deadline().into_iter().chain(clients).min();
         let sockets = sockets.map(|at| at.saturating_duration_since(StdInstant::now()));
@@ -323,12 +280,15 @@ impl Reactor {
     }
 
     fn apply_reload(&mut self) {
-        let reload = self.handle.reload.lock().expect("nothing panics with the lock").take();
-        let Some(Reload { peers, tokens, edge: options }) = reload else { return };
-        if let Some((credentials, targets)) = peers {
+        let Pending { nodes, reload } = std::mem::take(&mut *self.handle.pending());
+        if let Some(Nodes { credentials, targets, founding: (nodes, tenants) }) = nodes {
             self.set_receipt_key(credentials.clone());
             self.outside.peers.reconfigure(credentials, targets);
+            if let Some(agent) = self.hosting.agent() {
+                agent.reconfigure(nodes, tenants);
+            }
         }
+        let Some(Reload { tokens, edge: options, .. }) = reload else { return };
         let count = self.node.edge().map(|_| tokens.len());
         if let Some((edge, gateway)) = self.node.edge_mut().zip(self.outside.gateway.as_ref()) {
             edge.set_tokens(tokens);
@@ -353,7 +313,6 @@ impl Reactor {
             }
         }
         peers.tick(self.poll.registry());
-        peers.take_arrived(&mut self.arrived);
         if let Some((gateway, edge)) = gateway.as_mut().zip(self.node.edge_mut()) {
             gateway.begin_turn(&mut self.turn);
             self.turn.announce(edge);
@@ -362,19 +321,21 @@ impl Reactor {
     }
 
     /// Hands everything that arrived to the node, and carries out its effects.
-    fn one_turn(&mut self, jobs: Vec<Job>, is_stopping: bool) {
+    fn one_turn(&mut self, jobs: Vec<Job>, is_stopping: bool) -> Result<(), LoopError> {
         self.outside.now = read_clocks(self.outside.started);
         self.run_jobs(jobs, is_stopping);
-        let mut stored: Vec<(FileId, Completion)> = Vec::new();
-        for (file, disk) in &self.outside.disks {
-            stored.extend(disk.completions().into_iter().map(|completion| (*file, completion)));
-        }
-        let stored = stored
-            .into_iter()
-            .map(|(file, (token, result))| NodeEvent::Replica(file, Event::Stored { token, result }));
-        let arrived = self.arrived.drain(..).flat_map(|arrived| peer_events(&self.files, arrived)).flatten();
+        let is_draining = is_stopping || self.control.as_ref().is_some_and(OnLoop::is_draining);
+        let Self { node, outside, hosting, arrived, events, .. } = self;
+        hosting.take_messages(node, outside)?;
+        outside.seats.completions(events);
+        outside.peers.take_arrived(arrived);
+        arrived.drain(..).for_each(|arrived| hosting.dispatch(arrived, outside, events));
+        hosting.tick(is_draining, node, outside);
+        hosting.post();
         let from_clients = self.turn.edge_events().map(NodeEvent::Edge);
-        self.node.turn(&mut self.outside, stored.chain(arrived).chain(from_clients));
+        let mut all = events.drain(..).map(|event| -> NodeEvent<'_> { event }).chain(from_clients);
+        seats::contain(node, outside, &mut |node, outside| node.turn(outside, all.by_ref()));
+        drop(all);
         if let Some((gateway, edge)) = self.outside.gateway.as_mut().zip(self.node.edge_mut()) {
             let ended = self.turn.events.iter().filter(|(_, event)| *event == ClientEvent::InputEnded);
             ended.for_each(|(connection, _)| edge.input_ended(*connection));
@@ -384,12 +345,31 @@ impl Reactor {
         if let Some(control) = &mut self.control {
             control.after_turn(&mut self.node, &mut self.outside);
         }
+        self.follow_retirement(is_draining);
+        self.hosting.after_turn(&mut self.node, &mut self.outside)
+    }
+
+    /// Sends the clients away from a node that is being removed, and admits them again if that is taken back.
+    fn follow_retirement(&mut self, is_draining: bool) {
+        if std::mem::replace(&mut self.is_retired, self.hosting.is_retired()) == self.is_retired {
+            return;
+        }
+        if self.is_retired {
+            tracing::info!("this node is being removed and has no replica left: it can be stopped");
+        }
+        match self.node.edge_mut().filter(|_| !is_draining) {
+            Some(edge) if self.is_retired => edge.begin_drain(self.outside.now, self.drain),
+            Some(edge) => edge.end_drain(),
+            None => {}
+        }
     }
 
     fn run_jobs(&mut self, jobs: Vec<Job>, is_stopping: bool) {
         let Some(control) = &mut self.control else { return };
         control.is_stopping = is_stopping;
-        for effect in control.run(jobs, &mut self.node, &mut self.outside.peers, self.outside.now) {
+        for effect in
+            control.run(jobs, &mut self.node, self.hosting.agent(), &mut self.outside.peers, self.outside.now)
+        {
             match effect {
                 EdgeEffect::Client { to, bytes } => self.outside.clients().send(to, bytes),
                 EdgeEffect::Close { to, why } => self.outside.clients().close(to, why),
@@ -399,21 +379,28 @@ impl Reactor {
     }
 
     fn update_report(&mut self, is_stopping: bool) {
-        let behind =
-            self.monitor.after_turn(&self.node, self.outside.now.mono, self.outside.started.elapsed());
+        let (node, now, ping) = (&self.node, self.outside.now.mono, self.hosting.ping);
+        self.monitor.record_turn(now, self.outside.started.elapsed());
+        let of_edge = metrics::edge_not_ready(node);
+        let of_node = if self.outside.peers.is_sharded() {
+            self.hosting.not_ready().or(of_edge)
+        } else {
+            metrics::not_ready(node, ping).or(self.monitor.behind(node, now))
+        };
         let problems =
-            [metrics::not_ready(&self.node, self.ping).or(behind), metrics::edge_not_ready(&self.node)];
+            if self.is_retired { [Some("the node is being removed"); 2] } else { [of_node, of_edge] };
         let is_draining = self.control.as_ref().is_some_and(OnLoop::is_draining);
         let problems = if is_draining { [Some("the node is drained"); 2] } else { problems };
         let problems = if is_stopping { [Some("the node is stopping"); 2] } else { problems };
         if self.reported.is_some_and(|(at, before)| before == problems && at.elapsed() < REPORT_EVERY) {
             return;
         }
-        let (now, mut report) =
-            (StdInstant::now(), self.report.lock().expect("nothing panics with the lock"));
+        let metrics = Arc::new(self.monitor.collect(&self.node, &self.outside, &self.hosting));
+        let (now, placement) = (StdInstant::now(), self.hosting.placement().map(Arc::new));
+        let mut report = self.report.lock().expect("nothing panics with the lock");
         self.reported = Some((now, problems));
         (report.at, [report.not_ready, report.edge_not_ready]) = (Some(now), problems);
-        report.metrics = Some(Arc::new(self.monitor.collect(&self.node, &self.outside.peers, self.ping)));
+        (report.metrics, report.placement) = (Some(metrics), placement);
     }
 
     /// Sends clients away, and lets the disks finish.
@@ -423,24 +410,7 @@ impl Reactor {
         if let Some(gateway) = self.outside.gateway.take() {
             gateway.stop(&mut self.poll, GOODBYE);
         }
-        self.outside.disks.values_mut().for_each(Disk::stop);
-    }
-}
-
-/// A frame goes to its receiver. The loss of a replica concerns our replica of its shard, and the edge.
-fn peer_events<'a>(files: &BTreeMap<Address, FileId>, arrived: Arrived) -> [Option<NodeEvent<'a>>; 2] {
-    match arrived {
-        Arrived::Frame { from, to, frame } => match files.get(&to) {
-            Some(file) => [Some(NodeEvent::Replica(*file, Event::Received { from, frame })), None],
-            None => [Some(NodeEvent::Edge(EdgeEvent::Received { from, frame })), None],
-        },
-        Arrived::Reset(peer) => {
-            let ours = files.iter().find(|(address, _)| {
-                matches!((**address, peer), (Address::Replica { shard, .. }, Address::Replica { shard: of, .. }) if shard == of)
-            });
-            let for_replica = ours.map(|(_, file)| NodeEvent::Replica(*file, Event::PeerReset(peer)));
-            [for_replica, Some(NodeEvent::Edge(EdgeEvent::PeerReset(peer)))]
-        }
+        self.hosting.stop(&mut self.outside);
     }
 }
 

@@ -4,17 +4,18 @@ use std::fs::File;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tigerchat_core::chat::Chat;
 use tigerchat_core::edge::{Edge, EdgeConfig, EdgeTimeouts, TokenEntry};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::io::Effects;
 use tigerchat_core::pool::{Class, Pool};
 use tigerchat_core::shard::release::Releases;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::{Address, ClusterId, EdgeId, ReplicaId};
+use tigerchat_core::types::{Address, ClusterId, EdgeId, Now, ReplicaId};
 use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, StartOptions, Timeouts, pool_classes};
 
 use super::data_file::{DataFileError, check_length, check_sizes};
@@ -25,7 +26,7 @@ use crate::cli::parse::{At, numbered as with_ids};
 use crate::commands::moved;
 use crate::crypto::entropy;
 use crate::crypto::keys::{self, MasterKey};
-use crate::disk::{self, Disk, Mode};
+use crate::disk::{self, Mode};
 use crate::error::{InFile, InFileExt as _, numbered};
 use crate::gateway::Listeners;
 use crate::net::dialer::Target;
@@ -104,18 +105,49 @@ pub struct ReplicaPlan<'a> {
     pub protocol: ProtocolTimeouts,
 }
 
-/// Opens a data file and adds its replica. Returns a line that describes it.
-pub fn add_replica(reactor: &mut Reactor, path: &Path, plan: &ReplicaPlan<'_>) -> Result<String, StartError> {
-    let (file, is_direct) = disk::open(path, plan.mode)?;
-    Ok(start_replica(reactor, (file, is_direct), path, plan).in_file(path)?)
+/// A replica that is ready for a loop.
+#[derive(Debug)]
+pub struct Opened {
+    pub data: File,
+    pub path: PathBuf,
+    pub replica: Replica<Chat>,
+    /// Those of opening it.
+    pub effects: Effects,
+    /// A line that describes it.
+    pub line: String,
+    pool: Pool,
 }
 
-fn start_replica(
-    reactor: &mut Reactor,
+impl Opened {
+    pub fn receiver(&self) -> Receiver {
+        let payload_max = self.replica.config().layout.entry_max();
+        Receiver { address: self.replica.address(), pool: self.pool.clone(), payload_max }
+    }
+}
+
+/// Opens a data file and adds its replica. Returns a line that describes it.
+pub fn add_replica(reactor: &mut Reactor, path: &Path, plan: &ReplicaPlan<'_>) -> Result<String, StartError> {
+    let opened = open_replica(path, plan, &|| reactor.now())?;
+    let line = opened.line.clone();
+    reactor.add_replica(opened, plan.timeouts.ping);
+    Ok(line)
+}
+
+/// `clock` is that of the loops.
+pub fn open_replica(
+    path: &Path,
+    plan: &ReplicaPlan<'_>,
+    clock: &dyn Fn() -> Now,
+) -> Result<Opened, StartError> {
+    Ok(read_replica(disk::open(path, plan.mode)?, path, plan, clock).in_file(path)?)
+}
+
+fn read_replica(
     (file, is_direct): (File, bool),
     path: &Path,
     plan: &ReplicaPlan<'_>,
-) -> Result<String, DataFileError> {
+    clock: &dyn Fn() -> Now,
+) -> Result<Opened, DataFileError> {
     // Through a second handle, because direct IO would need an aligned buffer.
     let mut zone = vec![0; SUPERBLOCK_ZONE];
     File::open(path)?.read_exact_at(&mut zone, 0)?;
@@ -136,13 +168,8 @@ fn start_replica(
         StartOptions { timeouts, binary, sealing, home, file_size, ..StartOptions::with_seed(entropy()) };
     let mut effects = Vec::new();
     let replica =
-        Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, reactor.now(), &mut effects)?;
-    let receiver = Receiver { address: replica.address(), pool, payload_max: config.layout.entry_max() };
-    // The disk threads log in this span.
-    let span = tracing::error_span!("disk", file = %path.display());
-    let disk = span.in_scope(|| Disk::start(file, config.layout.grid(), reactor.waker()));
-    reactor.add_replica(receiver, disk, replica, effects, plan.timeouts.ping);
-    Ok(line)
+        Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, clock(), &mut effects)?;
+    Ok(Opened { data: file, path: path.into(), replica, effects, line, pool })
 }
 
 fn describe(superblock: &Superblock, sealing: &Sealer, is_direct: bool, path: &Path) -> String {
@@ -198,6 +225,7 @@ pub fn add_edge(reactor: &mut Reactor, plan: EdgePlan) -> Result<(), StartError>
     let receiver = Receiver { address: Address::Edge(id), pool: pool.clone(), payload_max: PAYLOAD_MAX };
     let config =
         EdgeConfig { cluster, edge: id, shard: SHARD, replicas, tokens, demo, limits, hears_once: true };
-    let edge = Edge::with_timeouts(config, timeouts, pool, entropy(), reactor.now());
+    let mut edge = Edge::with_timeouts(config, timeouts, pool, entropy(), reactor.now());
+    edge.filter_feeds();
     Ok(reactor.add_edge(receiver, edge, listeners, options)?)
 }

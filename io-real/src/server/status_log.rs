@@ -1,10 +1,12 @@
 //! Logs changes in a node's state: leadership, quorum, clocks, disk damage, state transfer and key rotation.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::chat::Chat;
 use tigerchat_core::edge::Edge;
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::io::FileId;
 use tigerchat_core::node::Node;
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::vsr::replica::{Replica, Status};
@@ -28,11 +30,16 @@ pub struct StatusLog {
     /// How often replicas ping each other.
     ping: Duration,
     checked: Option<Instant>,
+    edge_is_refused: bool,
+    replicas: BTreeMap<FileId, ReplicaLog>,
+}
+
+#[derive(Debug, Default)]
+struct ReplicaLog {
     view: Option<u64>,
     clocks_differ_since: Option<Instant>,
     clocks_differ: bool,
     lacks_quorum: bool,
-    edge_is_refused: bool,
     abdications: [u64; Abdication::ALL.len()],
     damaged: u64,
     /// The replicas that bootstrap waits for.
@@ -57,10 +64,15 @@ impl StatusLog {
             return;
         }
         self.checked = Some(Instant::now());
-        for (_, replica) in node.replicas() {
-            self.check_leadership(replica);
-            self.check_peers(replica);
-            self.check_storage(replica);
+        self.replicas.retain(|file, _| node.replica(*file).is_some());
+        for (file, replica) in node.replicas() {
+            let span = node
+                .has_directory()
+                .then(|| tracing::error_span!("replica", shard = replica.config().shard.0));
+            let (_entered, log) = (span.map(tracing::Span::entered), self.replicas.entry(file).or_default());
+            log.check_leadership(replica);
+            log.check_peers(replica, self.ping, node.has_directory());
+            log.check_storage(replica);
         }
         match changed(&mut self.edge_is_refused, &node.edge().is_some_and(Edge::is_refused)) {
             true if self.edge_is_refused => warn!("{}", ErrorCode::TooManyEdges),
@@ -68,7 +80,9 @@ impl StatusLog {
             false => {}
         }
     }
+}
 
+impl ReplicaLog {
     fn check_leadership(&mut self, replica: &Replica<Chat>) {
         let counts = self.abdications.iter_mut().zip(replica.abdications());
         for (reason, (known, count)) in Abdication::ALL.into_iter().zip(counts) {
@@ -83,8 +97,8 @@ impl StatusLog {
         }
     }
 
-    fn check_peers(&mut self, replica: &Replica<Chat>) {
-        let (reached, needed) = quorum_contact(replica, self.ping);
+    fn check_peers(&mut self, replica: &Replica<Chat>, ping: Duration, has_directory: bool) {
+        let (reached, needed) = quorum_contact(replica, ping);
         match changed(&mut self.lacks_quorum, &(self.view.is_some() && reached < needed)) {
             true if self.lacks_quorum => error!(reached, needed, "no quorum: nothing can be written"),
             true => info!(reached, needed, "the quorum is back"),
@@ -100,6 +114,12 @@ impl StatusLog {
         }
         if changed(&mut self.missing, &replica.waits_to_begin_for()) && !self.missing.is_empty() {
             let replicas: Vec<u16> = self.missing.iter().map(|id| id.0).collect();
+            if has_directory {
+                return info!(
+                    ?replicas,
+                    "the data file is new: bootstrap waits until all first replicas run"
+                );
+            }
             info!(
                 ?replicas,
                 "the data file is new: bootstrap waits until all first replicas run. If the shard has served before, this disk was \

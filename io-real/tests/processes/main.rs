@@ -14,6 +14,7 @@ mod export;
 mod files;
 mod format;
 mod golden;
+mod hosting;
 mod init;
 mod inspect;
 mod logging;

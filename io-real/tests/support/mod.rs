@@ -29,9 +29,14 @@ pub struct Dev {
 
 impl Dev {
     pub fn start(folder: &Path) -> Self {
+        Self::start_with(folder, &[])
+    }
+
+    pub fn start_with(folder: &Path, options: &[&str]) -> Self {
         let mut process = Command::new(env!("CARGO_BIN_EXE_tigerchat"))
             .args(["dev", "--port", "0", "--line-port", "0", "--dir"])
             .arg(folder)
+            .args(options)
             .stdout(Stdio::piped())
             .spawn()
             .expect("the binary starts");

@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
+use tigerchat_core::shard::map::shard_among;
+use tigerchat_core::types::ShardId;
 use tigerchat_core::vsr::replica::Stages;
 
 use super::Failure;
@@ -36,6 +38,10 @@ enum BenchError {
     WindowOrTime,
     #[error("expected 1 to {ROOMS_MAX} rooms and at most {ASKED_MAX} messages")]
     RoomsOrMessages,
+    #[error("expected at least as many --rooms as --shards, because a room is on one shard")]
+    TooFewRooms,
+    #[error("the leaders were not balanced after {} s", BALANCING_MAX.as_secs())]
+    Unbalanced,
     #[error("expected --token-file with the token to use")]
     NoToken,
     #[error("{edge}: {source}")]
@@ -47,6 +53,9 @@ const MESSAGES_MAX: u64 = 5_000_000;
 /// The limit of `--messages`.
 const ASKED_MAX: u64 = 100_000_000;
 const ROOMS_MAX: u32 = 1_000_000;
+/// How long to wait for the balancer of a new cluster, and how often to look.
+const BALANCING_MAX: Duration = Duration::from_secs(120);
+const BALANCING_POLL: Duration = Duration::from_millis(100);
 /// Not counted at the beginning of a run.
 const WARM_UP: Duration = Duration::from_millis(300);
 
@@ -67,6 +76,9 @@ pub fn run(args: &Bench) -> Result<(), Failure> {
     }
     if !(1..=ROOMS_MAX).contains(&args.rooms) || args.messages.is_some_and(|many| many > ASKED_MAX) {
         return Err(BenchError::RoomsOrMessages.into());
+    }
+    if args.shards.is_some_and(|shards| shards > args.rooms) {
+        return Err(BenchError::TooFewRooms.into());
     }
     if args.pages > 0 {
         let (edge, token, _) = target(args, Path::new(""))?;
@@ -118,7 +130,22 @@ fn target(args: &Bench, folder: &Path) -> Result<(SocketAddr, String, Option<Dev
         return Ok((edge, token.trim().into(), None));
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let dev = Dev::start(&folder.join("cluster"), any, any, Mode::Auto, &crate::cli::Clients::default())?;
+    let dev = Dev::start(
+        &folder.join("cluster"),
+        any,
+        any,
+        Mode::Auto,
+        args.shards,
+        &crate::cli::Clients::default(),
+    )?;
+    // Leader transfers would disturb the first runs.
+    let began = Instant::now();
+    while !dev.is_balanced() {
+        if began.elapsed() > BALANCING_MAX {
+            return Err(BenchError::Unbalanced.into());
+        }
+        std::thread::sleep(BALANCING_POLL);
+    }
     Ok((dev.ws, "demo:bench".into(), Some(dev)))
 }
 
@@ -159,13 +186,24 @@ fn distribution(latencies: &Histogram<u64>) -> Value {
 fn rooms_of(args: &Bench, client: &mut Client) -> Result<Vec<String>, ClientError> {
     let rooms: Vec<String> = match args.rooms {
         1 => vec![format!("bench-{:08x}", u32::from_le_bytes(entropy()))],
-        many => (0..many).map(|number| format!("bench-{number}")).collect(),
+        many => spread_rooms(many, args.shards.unwrap_or(1)),
     };
     // Opening a room that exists already succeeds.
     for some in rooms.chunks(256) {
         client.open(some)?;
     }
     Ok(rooms)
+}
+
+/// The first names from `bench-0` on that give each of a tenant's `shards` the same number of rooms, or one more.
+fn spread_rooms(rooms: u32, shards: u32) -> Vec<String> {
+    let ids: Vec<ShardId> = (0..shards).map(ShardId).collect();
+    let mut left: Vec<u32> = (0..shards).map(|at| rooms / shards + u32::from(at < rooms % shards)).collect();
+    let is_wanted = |name: &String| {
+        let left = &mut left[shard_among(&ids, name).0 as usize];
+        std::mem::replace(left, left.saturating_sub(1)) > 0
+    };
+    (0_u64..).map(|number| format!("bench-{number}")).filter(is_wanted).take(rooms as usize).collect()
 }
 
 /// Picks rooms uniformly, in an order that a cache cannot predict.

@@ -4,6 +4,7 @@
 mod controls;
 mod monitoring;
 mod replicas;
+mod shards;
 
 use std::fs::Permissions;
 use std::io::Write as _;
@@ -15,12 +16,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+use tigerchat_core::directory::balancer;
 use tigerchat_core::edge::{Edge, EdgeTimeouts};
 use tigerchat_core::node::Node;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_core::types::{Address, ClusterId, ReplicaId};
 use tigerchat_core::vsr::replica::Stages;
 
 use self::replicas::Replicas;
@@ -37,6 +39,7 @@ use crate::net::peers::PeerOptions;
 use crate::server::admin::SharedReport;
 use crate::server::data_file::{self, DataFileError, Size};
 use crate::server::edge_options::EdgeOptions;
+use crate::server::metrics::Placement;
 use crate::server::reactor::{Handle, Reactor};
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan};
@@ -44,6 +47,8 @@ use crate::server::startup::{self, EdgePlan};
 /// Replicas of a development cluster.
 pub const REPLICAS: u16 = 3;
 const READY: Duration = Duration::from_secs(10);
+/// What each shard adds to that, for formatting its files.
+const READY_PER_SHARD: Duration = Duration::from_secs(2);
 /// How long to wait for the shard to move to the newest release, which a full data file can delay.
 const UPGRADE: Duration = Duration::from_secs(3);
 
@@ -54,8 +59,8 @@ const PAGE: &str = include_str!("../../../page/index.html");
 pub enum DevError {
     #[error("cannot create a temporary folder: {0}")]
     TemporaryFolder(std::io::Error),
-    #[error("the cluster did not become ready within {} s: see the log above", READY.as_secs())]
-    NotReady,
+    #[error("the cluster did not become ready within {} s: see the log above", .0.as_secs())]
+    NotReady(Duration),
     #[error(
         "{0}. The folder holds an incomplete development cluster: remove it, or choose another one with --dir"
     )]
@@ -68,7 +73,7 @@ pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let temporary = args.ephemeral.then(temporary_folder).transpose()?;
     let folder = temporary.as_ref().map_or(args.dir.as_path(), TempDir::path);
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io, &args.clients)?;
+    let dev = Dev::start(folder, at(args.port), at(args.line_port), args.io, args.shards, &args.clients)?;
     signals.handle(vec![dev.edge.clone()], None);
     open_first_room(dev.ws);
     let (ws, line) = (dev.ws, dev.line);
@@ -121,16 +126,18 @@ impl Dev {
         ws: SocketAddr,
         line: SocketAddr,
         mode: Mode,
+        shards: Option<u32>,
         clients: &cli::Clients,
     ) -> Result<Self, Failure> {
         let (ws_listener, ws) = startup::bind(&Endpoint::Socket(ws), "clients")?;
         let (line_listener, line) = startup::bind(&Endpoint::Socket(line), "the line protocol")?;
         let cluster = find_or_format(folder)?;
-        let (replicas, lines) = Replicas::start_all(folder, mode)?;
+        let (replicas, lines) = Replicas::start_all(folder, cluster, mode, shards)?;
         let (replicas, (ready, is_ready)) = (Arc::new(replicas), mpsc::channel());
         let listeners = Listeners { line: Some(line_listener), ..Listeners::new(ws_listener) };
         let (edge, edge_thread) = Self::start_edge(cluster, &replicas, listeners, clients, ready)?;
-        is_ready.recv_timeout(READY).map_err(|_| DevError::NotReady)?;
+        let timeout = READY + READY_PER_SHARD * replicas.shards.unwrap_or(0);
+        is_ready.recv_timeout(timeout).map_err(|_| DevError::NotReady(timeout))?;
         Ok(Self { ws, line, lines, replicas, edge, edge_thread })
     }
 
@@ -150,9 +157,10 @@ impl Dev {
         let report = SharedReport::default();
         let monitoring = monitoring::routes(Arc::clone(replicas), Arc::clone(&report));
         options.gateway.extra_routes = Some(controls::routes(Arc::clone(replicas)).merge(monitoring));
+        let id = startup::random_edge_id();
         let plan = EdgePlan {
             cluster,
-            id: startup::random_edge_id(),
+            id,
             replicas: (0..REPLICAS).map(ReplicaId).collect(),
             tokens: Vec::new(),
             demo: true,
@@ -163,6 +171,9 @@ impl Dev {
         let mut reactor =
             Reactor::new(PeerOptions { targets: replicas.targets(), ..PeerOptions::default() }, report)?;
         startup::add_edge(&mut reactor, plan)?;
+        if let Some(count) = replicas.shards {
+            reactor.set_agent(shards::agent(cluster, Address::Edge(id), count, None))?;
+        }
         let (handle, mut ready, began) = (reactor.handle(), Some(ready), Instant::now());
         let note = move |node: &Node| {
             let is_ready = |edge: &Edge| edge.is_ready() && (edge.has_rooms() || began.elapsed() > UPGRADE);
@@ -180,13 +191,14 @@ impl Dev {
 
     /// The sum over the replicas.
     pub fn stages(&self) -> Stages {
-        self.replicas.seen().iter().map(|seen| seen.stages).fold(Stages::default(), |sum, one| Stages {
-            entries: sum.entries + one.entries,
-            requests: sum.requests + one.requests,
-            batch_wait: sum.batch_wait + one.batch_wait,
-            quorum: sum.quorum + one.quorum,
-            commit: sum.commit + one.commit,
-        })
+        self.replicas.seen().iter().map(|seen| seen.stages).fold(Stages::default(), replicas::sum)
+    }
+
+    /// Whether the balancer has nothing left to do, as is always so without a directory.
+    pub fn is_balanced(&self) -> bool {
+        let is_settled =
+            |it: Arc<Placement>| it.coordinates && balancer::plan(&it.directory, &it.observed).is_settled();
+        self.replicas.shards.is_none() || self.replicas.placement().is_some_and(is_settled)
     }
 
     /// Waits until the edge has ended, and then stops the replicas. So the shard answers until all clients have been notified.
@@ -209,7 +221,7 @@ fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> JoinHandle<()> {
 /// The id of the cluster whose data files are in `folder`. Formats new files if there are none.
 fn find_or_format(folder: &Path) -> Result<ClusterId, Failure> {
     crate::disk::create_private_folder(folder).map_err(cannot("create", folder))?;
-    let path = |replica: u16| folder.join(format!("replica-{replica}.tigerchat"));
+    let path = |replica: u16| shards::first_file(folder, replica);
     if (0..REPLICAS).all(|replica| !path(replica).exists()) {
         let cluster = ClusterId(u128::from_le_bytes(entropy()));
         for replica in 0..REPLICAS {

@@ -28,6 +28,7 @@ type Sources = State<(Arc<Replicas>, SharedReport)>;
 async fn by_name(State((replicas, edge)): Sources, Path(name): Path<String>) -> Response {
     match &*name {
         "metrics" => with_primary(&replicas, &edge).await,
+        "placement" => admin::placement(replicas.placement().as_deref()).into_response(),
         "readyz" => {
             let not_ready = edge.lock().expect("nothing panics with the lock").not_ready;
             admin::probe(not_ready).into_response()

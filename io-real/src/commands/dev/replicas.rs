@@ -1,32 +1,39 @@
-//! The replicas of a development cluster, each on a thread that can be killed and started again.
+//! The replicas of a development cluster, each on a thread that can be killed and started again. With many shards, each
+//! thread is a node with a replica of every shard.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 
+use tigerchat_core::directory::NodeId;
 use tigerchat_core::node::Node;
-use tigerchat_core::types::ReplicaId;
-use tigerchat_core::vsr::replica::{ProtocolTimeouts, Stages, Status, Timeouts};
+use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_core::vsr::replica::{Stages, Status};
 
+use super::shards::{self, Folder};
 use super::{REPLICAS, spawn};
 use crate::disk::Mode;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
 use crate::net::peers::PeerOptions;
-use crate::server::admin::{Report, SharedReport};
-use crate::server::metrics::Host;
+use crate::server::admin::{self, Report, SharedReport};
+use crate::server::data_file::superblock_of;
+use crate::server::hosting::{AgentPlan, Store as _};
+use crate::server::metrics::Placement;
 use crate::server::reactor::{Handle, Reactor};
-use crate::server::replica_address;
-use crate::server::startup::{self, ReplicaPlan, StartError};
+use crate::server::startup::{self, StartError};
+use crate::server::{SHARD, replica_address};
 
 /// A replica's loop and its thread.
 type Running = (Handle, JoinHandle<()>);
 
 #[derive(Debug)]
 pub struct Replicas {
-    folder: PathBuf,
-    mode: Mode,
+    /// `None` without a directory.
+    pub shards: Option<u32>,
+    folders: Vec<Folder>,
     addresses: Vec<SocketAddr>,
     /// Empty once the cluster has stopped.
     running: Mutex<Vec<Option<Running>>>,
@@ -38,9 +45,35 @@ pub struct Replicas {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Seen {
     pub is_running: bool,
+    /// Of shard 1.
     pub is_primary: bool,
-    /// The time that it spent in each commit stage while it was primary.
+    /// The time that it spent in each commit stage while it was primary, over all shards.
     pub stages: Stages,
+}
+
+impl Seen {
+    fn of(node: &Node) -> Self {
+        let replicas =
+            || node.replicas().map(|(_, replica)| replica).filter(|it| it.config().shard != DIRECTORY);
+        let first =
+            replicas().find(|replica| replica.config().shard == SHARD).map(|replica| replica.observe());
+        let is_primary = first.is_some_and(|state| state.is_primary && state.status == Status::Normal);
+        Self {
+            is_running: true,
+            is_primary,
+            stages: replicas().map(|it| it.stages()).fold(Stages::default(), sum),
+        }
+    }
+}
+
+pub fn sum(all: Stages, one: Stages) -> Stages {
+    Stages {
+        entries: all.entries + one.entries,
+        requests: all.requests + one.requests,
+        batch_wait: all.batch_wait + one.batch_wait,
+        quorum: all.quorum + one.quorum,
+        commit: all.commit + one.commit,
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -49,14 +82,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Replicas {
     /// Also returns a line about each replica.
-    pub fn start_all(folder: &Path, mode: Mode) -> Result<(Self, Vec<String>), StartError> {
+    pub fn start_all(
+        root: &Path,
+        cluster: ClusterId,
+        mode: Mode,
+        shards: Option<u32>,
+    ) -> Result<(Self, Vec<String>), StartError> {
         let any_port = Endpoint::Socket((Ipv4Addr::LOCALHOST, 0).into());
         let bound =
             (0..REPLICAS).map(|_| startup::bind(&any_port, "peers")).collect::<Result<Vec<_>, _>>()?;
         let (listeners, addresses): (Vec<_>, _) = bound.into_iter().unzip();
+        let folders: Vec<Folder> =
+            (0..REPLICAS).map(|id| Folder { root: root.into(), cluster, id, mode }).collect();
         let replicas = Self {
-            folder: folder.into(),
-            mode,
+            shards: shards::count(&folders, shards),
+            folders,
             addresses,
             running: Mutex::default(),
             seen: Arc::default(),
@@ -83,6 +123,12 @@ impl Replicas {
         &self.reports[usize::from(id)]
     }
 
+    /// The placement as a running node sees it, if possible the coordinator.
+    pub fn placement(&self) -> Option<Arc<Placement>> {
+        let running = self.reports.iter().zip(self.seen()).filter(|(_, seen)| seen.is_running);
+        running.filter_map(|(report, _)| admin::placement_of(report)).max_by_key(|it| it.coordinates)
+    }
+
     fn spawn(&self, id: u16, listener: TcpListener) -> Result<(Running, String), StartError> {
         let (at, mut targets) = (usize::from(id), self.targets());
         targets.remove(at);
@@ -92,22 +138,13 @@ impl Replicas {
             targets,
             ..PeerOptions::default()
         };
-        let path = self.folder.join(format!("replica-{id}.tigerchat"));
-        *lock(self.report(id)) = Report { host: Host::with_data_file(path.clone()), ..Report::default() };
+        *lock(self.report(id)) = Report::default();
         let mut reactor = Reactor::new(peers, Arc::clone(self.report(id)))?;
-        let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::default());
-        let plan = ReplicaPlan { mode: self.mode, hold_release: false, key: None, timeouts, protocol };
-        let line = startup::add_replica(&mut reactor, &path, &plan)?;
+        let line = self.fill(&mut reactor, &self.folders[at])?;
         let (handle, seen) = (reactor.handle(), Arc::clone(&self.seen));
         lock(&seen)[at].is_running = true;
         let thread = spawn(&format!("replica-{id}"), move || {
-            let note = |node: &Node| {
-                if let Some((_, replica)) = node.replicas().next() {
-                    let state = replica.observe();
-                    let is_primary = state.is_primary && state.status == Status::Normal;
-                    lock(&seen)[at] = Seen { is_running: true, is_primary, stages: replica.stages() };
-                }
-            };
+            let note = |node: &Node| lock(&seen)[at] = Seen::of(node);
             if let Err(error) = reactor.run(note) {
                 tracing::error!(replica = id, "a replica stopped, the others continue: {error}");
             }
@@ -115,6 +152,25 @@ impl Replicas {
             (seen.is_running, seen.is_primary) = (false, false);
         });
         Ok(((handle, thread), line))
+    }
+
+    /// Gives a loop its first replica, its agent or both. Returns a line about it.
+    fn fill(&self, reactor: &mut Reactor, folder: &Folder) -> Result<String, StartError> {
+        let path = shards::first_file(&folder.root, folder.id);
+        let Some(count) = self.shards else { return startup::add_replica(reactor, &path, &folder.plan()) };
+        let (log, mut first) = (folder.cached(), None);
+        if !log.directory().exists() {
+            startup::add_replica(reactor, &path, &folder.plan())?;
+            first = Some(superblock_of(&path)?.config);
+        }
+        let plan = shards::agent(folder.cluster, NodeId(folder.id).address(), count, first.as_ref());
+        reactor.set_agent(AgentPlan { log, store: Some(Box::new(folder.clone())), ..plan })?;
+        Ok(format!(
+            "node {} of {REPLICAS} in cluster {}, with {count} shards, {}",
+            folder.id,
+            folder.cluster,
+            folder.root.display()
+        ))
     }
 
     /// Ends a replica as a crash would, without a leader transfer.

@@ -53,6 +53,27 @@ pub fn print_added(dir: &Path, nodes: &[Node], tables: &str, updated: &[PathBuf]
     }
 }
 
+/// The same for a cluster with a directory, which tells the other nodes.
+pub fn print_added_to_directory(dir: &Path, nodes: &[Node]) {
+    print_folders(dir, nodes);
+    println!(
+        "\n1. Copy the tokens file of a running node into each new folder. Copy the folder to its host, and start the node:"
+    );
+    print_serve(dir, nodes);
+    let operator = config_of(dir, OPERATOR);
+    for (step, node) in (2..).zip(nodes) {
+        if node.replica.is_some() {
+            println!("{step}. Add {} to the directory. The balancer then moves replicas to it:", node.name);
+            println!("     tigerctl node add {} --config {operator}", node.name);
+        } else {
+            println!(
+                "{step}. The directory does not list edge-only nodes. Add these lines on each host, and send SIGHUP to its node:"
+            );
+            println!("\n{}", node.to_toml());
+        }
+    }
+}
+
 fn print_folders(dir: &Path, nodes: &[Node]) {
     let folder = |node: &Node| format!("{}/", dir.join(&node.name).display());
     let width = nodes.iter().map(|node| folder(node).chars().count()).max().unwrap_or(0);

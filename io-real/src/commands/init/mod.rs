@@ -11,7 +11,9 @@ mod tenants;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use tigerchat_core::directory::Directory;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ClusterId, ReplicaId};
 
@@ -25,6 +27,7 @@ use crate::crypto::keys;
 use crate::crypto::signing::Signer;
 use crate::disk;
 use crate::error::{FileError, numbered};
+use crate::server::control::client::fetch_directory;
 
 const OPERATOR: &str = "operator";
 const FOUNDERS_MAX: usize = 7;
@@ -47,7 +50,8 @@ pub enum InitError {
 
 pub fn run(args: &cli::Init) -> Result<(), InitError> {
     let operator_file = args.dir.join(OPERATOR).join(FILE_NAME);
-    let existing = args.add.then(|| Config::load(&operator_file, &Overrides::default())).transpose()?;
+    let mut existing = args.add.then(|| Config::load(&operator_file, &Overrides::default())).transpose()?;
+    let directory = existing.as_mut().map(adopt_directory).unwrap_or_default();
     let (shared, known) = match &existing {
         Some(config) => (Shared::of(config)?, config.nodes.as_slice()),
         None => {
@@ -55,7 +59,9 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
             (Shared::new(cluster, args), &[][..])
         }
     };
-    let mut new = plan(args, known, existing.as_ref().map_or(0, Config::next_replica))?;
+    // The ids of removed nodes are never used again.
+    let unused = directory.nodes.keys().last().map_or(0, |id| id.0.saturating_add(1));
+    let mut new = plan(args, known, existing.as_ref().map_or(0, Config::next_replica).max(unused))?;
     let others = if args.add { configurations(&args.dir, shared.cluster) } else { Vec::new() };
 
     let mut created = Vec::new();
@@ -67,11 +73,24 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
     if args.add {
         let tables: String = new.iter().map(|node| format!("\n{}", node.to_toml())).collect();
         others.iter().try_for_each(|path| append(path, &tables))?;
-        instructions::print_added(&args.dir, &new, &tables, &others);
+        if directory.exists() || shared.has_shards() {
+            instructions::print_added_to_directory(&args.dir, &new);
+        } else {
+            instructions::print_added(&args.dir, &new, &tables, &others);
+        }
     } else {
         instructions::print_created(&args.dir, shared.cluster, &new);
     }
     Ok(())
+}
+
+/// Gives the operator's configuration the nodes of the cluster's directory, if that is cached or a node answers.
+fn adopt_directory(config: &mut Config) -> Arc<Directory> {
+    let credentials = config.credentials(&Overrides::default()).ok().flatten();
+    let fetched = credentials.map(|credentials| fetch_directory(config, &credentials)).unwrap_or_default();
+    let log = std::cmp::max_by_key(config.read_directory(), fetched, |log| log.directory().version);
+    config.adopt(log.directory());
+    Arc::clone(log.directory())
 }
 
 /// The new nodes, still without keys.
@@ -83,12 +102,20 @@ fn plan(args: &cli::Init, known: &[Node], first_replica: u16) -> Result<Vec<Node
             args.nodes.len()
         )));
     }
+    for (at, (name, _)) in args.zones.iter().enumerate() {
+        if args.nodes.iter().all(|host| host.name != *name)
+            || args.zones[..at].iter().any(|(other, _)| other == name)
+        {
+            return Err(invalid(format!("--zone {name}=...: expected the name of a --node, once")));
+        }
+    }
     let node = |name: &str, address, replica| {
+        let zone = args.zones.iter().find(|(node, _)| node == name).map(|(_, zone)| zone.clone());
         let (name, operator) = (name.into(), Option::is_none(&address));
         Node {
-            zone: None,
             name,
             address,
+            zone,
             replica,
             edge: !operator,
             operator,

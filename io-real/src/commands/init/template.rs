@@ -40,7 +40,12 @@ impl Shared {
             ("shard.size", size.into()),
             ("timeouts.preset", args.timeouts.clone()),
         ];
-        Self { cluster, tenants: Tenants::new(), settings: settings.into() }
+        let shards = args.shards.map(|count| ("cluster.shards", count.to_string()));
+        Self { cluster, tenants: Tenants::new(), settings: settings.into_iter().chain(shards).collect() }
+    }
+
+    pub fn has_shards(&self) -> bool {
+        self.settings.contains_key("cluster.shards")
     }
 
     pub fn of(config: &Config) -> Result<Self, InitError> {
@@ -49,10 +54,15 @@ impl Shared {
     }
 
     pub fn render(&self, node: &Node, all: &[&Node]) -> String {
+        let shards = self
+            .settings
+            .get("cluster.shards")
+            .map(|count| format!("shards = {count}\n"))
+            .unwrap_or_default();
         let mut text = format!(
             "# TigerChat configuration of \"{0}\". Paths are relative to this file.\n\
              # docs/reference/configuration.md lists all settings; `tigerchat check-config` validates them.\n\n\
-             [cluster]\nid = \"{1}\"\n\n[node]\nname = \"{0}\"\nkey_file = \"node.key\"\n",
+             [cluster]\nid = \"{1}\"\n{shards}\n[node]\nname = \"{0}\"\nkey_file = \"node.key\"\n",
             node.name, self.cluster
         );
         if let Some([peers, clients, admin]) = ports(node) {

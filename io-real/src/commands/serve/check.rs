@@ -1,18 +1,29 @@
 //! `tigerchat check-config`: everything that `serve` checks before it listens, without changing anything.
 
-use super::{Loaded, data_file};
+use tigerchat_core::directory::Directory;
+
+use super::{Loaded, agent, data_file};
 use crate::cli;
 use crate::commands::Failure;
 use crate::config::{Config, Listen, Overrides};
 use crate::crypto::jwt::Keyring;
 use crate::server::capacity;
+use crate::server::data_file::{is_absent, superblock_of};
+use crate::server::hosting::Store as _;
 
 pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
-    let config = Config::load(&args.config, &overrides)?;
+    let mut config = Config::load(&args.config, &overrides)?;
+    let log = config.read_directory();
+    config.adopt(log.directory());
     let Loaded { config, tokens, edge, .. } = Loaded::new(config, &overrides, &Keyring::default())?;
     let redis = config.redis()?;
-    let file = config.node.replica.map(|replica| data_file::inspect(&config, replica)).transpose()?;
+    let file = agent::first_replica(&config, &log)
+        .map(|replica| data_file::inspect(&config, replica))
+        .transpose()?;
+    if file.is_none() && config.node.replica.is_some() {
+        config.key(None)?;
+    }
     println!("{} is valid", args.config.display());
     println!(
         "  node       {} ({}) of cluster {}",
@@ -49,5 +60,43 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         println!("  data file  {} {state}", file.path.display());
         println!("  memory     up to {} for the replica", capacity::memory_shown(&shard));
     }
+    print_shards(&config, log.directory());
     Ok(())
+}
+
+/// A data file that cannot be used stops only its own replica, so it is shown and is no error.
+fn print_shards(config: &Config, directory: &Directory) {
+    let new = config.values.optional::<u32>("cluster.shards");
+    match new {
+        _ if directory.exists() => {
+            println!(
+                "  shards     {}, by version {} of the directory",
+                directory.data_shards().count(),
+                directory.version
+            );
+        }
+        Some(count) => println!(
+            "  shards     {count} in a new cluster, each needing up to {} MiB",
+            config.sizes().memory_mib
+        ),
+        None => return,
+    }
+    let Some(node) = config.node.id() else { return };
+    let mut needed = 0;
+    for (shard, placed) in directory.replicas_on(node) {
+        let path = config.replica_file(shard.id, placed.id);
+        match superblock_of(&path) {
+            Ok(_) => println!("  data file  {} exists", path.display()),
+            Err(_) if is_absent(&path) => {
+                println!("  data file  {} is formatted on the next start", path.display())
+            }
+            Err(error) => println!("  data file  cannot be used: {error}"),
+        }
+        needed += u64::from(shard.sizes.memory_mib);
+    }
+    println!(
+        "  budget     {} MiB for replicas, {needed} MiB of it placed; up to {} loops",
+        config.memory_mib(),
+        config.loops()
+    );
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
+use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::Fatal;
 use tigerchat_core::shard::membership::Members;
@@ -17,6 +18,7 @@ use crate::config::Config;
 use crate::crypto::keys::{self, MasterKey};
 use crate::disk;
 use crate::error::{InFileExt as _, cannot, numbered};
+use crate::server::hosting::Store as _;
 use crate::server::reactor::LoopError;
 use crate::server::{capacity, data_file};
 
@@ -35,9 +37,7 @@ pub struct Found {
 /// Checks that the file, or the one to be formatted, fits the configuration. Changes nothing.
 pub fn inspect(config: &Config, replica: ReplicaId) -> Result<Found, Failure> {
     let path = config.data_file(replica);
-    // A dangling link or an unreadable folder is no reason to format.
-    let is_absent = path.symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
-    if is_absent {
+    if data_file::is_absent(&path) {
         let key = config.values.parsed::<bool>("storage.encrypt").then(|| config.master_key()).transpose()?;
         return Ok(Found { path, superblock: None, key, replaced: None });
     }
@@ -82,12 +82,25 @@ pub fn describe(config: &Config) -> Value {
     })))
 }
 
+/// The file of the replica that the node starts by itself, if there is one. The agent opens all others later, so a missing
+/// key is reported now.
+pub fn prepare_first(
+    config: &Config,
+    log: &DirectoryLog,
+) -> Result<Option<(PathBuf, Option<MasterKey>)>, Failure> {
+    let first = super::agent::first_replica(config, log);
+    if first.is_none() && config.node.replica.is_some() {
+        config.key(None)?;
+    }
+    first.map(|replica| prepare(config, replica)).transpose()
+}
+
 /// Formats the file if there is none. Returns its path and master key.
-pub fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<MasterKey>), Failure> {
+fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<MasterKey>), Failure> {
     let Found { path, superblock, key, replaced } = inspect(config, replica)?;
     let (shard, file) = (config.shard(replica), path.display());
     if let Some(superblock) = superblock {
-        if (superblock.config.limits, superblock.config.layout) != (shard.limits, shard.layout) {
+        if capacity::sizes(&superblock.config) != capacity::sizes(&shard) {
             warn!(%file, "the data file keeps the sizes that it was formatted with, which differ from [shard]");
         }
         if key.is_none() && config.values.parsed("storage.encrypt") {

@@ -1,68 +1,40 @@
-//! `tigerchat serve`: one node, with a replica, an edge or both, from one configuration file.
+//! `tigerchat serve`: one node, with replicas, an edge or both, from one configuration file.
 
+mod agent;
 pub mod check;
 mod data_file;
+mod reload;
 
 use std::net::TcpListener;
-use std::path::Path;
 use std::sync::Arc;
 
-use tigerchat_core::edge::TokenEntry;
+use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::EdgeNonce;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
+use self::reload::{Live, Loaded, Versions};
 use super::Failure;
 use crate::cli;
 use crate::config::{Config, Overrides};
 use crate::crypto::entropy;
 use crate::crypto::jwt::Keyring;
-use crate::gateway::{Listeners, certificate};
+use crate::gateway::Listeners;
 use crate::net::endpoint::{Endpoint, is_loopback};
 use crate::net::peers::{Identity, PeerOptions};
 use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
 use crate::server::admin::{self, Report, SharedReport};
 use crate::server::control::Control;
-use crate::server::control::client::learn_replica_ids;
-use crate::server::edge_options::EdgeOptions;
+use crate::server::data_file::superblock_of;
+use crate::server::hosting::{OnChange, Store as _};
 use crate::server::logging;
 use crate::server::metrics::Host;
-use crate::server::reactor::{Handle, Reactor, Reload};
+use crate::server::reactor::Reactor;
 use crate::server::signals::Signals;
 use crate::server::startup::{self, EdgePlan, ReplicaPlan, StartError};
 use crate::server::status_log::StatusLog;
 use crate::server::systemd::Notifier;
-
-/// A configuration with the files that SIGHUP reads again.
-#[derive(Debug)]
-struct Loaded {
-    config: Config,
-    credentials: Option<Arc<Credentials>>,
-    tokens: Vec<TokenEntry>,
-    edge: Option<EdgeOptions>,
-}
-
-impl Loaded {
-    /// `keyring` is the one in use, whose fetched keys are kept.
-    fn new(config: Config, overrides: &Overrides, keyring: &Keyring) -> Result<Self, Failure> {
-        let credentials = config.credentials(overrides)?;
-        let tokens = config.node.edge.then(|| config.static_tokens()).transpose()?.unwrap_or_default();
-        let mut edge = config.node.edge.then(|| config.edge_options()).transpose()?;
-        if let Some((edge, (chain, key))) = edge.as_mut().zip(config.certificate_files()) {
-            edge.gateway.tls = Some(certificate::load(&chain, &key)?);
-        }
-        if let Some(edge) = &mut edge {
-            edge.keyring = Arc::new(config.keyring(keyring)?);
-            edge.webhooks = config.webhooks()?;
-        }
-        Ok(Self { config, credentials, tokens, edge })
-    }
-
-    fn keyring(&self) -> Arc<Keyring> {
-        self.edge.as_ref().map(|edge| Arc::clone(&edge.keyring)).unwrap_or_default()
-    }
-}
 
 pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let signals = Signals::with_reload()?;
@@ -74,33 +46,37 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
             "this is an operator's configuration: `serve` needs a node with the role \"replica\" or \"edge\"";
         return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
     }
-    if let Some(credentials) = config.credentials(&overrides)? {
-        learn_replica_ids(&mut config, &credentials);
-    }
+    let log = agent::find_directory(&mut config, &overrides)?;
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default())?;
     let credentials = loaded.credentials.clone();
-    let mut keyring = loaded.keyring();
+    let keyring = loaded.keyring();
     keyring.start()?;
     let redis = config.redis()?;
     let report = SharedReport::new(Report { host: Host::of(&config), ..Report::default() }.into());
-    let mut reactor = start(loaded, Arc::clone(&report))?;
+    let versions = Versions::new(Arc::clone(log.directory()).into());
+    let (on_change, changes) = reload::watch(&versions);
+    let mut reactor = start(loaded, log, on_change, Arc::clone(&report))?;
     let mut systemd = Notifier::from_environment(Arc::clone(&report));
     if let Some(options) = redis {
         reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));
     }
     let control = credentials
+        .clone()
         .map(|credentials| start_control(&config, credentials, &report, &mut reactor))
         .transpose()?;
-    let (path, mut running, handle) = (args.config.clone(), config.clone(), reactor.handle());
-    let reloaded = control.clone();
-    let on_hangup = move || {
-        if let Err(error) =
-            reload(&path, &overrides, &mut running, &mut keyring, &handle, &report, reloaded.as_deref())
-        {
-            error!("reload failed, the previous configuration stays in use: {error}");
-        }
+    let live = Live {
+        path: args.config.clone(),
+        overrides,
+        started: config.clone(),
+        config: config.clone(),
+        credentials,
+        keyring,
+        versions,
+        handle: reactor.handle(),
+        report,
+        control: control.clone(),
     };
-    signals.handle(vec![reactor.handle()], Some(Box::new(on_hangup)));
+    signals.handle(vec![reactor.handle()], Some(live.start(changes).map_err(StartError::from)?));
     let mut status = StatusLog::new(config.timeouts.replica.ping);
     let result = reactor.run(|node| {
         status.check(node);
@@ -136,6 +112,8 @@ fn start_control(
 /// All ports are bound before the data file is touched, so a node that cannot listen formats nothing.
 fn start(
     Loaded { config, credentials, tokens, edge }: Loaded,
+    log: DirectoryLog,
+    on_change: OnChange,
     report: SharedReport,
 ) -> Result<Reactor, Failure> {
     let (listen, node, timeouts) = (config.listen(), &config.node, &config.timeouts);
@@ -151,7 +129,7 @@ fn start(
     let (admin, admin_address) =
         startup::bind(&listen.admin.expect("a node has an address"), "admin requests")?;
     admin::spawn(admin, Arc::clone(&report)).map_err(StartError::from)?;
-    let data_file = node.replica.map(|replica| data_file::prepare(&config, replica)).transpose()?;
+    let data_file = data_file::prepare_first(&config, &log)?;
 
     let peers = peers.or_else(|| credentials.as_ref().and_then(|_| bind_for_operators(&config)));
 
@@ -168,17 +146,11 @@ fn start(
         timeouts: timeouts.link,
     };
     let mut reactor = Reactor::new(options, report).map_err(StartError::from)?;
-    if let Some((path, key)) = data_file {
-        let plan = ReplicaPlan {
-            mode: config.values.choice("storage.io"),
-            hold_release: config.values.parsed("storage.hold_release"),
-            key: key.as_ref(),
-            timeouts: timeouts.replica.clone(),
-            protocol: timeouts.protocol,
-        };
-        info!("{}", startup::add_replica(&mut reactor, &path, &plan)?);
-        reactor.set_receipt_key(credentials);
+    if let Some((path, key)) = &data_file {
+        let plan = ReplicaPlan { key: key.as_ref(), ..config.plan() };
+        info!("{}", startup::add_replica(&mut reactor, path, &plan)?);
     }
+    reactor.set_receipt_key(credentials);
     if let Some(((http, _), options)) = clients.zip(edge) {
         if tokens.is_empty() && options.keyring.count() == 0 {
             warn!(
@@ -198,6 +170,11 @@ fn start(
         };
         startup::add_edge(&mut reactor, plan)?;
     }
+    let first =
+        data_file.map(|(path, _)| superblock_of(&path)).transpose()?.map(|superblock| superblock.config);
+    reactor
+        .set_agent(agent::plan(&config, log, nonce.edge_id(&node.name), first.as_ref(), on_change))
+        .map_err(StartError::from)?;
     let (cluster, security) = (config.cluster, config.values.text("peers.security"));
     info!(node = node.name, %cluster, security, peers = peers_address, clients = clients_address, line = line_address, line_tls = line_tls_address, admin = %admin_address, "started");
     Ok(reactor)
@@ -229,36 +206,4 @@ fn bind_for_operators(config: &Config) -> Option<(TcpListener, std::net::SocketA
     }
     let bound = bind_peers(config, &address);
     bound.inspect_err(|error| warn!("`tigerctl` cannot reach this node, set listen.peers: {error}")).ok()
-}
-
-/// Applies all of the new configuration that can change, or none of it.
-fn reload(
-    path: &Path,
-    overrides: &Overrides,
-    running: &mut Config,
-    keyring: &mut Arc<Keyring>,
-    handle: &Handle,
-    report: &SharedReport,
-    control: Option<&Control>,
-) -> Result<(), Failure> {
-    let (_changing, ids) = control.map(Control::begin_reload).unzip();
-    let mut config = Config::load(path, overrides)?;
-    config.assign(&ids.unwrap_or_default())?;
-    let loaded = Loaded::new(config, overrides, keyring)?;
-    let pending = running.check_reload(&loaded.config)?;
-    loaded.keyring().start()?;
-    *keyring = loaded.keyring();
-    let Loaded { config, credentials, tokens, edge } = loaded;
-    report.lock().expect("nothing panics with the lock").host.set_nodes(&config.nodes);
-    running.tenants.clone_from(&config.tenants);
-    logging::set_level(config.values.choice("log.level"));
-    if !pending.is_empty() {
-        warn!("these changes take effect at the next start: {}", pending.join(", "));
-    }
-    let targets = config.targets();
-    if let Some((control, credentials)) = control.zip(credentials.clone()) {
-        control.reconfigure(config, credentials);
-    }
-    handle.reload(Reload { peers: Some((credentials, targets)), tokens, edge });
-    Ok(())
 }

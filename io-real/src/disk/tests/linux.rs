@@ -58,7 +58,7 @@ fn h31_who_opens_a_file_reads_it_from_the_disk() {
 fn a_file_in_memory_takes_room_only_for_what_is_written() {
     let file = File::from(memfd_create("grid", MemfdFlags::CLOEXEC).unwrap());
     let grid = GridShape { blocks_max: 8192, step: 4096, ..GRID };
-    let mut growing = Growing { file, grid, len: 0, log: Arc::default() };
+    let mut growing = Growing { file: file.into(), grid, len: 0, log: Arc::default() };
     assert_eq!(growing.write(grid.offset_of(1), &[1; BLOCK]), Ok(()));
     let data = growing.file.metadata().unwrap();
     assert_eq!(data.len(), grid.file_size(4096));

@@ -190,14 +190,55 @@ fn a_direct_reader_sees_every_write_of_a_running_replica() {
 }
 
 #[test]
-fn stopping_completes_batches_that_did_not_fit_the_queue() {
+fn stopping_completes_every_turn_that_has_ended() {
     let mut bench = Bench::new("stop", Mode::Buffered);
     let mut disk = bench.disk.take().unwrap();
-    for token in 0..4 * BATCHES_MAX as u64 {
-        let batch = vec![DiskOp::Sync { token: Token(token) }];
-        disk.completions.register(&batch);
-        disk.waiting.push_back(batch);
+    for token in 0..4096 {
+        disk.submit(DiskOp::Sync { token: Token(token) });
+        disk.turn_ended();
     }
     disk.stop();
-    assert_eq!(disk.completions().iter().filter(|(_, result)| result.is_ok()).count(), 4 * BATCHES_MAX);
+    assert_eq!(disk.completions().iter().filter(|(_, result)| result.is_ok()).count(), 4096);
+}
+
+/// Its commit task waits for a lock, as it would for a system call that does not return.
+#[test]
+fn a_stuck_file_holds_up_neither_another_file_nor_its_own_removal() {
+    let [mut stuck, mut healthy] = ["stuck", "healthy"].map(|name| Bench::new(name, Mode::Buffered));
+    let mut disk = stuck.disk.take().unwrap();
+    let commits = Arc::clone(&disk.commits);
+    let held = commits.open.lock().unwrap();
+    for token in 0..200 {
+        disk.submit(DiskOp::Sync { token: Token(token) });
+        disk.turn_ended();
+    }
+    assert_eq!(healthy.write(4096, 1, true), Ok(()));
+    disk.close();
+    assert!(
+        matches!(open(&stuck.path, Mode::Buffered), Err(error) if error.to_string().contains("another process"))
+    );
+    drop(held);
+    drop(commits.closed.wait_while(commits.lock(), |queue| !queue.is_closed));
+    assert_eq!(commits.done.take().len(), 200);
+    open(&stuck.path, Mode::Buffered).unwrap();
+}
+
+#[test]
+fn more_busy_files_than_threads_all_finish() {
+    let mut benches: Vec<Bench> =
+        (0..80).map(|number| Bench::new(&format!("many-{number}"), Mode::Buffered)).collect();
+    for bench in &mut benches {
+        // Each write waits for the one before it.
+        let ops: Vec<DiskOp> =
+            (1..=4).map(|fill| bench.write_op(fill.into(), 4096, fill, fill == 4)).collect();
+        let disk = bench.disk.as_mut().unwrap();
+        ops.into_iter().for_each(|op| disk.submit(op));
+        disk.turn_ended();
+    }
+    for bench in &mut benches {
+        let disk = bench.disk.as_mut().unwrap();
+        disk.stop();
+        assert_eq!(disk.completions().iter().filter(|(_, result)| result.is_ok()).count(), 4);
+        assert_eq!(std::fs::read(&bench.path).unwrap()[4096..4096 + BLOCK], [4; BLOCK]);
+    }
 }

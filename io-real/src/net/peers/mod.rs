@@ -2,8 +2,9 @@
 //!
 //! Sending never blocks: a frame without a route or without space in its link's queue is dropped and counted, and the
 //! protocol resends it. A link that carries anything invalid is closed. A frame between the replica and the edge of this
-//! process skips the network.
+//! process skips the network. [`placement`] has what a directory adds.
 
+mod placement;
 #[cfg(test)]
 mod tests;
 
@@ -17,14 +18,14 @@ use mio::{Registry, Token, Waker};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Rejection;
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::types::{Address, ReplicaId, ShardId};
+use tigerchat_core::types::{Address, ClusterId, ReplicaId, ShardId};
 use tigerchat_core::wire::frame::Frame;
 
 use super::control::Supervisor;
 use super::dialer::{Dialer, Target};
 use super::endpoint::is_loopback;
 use super::error::LinkError;
-use super::frame_decoder::Receiver;
+use super::frame_decoder::{Hosts, Receiver};
 use super::link::{self, Backlog, Link};
 pub use super::link::{Arrived, Identity, LinkTimeouts};
 use super::rejections::Rejections;
@@ -67,6 +68,8 @@ pub struct Counters {
     pub unroutable: u64,
     /// Frames that found a full queue or an empty pool.
     pub dropped: u64,
+    /// Received frames whose replica is unknown here, does not run, or has no buffer.
+    pub skipped: u64,
     pub rejections: Rejections,
 }
 
@@ -75,6 +78,9 @@ pub struct Peers {
     identity: Identity,
     timeouts: LinkTimeouts,
     receivers: Vec<Receiver>,
+    hosts: Hosts,
+    /// The cluster and the address of this process's agent, if it has one.
+    agent: Option<(ClusterId, Address)>,
     listener: Option<Listener>,
     /// More connections may be waiting at the listener.
     accepts_more: bool,
@@ -100,6 +106,8 @@ impl Peers {
             identity,
             timeouts,
             receivers: Vec::new(),
+            hosts: Hosts::default(),
+            agent: None,
             listener: listener.map(|listener| Listener::new(listener, token, registry)).transpose()?,
             accepts_more: false,
             dialer: Dialer::new(replica, targets, waker),
@@ -117,9 +125,13 @@ impl Peers {
         self.supervisor = Some(supervisor);
     }
 
-    /// Accepts frames for a replica or edge. Call it before the first turn.
+    /// Accepts frames for a replica, an edge or an agent.
     pub fn add_receiver(&mut self, receiver: Receiver) {
         self.receivers.push(receiver);
+    }
+
+    pub fn remove_receiver(&mut self, address: Address) {
+        self.receivers.retain(|receiver| receiver.address != address);
     }
 
     pub fn counters(&self) -> &Counters {
@@ -137,7 +149,9 @@ impl Peers {
     }
 
     pub fn members_changed(&mut self, shard: ShardId, members: &Members) {
-        self.dialer.members_changed(shard, members, self.identity.credentials.is_none());
+        if !self.hosts.is_sharded {
+            self.dialer.members_changed(shard, members, self.identity.credentials.is_none());
+        }
     }
 
     /// Applies a new configuration. A link stays open as long as both of its keys are listed with unchanged roles.
@@ -168,7 +182,8 @@ impl Peers {
             return;
         }
         let waiting: usize = self.links.values().map(|link| link.output.buffers()).sum();
-        let Some(link) = self.routes.get(&to).and_then(|token| self.links.get_mut(token)) else {
+        let route = self.hosts.link_address(to).and_then(|node| self.routes.get(&node));
+        let Some(link) = route.and_then(|token| self.links.get_mut(token)) else {
             self.counters.unroutable += 1;
             return;
         };
@@ -227,13 +242,14 @@ impl Peers {
             if let Some(probe) =
                 link.expected.as_ref().filter(|expected| !self.dialer.wants_link(&expected.node))
             {
-                self.dialer.attempt_ended(&probe.node, None, &mut self.arrived);
+                let node = probe.node.clone();
                 self.links.remove(&token);
-                return;
+                return self.attempt_ended(&node, None);
             }
         }
         let before = self.arrived.len();
-        let result = link.read(&self.receivers, &mut self.arrived);
+        let result = link.read(&self.receivers, &mut self.hosts, &mut self.arrived);
+        self.counters.skipped += std::mem::take(&mut link.skipped);
         let result = self.supervise(token, before).and(result);
         self.add_routes(token);
         if let Err(error) = result {
@@ -277,7 +293,7 @@ impl Peers {
             let node = expected.node.clone();
             let link = Link::connect(socket, expected, self.identity.clone());
             if let Err(error) = link.and_then(|link| self.add(link, registry)) {
-                self.dialer.attempt_ended(&node, Some(&error.into()), &mut self.arrived);
+                self.attempt_ended(&node, Some(&error.into()));
             }
         }
         if self.accepts_more || self.listener.as_ref().is_some_and(Listener::is_due) {
@@ -329,6 +345,7 @@ impl Peers {
             new.iter().filter_map(|address| self.routes.insert(*address, token)).collect();
         replaced.into_iter().for_each(|old| self.close(old, &LinkError::Replaced));
         new.into_iter().for_each(|address| self.dialer.link_up(address));
+        self.greet(token);
         if let Some(node) = node {
             let is_same_node = |link: &Link| link.peer().is_some_and(|(peer, _)| peer.name == node);
             self.limit(NODE_LINKS_MAX, is_same_node, &LinkError::Replaced);
@@ -373,7 +390,7 @@ impl Peers {
         if let Some(expected) =
             link.expected.as_ref().filter(|_| !link.is_open() || error.rejection().is_some())
         {
-            self.dialer.attempt_ended(&expected.node, Some(error), &mut self.arrived);
+            self.attempt_ended(&expected.node, Some(error));
         }
     }
 }

@@ -76,6 +76,11 @@ pub fn sizes(config: &ShardConfig) -> Sizes {
     Sizes::of(config, u32::try_from(memory(config).div_ceil(MIB)).unwrap_or(u32::MAX))
 }
 
+/// The memory for all replicas of a node. The rest is left to its edge and the operating system.
+pub fn default_budget_mib() -> u64 {
+    memory_limit().map_or(u32::MAX.into(), |bytes| bytes / MIB * 4 / 5)
+}
+
 /// [`memory`], formatted for output.
 pub fn memory_shown(config: &ShardConfig) -> String {
     format!("{} MiB", memory(config).div_ceil(MIB))

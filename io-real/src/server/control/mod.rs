@@ -10,6 +10,7 @@
 //! | `directory` | the directory's log, and the coordinator's view of the nodes |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
+//! | `recorder` | the replicas' views, members and commit heads, for the audit log |
 //! | `witness` | sending the audit head to the other nodes |
 
 mod actions;
@@ -21,6 +22,7 @@ pub mod frames;
 pub mod on_loop;
 pub mod permits;
 pub mod protocol;
+pub mod recorder;
 mod service;
 mod witness;
 
@@ -38,6 +40,7 @@ use serde_json::{Value, json};
 use self::on_loop::{Job, OnLoop, Turn};
 use self::permits::Permits;
 use self::protocol::Refusal;
+use self::recorder::Recorder;
 use super::admin::SharedReport;
 use super::audit::Audit;
 use super::audit::files::Writer;
@@ -110,7 +113,8 @@ impl Control {
 
         let (jobs, queued) = sync_channel(JOBS_MAX);
         let heads_every = values.parsed::<humantime::Duration>("audit.commit_head_every").into();
-        let on_loop = OnLoop::new(queued, audit.clone(), config.timeouts.replica.ping, heads_every);
+        let on_loop =
+            OnLoop::new(queued, Recorder::new(audit.clone(), heads_every), config.timeouts.replica.ping);
         let control = Arc::new(Self {
             audit,
             audit_folder,

@@ -1,23 +1,23 @@
-//! The part of the control service that runs on the event loop: short jobs from its threads, the state of a drain, and the
-//! changes that the audit log records. Nothing here blocks.
+//! The part of the control service that runs on the event loop: short jobs from its threads, and the state of a drain.
+//! Nothing here blocks.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use serde_json::json;
 use tigerchat_core::chat::Chat;
 use tigerchat_core::directory::agent::Agent;
 use tigerchat_core::edge::ConnectionInfo;
 use tigerchat_core::io::{EdgeEffect, Io, Transport};
 use tigerchat_core::node::Node;
+use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::shard::membership::Role;
 use tigerchat_core::types::{ConnectionId, Now, ReplicaId};
 use tigerchat_core::vsr::replica::{Replica, Status};
 
 use super::protocol::{Connection, EdgeStatus, NodeStatus, ReplicaStatus};
+use super::recorder::Recorder;
 use crate::net::peers::Peers;
-use crate::server::audit::Audit;
 
 /// Connections that one job visits.
 const PAGE: usize = 1024;
@@ -48,12 +48,10 @@ pub struct Turn<'a> {
 #[derive(Debug)]
 pub struct OnLoop {
     pub is_stopping: bool,
+    pub recorder: Recorder,
     jobs: Receiver<Job>,
-    audit: Audit,
     ping: Duration,
     drain: Option<Drain>,
-    heads_every: Duration,
-    recorded: Recorded,
 }
 
 #[derive(Debug)]
@@ -64,26 +62,9 @@ struct Drain {
     next_attempt: Instant,
 }
 
-/// The state of the replica as the audit log has it.
-#[derive(Debug, Default)]
-struct Recorded {
-    view: Option<u64>,
-    members: Option<u32>,
-    is_reencrypting: bool,
-    head_at: Option<Instant>,
-}
-
 impl OnLoop {
-    pub(super) fn new(jobs: Receiver<Job>, audit: Audit, ping: Duration, heads_every: Duration) -> Self {
-        Self {
-            is_stopping: false,
-            jobs,
-            audit,
-            ping,
-            drain: None,
-            heads_every,
-            recorded: Recorded::default(),
-        }
+    pub(super) fn new(jobs: Receiver<Job>, recorder: Recorder, ping: Duration) -> Self {
+        Self { is_stopping: false, recorder, jobs, ping, drain: None }
     }
 
     pub fn is_draining(&self) -> bool {
@@ -95,16 +76,24 @@ impl OnLoop {
     }
 
     /// Returns what the jobs have to send to clients.
-    pub fn run(&mut self, jobs: Vec<Job>, node: &mut Node, peers: &mut Peers, now: Now) -> Vec<EdgeEffect> {
-        let mut turn = Turn { peers, node, agent: None, control: self, now, effects: Vec::new() };
+    pub fn run(
+        &mut self,
+        jobs: Vec<Job>,
+        node: &mut Node,
+        agent: Option<&mut Agent>,
+        peers: &mut Peers,
+        now: Now,
+    ) -> Vec<EdgeEffect> {
+        let mut turn = Turn { peers, node, agent, control: self, now, effects: Vec::new() };
         jobs.into_iter().for_each(|job| job.0(&mut turn));
         turn.effects
     }
 
     /// Call it after each turn.
     pub fn after_turn(&mut self, node: &mut Node, io: &mut impl Io) {
-        let Some((file, replica)) = node.replicas().next() else { return };
-        self.record(replica);
+        self.recorder.record(node);
+        // With a directory, the agent moves the leaders off a draining node.
+        let Some((file, replica)) = node.replicas().next().filter(|_| !node.has_directory()) else { return };
         let is_due =
             |drain: &&mut Drain| replica.observe().is_primary && drain.next_attempt <= Instant::now();
         if let Some(drain) = self.drain.as_mut().filter(is_due) {
@@ -115,38 +104,9 @@ impl OnLoop {
             io.turn_ended();
         }
     }
-
-    fn record(&mut self, replica: &Replica<Chat>) {
-        let (state, members, recorded) = (replica.observe(), replica.members(), &mut self.recorded);
-        if state.status != Status::Normal {
-            return;
-        }
-        if recorded.members.replace(members.number) != Some(members.number) {
-            let (voters, standbys) = voters_and_standbys(replica);
-            self.audit
-                .note("members", json!({"config": members.number, "voters": voters, "standbys": standbys}));
-        }
-        if recorded.view.replace(state.view) != Some(state.view) {
-            self.audit.note(
-                "view",
-                json!({"view": state.view, "primary": state.primary.0, "commit": state.commit}),
-            );
-        }
-        if recorded.is_reencrypting != replica.rotation().is_some() {
-            recorded.is_reencrypting = !recorded.is_reencrypting;
-            self.audit.note("file_key_rotation", json!({"finished": !recorded.is_reencrypting}));
-        }
-        if recorded.head_at.is_none_or(|at| at.elapsed() >= self.heads_every) {
-            recorded.head_at = Some(Instant::now());
-            let digest = replica.committed(state.commit).map(|(_, digest)| digest.to_string());
-            let data =
-                json!({"op": state.commit, "digest": digest, "view": state.view, "release": state.release});
-            self.audit.note("commit_head", data);
-        }
-    }
 }
 
-fn voters_and_standbys(replica: &Replica<Chat>) -> (Vec<u16>, Vec<u16>) {
+pub(super) fn voters_and_standbys(replica: &Replica<Chat>) -> (Vec<u16>, Vec<u16>) {
     let members = replica.members();
     let ids: BTreeSet<u16> = members.ids().map(|id| id.0).collect();
     ids.into_iter().partition(|id| members.is_voter(ReplicaId(*id)))
@@ -205,7 +165,7 @@ impl Turn<'_> {
             replica: self
                 .node
                 .replicas()
-                .next()
+                .find(|(_, replica)| replica.config().shard == FIRST_SHARD)
                 .map(|(_, replica)| replica_status(replica, self.control.ping)),
             edge: edge.map(|(ready, stats)| EdgeStatus {
                 ready,
@@ -229,7 +189,8 @@ impl Turn<'_> {
             return false;
         }
         self.control.drain = None;
-        if let Some(edge) = self.node.edge_mut() {
+        let is_retired = self.agent.as_ref().is_some_and(|agent| agent.is_retired());
+        if let Some(edge) = self.node.edge_mut().filter(|_| !is_retired) {
             edge.end_drain();
         }
         true

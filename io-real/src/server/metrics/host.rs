@@ -1,12 +1,10 @@
 //! The metrics that do not come from the loop: the node's identity, the configured nodes and disk space.
 
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
 
 use super::snapshot::{Label, Snapshot};
 use crate::config::Config;
 use crate::config::nodes::Node;
-use crate::server::SHARD;
 
 #[derive(Clone, Debug, Default)]
 pub struct Host {
@@ -14,7 +12,6 @@ pub struct Host {
     name: String,
     cluster: String,
     nodes: Vec<Node>,
-    data_file: Option<PathBuf>,
 }
 
 impl Host {
@@ -23,12 +20,7 @@ impl Host {
             name: config.node.name.clone(),
             cluster: config.cluster.to_string(),
             nodes: config.nodes.clone(),
-            data_file: config.node.replica.map(|replica| config.data_file(replica)),
         }
-    }
-
-    pub fn with_data_file(path: PathBuf) -> Self {
-        Self { data_file: Some(path), ..Self::default() }
     }
 
     pub fn set_nodes(&mut self, nodes: &[Node]) {
@@ -49,16 +41,27 @@ impl Host {
             let help = "For each configured node, 1 if it is this one or has an authenticated link with it.";
             out.add("node_linked", help, &labels, is_linked);
         }
-        let Some(path) = &self.data_file else { return };
-        let labels: [Label<'_>; 1] = [("shard", &SHARD.0)];
-        if let Ok(file) = path.metadata() {
-            out.add("data_file_bytes", "Disk space that the data file takes.", &labels, file.blocks() * 512);
-        }
-        if let Ok(disk) = rustix::fs::statvfs(path) {
-            let [available, size] =
-                [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-            out.add("disk_available_bytes", "Free space in the data file's file system.", &labels, available);
-            out.add("disk_size_bytes", "The size of that file system.", &labels, size);
+        for (shard, path) in &std::mem::take(&mut out.files) {
+            let labels: [Label<'_>; 1] = [("shard", &shard.0)];
+            if let Ok(file) = path.metadata() {
+                out.add(
+                    "data_file_bytes",
+                    "Disk space that the data file takes.",
+                    &labels,
+                    file.blocks() * 512,
+                );
+            }
+            if let Ok(disk) = rustix::fs::statvfs(path) {
+                let [available, size] =
+                    [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+                out.add(
+                    "disk_available_bytes",
+                    "Free space in the data file's file system.",
+                    &labels,
+                    available,
+                );
+                out.add("disk_size_bytes", "The size of that file system.", &labels, size);
+            }
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod edge;
 mod host;
+mod placement;
 mod readiness;
 mod replica;
 mod snapshot;
@@ -18,10 +19,14 @@ use tigerchat_core::types::Instant;
 
 pub use self::edge::count_http_refusal;
 pub use self::host::Host;
+pub use self::placement::Placement;
 use self::readiness::CatchUp;
 pub use self::readiness::{edge_not_ready, not_ready, quorum_contact};
 pub use self::snapshot::{Snapshot, encode};
-use super::logging;
+use super::hosting::Hosting;
+use super::hosting::seats::Seats;
+use super::outside::Outside;
+use super::{SHARD, logging};
 use crate::net::peers::Peers;
 
 /// What a loop measures about itself between two reports.
@@ -33,15 +38,28 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Records a turn, whose times count from the loop's start. Returns a reason for `/readyz` if a replica is behind.
-    pub fn after_turn(&mut self, node: &Node, began: Instant, ended: Duration) -> Option<&'static str> {
+    /// Records a turn, whose times count from the loop's start.
+    pub fn record_turn(&mut self, began: Instant, ended: Duration) {
         self.turns.record(ended.saturating_sub(Duration::from_nanos(began.0)));
         self.uptime = ended;
-        self.catch_up.not_ready(node, began)
     }
 
-    /// The current metrics. `ping` is how often replicas ping each other.
-    pub fn collect(&self, node: &Node, peers: &Peers, ping: Duration) -> Snapshot {
+    /// A reason for `/readyz` if a replica is behind. Call it after each turn.
+    pub fn behind(&mut self, node: &Node, now: Instant) -> Option<&'static str> {
+        self.catch_up.not_ready(node, now)
+    }
+
+    /// The current metrics of a loop that has only replicas. `ping` is how often they ping their peers.
+    pub fn collect_loop(&self, number: usize, node: &Node, seats: &Seats, ping: Duration) -> Snapshot {
+        let mut out = Snapshot::default();
+        let help = "Time that a further event loop took to handle its replicas' events.";
+        out.add("replica_loop_turn_duration_seconds", help, &[("loop", &number)], &self.turns);
+        replicas(&mut out, node, seats, ping);
+        out
+    }
+
+    /// The current metrics of the main loop, and the last ones of the others.
+    pub fn collect(&self, node: &Node, outside: &Outside, hosting: &Hosting) -> Snapshot {
         let mut out = Snapshot::default();
         out.add("uptime_seconds", "How long the event loop had run when it reported.", &[], self.uptime);
         out.add(
@@ -51,32 +69,43 @@ impl Monitor {
             &self.turns,
         );
         // Series that 0.1.0 published have no `shard` label, and mean the first shard.
-        let state = node.replicas().next().map(|(_, replica)| replica.observe());
+        let first = node.replicas().find(|(_, replica)| replica.config().shard == SHARD);
+        let state = first.map(|(_, replica)| replica.observe());
         let leader = state.map(|state| (state.view, state.primary)).or(node.edge().map(Edge::leader));
         if let Some((view, primary)) = leader {
             out.add("shard_view", "The current view, as this node knows it.", &[], view);
             out.add("shard_primary", "The id of that view's primary.", &[], u64::from(primary.0));
         }
-        node.replicas().for_each(|(_, it)| replica::collect(&mut out, it, ping));
+        replicas(&mut out, node, &outside.seats, hosting.ping);
+        out.loops = hosting.metrics();
         node.edge().into_iter().for_each(|it| edge::collect(&mut out, it));
-        links(&mut out, peers);
+        links(&mut out, &outside.peers, hosting.dropped());
         let help = "Log lines lost because standard error blocked.";
         out.add("log_lines_dropped_total", help, &[], logging::dropped_lines());
         out
     }
 }
 
-fn links(out: &mut Snapshot, peers: &Peers) {
+fn replicas(out: &mut Snapshot, node: &Node, seats: &Seats, ping: Duration) {
+    for (file, it) in node.replicas() {
+        replica::collect(out, it, ping);
+        out.files.extend(seats.path(file).map(|path| (it.config().shard, path.clone())));
+    }
+}
+
+/// `between_loops` counts the frames that were dropped on their way between two loops.
+fn links(out: &mut Snapshot, peers: &Peers, between_loops: u64) {
     out.add("peer_links", "Open links to other nodes and operators.", &[], peers.open_links() as u64);
     out.linked = peers.linked_nodes().map(String::from).collect();
     let counters = peers.counters();
     let lost = [
         ("unroutable", counters.unroutable),
-        ("dropped", counters.dropped),
+        ("dropped", counters.dropped + between_loops),
+        ("skipped", counters.skipped),
         ("refused", counters.rejections.total()),
     ];
     for (why, count) in lost {
-        let help = "Frames without a link or queue space, and refused links.";
+        let help = "Frames without a link, queue space or running receiver, and refused links.";
         out.add("peer_frames_lost_total", help, &[("why", &why)], count);
     }
     for (reason, count) in counters.rejections.by_reason() {

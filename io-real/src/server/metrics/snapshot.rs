@@ -1,7 +1,9 @@
 //! Metrics at one moment, and their encoding in the Prometheus text format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::collector::Collector;
@@ -9,6 +11,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, 
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use tigerchat_core::metrics::{BOUNDS_MICROS, Histogram};
+use tigerchat_core::types::ShardId;
 
 pub(super) type Label<'a> = (&'static str, &'a dyn Display);
 
@@ -17,6 +20,10 @@ pub struct Snapshot {
     families: BTreeMap<&'static str, Family>,
     /// The names of the nodes that this one has a link with.
     pub(super) linked: Vec<String>,
+    /// The data file of each replica.
+    pub(super) files: Vec<(ShardId, PathBuf)>,
+    /// The snapshots of other loops, until [`Self::merge_loops`].
+    pub(super) loops: Vec<Arc<Snapshot>>,
 }
 
 #[derive(Clone, Debug)]
@@ -79,6 +86,17 @@ impl Snapshot {
             .push((labels, value));
     }
 
+    /// Adds the samples of the other loops.
+    pub fn merge_loops(&mut self) {
+        for other in std::mem::take(&mut self.loops) {
+            self.files.extend_from_slice(&other.files);
+            for (name, Family { help, samples }) in &other.families {
+                let family = self.families.entry(name).or_insert(Family { help, samples: Vec::new() });
+                family.samples.extend_from_slice(samples);
+            }
+        }
+    }
+
     /// Adds the families of `other` that this one lacks.
     pub fn fill_from(&mut self, other: Self) {
         for (name, family) in other.families {
@@ -96,7 +114,9 @@ impl Collector for Snapshot {
                 (None, _) => (*name, MetricType::Gauge),
             };
             let mut family = encoder.encode_descriptor(name, help, None, kind)?;
-            for (labels, value) in samples {
+            // During a move, a node may have two replicas of one shard. A series must appear only once.
+            let mut seen = BTreeSet::new();
+            for (labels, value) in samples.iter().filter(|(labels, _)| seen.insert(labels)) {
                 value.encode(&mut family.encode_family(labels)?, matches!(kind, MetricType::Counter))?;
             }
         }

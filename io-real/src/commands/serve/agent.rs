@@ -1,0 +1,102 @@
+//! The agent of a configured node, and the directory that it starts with.
+
+use std::io;
+use std::path::PathBuf;
+
+use tigerchat_core::directory::agent::AgentConfig;
+use tigerchat_core::directory::{DirectoryLog, NodeId};
+use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
+
+use crate::commands::Failure;
+use crate::config::{Config, Overrides};
+use crate::crypto::keys::MasterKey;
+use crate::server::control::client::{fetch_directory, learn_replica_ids};
+use crate::server::hosting::{AgentPlan, OnChange, Store};
+use crate::server::startup::ReplicaPlan;
+use crate::server::{capacity, data_file};
+
+impl Store for Config {
+    fn path(&self, shard: ShardId, replica: ReplicaId) -> PathBuf {
+        self.replica_file(shard, replica)
+    }
+
+    fn store_directory(&self, log: &[u8]) -> io::Result<()> {
+        self.write_directory(log)
+    }
+
+    fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {
+        let is_needed = is_encrypted.unwrap_or_else(|| self.values.parsed("storage.encrypt"));
+        Ok(is_needed.then(|| self.master_key()).transpose()?)
+    }
+
+    fn plan(&self) -> ReplicaPlan<'static> {
+        ReplicaPlan {
+            mode: self.values.choice("storage.io"),
+            hold_release: self.values.parsed("storage.hold_release"),
+            key: None,
+            timeouts: self.timeouts.replica.clone(),
+            protocol: self.timeouts.protocol,
+        }
+    }
+}
+
+/// The cached directory or, without one, that of the other nodes. `config` gets its nodes.
+pub(super) fn find_directory(config: &mut Config, overrides: &Overrides) -> Result<DirectoryLog, Failure> {
+    let mut log = config.read_directory();
+    if let Some(credentials) = config.credentials(overrides)?.filter(|_| !log.directory().exists()) {
+        let asked = config.clone();
+        log = std::thread::scope(|scope| {
+            let fetching = scope.spawn(|| fetch_directory(&asked, &credentials));
+            learn_replica_ids(config, &credentials);
+            fetching.join().expect("a call does not panic")
+        });
+        if log.directory().exists()
+            && let Err(error) = config.write_directory(log.bytes())
+        {
+            let cause = format!("cannot store the directory in {}: {error}", config.state_folder().display());
+            match config.node.replica {
+                Some(_) => return Err(cause.into()),
+                None => tracing::debug!("{cause}"),
+            }
+        }
+    }
+    config.adopt(log.directory());
+    Ok(log)
+}
+
+/// The replica of shard 1 that the node starts by itself. With a directory, or in a new cluster that others found, the
+/// agent starts all.
+pub(super) fn first_replica(config: &Config, log: &DirectoryLog) -> Option<ReplicaId> {
+    let replica = config.node.replica.filter(|_| !log.directory().exists())?;
+    let is_founder = replica.0 < config.values.parsed("shard.replicas");
+    let waits = config.values.is_given("cluster.shards")
+        && !is_founder
+        && data_file::is_absent(&config.data_file(replica));
+    (!waits).then_some(replica)
+}
+
+/// `first` is the configuration of the replica that runs already.
+pub(super) fn plan(
+    config: &Config,
+    log: DirectoryLog,
+    edge: EdgeId,
+    first: Option<&ShardConfig>,
+    on_change: OnChange,
+) -> AgentPlan {
+    let (nodes, tenants) = config.founding();
+    let agent = AgentConfig {
+        cluster: config.cluster,
+        address: config.node.id().map_or(Address::Edge(edge), NodeId::address),
+        nodes,
+        tenants,
+        shards: config.values.optional("cluster.shards"),
+        sizes: config.sizes(),
+        directory_sizes: config.directory_sizes(),
+        first: first.map(|first| (first.replica, capacity::sizes(first))),
+        memory_mib: config.memory_mib(),
+        chunk: AgentPlan::CHUNK,
+    };
+    let store: Box<dyn Store> = Box::new(config.clone());
+    AgentPlan { config: agent, log, store: Some(store), loops: config.loops(), on_change: Some(on_change) }
+}

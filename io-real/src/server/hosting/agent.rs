@@ -1,0 +1,265 @@
+//! The driver of the node's [`Agent`], on the main loop.
+//!
+//! Invariant: without a directory, a replica that stops ends the process. With one, it ends only itself.
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+
+use tigerchat_core::directory::agent::{Agent, AgentConfig, Output};
+use tigerchat_core::directory::{Condition, Directory, DirectoryLog, NodeId, Notice};
+use tigerchat_core::io::{Fatal, FileId};
+use tigerchat_core::node::Node;
+use tigerchat_core::pool::{Class, Pool};
+use tigerchat_core::types::{Instant, Now};
+use tracing::{error, info, warn};
+
+use super::files::{Files, Store, Task, Worker};
+use super::loops::Input;
+use super::{Hosting, seats};
+use crate::net::frame_decoder::Receiver;
+use crate::net::peers::WAITING_MAX;
+use crate::server::PAYLOAD_MAX;
+use crate::server::metrics::Placement;
+use crate::server::outside::Outside;
+use crate::server::reactor::LoopError;
+
+/// Buffers of each size for the agent's frames.
+const FRAMES: usize = 2 * WAITING_MAX;
+
+/// It must not block.
+pub type OnChange = Box<dyn Fn(&Arc<Directory>) + Send>;
+
+pub struct AgentPlan {
+    pub config: AgentConfig,
+    /// The cached log.
+    pub log: DirectoryLog,
+    /// `None` for an edge without a folder.
+    pub store: Option<Box<dyn Store>>,
+    /// The most event loops, the main one included.
+    pub loops: usize,
+    /// It is called with each version of the directory.
+    pub on_change: Option<OnChange>,
+}
+
+impl AgentPlan {
+    /// The most bytes of the directory's log in one frame.
+    pub const CHUNK: usize = 32 * 1024;
+}
+
+pub(super) struct Driver {
+    agent: Agent,
+    files: Option<Files>,
+    on_change: Option<OnChange>,
+    /// The agent has had input since its last tick that cannot wait for its deadline.
+    has_news: bool,
+    /// The replicas that the directory had at this process's start have all been opened, or have failed to.
+    has_opened: bool,
+    is_retired: bool,
+    steps: u64,
+}
+
+impl fmt::Debug for Driver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.agent.fmt(f)
+    }
+}
+
+impl Driver {
+    pub(super) fn stop(self) {
+        self.files.into_iter().for_each(Files::stop);
+    }
+}
+
+impl Hosting {
+    /// Call it after the edge and the first replica have been added.
+    pub fn set_agent(&mut self, plan: AgentPlan, node: &mut Node, outside: &mut Outside) -> io::Result<()> {
+        let AgentPlan { config, log, store, loops, on_change } = plan;
+        let (cluster, address, needs_cache) =
+            (config.cluster, config.address, NodeId::of(config.address).is_some());
+        let pool = Pool::lazy(&[4096, 64 * 1024, PAYLOAD_MAX].map(|size| Class { size, count: FRAMES }));
+        // Frames for an edge's agent arrive in the edge's buffers.
+        if needs_cache {
+            outside.peers.add_receiver(Receiver { address, pool: pool.clone(), payload_max: PAYLOAD_MAX });
+        }
+        outside.peers.set_agent(cluster, address, config.shards.is_some());
+        let (started, main) = (outside.started, Arc::clone(&self.mailbox));
+        self.ping = store.as_ref().map_or(self.ping, |store| store.plan().timeouts.ping);
+        let files = store
+            .map(|store| Files::start(Worker { store, cluster, needs_cache, started, main }))
+            .transpose()?;
+        let agent = Agent::new(config, log, pool, outside.now);
+        self.loops_max = loops;
+        self.driver = Some(Driver {
+            agent,
+            files,
+            on_change,
+            has_news: true,
+            has_opened: false,
+            is_retired: false,
+            steps: 0,
+        });
+        // The links need the cached directory before the first frame arrives.
+        self.tick(false, node, outside);
+        Ok(())
+    }
+
+    pub fn agent(&mut self) -> Option<&mut Agent> {
+        self.driver.as_mut().map(|driver| &mut driver.agent)
+    }
+
+    /// The directory, if the cluster has one.
+    pub(super) fn directory(&self) -> Option<&Arc<Directory>> {
+        self.driver.as_ref().map(|driver| driver.agent.directory()).filter(|directory| directory.exists())
+    }
+
+    pub fn deadline(&self) -> Option<Instant> {
+        self.driver.as_ref().map(|driver| if driver.has_news { Instant(0) } else { driver.agent.deadline() })
+    }
+
+    /// Whether the node has been emptied for its removal.
+    pub fn is_retired(&self) -> bool {
+        self.driver.as_ref().is_some_and(|driver| driver.is_retired)
+    }
+
+    pub(super) fn on_notice(&mut self, now: Now, notice: Notice) {
+        let Some(driver) = &mut self.driver else { return };
+        driver.has_news |= matches!(notice, Notice::Entry { .. });
+        driver.agent.on_notice(now, notice);
+    }
+
+    pub(super) fn on_stopped(
+        &mut self,
+        file: FileId,
+        why: Option<Fatal>,
+        node: &mut Node,
+        outside: &mut Outside,
+    ) -> Result<(), LoopError> {
+        let Some(key) = self.key_of(file) else { return Ok(()) };
+        // The directory, which this node is about to get, replaces such a replica.
+        let is_replaced = |why| {
+            outside.peers.is_sharded()
+                && matches!(why, Fatal::FormattedAnew | Fatal::FileOlder | Fatal::Removed)
+        };
+        if let Some(why) =
+            why.filter(|why| self.driver.is_none() || (self.directory().is_none() && !is_replaced(*why)))
+        {
+            return Err(LoopError::Replica(why));
+        }
+        let (shard, replica) = (key.0.0, key.1.0);
+        match why {
+            Some(Fatal::Removed) => info!(shard, replica, "a replica has left its shard"),
+            Some(Fatal::FormattedAnew | Fatal::FileOlder) => {
+                error!(
+                    shard,
+                    replica, "a replica's data file was lost or is an older copy: the directory replaces it"
+                );
+            }
+            Some(why) => error!(shard, replica, "a replica stopped, the others continue: {why}"),
+            None if self.replicas[&key].on.is_some() => {
+                error!(shard, replica, "a replica panicked, the others continue")
+            }
+            None => {}
+        }
+        self.remove(key, node, outside);
+        self.agent().into_iter().for_each(|agent| agent.replica_stopped(key.0, key.1, why));
+        Ok(())
+    }
+
+    /// Lets the agent act on this turn's input. The node's turn must follow.
+    pub fn tick(&mut self, is_draining: bool, node: &mut Node, outside: &mut Outside) {
+        let Some(Driver { agent, has_news, .. }) = &mut self.driver else { return };
+        *has_news = false;
+        agent.set_draining(is_draining);
+        if agent.deadline() <= outside.now.mono {
+            agent.set_clients(node.edge().map_or(0, |edge| edge.stats().connections));
+        }
+        agent.tick(outside.now);
+        while let Some(output) = self.agent().and_then(Agent::poll) {
+            self.carry_out(output, node, outside);
+        }
+        let Some(driver) = &mut self.driver else { return };
+        driver.has_opened = driver.has_opened
+            || (driver.agent.directory().exists() && self.replicas.values().all(|seat| seat.on.is_some()));
+        driver.is_retired = driver.agent.is_retired();
+    }
+
+    fn carry_out(&mut self, output: Output, node: &mut Node, outside: &mut Outside) {
+        let driver = self.driver.as_mut().expect("it has an output");
+        match output {
+            Output::Send { to, frame } if outside.peers.is_sharded() => {
+                outside.peers.send(driver.agent.config().address, to, frame);
+            }
+            Output::Order(order) => {
+                self.loops.iter_mut().for_each(|other| other.batch.push(Input::Order(order.clone())));
+                seats::contain(node, outside, &mut |node, outside| node.obey(&order, outside));
+            }
+            Output::Changed(directory) => {
+                if let Some((edge, map)) = node.edge_mut().zip(driver.agent.shard_map()) {
+                    edge.set_shard_map(outside.now, map);
+                }
+                if directory.exists() {
+                    driver.on_change.iter().for_each(|on_change| on_change(&directory));
+                    outside.peers.set_directory(directory);
+                }
+            }
+            Output::Store(log) => {
+                if let Some(files) = &driver.files {
+                    files.store(log);
+                }
+            }
+            Output::Start { config, members } => {
+                let file = self.reserve((config.shard, config.replica));
+                self.push(Task::Start(file, config, members));
+            }
+            Output::Stop { shard, replica, deletes } => {
+                self.remove((shard, replica), node, outside);
+                if deletes {
+                    self.push(Task::Delete(shard, replica));
+                }
+            }
+            Output::Note { text, is_problem: true } => warn!("directory: {}", text.escape_debug()),
+            Output::Note { text, .. } => {
+                driver.steps += 1;
+                info!("directory: {}", text.escape_debug());
+            }
+            _ => {}
+        }
+    }
+
+    fn push(&self, task: Task) {
+        let files = self.driver.as_ref().and_then(|driver| driver.files.as_ref());
+        files.expect("a node that can host replicas has a store").push(task);
+    }
+
+    /// Why a node of a cluster with a directory should get no traffic, apart from its edge. One shard is no reason.
+    pub fn not_ready(&self) -> Option<&'static str> {
+        let Driver { agent, has_opened, .. } = self.driver.as_ref()?;
+        let has_failed = || {
+            let replicas = agent.report().replicas;
+            !replicas.is_empty()
+                && replicas.iter().all(|it| matches!(it.condition, Condition::Failed | Condition::Lost))
+        };
+        if !agent.directory().exists() {
+            Some("the node waits for the directory")
+        } else if !has_opened {
+            Some("the node is opening its data files")
+        } else {
+            (self.replicas.values().all(|seat| seat.on.is_none()) && has_failed())
+                .then_some("all replicas of the node have failed")
+        }
+    }
+
+    pub fn placement(&self) -> Option<Placement> {
+        let Driver { agent, steps, .. } = self.driver.as_ref()?;
+        Some(Placement {
+            node: NodeId::of(agent.config().address),
+            directory: Arc::clone(agent.directory()),
+            observed: agent.observed(),
+            report: agent.report(),
+            coordinates: agent.directory().exists() && agent.coordinates(),
+            steps: *steps,
+            loops: 1 + self.loops.len(),
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! The IO of the main loop: clocks, links, disks and the clients' sockets.
+
+use std::time::{Duration, Instant as StdInstant, SystemTime, UNIX_EPOCH};
+
+use tigerchat_core::io::{Clients, Clock, DiskOp, Fatal, FileId, Io, Network, Storage};
+use tigerchat_core::shard::membership::Members;
+use tigerchat_core::types::{Address, Instant, Now, ShardId, UnixNanos};
+use tigerchat_core::wire::frame::Frame;
+
+use super::hosting::seats::{LoopIo, Seats};
+use crate::gateway::Gateway;
+use crate::net::peers::Peers;
+
+/// How often a loop reports its metrics, and its longest sleep.
+pub const REPORT_EVERY: Duration = Duration::from_millis(500);
+
+/// Everything that is not the node.
+#[derive(Debug)]
+pub struct Outside {
+    pub started: StdInstant,
+    pub now: Now,
+    pub seats: Seats,
+    pub peers: Peers,
+    pub gateway: Option<Gateway>,
+}
+
+impl Clock for Outside {
+    fn now(&self) -> Now {
+        self.now
+    }
+}
+
+impl Network for Outside {
+    fn send(&mut self, from: Address, to: Address, frame: Frame) {
+        self.peers.send(from, to, frame);
+    }
+}
+
+impl Storage for Outside {
+    fn submit(&mut self, file: FileId, op: DiskOp) {
+        self.seats.submit(file, op);
+    }
+
+    fn turn_ended(&mut self) {
+        self.seats.turn_ended();
+        self.peers.flush();
+    }
+}
+
+impl Io for Outside {
+    fn clients(&mut self) -> &mut dyn Clients {
+        self.gateway.as_mut().expect("an edge comes with a gateway")
+    }
+
+    fn members_changed(&mut self, shard: ShardId, members: &Members) {
+        self.peers.members_changed(shard, members);
+    }
+
+    fn stop(&mut self, file: FileId, why: Fatal) {
+        self.seats.stopped.push((file, Some(why)));
+    }
+}
+
+impl LoopIo for Outside {
+    fn seats(&mut self) -> &mut Seats {
+        &mut self.seats
+    }
+}
+
+/// Reads both clocks. Monotonic time counts from the start of the main loop.
+pub fn read_clocks(started: StdInstant) -> Now {
+    let mono = Instant(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
+    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Now { mono, wall: UnixNanos(u64::try_from(wall.as_nanos()).unwrap_or(u64::MAX)) }
+}
