@@ -88,6 +88,10 @@ const (
 	ErrTooManyEdges Code = 12005
 	// ErrUpgradePending: the shard does not run release 2 yet, or has no space for its tables.
 	ErrUpgradePending Code = 12006
+	// ErrWrongShard: the room belongs to another shard than the one that the edge chose; nothing was done.
+	ErrWrongShard Code = 12007
+	// ErrTenantUnplaced: the tenant has no shards yet.
+	ErrTenantUnplaced Code = 12008
 	// ErrRoomUnknown: no room of that name exists.
 	ErrRoomUnknown Code = 13001
 	// ErrKeyConflict: the idempotency key was already used with different content; seq is the original message.
@@ -195,6 +199,8 @@ var registry = map[Code]registryEntry{
 	ErrGoingAway:            {"going_away", true, "the edge is shutting down"},
 	ErrTooManyEdges:         {"too_many_edges", true, "the shard has reached its edge limit and does not serve this edge"},
 	ErrUpgradePending:       {"upgrade_pending", true, "the shard does not run release 2 yet, or has no space for its tables"},
+	ErrWrongShard:           {"wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done"},
+	ErrTenantUnplaced:       {"tenant_unplaced", true, "the tenant has no shards yet"},
 	ErrRoomUnknown:          {"room_unknown", false, "no room of that name exists"},
 	ErrKeyConflict:          {"key_conflict", false, "the idempotency key was already used with different content; seq is the original message"},
 	ErrKeyTooOld:            {"key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work"},

@@ -278,11 +278,17 @@ func (c *conn) receive(text []byte) error {
 			if result == nil && json.Unmarshal(text, &members) == nil {
 				result = members[request.method]
 			}
-			var commit Commit
-			if err := json.Unmarshal(result, &commit); err != nil {
+			var positions struct {
+				Commit
+				Ops []Commit `json:"ops"`
+			}
+			if err := json.Unmarshal(result, &positions); err != nil {
 				return fmt.Errorf("decoding the reply to %s: %w", request.method, err)
 			}
-			c.client.raiseFloor(commit)
+			c.client.raiseFloor(positions.Commit)
+			for _, commit := range positions.Ops {
+				c.client.raiseFloor(commit)
+			}
 		}
 		delete(c.requests, frame.ID)
 		request.done(reply{result, frame.Error})

@@ -285,6 +285,8 @@ type InboxPage struct {
 	Unread int      `json:"unread"`
 	More   bool     `json:"more"`
 	Before UnixNano `json:"before,string"`
+	// Partial means that a shard of the tenant did not answer, so its rooms are missing. Ask again later.
+	Partial bool `json:"partial"`
 }
 
 // InboxRoom is a room in which the user is a member.

@@ -137,6 +137,8 @@ pub(super) struct Common {
     #[serde(deserialize_with = "json::optional_number")]
     pub(super) expires_at: Option<u64>,
     pub(super) removed: bool,
+    /// The position of each shard that a merged result comes from.
+    pub(super) ops: Vec<Self>,
 }
 
 /// The result of `connect`.

@@ -216,7 +216,7 @@ impl Session {
         let cx = &mut self.cx;
         let Some((purpose, _)) = cx.in_flight.remove(&id) else { return Ok(()) };
         let common: Common = reply.as_ref().map_or(Ok(Common::default()), |result| frames::parse(result))?;
-        cx.raise_floor(common.shard, common.op);
+        common.ops.iter().chain([&common]).for_each(|at| cx.raise_floor(at.shard, at.op));
         let is_for_shard = !matches!(purpose, Purpose::Connect | Purpose::Refresh | Purpose::Ping);
         let verdict = if is_for_shard { self.connection.on_reply(cx, reply.as_ref().err()) } else { Ok(()) };
         match (purpose, reply) {

@@ -175,10 +175,10 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
     this.#setState({ status: "reconnecting", error });
   }
 
-  #onFrame({ op, shard = 1 }: Partial<Op> = {}): void {
-    if (op !== undefined) {
+  #onFrame(result: Partial<Op> & { ops?: Op[] } = {}): void {
+    for (const { op, shard = 1 } of [result, ...(result.ops ?? [])]) {
       const floor = this.#floors[shard] ?? "";
-      if (op.length > floor.length || (op.length === floor.length && op > floor)) this.#floors[shard] = op;
+      if (op !== undefined && (op.length > floor.length || (op.length === floor.length && op > floor))) this.#floors[shard] = op;
     }
     // Frames arrive on time when timers do not.
     if (this.now() >= this.#renewAt) this.#renew();

@@ -86,6 +86,10 @@ export const ErrorCode = {
   too_many_edges: 12005,
   /** Temporary: the shard does not run release 2 yet, or has no space for its tables. */
   upgrade_pending: 12006,
+  /** Temporary: the room belongs to another shard than the one that the edge chose; nothing was done. */
+  wrong_shard: 12007,
+  /** Temporary: the tenant has no shards yet. */
+  tenant_unplaced: 12008,
   /** Permanent: no room of that name exists. */
   room_unknown: 13001,
   /** Permanent: the idempotency key was already used with different content; seq is the original message. */

@@ -229,7 +229,11 @@ export interface Methods {
   member_set: [Keyed & MemberChange & { user: string }, Committed];
   member_remove: [Keyed & { user: string }, Committed];
   members: [InRoom & PageOptions, Op & { members: Member[]; more: boolean; count: number }];
-  rooms: [ReadOptions & { before?: U64Like; limit?: number }, Op & { rooms: InboxRoom[]; unread: number; more: boolean; before?: U64 }];
+  /** With `partial`, a shard of the tenant did not answer, and its rooms are missing. `ops` has the position of each that did. */
+  rooms: [
+    ReadOptions & { before?: U64Like; limit?: number },
+    Op & { rooms: InboxRoom[]; unread: number; more: boolean; before?: U64; partial?: boolean; ops?: Op[] },
+  ];
   read: [InRoom & { seq?: U64Like }, Op & InRoom & { seq: U64; unread: number }];
 }
 

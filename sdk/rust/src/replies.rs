@@ -207,6 +207,9 @@ pub struct Inbox {
     /// The position of the next page.
     #[serde(default, deserialize_with = "json::optional_number")]
     pub before: Option<u64>,
+    /// A shard of the tenant did not answer, so its rooms are missing. Ask again later.
+    #[serde(default)]
+    pub partial: bool,
 }
 
 /// One of the user's rooms.

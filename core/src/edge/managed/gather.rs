@@ -133,8 +133,8 @@ impl Edge {
         }
     }
 
-    fn end_gather(&mut self, number: u64, effects: &mut EdgeEffects) {
-        let gather = self.managed.gathers.waiting.remove(&number).expect("it is waiting");
+    fn end_gather(&mut self, key: u64, effects: &mut EdgeEffects) {
+        let gather = self.managed.gathers.waiting.remove(&key).expect("it is waiting");
         let ((connection, id), home) = (gather.to, self.home(gather.user.tenant).unwrap_or(self.shard.id));
         let client = self.connections.get_mut(&connection).expect("a closed connection has no command");
         client.questions -= 1;
@@ -146,11 +146,14 @@ impl Edge {
         let out = text::open_reply(&mut reply, id, "rooms");
         merge(out, &gather, self.config.limits.request as usize, self.now.wall.0);
         text::op(out, home, client.floors.of(home));
-        member(out, "floors").push(b'{');
+        member(out, "ops").push(b'[');
         for (shard, ..) in &gather.pages {
-            big(member(out, &alloc::format!("{}", shard.0)), client.floors.of(*shard));
+            text::item(out).push(b'{');
+            big(member(out, "op"), client.floors.of(*shard));
+            number(member(out, "shard"), shard.0.into());
+            out.push(b'}');
         }
-        text::text(out, "}}}");
+        text::text(out, "]}}");
         self.frame_for(connection, |out, _| out.append(&mut reply), effects);
         self.close_if_http(connection, effects);
     }

@@ -864,6 +864,22 @@ pub struct Inbox {
     #[prost(uint32, tag = "6")]
     #[serde(deserialize_with = "json::small")]
     pub shard: u32,
+    #[prost(bool, optional, tag = "7")]
+    pub partial: ::core::option::Option<bool>,
+    #[prost(message, repeated, tag = "8")]
+    pub ops: ::prost::alloc::vec::Vec<ShardOp>,
+}
+#[derive(serde::Deserialize)]
+#[serde(default)]
+#[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardOp {
+    #[prost(uint64, tag = "1")]
+    #[serde(deserialize_with = "json::big")]
+    pub op: u64,
+    #[prost(uint32, tag = "2")]
+    #[serde(deserialize_with = "json::small")]
+    pub shard: u32,
 }
 #[derive(serde::Deserialize)]
 #[serde(default)]

@@ -58,8 +58,9 @@ export class Admin extends Api {
     for (let failures = 0; ; failures++) {
       const outcome = await this.#post(method, envelope, Math.min(ATTEMPT_MS, deadline - performance.now()), signal);
       if (!(outcome instanceof TigerChatError)) {
-        const { op, shard = 1 } = outcome;
-        if (op !== undefined && BigInt(op) > BigInt(floors[shard] ?? 0)) floors[shard] = op;
+        for (const { op, shard = 1 } of [outcome, ...((outcome as { ops?: Op[] }).ops ?? [])]) {
+          if (op !== undefined && BigInt(op) > BigInt(floors[shard] ?? 0)) floors[shard] = op;
+        }
         return outcome as Result<M>;
       }
       signal?.throwIfAborted();
