@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use arbitrary::Unstructured;
 use tigerchat_core::chat::{Chat, LIMITS};
+use tigerchat_core::directory::{self, DirectoryLog, Observed, balancer};
 use tigerchat_core::machine::{At, Machine as _};
 use tigerchat_core::offline::{Stopped, verify};
 use tigerchat_core::shard::membership::{Change, Members};
@@ -26,6 +27,7 @@ use crate::targets::{self, Target};
 pub const DISK_TARGETS: &[(&str, Target)] = &[
     ("sector", sector),
     ("members", members),
+    ("directory", directory),
     ("superblock_inside", superblock_inside),
     ("block", block),
     ("checkpoint", checkpoint),
@@ -50,6 +52,23 @@ pub fn sector(bytes: &[u8]) {
         "in another place"
     );
     assert_eq!(sector::open(elsewhere, offset, &bare, &mut Vec::new()), Found::Corrupt, "in another zone");
+}
+
+/// Fuzzes the directory's log, followed by the nodes' reports, and runs the balancer on both.
+pub fn directory(bytes: &[u8]) {
+    let (mut reader, mut log, mut observed) =
+        (Reader::new(bytes), DirectoryLog::default(), Observed::default());
+    while let Ok(entry) = reader.long() {
+        match directory::Change::decode(entry) {
+            Ok(change) => {
+                assert_eq!(change.encode(), entry, "changes are canonically encoded");
+                log.append(log.directory().version + 1, entry);
+            }
+            Err(_) => observed = Observed::decode(entry).unwrap_or_default(),
+        }
+    }
+    assert_eq!(DirectoryLog::decode(log.bytes()).expect("it was applied").directory(), log.directory());
+    let _ = (log.directory().shard_map(), balancer::forecast(log.directory(), &observed, 16));
 }
 
 /// Fuzzes member lists and membership changes.

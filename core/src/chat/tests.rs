@@ -6,6 +6,7 @@ mod export;
 mod managed;
 mod model;
 mod pages;
+mod ranges;
 mod retention;
 
 use alloc::format;

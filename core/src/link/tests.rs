@@ -246,6 +246,10 @@ fn h60_retention_and_erasing_for_others_need_an_operator_key() {
         Erase { tenant, room, user, key, epoch: 1, seq: 1, author: user, of: key, salt: [0; 16], now: false };
     let cases = [
         (ChatCommand::Erase(own), true),
+        (ChatCommand::RoomOpen { tenant, room: "buckets", user }, true),
+        (ChatCommand::RoomOpen { tenant: TenantId(0), room: "webhook.1.push", user }, true),
+        (ChatCommand::RoomOpen { tenant: TenantId(0), room: "buckets.1", user }, false),
+        (ChatCommand::RoomOpen { tenant: TenantId(0), room: "directory.07", user }, false),
         (ChatCommand::Erase(Erase { now: true, ..own }), false),
         (ChatCommand::Erase(Erase { author: "bob", ..own }), false),
         (ChatCommand::Retain(Retain { tenant, room, user, messages: Some(1), age_s: None }), false),

@@ -12,7 +12,7 @@ use crate::support::gateway::{World, seqs};
 
 /// Accepts `KEY.CLAIMS`. The key `own` may sign server tokens, and `oidc` is of an identity provider of tenant 2.
 #[derive(Debug)]
-struct Unsigned;
+pub(super) struct Unsigned;
 
 impl TokenVerifier for Unsigned {
     fn verify(&self, token: &str) -> Result<(Claims, Arc<TokenRules>), TokenError> {

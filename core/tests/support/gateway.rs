@@ -64,6 +64,10 @@ impl Io for Side {
 
 pub(crate) struct World {
     pub(crate) cluster: Cluster,
+    /// Shards 2 and up. Each believes that it is shard 1, so their frames are renumbered on the way.
+    pub(crate) others: Vec<Cluster>,
+    /// The bytes of events that each edge has been sent.
+    pub(crate) fed: BTreeMap<usize, usize>,
     pub(crate) edges: Vec<(Address, Node, Side)>,
     /// Bytes that each client has received and the test has not inspected yet.
     pub(crate) read: BTreeMap<ConnectionId, Vec<u8>>,
@@ -95,6 +99,8 @@ impl World {
     pub(crate) fn on(cluster: Cluster) -> Self {
         let mut world = Self {
             cluster: cluster.hearing_once(),
+            others: Vec::new(),
+            fed: BTreeMap::new(),
             edges: Vec::new(),
             read: BTreeMap::new(),
             stuck: Vec::new(),
@@ -184,16 +190,28 @@ impl World {
                 if self.has_old_replicas {
                     sent.iter_mut().for_each(|(from, to, frame)| hide_new_query(*from, *to, frame));
                 }
-                self.cluster.wire.extend(sent);
+                for (_, _, frame) in sent {
+                    let other = (frame.header.shard.get() as usize).checked_sub(2);
+                    other
+                        .map_or(&mut self.cluster, |at| &mut self.others[at])
+                        .wire
+                        .push_back(renumbered(frame, SHARD));
+                }
             }
-            self.cluster.settle();
-            let frames = std::mem::take(&mut self.cluster.to_edge);
+            let mut frames = Vec::new();
+            for (shard, cluster) in (1..).zip(std::iter::once(&mut self.cluster).chain(&mut self.others)) {
+                cluster.settle();
+                frames.extend(cluster.to_edge.drain(..).map(|frame| renumbered(frame, ShardId(shard)).2));
+            }
             if frames.is_empty() && self.edges.iter().all(|(_, _, side)| side.sent.is_empty()) {
                 return;
             }
             for frame in frames {
                 let (from, to) = (frame.header.from().unwrap(), frame.header.to().unwrap());
                 if let Some(edge) = self.edges.iter().position(|(address, _, _)| *address == to) {
+                    let events =
+                        if frame.header.command() == Command::Committed { frame.body().len() } else { 0 };
+                    *self.fed.entry(edge).or_default() += events;
                     self.turn(edge, Some(EdgeEvent::Received { from, frame }));
                 }
             }
@@ -209,6 +227,7 @@ impl World {
     pub(crate) fn pass_in_steps(&mut self, steps: u64, step: Duration) {
         for _ in 0..steps {
             self.cluster.pass(step);
+            self.others.iter_mut().for_each(|other| other.pass(step));
             for edge in 0..self.edges.len() {
                 self.turn(edge, None);
             }
@@ -293,6 +312,15 @@ impl World {
         );
         self.say(edge, connection, &publish);
     }
+}
+
+fn renumbered(mut frame: Frame, shard: ShardId) -> (Address, Address, Frame) {
+    let is_changed = std::mem::replace(&mut frame.header.shard, shard.0.into()) != shard.0;
+    let (from, to) = (frame.header.from().unwrap(), frame.header.to().unwrap());
+    if is_changed {
+        frame.seal(from, to, frame.header.incarnation.get(), frame.header.counter.get());
+    }
+    (from, to, frame)
 }
 
 pub(crate) fn seqs(frames: &[String]) -> Vec<u64> {

@@ -1,0 +1,43 @@
+//! The stored form of the directory's log. `golden-1.log` has every kind of change, and is never edited.
+
+use std::time::Duration;
+
+use tigerchat_core::chat::Limits;
+use tigerchat_core::directory::{Change, DirectoryLog, NodeId, NodeState};
+use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
+use tigerchat_core::wire::codec::Reader;
+
+const GOLDEN: &[u8] = include_bytes!("golden-1.log");
+
+#[test]
+fn the_golden_log_gives_its_directory_and_is_written_the_same_way() {
+    let log = DirectoryLog::decode(GOLDEN).unwrap();
+    let (directory, mut reader) = (log.directory(), Reader::new(GOLDEN));
+    while let Ok(entry) = reader.long() {
+        assert_eq!(Change::decode(entry).unwrap().encode(), entry);
+    }
+    let placed = |shard: &u32| -> Vec<_> {
+        directory.shards[&ShardId(*shard)]
+            .replicas
+            .iter()
+            .map(|it| (it.id.0, it.node.0, it.is_leaving))
+            .collect()
+    };
+    assert_eq!((directory.version, directory.shards.len(), directory.highest_shard), (14, 4, ShardId(4)));
+    assert_eq!(placed(&0), [(0, 0, true), (1, 1, false), (2, 2, false), (3, 3, false)]);
+    assert_eq!(placed(&1), [(1, 1, false), (2, 2, false), (3, 3, false)]);
+    assert_eq!(placed(&2), [(0, 3, false), (1, 1, false), (2, 2, false)]);
+    let (a, settings) = (&directory.nodes[&NodeId(0)], &directory.settings);
+    assert_eq!(
+        (&*a.zone, &*a.address, &a.keys[..], a.state),
+        ("east", "a.example:7877", &[[1; 32]][..], NodeState::Retiring)
+    );
+    assert_eq!(
+        (settings.is_paused, &*settings.preferred_zone, settings.replace_after),
+        (true, "east", Duration::from_secs(60))
+    );
+    let acme = directory.tenant(TenantId(2)).unwrap();
+    assert_eq!((&*acme.name, acme.is_dedicated, acme.range_on(ShardId(3))), ("acme", true, Some(2048..4096)));
+    let config = directory.shards[&ShardId(3)].sizes.config(ClusterId(1), ShardId(3), ReplicaId(0)).unwrap();
+    assert_eq!((config.limits, config.layout.wal_slots, config.sessions), (Limits::dev(), 256, 64));
+}
