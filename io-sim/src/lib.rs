@@ -6,12 +6,14 @@
 //!
 //! A run has a fault phase, after which a quorum of replicas is *healed* and all outstanding work must finish.
 //! [`faults`] configures the faults and [`nemesis`] injects them. [`workload`] and [`operator`] drive the
-//! cluster, and [`observe`] records what the checkers of `vopr` read.
+//! cluster, and [`observe`] records what the checkers of `vopr` read. [`cluster`] is a second kind of run, with
+//! many shards and a directory.
 //!
 //! Invariant: a run is a function of its plan and its seed, bit for bit. It uses no real clock, thread, memory
 //! address or randomly ordered table, and every random number comes from a stream named by seed and purpose.
 #![forbid(unsafe_code)]
 
+pub mod cluster;
 pub mod disk;
 pub mod drills;
 pub mod faults;

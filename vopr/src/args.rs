@@ -30,6 +30,7 @@ Plans:
   edge      edge crashes, broken client connections and malformed client input
   drills    one scripted fault sequence per run, mostly from past bugs; no other faults
   calm      no faults
+  cluster   only cluster runs: many shards, a directory and a balancer. swarm adds one to every fifth seed
 
 A seed determines a whole run: cluster, workload and faults. The same seed and build give the same history
 on every machine, so the seed is enough to replay a failure in the build that the report names.

@@ -7,6 +7,7 @@ use serde::Serialize;
 use tigerchat_core::wire::frame::Command;
 
 use crate::attacks::Attacks;
+use crate::cluster::activity::Clusters;
 use crate::situations::Situations;
 
 /// The possible outcomes for a message, in column order.
@@ -31,7 +32,8 @@ pub const SELDOM_SENT: &[(Command, usize)] = &[
 /// The swarm size from which an empty cell is a failure.
 pub const JUDGED_FROM: usize = 1_000;
 
-/// Counts by message type and outcome, the attacks on signed links, and the situations reached.
+/// Counts by message type and outcome, the attacks on signed links, the situations reached, and the
+/// activity of cluster runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Coverage {
@@ -41,6 +43,8 @@ pub struct Coverage {
     pub(crate) attacks: Attacks,
     #[serde(skip)]
     pub(crate) situations: Situations,
+    #[serde(skip)]
+    pub(crate) clusters: Clusters,
 }
 
 impl Coverage {
@@ -57,6 +61,7 @@ impl Coverage {
         other.counts.iter().for_each(|(message, fates)| self.add(message, *fates));
         self.attacks.merge(&other.attacks);
         self.situations.merge(&other.situations);
+        self.clusters.merge(&other.clusters);
     }
 
     /// The coverage failures of a swarm of `seeds` seeds: faults that never hit a message type, and messages

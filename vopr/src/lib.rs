@@ -11,6 +11,7 @@ pub mod args;
 mod attacks;
 pub mod boundaries;
 pub mod checkers;
+pub mod cluster;
 pub mod coverage;
 pub mod distribution;
 pub mod junit;

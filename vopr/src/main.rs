@@ -10,15 +10,15 @@ use clap::{CommandFactory, Parser};
 use io_sim::{Plan, Recipe};
 use tigerchat_core::wire::entry::Digest;
 use vopr::args::Args;
-use vopr::junit;
 use vopr::progress::Progress;
 use vopr::report::Report;
 use vopr::run::{asked_for, catch_panics, follow_recipe, follow_scenario, run_recipe, run_seed};
 use vopr::shrink::{Limits, judge, shrink};
 use vopr::stats::Floors;
-use vopr::swarm::{self, Failure, Harvest, Orders};
+use vopr::swarm::{self, Failure, Harvest, Orders, SeedResult};
 use vopr::tell::Event;
 use vopr::trace::{Heading, Recorder};
+use vopr::{cluster, junit};
 
 /// Runs make many small allocations and access tens of megabytes at random. mimalloc is fast at the former
 /// and uses huge pages.
@@ -46,11 +46,12 @@ impl Cli {
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let args = &cli.args;
-    let Some(plan) = Plan::named(&args.plan) else {
-        let known: Vec<_> = Plan::ALL.iter().map(|plan| plan.name).collect();
+    let plan = Plan::named(&args.plan);
+    if plan.is_none() && args.plan != cluster::PLAN {
+        let known: Vec<_> = Plan::ALL.iter().map(|plan| plan.name).chain([cluster::PLAN]).collect();
         let complaint = format!("unknown plan {}; expected one of: {}", args.plan, known.join(", "));
         Cli::command().error(clap::error::ErrorKind::InvalidValue, complaint).exit();
-    };
+    }
     if let Some(file) = &args.junit
         && let Err(error) = std::fs::write(file, "")
     {
@@ -59,27 +60,49 @@ fn main() -> ExitCode {
         Cli::command().error(clap::error::ErrorKind::Io, complaint).exit();
     }
     catch_panics();
-    let passed = match (&args.scenario, args.seed) {
-        (Some(file), _) => from_file(&cli, file),
-        (None, Some(seed)) => one(&cli, &Recipe::of(&plan, seed)),
+    let passed = plan.map_or_else(|| clusters(&cli), |plan| ordinary(&cli, &plan));
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Runs a scenario, a seed or a swarm of a plan.
+fn ordinary(cli: &Cli, plan: &Plan) -> bool {
+    let (args, twice) = (&cli.args, cli.args.check_determinism);
+    match (&args.scenario, args.seed) {
+        (Some(file), _) => from_file(cli, file),
+        (None, Some(seed)) => one(cli, &Recipe::of(plan, seed)),
         (None, None) if args.shrink || args.trace.is_some() => {
             let complaint = "--trace and --shrink need a single run: pass --seed S or --scenario FILE";
             Cli::command().error(clap::error::ErrorKind::MissingRequiredArgument, complaint).exit()
         }
-        (None, None) => many(&cli, &plan),
-    };
-    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        (None, None) if plan.name == Plan::SWARM.name => {
+            many(cli, &|seed| cluster::add_to(run_seed(plan, seed, twice), twice))
+        }
+        (None, None) => many(cli, &|seed| run_seed(plan, seed, twice)),
+    }
+}
+
+/// Runs only cluster runs. For a single seed, it first prints every record, unless `--json` is given.
+fn clusters(cli: &Cli) -> bool {
+    let args = &cli.args;
+    if args.shrink || args.trace.is_some() {
+        let complaint =
+            "--trace and --shrink do not work with --plan cluster: --seed S prints the run's records";
+        Cli::command().error(clap::error::ErrorKind::ArgumentConflict, complaint).exit()
+    }
+    if let Some(seed) = args.seed.filter(|_| !args.json) {
+        cluster::print_seed(seed, &mut |line| print(&format!("{line}\n")));
+    }
+    many(cli, &|seed| cluster::run_seed(seed, args.check_determinism))
 }
 
 /// Runs a swarm and prints its report.
-fn many(cli: &Cli, plan: &Plan) -> bool {
+fn many(cli: &Cli, one: &(dyn Fn(u64) -> SeedResult + Sync)) -> bool {
     let args = &cli.args;
     let orders = orders(args);
     let mut progress = Progress::new(&orders);
-    let one = |seed| run_seed(plan, seed, args.check_determinism);
-    let harvest = swarm::run(&orders, &one, |harvest, result| progress.update(harvest, result));
+    let harvest = swarm::run(&orders, one, |harvest, result| progress.update(harvest, result));
     progress.finish();
-    let report = Report::new(args, &harvest, Floors::of(plan.name), progress.elapsed());
+    let report = Report::new(args, &harvest, Floors::of(&args.plan), progress.elapsed());
     print(&match (args.digests, args.json) {
         (true, _) => digests(&harvest),
         (_, true) => format!("{}\n", report.to_json()),
@@ -98,7 +121,7 @@ fn digests(harvest: &Harvest) -> String {
 fn orders(args: &Args) -> Orders {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Orders {
-        seeds: args.range(),
+        seeds: args.seed.map_or_else(|| args.range(), |seed| seed..seed.saturating_add(1)),
         jobs: args.jobs.map_or(cores, usize::from),
         until: args.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes)),
         stop_at_first: args.stop_at_first,

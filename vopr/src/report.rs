@@ -10,6 +10,7 @@ use crate::BUILD;
 use crate::args::Args;
 use crate::attacks::Attacks;
 use crate::boundaries::Boundaries;
+use crate::cluster::{self, activity::Clusters};
 use crate::coverage::{self, Coverage};
 use crate::distribution::Distribution;
 use crate::marks::Reached;
@@ -72,7 +73,8 @@ impl Report {
     pub fn new(args: &Args, harvest: &Harvest, floors: Floors, elapsed: Duration) -> Self {
         let seeds = harvest.runs.len();
         let work = Work::of(&harvest.runs);
-        let below = work.significantly_below(floors, &harvest.runs);
+        let mut below = work.significantly_below(floors, &harvest.runs);
+        below.extend(harvest.coverage.clusters.below());
         let seconds = elapsed.as_secs_f64();
         let cpu = harvest.cpu.filter(|_| seeds > 0);
         // Other plans enable only some faults, so they cannot reach full coverage.
@@ -120,9 +122,10 @@ impl Report {
             report: &'a Report,
             attacks: &'a Attacks,
             situations: &'a Situations,
+            clusters: &'a Clusters,
         }
-        let Coverage { attacks, situations, .. } = &self.coverage;
-        let json = Json { report: self, attacks, situations };
+        let Coverage { attacks, situations, clusters, .. } = &self.coverage;
+        let json = Json { report: self, attacks, situations, clusters };
         serde_json::to_string(&json).expect("a report always serializes")
     }
 }
@@ -154,7 +157,11 @@ fn told(args: &Args, harvest: &Harvest) -> Vec<Told> {
         checker: checker.clone(),
         what: failure.map(|failure| failure.what.clone()).unwrap_or_default(),
         events: failure.map(|failure| failure.events.clone()).unwrap_or_default(),
-        replay: args.replay(seed),
+        replay: if cluster::is_checker(checker) {
+            Args { plan: cluster::PLAN.into(), ..args.clone() }.replay(seed)
+        } else {
+            args.replay(seed)
+        },
     };
     harvest.listed.iter().map(|(seed, checker)| tell(*seed, checker, harvest.failures.get(seed))).collect()
 }
@@ -207,6 +214,9 @@ impl Report {
         for (name, spread) in rows {
             writeln!(f, "{name:<13}{:>12}{:>12}{:>12}", spread.least, spread.median, spread.most)?;
         }
+        if self.coverage.clusters.runs() > 0 {
+            writeln!(f, "\n{}", self.coverage.clusters.summary())?;
+        }
         Ok(())
     }
 
@@ -228,6 +238,9 @@ impl Report {
         }
         if !self.coverage.situations.is_empty() {
             write!(f, "\n{}", self.coverage.situations)?;
+        }
+        if self.coverage.clusters.runs() > 0 {
+            write!(f, "\n{}", self.coverage.clusters)?;
         }
         if !self.stories.is_empty() {
             write!(f, "\n{}", self.stories)?;
@@ -287,6 +300,9 @@ impl fmt::Display for Told {
         writeln!(f, "seed {} failed {}: {}", self.seed, self.checker, self.what)?;
         writeln!(f, "  build:  {BUILD}")?;
         writeln!(f, "  replay: {}", self.replay)?;
+        if cluster::is_checker(&self.checker) {
+            return writeln!(f);
+        }
         writeln!(f, "  trace:  {} --trace seed-{}.html", self.replay, self.seed)?;
         writeln!(f, "  shrink: {} --shrink\n", self.replay)
     }

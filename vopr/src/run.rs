@@ -40,7 +40,7 @@ use crate::swarm::{Failure, SeedResult};
 use crate::tell::Event;
 
 /// The number of events printed with a failure.
-const EVENTS: usize = 24;
+pub(crate) const EVENTS: usize = 24;
 
 /// A callback that receives every observation, in addition to the checkers.
 type Listener<'a> = dyn FnMut(&Observation) + 'a;
@@ -99,7 +99,7 @@ pub fn run_recipe(recipe: &Recipe, twice: bool) -> SeedResult {
 }
 
 /// A `determinism` failure, if the second run did not end with the digest of the first.
-fn differ(first: Digest, again: &Result<Digest, String>) -> Option<Failure> {
+pub(crate) fn differ(first: Digest, again: &Result<Digest, String>) -> Option<Failure> {
     let what = format!("the first run ended with digest {first:?}, the second with {again:?}");
     let differ = *again != Ok(first);
     differ.then(|| Failure { checker: "determinism".into(), what, events: Vec::new() })
@@ -256,7 +256,7 @@ fn tell_failure(recipe: &Recipe, checker: &str, what: &str) -> Failure {
 
 /// The checker and message to report. A failure that does not recur with the same message is attributed to
 /// nondeterminism.
-fn blame(checker: &str, what: &str, again: &str) -> (String, String) {
+pub(crate) fn blame(checker: &str, what: &str, again: &str) -> (String, String) {
     if again == what {
         return (checker.into(), what.into());
     }
@@ -338,7 +338,7 @@ pub fn catch_panics() {
     }));
 }
 
-fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T, String> {
+pub(crate) fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T, String> {
     CATCHING.set(true);
     let result = panic::catch_unwind(run);
     CATCHING.set(false);
@@ -346,7 +346,7 @@ fn catch<T>(run: impl FnOnce() -> T + panic::UnwindSafe) -> Result<T, String> {
 }
 
 /// This thread's CPU time so far, where the OS reports it.
-fn cpu_time() -> Option<Duration> {
+pub(crate) fn cpu_time() -> Option<Duration> {
     let told = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     told.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }

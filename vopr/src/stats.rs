@@ -71,6 +71,7 @@ impl Floors {
             "long" => Self { crashes: 10, checkpoints: 48, wraps: 24, ..Self::SWARM },
             "network" => Self { faults: 200, ..calm },
             "drills" => Self { operations: 100, faults: 100, crashes: 1, ..Self::default() },
+            "cluster" => Self { operations: 80, faults: 10, view_changes: 4, ..Self::default() },
             "edge" => Self { faults: 80, crashes: 2, ..calm },
             _ => calm,
         }

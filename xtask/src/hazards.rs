@@ -15,7 +15,7 @@ const TABLE: &str = "docs/internals/hazards.md";
 const LAST: u32 = 60;
 
 /// Hazards that may lack a test. Their rows must then contain [`COVERED`] or [`NOT_YET`], and a reason.
-const UNTESTED: [&str; 2] = ["H56", "H59"];
+const UNTESTED: [&str; 1] = ["H56"];
 const COVERED: &str = "Covered by: ";
 const NOT_YET: &str = "Not yet: ";
 
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_tested_or_explained_hazard_passes() {
-        for row in ["", "| H56 | a | B. Not yet: later. |", "| H59 | a | B. Covered by: the swarm. |"] {
+        for row in ["", "| H56 | a | B. Not yet: later. |", "| H56 | a | B. Covered by: the swarm. |"] {
             assert_eq!(with_row(row), [""; 0], "{row}");
         }
     }

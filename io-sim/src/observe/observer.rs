@@ -14,7 +14,7 @@ use tigerchat_core::store::history::reader::Blocks;
 use tigerchat_core::store::layout::Layout;
 use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::sector::{Place, Zone};
-use tigerchat_core::types::{Address, EdgeId, ReplicaId, TenantId};
+use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId, TenantId};
 use tigerchat_core::vsr::diagnostics::load::LOADS;
 use tigerchat_core::vsr::diagnostics::marks::Marks;
 use tigerchat_core::vsr::replica::{Replica, ReplicaInfo, Status};
@@ -181,6 +181,7 @@ fn position(view: &ReplicaInfo) -> (u64, u64, u64, u64, u64, u64) {
 /// A block source that reads each block from the first disk with an intact copy.
 #[derive(Debug)]
 pub struct DiskBlocks<'a> {
+    pub(crate) shard: ShardId,
     layout: Layout,
     disks: Vec<(&'a Disk, Option<&'a dyn Sealing>)>,
     image: Vec<u8>,
@@ -195,7 +196,15 @@ impl<'a> DiskBlocks<'a> {
     #[must_use]
     pub fn new(layout: Layout, disks: Vec<(&'a Disk, Option<&'a dyn Sealing>)>) -> Self {
         let image = vec![0; layout.grid().block_bytes()];
-        Self { layout, disks, image, opened: BTreeMap::new(), encoded: Vec::new(), digest: Digest::of(&[]) }
+        Self {
+            shard: SHARD,
+            layout,
+            disks,
+            image,
+            opened: BTreeMap::new(),
+            encoded: Vec::new(),
+            digest: Digest::of(&[]),
+        }
     }
 
     fn digest_of(&mut self, state: Vec<u8>) -> Digest {
@@ -212,7 +221,8 @@ impl Blocks for DiskBlocks<'_> {
         if !self.opened.contains_key(reference) {
             let mut payload = Vec::new();
             let is_whole = self.disks.iter().any(|(disk, sealing)| {
-                let place = Place { cluster: CLUSTER, shard: SHARD, zone: Zone::Grid, sealing: *sealing };
+                let place =
+                    Place { cluster: CLUSTER, shard: self.shard, zone: Zone::Grid, sealing: *sealing };
                 disk.peek(grid.offset_of(reference.address), image);
                 block::open(place, &grid, reference, image, &mut payload).is_ok()
             });

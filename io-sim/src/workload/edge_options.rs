@@ -15,6 +15,8 @@ use crate::world::random::{Ppm, Random};
 const COUNTS: Ppm = 300_000;
 /// The share of runs that limit each user's commands.
 const RATE_LIMITED: Ppm = 80_000;
+/// The share of runs whose edges filter their feeds.
+const FILTERED: Ppm = 500_000;
 
 /// The options of all edges of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +25,8 @@ pub(crate) struct EdgeOptions {
     pub(crate) counts_above: Option<u32>,
     /// Each user's commands per second, and burst.
     pub(crate) user_rate: Option<(u32, u32)>,
+    /// Edges of release 2 ask only for the events that they need.
+    pub(crate) filters_feeds: bool,
 }
 
 impl EdgeOptions {
@@ -36,7 +40,8 @@ impl EdgeOptions {
         let counts_above = random.chance(COUNTS).then(|| *random.pick(thresholds));
         let user_rate = (!has_crowd && random.chance(RATE_LIMITED))
             .then(|| (*random.pick(&[100, 250, 500]), *random.pick(&[8, 16, 40])));
-        Self { counts_above, user_rate }
+        let filters_feeds = Random::new(seed, "feed filter", 0).chance(FILTERED);
+        Self { counts_above, user_rate, filters_feeds }
     }
 
     pub(crate) fn apply(self, edge: &mut Edge) {

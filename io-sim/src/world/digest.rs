@@ -4,17 +4,17 @@ use tigerchat_core::types::Instant;
 use tigerchat_core::wire::entry::Digest;
 
 #[derive(Debug)]
-pub(super) struct TraceDigest {
+pub(crate) struct TraceDigest {
     chain: u64,
 }
 
 impl TraceDigest {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self { chain: seed }
     }
 
     /// Adds an event: its time, its kind and two words that identify it.
-    pub(super) fn add(&mut self, now: Instant, kind: u64, one: u64, two: u64) {
+    pub(crate) fn add(&mut self, now: Instant, kind: u64, one: u64, two: u64) {
         for word in [now.0, kind, one, two] {
             // The SplitMix64 finalizer, over the chain and the next word.
             let mut mixed = (self.chain ^ word).wrapping_add(0x9E37_79B9_7F4A_7C15);
@@ -24,7 +24,7 @@ impl TraceDigest {
         }
     }
 
-    pub(super) fn finish(&self, events: u64, now: Instant) -> Digest {
+    pub(crate) fn finish(&self, events: u64, now: Instant) -> Digest {
         let mut bytes = [0; 24];
         bytes[..8].copy_from_slice(&self.chain.to_le_bytes());
         bytes[8..16].copy_from_slice(&events.to_le_bytes());

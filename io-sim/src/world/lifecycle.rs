@@ -49,6 +49,8 @@ impl World<'_> {
                     Edge::with_timeouts(config, edge_timeouts(), process.pool.clone(), seed, now);
                 if process.binary == crate::operator::upgrade::OLD {
                     started.use_first_release();
+                } else if self.users.edge_options.filters_feeds {
+                    started.filter_feeds();
                 }
                 self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
                 node.set_edge(started);

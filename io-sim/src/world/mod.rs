@@ -6,7 +6,7 @@
 pub mod cipher;
 pub mod clock;
 pub mod connections;
-mod digest;
+pub(crate) mod digest;
 pub(crate) mod lifecycle;
 pub mod links;
 pub mod network;

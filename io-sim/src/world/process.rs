@@ -311,7 +311,7 @@ impl Gate<'_> {
     }
 }
 
-pub(super) fn checked(bytes: &[u8]) -> Option<(FrameHeader, &[u8])> {
+pub(crate) fn checked(bytes: &[u8]) -> Option<(FrameHeader, &[u8])> {
     let (header, payload) = bytes.split_first_chunk::<FRAME_HEADER>()?;
     Some((FrameHeader::decode(header, payload.len()).ok()?, payload))
 }

@@ -27,20 +27,31 @@ impl Key {
     }
 }
 
+/// An event type that has a process's turn among its variants.
+pub(crate) trait HasTurn {
+    fn turn(place: Place) -> Self;
+}
+
+impl HasTurn for Event {
+    fn turn(place: Place) -> Self {
+        Self::Turn(place)
+    }
+}
+
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct Queue<E = Event> {
     /// By process.
     turns: Vec<Key>,
     /// The earliest of them.
     turn: Key,
     order: BinaryHeap<Reverse<Key>>,
-    events: Vec<Option<Event>>,
+    events: Vec<Option<E>>,
     /// Unused indexes of `events`.
     free: Vec<usize>,
     sequence: u32,
 }
 
-impl Queue {
+impl<E: HasTurn> Queue<E> {
     pub(crate) fn new(processes: usize) -> Self {
         let (turns, turn) = (vec![Key::NEVER; processes], Key::NEVER);
         Self { turns, turn, order: BinaryHeap::new(), events: Vec::new(), free: Vec::new(), sequence: 0 }
@@ -63,7 +74,7 @@ impl Queue {
         self.turn = self.turns.iter().copied().fold(Key::NEVER, Key::min);
     }
 
-    pub(crate) fn push(&mut self, at: Instant, event: Event) {
+    pub(crate) fn push(&mut self, at: Instant, event: E) {
         let place = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
             self.events.len() - 1
@@ -74,14 +85,14 @@ impl Queue {
     }
 
     /// Takes the next event, unless that comes after `end`.
-    pub(crate) fn next_until(&mut self, end: Instant) -> Option<(Instant, Event)> {
+    pub(crate) fn next_until(&mut self, end: Instant) -> Option<(Instant, E)> {
         let next = self.order.peek().map_or(self.turn, |Reverse(event)| self.turn.min(*event));
         if next == Key::NEVER || next.at() > end {
             return None;
         }
         if next == self.turn {
             self.forget_turn(next.place());
-            return Some((next.at(), Event::Turn(next.place())));
+            return Some((next.at(), E::turn(next.place())));
         }
         self.order.pop();
         self.free.push(next.place());

@@ -4,6 +4,7 @@
 //! imports only types from the code under test, and describes a violation in one sentence.
 
 pub mod client;
+pub(crate) mod cluster;
 pub mod ledger;
 pub mod replication;
 pub mod rooms;

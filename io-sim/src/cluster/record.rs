@@ -1,0 +1,248 @@
+//! What a cluster run records for its checkers.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use tigerchat_core::directory::{Directory, NodeId};
+use tigerchat_core::types::{ReplicaId, ShardId, TenantId};
+use tigerchat_core::wire::entry::Digest;
+
+/// The phases of a run, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Phase {
+    Faults,
+    Healing,
+    /// This shard is down, and nothing else is wrong.
+    Outage(ShardId),
+    /// The outage is over, and clients only complete what they have begun.
+    Finishing,
+    /// The balancer has reported that it has nothing to do.
+    Quiet,
+    /// Every client lists its rooms for the last time.
+    Listing,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fault {
+    Crash,
+    PowerLoss,
+    /// A crash between two of an agent's outputs.
+    CrashInAgent,
+    Pause,
+    Partition,
+    Death,
+    LostDisk,
+    StuckDisk,
+    ReplicaStop,
+    ShardDown,
+    StaleDirectory,
+    WrongMap,
+    Disconnect,
+}
+
+/// A user of a tenant. Each has one client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct User {
+    pub tenant: TenantId,
+    pub name: &'static str,
+}
+
+impl fmt::Display for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of tenant {}", self.name, self.tenant.0)
+    }
+}
+
+/// An entry of a room. The body of a message, and the title of a private room, begin with `tN/` for tenant N.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    pub seq: u64,
+    pub author: String,
+    pub is_message: bool,
+    /// JSON.
+    pub body: String,
+}
+
+/// A user's state in a private room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standing {
+    pub head: u64,
+    pub unread: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedRoom {
+    pub room: String,
+    pub title: String,
+    pub standing: Standing,
+}
+
+/// What a client did or learned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ClientEvent {
+    Connected {
+        machine: usize,
+    },
+    Queued {
+        room: String,
+        body: String,
+    },
+    Acknowledged {
+        room: String,
+        body: String,
+        seq: u64,
+    },
+    /// Its creation of a private room was acknowledged.
+    Created {
+        room: String,
+    },
+    /// It wants the entries after this one, or with `None`, those from now on.
+    Subscribing {
+        room: String,
+        after: Option<u64>,
+    },
+    Subscribed {
+        room: String,
+        next: u64,
+    },
+    Unsubscribed {
+        room: String,
+    },
+    Received {
+        room: String,
+        shard: ShardId,
+        entry: Entry,
+    },
+    RoomChanged {
+        room: String,
+        standing: Option<Standing>,
+    },
+    Listing,
+    Listed {
+        rooms: Vec<ListedRoom>,
+        is_partial: bool,
+    },
+    /// A write, call or subscription ended with an error that a retry does not cure.
+    Failed {
+        what: String,
+    },
+}
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Record {
+    Phase(Phase),
+    Fault {
+        fault: Fault,
+        what: String,
+    },
+    /// A start or stop, an operator's action or an agent's problem. No checker reads it.
+    Note(String),
+    /// A step of the balancer.
+    Step {
+        node: NodeId,
+        text: String,
+    },
+    /// A machine has replaced its cached log.
+    Cached {
+        machine: usize,
+        log: Vec<u8>,
+    },
+    /// A version that no machine had before.
+    Directory(Arc<Directory>),
+    /// A configuration that no replica of the shard had before.
+    Members {
+        shard: ShardId,
+        voters: Vec<ReplicaId>,
+        standbys: Vec<ReplicaId>,
+    },
+    /// The primary of a new view.
+    Leader {
+        shard: ShardId,
+        node: NodeId,
+        view: u64,
+    },
+    /// An agent has deleted a data file.
+    Deleted {
+        node: NodeId,
+        shard: ShardId,
+        replica: ReplicaId,
+    },
+    /// A shard has a new room, other than a system room.
+    Room {
+        shard: ShardId,
+        tenant: TenantId,
+        room: String,
+    },
+    /// A shard has refused a room from the edge with the wrong map.
+    Refused,
+    Client(User, ClientEvent),
+    /// What was still to be done when the time for healing was over.
+    Unsettled {
+        placement: Vec<String>,
+        clients: Vec<String>,
+    },
+    End(Box<Snapshot>),
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fault { fault, what } => write!(f, "fault {fault:?}: {what}"),
+            Self::Note(text) => f.write_str(text),
+            Self::Step { node, text } => write!(f, "node {} takes a step: {text}", node.0),
+            Self::Cached { machine, log } => write!(f, "machine {machine} caches {} bytes", log.len()),
+            Self::Directory(directory) => {
+                write!(f, "directory version {}, replica@node:", directory.version)?;
+                directory.shards.values().try_for_each(|shard| {
+                    write!(f, " shard {}", shard.id.0)?;
+                    shard.replicas.iter().try_for_each(|it| {
+                        write!(
+                            f,
+                            " {}@{}{}",
+                            it.id.0,
+                            it.node.0,
+                            if it.is_leaving { " (leaving)" } else { "" }
+                        )
+                    })?;
+                    f.write_str(";")
+                })
+            }
+            Self::Client(user, event) => write!(f, "{user}: {event:?}"),
+            Self::End(_) => f.write_str("the run ends"),
+            other => write!(f, "{other:?}"),
+        }
+    }
+}
+
+/// The cluster at the end of a run.
+#[derive(Clone, Debug, Default)]
+pub struct Snapshot {
+    /// The nodes that can host replicas, and have not died.
+    pub nodes: BTreeMap<NodeId, FinalNode>,
+    /// Each room's entries, as the primary of its shard has them.
+    pub rooms: BTreeMap<(TenantId, String), Vec<Entry>>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct FinalNode {
+    pub is_up: bool,
+    /// The version of its cached directory.
+    pub version: u64,
+    pub files: Vec<(ShardId, ReplicaId)>,
+    pub replicas: Vec<FinalReplica>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct FinalReplica {
+    pub shard: ShardId,
+    pub id: ReplicaId,
+    pub is_primary: bool,
+    pub members: Vec<ReplicaId>,
+    /// The chain value at the head of each room.
+    pub chains: BTreeMap<(TenantId, String), Digest>,
+}

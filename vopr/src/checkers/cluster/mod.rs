@@ -1,0 +1,91 @@
+//! The checkers of a cluster run.
+//!
+//! Invariant: they read only the run's records. Of the directory they use its fields, and none of its methods.
+
+mod delivery;
+mod inbox;
+mod isolation;
+mod moves;
+mod ownership;
+mod placement;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::sync::Arc;
+
+use io_sim::cluster::record::{Phase, Record};
+use io_sim::observe::history::Violation;
+use sha2::{Digest as _, Sha256};
+use tigerchat_core::directory::Directory;
+use tigerchat_core::types::{Instant, ShardId, TenantId};
+
+const BUCKETS: usize = 4096;
+
+trait Checker: fmt::Debug {
+    /// The name in reports.
+    fn name(&self) -> &'static str;
+
+    /// Checks the next record, which `run` has taken in already. The error describes the violation.
+    fn check(&mut self, run: &Run, record: &Record) -> Result<(), String>;
+}
+
+/// What all checkers know of the run so far.
+#[derive(Debug)]
+struct Run {
+    now: Instant,
+    phase: Phase,
+    /// The newest version.
+    directory: Arc<Directory>,
+}
+
+impl Run {
+    /// The shard of a room. A tenant that is not listed is on shard 1 until the directory is complete, and then on none.
+    fn owner(&self, tenant: TenantId, room: &str) -> Option<ShardId> {
+        let Some(entry) = self.directory.tenants.iter().find(|entry| entry.id == tenant) else {
+            return (!self.directory.is_complete).then_some(ShardId(1));
+        };
+        let (hash, count) = (Sha256::digest(room), entry.shards.len());
+        let bucket = usize::from(hash[0]) << 4 | usize::from(hash[1]) >> 4;
+        (0..count).find(|index| bucket < (index + 1) * BUCKETS / count).map(|index| entry.shards[index])
+    }
+}
+
+fn require(holds: bool, violation: impl FnOnce() -> String) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(violation()) }
+}
+
+/// All checkers of a cluster run, fed together.
+#[derive(Debug)]
+pub(crate) struct Suite {
+    run: Run,
+    checkers: Vec<Box<dyn Checker>>,
+}
+
+impl Suite {
+    pub(crate) fn new() -> Self {
+        Self {
+            run: Run { now: Instant(0), phase: Phase::Faults, directory: Arc::default() },
+            checkers: vec![
+                Box::new(ownership::Ownership::default()),
+                Box::new(isolation::Isolation::default()),
+                Box::new(moves::Moves::default()),
+                Box::new(placement::Placement),
+                Box::new(delivery::Delivery::default()),
+                Box::new(inbox::Inbox::default()),
+            ],
+        }
+    }
+
+    pub(crate) fn check(&mut self, now: Instant, record: &Record) -> Result<(), Violation> {
+        self.run.now = now;
+        match record {
+            Record::Phase(phase) => self.run.phase = *phase,
+            Record::Directory(directory) => self.run.directory = directory.clone(),
+            _ => {}
+        }
+        self.checkers.iter_mut().try_for_each(|checker| {
+            checker.check(&self.run, record).map_err(|what| Violation { checker: checker.name(), what })
+        })
+    }
+}

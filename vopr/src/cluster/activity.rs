@@ -1,0 +1,166 @@
+//! What the cluster runs of a swarm did, and the required minimums.
+
+use std::fmt;
+
+use io_sim::cluster::record::{ClientEvent, Fault, Phase, Record};
+use serde::ser::{Serialize, Serializer};
+use tigerchat_core::directory::NodeState;
+
+/// From this many cluster runs on, a missed minimum fails the swarm.
+const JUDGED_FROM: u64 = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Count {
+    Runs,
+    Acknowledged,
+    DuringOutage,
+    Delivered,
+    PartialLists,
+    Faults,
+    Crashes,
+    Deaths,
+    LostDisks,
+    ViewChanges,
+    Migrations,
+    Moves,
+    Transfers,
+    RemovedNodes,
+    Refusals,
+}
+
+/// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
+const ROWS: [(&str, u64); 15] = [
+    ("runs", 0),
+    ("acknowledged messages", 7_500),
+    ("messages acknowledged during an outage", 1_400),
+    ("delivered entries", 9_000),
+    ("partial lists of rooms", 4),
+    ("faults", 400),
+    ("crashes", 100),
+    ("dead nodes", 8),
+    ("lost disks", 15),
+    ("view changes", 300),
+    ("migrations", 13),
+    ("replica moves", 110),
+    ("leader transfers", 80),
+    ("removed nodes", 13),
+    ("rooms refused by the wrong shard", 200),
+];
+
+/// The counts of one run, taken from its records.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    table: Clusters,
+    is_outage: bool,
+}
+
+impl Activity {
+    pub(super) fn observe(&mut self, record: &Record) {
+        let counts = &mut self.table.0;
+        let added: &[Count] = match record {
+            Record::Phase(phase) => {
+                self.is_outage = matches!(phase, Phase::Outage(_));
+                if *phase == Phase::Faults { &[Count::Runs] } else { &[] }
+            }
+            Record::Directory(directory) => {
+                let removed = directory.nodes.values().filter(|node| node.state == NodeState::Removed);
+                counts[Count::RemovedNodes as usize] = removed.count() as u64;
+                counts[Count::Migrations as usize] = u64::from(directory.is_complete && !directory.spreads);
+                &[]
+            }
+            Record::Client(_, event) => match event {
+                ClientEvent::Acknowledged { .. } if self.is_outage => {
+                    &[Count::Acknowledged, Count::DuringOutage]
+                }
+                ClientEvent::Acknowledged { .. } => &[Count::Acknowledged],
+                ClientEvent::Received { .. } => &[Count::Delivered],
+                ClientEvent::Listed { is_partial: true, .. } => &[Count::PartialLists],
+                _ => &[],
+            },
+            Record::Fault { fault, .. } => match fault {
+                Fault::Crash | Fault::PowerLoss | Fault::CrashInAgent => &[Count::Faults, Count::Crashes],
+                Fault::Death => &[Count::Faults, Count::Deaths],
+                Fault::LostDisk => &[Count::Faults, Count::LostDisks],
+                _ => &[Count::Faults],
+            },
+            Record::Leader { view: 1.., .. } => &[Count::ViewChanges],
+            Record::Step { text, .. } if text.starts_with("move the replica") => &[Count::Moves],
+            Record::Step { text, .. } if text.starts_with("transfer the leadership") => &[Count::Transfers],
+            Record::Refused => &[Count::Refusals],
+            _ => &[],
+        };
+        added.iter().for_each(|count| counts[*count as usize] += 1);
+    }
+
+    pub(super) fn count(&self, count: Count) -> u64 {
+        self.table.0[count as usize]
+    }
+
+    pub(super) fn into_table(self) -> Clusters {
+        self.table
+    }
+}
+
+/// The sums over the cluster runs of a swarm.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Clusters([u64; ROWS.len()]);
+
+impl Clusters {
+    pub(crate) fn runs(&self) -> u64 {
+        self.0[Count::Runs as usize]
+    }
+
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum += more);
+    }
+
+    /// The main counts, in one line.
+    pub(crate) fn summary(&self) -> String {
+        let shown = [Count::Moves, Count::Transfers, Count::Migrations, Count::Deaths];
+        let counts = shown.map(|count| format!("{} {}", self.0[count as usize], ROWS[count as usize].0));
+        format!("{} cluster runs: {}", self.runs(), counts.join(", "))
+    }
+
+    /// One message for each minimum that the runs missed.
+    pub(crate) fn below(&self) -> impl Iterator<Item = String> {
+        let runs = self.runs();
+        let rows =
+            ROWS.into_iter().zip(self.0).map(move |((name, least), sum)| (name, sum, least * runs / 100));
+        rows.filter(move |(_, sum, least)| runs >= JUDGED_FROM && sum < least).map(
+            move |(name, sum, least)| {
+                format!("{runs} cluster runs had {sum} {name}, expected at least {least}")
+            },
+        )
+    }
+}
+
+impl fmt::Display for Clusters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{:<40}{:>9}", format!("in {} cluster runs", self.runs()), "total")?;
+        ROWS.iter().zip(self.0).skip(1).try_for_each(|((name, _), sum)| writeln!(f, "{name:<40}{sum:>9}"))
+    }
+}
+
+impl Serialize for Clusters {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(ROWS.iter().map(|(name, _)| name.replace(' ', "_")).zip(self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn enough_runs_with_too_few_moves_miss_a_minimum() {
+        let mut table = Clusters([u64::from(u32::MAX); ROWS.len()]);
+        (table.0[Count::Runs as usize], table.0[Count::Moves as usize]) = (JUDGED_FROM - 1, 1);
+        assert_eq!(table.below().count(), 0);
+        table.0[Count::Runs as usize] = JUDGED_FROM;
+        let missed: Vec<String> = table.below().collect();
+        assert!(
+            missed.len() == 1 && missed[0].starts_with("100 cluster runs had 1 replica moves"),
+            "{missed:?}"
+        );
+    }
+}
