@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "Shard {{ $labels.shard }} has no primary."
           runbook_url: docs/operating/troubleshooting.md#there-is-no-quorum
+      - alert: TigerChatReplicaFailed
+        expr: tigerchat_node_replicas_failed > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have stopped or do not respond."
+          runbook_url: docs/operating/troubleshooting.md#a-node-is-down-or-not-ready
       - alert: TigerChatLeaderChangesOften
         expr: max by (job, shard) (increase(tigerchat_replica_view_changes_total[15m])) > 6
         labels: { severity: warning }
@@ -45,11 +52,11 @@ groups:
           summary: "Replica {{ $labels.replica }} of shard {{ $labels.shard }} lacks {{ $value }} ops."
           runbook_url: docs/operating/troubleshooting.md#a-replica-lags
       - alert: TigerChatSlowRequests
-        expr: histogram_quantile(0.99, sum by (job, shard, le) (rate(tigerchat_edge_request_duration_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(tigerchat_edge_request_duration_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "The p99 latency of shard {{ $labels.shard }} is {{ $value | humanizeDuration }}."
+          summary: "The p99 latency of requests is {{ $value | humanizeDuration }}."
           runbook_url: docs/operating/troubleshooting.md#requests-are-slow
       - alert: TigerChatClocksDisagree
         expr: tigerchat_replica_clocks_agree == 0 and tigerchat_replica_voters_reached >= tigerchat_replica_voters_needed

@@ -1,9 +1,11 @@
-// The console: it reads this node's metrics once a second, and shows them.
+// The console: it reads this node's metrics and placement once a second, and shows them.
 
 import { Interval, Scrape } from "./console-metrics.js";
+import { balancerState, placedNodes, placedShards } from "./console-placement.js";
 import { Plot, bytes, count, duration, element, perSecond } from "./console-plot.js";
 
-/** @typedef {(Node | string)[]} Row */
+/** @typedef {import("./console-placement.js").Row} Row */
+/** @typedef {import("./console-placement.js").Placement} Placement */
 
 const POLL_MS = 1000;
 const TIMEOUT_MS = 4000;
@@ -108,15 +110,22 @@ function capacity(now) {
     const share = element("span", used / limit > high ? "warn" : "", `${Math.floor((100 * used) / limit)} %`);
     return [[name, format(used), format(limit), share, meter]];
   };
-  const disk = now.sum("disk_size_bytes");
+  const isOfMany = now.sum("directory_shards") > 0;
+  /** Of the shard that is closest to its limit. @param {string} name @param {string} used @param {string} limit */
+  const fullest = (name, used, limit, wanted = {}, format = count, high = 0.8) => {
+    const all = now.all(used, wanted).map(({ labels, value }) => ({ shard: labels.shard, value, limit: now.sum(limit, labels) }));
+    const [top] = all.filter((it) => it.shard !== "0" && it.limit > 0).sort((a, b) => b.value / b.limit - a.value / a.limit);
+    return top ? row(isOfMany ? `${name}, shard ${top.shard}` : name, top.value, top.limit, format, high) : [];
+  };
+  // A node's data files share a file system.
+  const [disk = NaN, free = NaN] = ["disk_size_bytes", "disk_available_bytes"].map((name) => now.all(name)[0]?.value);
+  const tables = new Set(now.all("table_rows").map(({ labels }) => labels.table ?? ""));
   return [
     ...row("connections", now.sum("edge_connections"), now.sum("edge_connections_limit")),
-    ...row("disk", disk - now.sum("disk_available_bytes"), disk, bytes),
-    ...row("data file", now.sum("storage_used_bytes"), now.sum("storage_limit_bytes"), bytes, 0.6),
+    ...row("disk", disk - free, disk, bytes),
+    ...fullest("data file", "storage_used_bytes", "storage_limit_bytes", {}, bytes, 0.6),
     // A full table of keys is normal: the oldest ones leave.
-    ...now.all("table_rows").flatMap(({ labels, value }) =>
-      row(labels.table ?? "", value, now.sum("table_rows_limit", labels), count, labels.table === "keys" ? 1 : 0.8),
-    ),
+    ...[...tables].flatMap((table) => fullest(table, "table_rows", "table_rows_limit", { table }, count, table === "keys" ? 1 : 0.8)),
   ];
 }
 
@@ -138,15 +147,21 @@ function events(now) {
   ];
 }
 
-/** @param {Scrape} now */
-function show(now) {
+/** @param {Scrape} now @param {Placement | null} placement */
+function show(now, placement) {
   const { node, cluster_id: cluster, version } = now.all("info")[0]?.labels ?? {};
   const about = [cluster && `cluster ${cluster}`, `version ${version}`, `up ${duration(Math.round(now.sum("uptime_seconds")))}`];
   document.title = `${node || "dev"} · TigerChat console`;
   update(find("#node"), new Text(node || "dev"));
   update(find("#about"), ...about.filter(Boolean).map((part, at) => new Text(at ? ` · ${part}` : part)));
-  table("#shards", ["shard", "leader", "view", "voters", "executed op", "key horizon"], shards(now));
-  table("#nodes", ["node", "replica", "role", "contact", "lag"], nodes(now));
+  if (placement) {
+    table("#shards", ...placedShards(placement));
+    table("#nodes", ...placedNodes(placement));
+    update(find("#balancer"), new Text(balancerState(placement)));
+  } else {
+    table("#shards", ["shard", "leader", "view", "voters", "executed op", "key horizon"], shards(now));
+    table("#nodes", ["node", "replica", "role", "contact", "lag"], nodes(now));
+  }
   table("#capacity", ["resource", "used", "limit", "share", "level"], capacity(now));
   table("#events", ["event", "count"], events(now));
 }
@@ -166,13 +181,15 @@ async function get(path) {
 
 /** @param {Scrape} [before] */
 async function poll(before) {
-  const [metrics, ready] = await Promise.all([get("metrics"), get("readyz")]).catch(() => []);
+  const [metrics, ready, placed] = await Promise.all([get("metrics"), get("readyz"), get("placement")]).catch(() => []);
   const now = metrics?.ok ? new Scrape(metrics.text) : undefined;
   setTimeout(() => void poll(now), POLL_MS);
   plots.forEach((plot) => plot.add(before && now && new Interval(before, now)));
   if (!now) return showState("bad", metrics?.text ?? "this node does not answer: the figures are old");
   showState(ready?.ok ? "good" : "warn", ready?.ok ? "ready" : `not ready: ${ready?.text}`);
-  show(now);
+  /** @type {unknown} */
+  const answer = placed?.ok ? JSON.parse(placed.text) : { placement: null };
+  show(now, /** @type {{ placement: Placement | null }} */ (answer).placement);
 }
 
 find("#plots").append(...plots.map((plot) => plot.figure));

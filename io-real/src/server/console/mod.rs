@@ -1,4 +1,4 @@
-//! The files of the read-only web console. Its script reads `metrics` and `readyz`, relative to the page.
+//! The files of the read-only web console. Its script reads `metrics`, `placement` and `readyz`, relative to the page.
 
 use hyper::Response;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
@@ -13,6 +13,7 @@ pub fn file(name: &str) -> Option<Response<String>> {
         "console.css" => ("text/css", include_str!("console.css")),
         "console.js" => ("text/javascript", include_str!("console.js")),
         "console-metrics.js" => ("text/javascript", include_str!("console-metrics.js")),
+        "console-placement.js" => ("text/javascript", include_str!("console-placement.js")),
         "console-plot.js" => ("text/javascript", include_str!("console-plot.js")),
         _ => return None,
     };

@@ -18,6 +18,7 @@ function read() {
   return {
     ...Object.fromEntries(all("table").map((table) => [table.id, rows(table)])),
     state: document.querySelector("#state").textContent,
+    balancer: document.querySelector("#balancer").textContent,
     legends: all("figcaption span").map((span) => span.textContent),
     plots: Object.fromEntries(all("figure:has(h2)").map(plot)),
     images: all("img").length,

@@ -1,6 +1,7 @@
 """The web console, in Chromium."""
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -75,6 +76,22 @@ def test_dev_has_it_and_it_computes_rates_and_quantiles_and_shows_labels_as_text
     shown = page()
     assert {"p50 10 ms", "p99 19.8 ms"} <= set(shown["legends"])
     assert (shown["nodes"][0][0], shown["images"]) == ('<img src="x">', 0)
+
+
+def test_it_shows_where_many_shards_are_and_which_node_is_down(dev, page):
+    url = f"http://127.0.0.1:{dev('--shards', '6').port}"
+    page(open=f"{url}/dev/console")
+    wait_until("leaders are even", lambda: [row[2:5] for row in page()["nodes"]] == [["up", "6", "2"]] * 3)
+    wait_until("the balancer rests", lambda: page()["balancer"] == "Balancer: nothing to do")
+    shown = page(picture="shards")
+    assert [row[0] for row in shown["shards"]] == ["directory", *"123456"]
+    names = [row[0] for row in shown["nodes"]]
+    assert all(sorted(row[2].split(", ")) == names and "default" in row[4] for row in shown["shards"][1:])
+    assert any(re.fullmatch(r"rooms, shard \d", row[0]) and row[2] == "4,096" for row in shown["capacity"])
+
+    curl("--request", "POST", f"{url}/dev/replicas/2/kill")
+    wait_until("the node is missed", lambda: page()["nodes"][2][2] == "down")
+    assert all(f"{names[2]} (down)" in row[2] for row in page()["shards"])
 
 
 def test_the_admin_port_only_reads(serve):

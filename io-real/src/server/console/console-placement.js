@@ -1,0 +1,82 @@
+// The tables of a cluster with many shards, from the answer to `placement`. A figure that the node cannot observe is null.
+
+import { count, element, perSecond } from "./console-plot.js";
+
+/** @typedef {(Node | string)[]} Row */
+/** @typedef {{ id: number, node: number, leaving: boolean, condition: string | null }} Replica */
+/** @typedef {{ id: number, leader: number | null, load: number | null, replicas: Replica[] }} Shard */
+/** @typedef {{ id: number, name: string, zone: string, state: string, up: boolean | null, draining: boolean | null, clients: number | null }} Host */
+/**
+ * @typedef {object} Placement
+ * @property {boolean} observes
+ * @property {Host[]} nodes
+ * @property {Shard[]} shards
+ * @property {{ name: string, shards: number[], dedicated: boolean }[]} tenants
+ * @property {{ next: string | null, waits: string[] } | null} plan
+ */
+
+const DIRECTORY = 0;
+const TENANTS_SHOWN = 3;
+
+/** @param {Placement} placement @param {number} id */
+const nameOf = (placement, id) => placement.nodes.find((node) => node.id === id)?.name ?? `node ${id}`;
+
+/** @param {Placement} placement @param {Replica} replica */
+function replicaCell(placement, { node, leaving, condition }) {
+  const name = nameOf(placement, node);
+  const state = condition ?? (placement.observes ? "down" : "serving");
+  if (state === "serving") return leaving ? element("span", "warn", `${name} (leaving)`) : name;
+  return element("span", state === "starting" ? "warn" : "bad", `${name} (${state})`);
+}
+
+/** @param {Placement} placement @param {Shard} shard */
+function tenantsOf(placement, shard) {
+  const tenants = placement.tenants.filter(({ shards }) => shards.includes(shard.id));
+  const names = tenants.slice(0, TENANTS_SHOWN).map(({ name, dedicated }) => (dedicated ? `${name} (dedicated)` : name));
+  const more = tenants.length - names.length;
+  return names.join(", ") + (more ? ` and ${count(more)} more` : "") || "–";
+}
+
+/** @param {Placement} placement @returns {[string[], Row[]]} */
+export function placedShards(placement) {
+  const rows = placement.shards.map((shard) => {
+    const noLeader = placement.observes ? element("span", "bad", "none") : "–";
+    const replicas = shard.replicas.flatMap((replica) => [", ", replicaCell(placement, replica)]).slice(1);
+    return [
+      shard.id === DIRECTORY ? "directory" : String(shard.id),
+      shard.leader === null ? noLeader : element("span", "good", nameOf(placement, shard.leader)),
+      element("span", "", ...replicas),
+      perSecond(shard.load ?? NaN),
+      tenantsOf(placement, shard),
+    ];
+  });
+  return [["shard", "leader", "replicas", "load", "tenants"], rows];
+}
+
+/** @param {Host} node */
+function stateOf({ state, up, draining }) {
+  if (up === false) return element("span", "bad", "down");
+  if (state !== "active" || draining) return element("span", "warn", state === "active" ? "draining" : state);
+  return up ? element("span", "good", "up") : "–";
+}
+
+/** @param {Placement} placement @returns {[string[], Row[]]} */
+export function placedNodes(placement) {
+  const shards = placement.shards.filter(({ id }) => id !== DIRECTORY);
+  const rows = placement.nodes.map((node) => [
+    node.name,
+    node.zone || "–",
+    stateOf(node),
+    count(shards.filter(({ replicas }) => replicas.some((replica) => replica.node === node.id)).length),
+    count(placement.observes ? shards.filter(({ leader }) => leader === node.id).length : NaN),
+    count(node.clients ?? NaN),
+  ]);
+  return [["node", "zone", "state", "replicas", "leaders", "clients"], rows];
+}
+
+/** @param {Placement} placement */
+export function balancerState({ plan }) {
+  if (!plan) return "Only the nodes that host the directory know the state of the others, and the balancer's plan.";
+  const lines = [...(plan.next ? [`next: ${plan.next}`] : []), ...plan.waits];
+  return `Balancer: ${lines.join("; ") || "nothing to do"}`;
+}
