@@ -3,6 +3,7 @@
 
 mod bugs;
 mod built;
+mod compare;
 mod dist;
 mod errors;
 mod hazards;
@@ -27,6 +28,7 @@ cargo xtask COMMAND
 
   bugs       Check that the simulator finds each planted bug in vopr/bugs
   ci         Run .ci/run, the checks for every change; `ci fast` runs the quick subset
+  compare    Measure TigerChat, NATS and Redis under the same loads (see `compare --help`)
   dist       Build the release archive in target/dist; --binary FILE packs a static binary that is built already
   errors     Generate docs/reference/errors.md from the error registry; --check only compares
   faults     Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)
@@ -51,6 +53,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = arguments.collect();
     let outcome = match command.as_deref() {
         Some("ci") => ci(&arguments),
+        Some("compare") => compare::run(&arguments),
         Some("dist") => dist::run(&arguments),
         Some("errors") => errors::run(&arguments),
         Some(test @ ("faults" | "growth" | "hosts")) => processes::run(test, &arguments),

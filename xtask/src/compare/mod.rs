@@ -1,0 +1,231 @@
+//! `cargo xtask compare`: TigerChat, NATS and Redis under the same loads. `docs/internals/testing/benchmarks.md` has
+//! the method.
+
+mod driver;
+mod nats;
+mod plot;
+mod redis;
+mod report;
+mod rows;
+mod servers;
+mod shards;
+mod tigerchat;
+mod tools;
+mod workloads;
+
+use std::error::Error;
+use std::ops::RangeInclusive;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::repository::{Outcome, cargo};
+use rows::{Load, Measured, ROWS, Row, System};
+use tools::Program;
+use workloads::Cluster;
+
+const HELP: &str = "\
+cargo xtask compare [OPTIONS]
+
+Runs TigerChat, NATS and Redis with three replicas each under the same loads, and prints the medians.
+
+  --binary FILE     The TigerChat binary [default: build this checkout for release]
+  --rounds N        Rounds, in each of which every system runs once [default: 3]
+  --seconds S       The measured time of each load [default: 3]
+  --rows A,B        Only these of 1, 64, 1024, connections, latency, fan-out, memory and cpu
+  --set NAME=VALUE  A setting for TigerChat's nodes, as for `serve --set`. Repeatable
+  --json FILE       Write the figures of all rounds
+  --plot FILE       Write the medians as an SVG image
+  --shards A,B      Instead, measure only TigerChat with these numbers of shards, up to 16: throughput,
+                    idle CPU, and failover after a node is killed";
+
+struct Options {
+    binary: Option<PathBuf>,
+    rounds: usize,
+    time: Duration,
+    rows: Vec<&'static Row>,
+    settings: Vec<String>,
+    json: Option<PathBuf>,
+    plot: Option<PathBuf>,
+    shards: Vec<u32>,
+}
+
+impl Options {
+    fn parse(arguments: &[String]) -> Outcome<Self> {
+        let (binary, settings, json, plot, shards) = Default::default();
+        let (time, rows) = (Duration::from_secs(3), ROWS.iter().collect());
+        let mut options = Self { binary, rounds: 3, time, rows, settings, json, plot, shards };
+        for pair in arguments.chunks(2) {
+            let flag = pair[0].as_str();
+            let value = pair.get(1).ok_or_else(|| format!("{flag} needs a value\n\n{HELP}"));
+            let number = |text: &str, range: RangeInclusive<u32>| {
+                let number = text.parse().ok().filter(|number| range.contains(number));
+                number.ok_or_else(|| {
+                    format!("{flag}: expected {} to {}, found {text}", range.start(), range.end())
+                })
+            };
+            let row = |key: &str| {
+                ROWS.iter().find(|row| row.key == key).ok_or_else(|| format!("unknown row {key}\n\n{HELP}"))
+            };
+            match flag {
+                "--binary" => options.binary = Some(value?.into()),
+                "--rounds" => options.rounds = number(value?, 1..=99)? as usize,
+                "--seconds" => options.time = Duration::from_secs(number(value?, 1..=60)?.into()),
+                "--rows" => {
+                    let chosen = value?.split(',').map(row).collect::<Result<Vec<_>, _>>()?;
+                    options.rows.retain(|row| chosen.iter().any(|chosen| chosen.key == row.key));
+                }
+                "--set" => options.settings.push(value?.clone()),
+                "--json" => options.json = Some(value?.into()),
+                "--plot" => options.plot = Some(value?.into()),
+                "--shards" => {
+                    options.shards =
+                        value?.split(',').map(|text| number(text, 1..=16)).collect::<Result<_, _>>()?;
+                }
+                _ => return Err(format!("unknown option {flag}\n\n{HELP}").into()),
+            }
+        }
+        if !options.shards.is_empty() && (options.plot.is_some() || options.rows.len() < ROWS.len()) {
+            return Err("--shards takes neither --rows nor --plot".into());
+        }
+        Ok(options)
+    }
+}
+
+pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
+    if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
+        println!("{HELP}");
+        return Ok(true);
+    }
+    let options = Options::parse(arguments)?;
+    if cfg!(debug_assertions) {
+        return Err(run_optimized(arguments));
+    }
+    let ours = tools::tigerchat(options.binary.as_deref())?;
+    servers::prepare_process()?;
+    let (rounds, seconds) = (options.rounds, options.time.as_secs());
+    let cores = std::thread::available_parallelism()?;
+    let method =
+        format!("three replicas and the clients on {cores} cores, medians of {rounds} x {seconds} s");
+    let mut json =
+        json!({"tigerchat": ours.version, "settings": options.settings, "cores": cores, "seconds": seconds});
+    if options.shards.is_empty() {
+        let (nats, redis) = (tools::nats()?, tools::redis()?);
+        let rows = compare(&options, &ours, &nats, &redis)?;
+        let caption = format!(
+            "TigerChat {}, NATS {} and Redis {}: {method}.",
+            ours.version, nats.version, redis.version
+        );
+        println!("{caption}\n\n{}", report::table(&rows));
+        write(options.plot.as_ref(), &plot::svg(&rows, &caption))?;
+        (json["nats"], json["redis"]) = (Value::from(nats.version), Value::from(redis.version));
+        json["rows"] = report::json(&rows);
+    } else {
+        let (table, shards) = shards::run(&ours.path, &options)?;
+        println!("TigerChat {}: {method}.\n\n{table}", ours.version);
+        json["shards"] = shards;
+    }
+    write(options.json.as_ref(), &format!("{json:#}\n"))?;
+    Ok(true)
+}
+
+/// Replaces this process with an optimized build of itself, since it is the load generator. Returns only on failure.
+fn run_optimized(arguments: &[String]) -> Box<dyn Error> {
+    let mut run = cargo();
+    run.args(["run", "--quiet", "--profile", "test", "--package", "xtask"]);
+    for setting in ["opt-level=3", "debug-assertions=false", "overflow-checks=false"] {
+        run.arg("--config").arg(format!("profile.test.package.xtask.{setting}"));
+    }
+    // Paths among the arguments are relative to the caller's folder.
+    run.current_dir(".").args(["--", "compare"]).args(arguments).exec().into()
+}
+
+fn write(file: Option<&PathBuf>, text: &str) -> Outcome<()> {
+    let Some(file) = file else { return Ok(()) };
+    std::fs::write(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()).into())
+}
+
+/// In each round every system runs alone on a fresh cluster, and a different system goes first.
+fn compare(options: &Options, ours: &Program, nats: &Program, redis: &Program) -> Outcome<Vec<Measured>> {
+    let mut rows: Vec<_> =
+        options.rows.iter().map(|row| Measured { row, rounds: Default::default() }).collect();
+    for round in 0..options.rounds {
+        for system in System::ALL.into_iter().cycle().skip(round).take(System::ALL.len()) {
+            let cluster: Box<dyn Cluster> = match system {
+                System::TigerChat => {
+                    Box::new(tigerchat::TigerChat::start(&ours.path, None, &options.settings)?)
+                }
+                System::Nats => Box::new(nats::Nats::start(&nats.path)?),
+                System::RedisDurable => Box::new(redis::Redis::start(&redis.path, true)?),
+                System::RedisNoFlush => Box::new(redis::Redis::start(&redis.path, false)?),
+            };
+            let mut idle = None;
+            // The idle rows come last in the table, but need the fresh cluster.
+            let is_idle = |it: &&mut Measured| matches!(it.row.load, Load::IdleMemory | Load::IdleCpu);
+            let (first, then): (Vec<_>, Vec<_>) = rows.iter_mut().partition(is_idle);
+            for measured in first.into_iter().chain(then) {
+                let what = format!("round {}, {}, {}", round + 1, system.name(), measured.row.title);
+                let figure = measure(&*cluster, measured.row, options.time, &mut idle)
+                    .map_err(|error| explain(&what, &*error, &*cluster))?;
+                eprintln!("{what}: {}", report::figure(figure));
+                measured.rounds[system as usize].push(figure);
+            }
+        }
+    }
+    Ok(rows)
+}
+
+/// `idle` keeps the result of the one load that gives two rows.
+fn measure(cluster: &dyn Cluster, row: &Row, time: Duration, idle: &mut Option<(f64, f64)>) -> Outcome<f64> {
+    match row.load {
+        Load::Publish { connections, in_flight } => {
+            let rooms = workloads::rooms(row.key, 1, false);
+            workloads::throughput(cluster, &[cluster.leader()?], connections, in_flight, &rooms, time)
+        }
+        Load::Latency { subscribers, rate } => workloads::latency(cluster, row.key, subscribers, rate, time),
+        Load::FanOut { subscribers } => workloads::fan_out(cluster, row.key, subscribers, time),
+        Load::IdleMemory | Load::IdleCpu => {
+            let (memory, cpu) = *idle.insert(idle.map_or_else(|| workloads::idle(cluster, time), Ok)?);
+            Ok(if row.load == Load::IdleMemory { memory } else { cpu })
+        }
+    }
+}
+
+/// Adds the servers' logs to an error, unless it is a consequence of Ctrl-C, which the servers receive too.
+fn explain(what: &str, error: &dyn Error, cluster: &dyn Cluster) -> Box<dyn Error> {
+    servers::check_interrupt()
+        .err()
+        .unwrap_or_else(|| format!("{what}: {error}{}", cluster.servers().logs()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Options, String> {
+        let arguments: Vec<String> = line.split(' ').map(String::from).collect();
+        Options::parse(&arguments).map_err(|error| error.to_string().lines().next().unwrap().to_owned())
+    }
+
+    #[test]
+    fn options_are_checked_before_anything_starts() {
+        let options = parse("--rows cpu,64,cpu --rounds 5").unwrap();
+        assert_eq!(
+            (options.rows.iter().map(|row| row.key).collect(), options.rounds),
+            (vec!["64", "cpu"], 5)
+        );
+        assert_eq!(parse("--shards 1,4,16").unwrap().shards, [1, 4, 16]);
+        for (line, error) in [
+            ("--rows 65", "unknown row 65"),
+            ("--rounds 0", "--rounds: expected 1 to 99, found 0"),
+            ("--shards 1,17", "--shards: expected 1 to 16, found 17"),
+            ("--shards 4 --plot a.svg", "--shards takes neither --rows nor --plot"),
+            ("--json", "--json needs a value"),
+            ("--fast", "unknown option --fast"),
+        ] {
+            assert_eq!(parse(line).err().as_deref(), Some(error));
+        }
+    }
+}
