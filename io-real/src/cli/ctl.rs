@@ -8,6 +8,7 @@ use humantime::Duration;
 
 use super::audit::AuditCommand;
 use super::parse::At;
+use super::placement::{Listing, NodeCommand, Rebalance, ShardCommand, TenantCommand};
 use super::{Capacity, Erase, Join, Members, One, Replace, Retention, TransferLeader};
 
 /// The name under which the binary runs [`Ctl`].
@@ -57,8 +58,8 @@ pub enum CtlCommand {
     Status(Status),
     /// Moves leadership and clients off a node, and waits until both have left.
     ///
-    /// The node fails `/readyz` and refuses new clients until `undrain` or its next start. Its replica keeps voting. The
-    /// node refuses if the others would not keep a quorum and an edge without it.
+    /// The node fails `/readyz` and refuses new clients until `undrain` or its next start. Its replicas keep voting. The
+    /// node refuses if the others would not keep an edge, and a quorum of every shard, without it.
     Drain(Drain),
     /// Lets a drained node serve clients and lead again.
     Undrain(NodeName),
@@ -69,7 +70,23 @@ pub enum CtlCommand {
     /// Start the node with an empty disk, before or after this command. No configuration has to change. An interrupted
     /// replacement continues when the command is repeated.
     Replace(ReplaceNode),
-    /// Makes a node back up its data file into its backup folder, signed with its key.
+    /// Shows each shard with its leader, replicas, load and tenants, and each node with what it hosts.
+    Shards(Listing),
+    /// Adds or removes shards.
+    #[command(subcommand)]
+    Shard(ShardCommand),
+    /// Gives a tenant its shards, or lists the tenants.
+    #[command(subcommand)]
+    Tenant(TenantCommand),
+    /// Adds a node to a cluster with many shards, or removes one.
+    #[command(subcommand)]
+    Node(NodeCommand),
+    /// Shows the balancer's settings, its next steps and what it waits for. Its flags change the settings.
+    Rebalance(Rebalance),
+    /// Makes nodes back up the cluster into their backup folders, signed with their keys.
+    ///
+    /// With many shards, one replica of each is copied, and then the directory. Each shard is consistent by itself, as of
+    /// its own moment.
     Backup(Backup),
     /// Lists the rooms of a tenant that have entries.
     Rooms(Rooms),
@@ -170,8 +187,11 @@ pub struct ReplaceNode {
 
 #[derive(Debug, Args)]
 pub struct Backup {
-    /// The node's name under `[nodes]`.
-    pub node: String,
+    /// The node that backs up the shards that it hosts [default: each shard's leader].
+    pub node: Option<String>,
+    /// Back up all shards. This is the default.
+    #[arg(long)]
+    pub all: bool,
     /// The name of the backup's folder [default: the time in UTC].
     #[arg(long)]
     pub name: Option<String>,

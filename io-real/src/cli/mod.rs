@@ -1,10 +1,13 @@
 //! The command line. Its doc comments are the `--help` text and the source of `docs/reference/cli.md`.
 
+mod admin;
 pub mod audit;
+mod backup;
 mod chat;
 pub mod ctl;
 mod node;
 pub mod parse;
+pub mod placement;
 #[cfg(test)]
 mod reference;
 #[macro_use]
@@ -20,6 +23,11 @@ use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::wire::retention::FOREVER;
 
+pub use self::admin::{
+    Capacity, Erase, Join, Members, One, Replace, Retention, RetentionCommand, RetentionOf, RetentionSet,
+    Shard, TransferLeader,
+};
+pub use self::backup::{Backup, Restore};
 pub use self::chat::Chat;
 pub use self::node::{Init, Log, Serve};
 pub use self::token::{Signed, Token};
@@ -116,10 +124,11 @@ pub enum Command {
     /// The backup is a consistent snapshot: the replica's newest checkpoint, and its log as of the start of the copy. It
     /// is a folder with a checksum for each file. It holds the same messages as the data file, so protect it equally.
     Backup(Backup),
-    /// Creates a data file of a new cluster from a backup.
+    /// Creates the data files of one node of a new cluster from a backup.
     ///
-    /// Run it once for each replica of the shard, with the same backup and the same cluster id. Rooms, sequence numbers
-    /// and hash chains continue. The new id keeps clients and edges of the old cluster from connecting by mistake.
+    /// Run it once for each replica of the shard, with the same backup and the same cluster id. For the backup of a
+    /// cluster with many shards, run it with --config for each node. Rooms, sequence numbers and hash chains continue. The
+    /// new id keeps clients and edges of the old cluster from connecting by mistake.
     Restore(Restore),
     /// Creates a token for a user, and the matching line for the edge's tokens file. With --config, a signed token.
     Token(Token),
@@ -350,171 +359,6 @@ pub struct Edge {
     pub log: Log,
 }
 
-/// A running shard.
-#[derive(Debug, Args)]
-pub struct Shard {
-    /// The operator's configuration, as `init` wrote it. Replaces --cluster and --replicas.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["cluster", "replicas"])]
-    pub config: Option<PathBuf>,
-    /// The cluster id, as `format` printed it.
-    #[arg(long, required_unless_present = "config")]
-    pub cluster: Option<String>,
-    /// Loopback addresses of replicas, in order or with ids: 0=127.0.0.1:7001,3=127.0.0.1:7004. Others are discovered.
-    #[arg(long, value_delimiter = ',', required_unless_present = "config")]
-    pub replicas: Vec<At>,
-}
-
-#[derive(Debug, Args)]
-pub struct Members {
-    #[command(flatten)]
-    pub shard: Shard,
-    /// Print one JSON object.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Join {
-    #[command(flatten)]
-    pub shard: Shard,
-    /// The id of the new replica, as its file was formatted.
-    #[arg(long)]
-    pub replica: u16,
-    /// The new replica's address [default with --config: its address under `nodes`].
-    #[arg(long, required_unless_present = "config")]
-    pub address: Option<Endpoint>,
-}
-
-#[derive(Debug, Args)]
-pub struct One {
-    #[command(flatten)]
-    pub shard: Shard,
-    /// The replica's id.
-    #[arg(long)]
-    pub replica: u16,
-}
-
-#[derive(Debug, Args)]
-pub struct Replace {
-    /// The id of the replica whose disk is lost.
-    #[arg(long)]
-    pub lost: u16,
-    #[command(flatten)]
-    pub join: Join,
-}
-
-#[derive(Debug, Args)]
-pub struct TransferLeader {
-    #[command(flatten)]
-    pub shard: Shard,
-    /// The voter that should lead [default: the backup with the most of the log].
-    #[arg(long, value_name = "REPLICA")]
-    pub to: Option<u16>,
-    /// Print one JSON object.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Erase {
-    #[command(flatten)]
-    pub shard: Shard,
-    /// The room's name.
-    #[arg(long)]
-    pub room: String,
-    /// The room's tenant: its id or, with --config, its name.
-    #[arg(long, default_value = "1")]
-    pub tenant: String,
-    /// The message's sequence number.
-    #[arg(long, required_unless_present = "from", conflicts_with = "from")]
-    pub seq: Option<u64>,
-    /// The first sequence number of a range to erase.
-    #[arg(long, requires = "to")]
-    pub from: Option<u64>,
-    /// The last sequence number of the range, which holds at most 256. Erasure records are skipped.
-    #[arg(long, requires = "from")]
-    pub to: Option<u64>,
-    /// Overwrite the message on every replica's disk and wait for confirmation.
-    #[arg(long)]
-    pub now: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Retention {
-    #[command(subcommand)]
-    pub what: RetentionCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub enum RetentionCommand {
-    /// Sets the retention of a room or, without --room, a tenant's default. An omitted rule stays unchanged.
-    ///
-    /// Expired messages are no longer served, and compaction removes them from disk (docs/operating/retention.md). They
-    /// do not come back if the rule is relaxed later. For each rule separately, the room overrides the tenant, and the
-    /// tenant overrides the value given to `format`.
-    Set(RetentionSet),
-    /// Shows the rules of a room, its tenant and `format`, the rules in force, and where history begins.
-    Show(RetentionOf),
-}
-
-/// The room or tenant that rules apply to.
-#[derive(Debug, Args)]
-pub struct RetentionOf {
-    #[command(flatten)]
-    pub shard: Shard,
-    /// The room's name. Without it, the tenant's default.
-    #[arg(long)]
-    pub room: Option<String>,
-    /// The tenant: its id or, with --config, its name.
-    #[arg(long, default_value = "1")]
-    pub tenant: String,
-    /// Print one JSON object.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct RetentionSet {
-    #[command(flatten)]
-    pub of: RetentionOf,
-    /// How many of the newest messages to keep: a number, `forever`, or `default` to inherit the rule.
-    #[arg(long, value_name = "NUMBER")]
-    pub messages: Option<Count>,
-    /// The maximum age of messages: 30s, 15m, 12h, 90d, 8w, `forever`, or `default` to inherit the rule.
-    #[arg(long, value_name = "AGE")]
-    pub age: Option<Age>,
-}
-
-#[derive(Debug, Args)]
-pub struct Capacity {
-    #[command(flatten)]
-    pub shard: Shard,
-    /// The new maximum of rooms.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub rooms: Option<u32>,
-    /// The new maximum of memberships, bans and mutes, in all rooms together.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub members: Option<u32>,
-    /// The new number of idempotency keys to remember.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub keys: Option<u32>,
-    /// The new maximum of threads that have replies.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub threads: Option<u32>,
-    /// The new maximum of presence entries.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub present: Option<u32>,
-    /// The new maximum of edits and reactions.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub annotations: Option<u32>,
-    /// The new maximum of users and tenants with revoked tokens.
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    pub revocations: Option<u32>,
-    /// Print one JSON object.
-    #[arg(long)]
-    pub json: bool,
-}
-
 #[derive(Debug, Args)]
 pub struct Inspect {
     /// The data file of a stopped replica.
@@ -647,7 +491,8 @@ pub struct Verify {
     /// The master key's file, for an encrypted data file.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// For a receipt: a configuration of its cluster. A majority of the replicas that it lists must have signed.
+    /// For a receipt: a configuration of its cluster. As many of its nodes must have signed as make a majority of a
+    /// shard's replicas.
     #[arg(long, value_name = "FILE", conflicts_with = "replica_keys")]
     pub config: Option<PathBuf>,
     /// For a receipt: the public keys of all voting replicas, in place of --config.
@@ -659,62 +504,6 @@ pub struct Verify {
     /// Print JSON: one object for an export or a receipt.
     #[arg(long)]
     pub json: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Backup {
-    /// The data file of a running or stopped replica.
-    #[arg(long)]
-    pub file: PathBuf,
-    /// The folder to create; never overwritten.
-    #[arg(long)]
-    pub out: PathBuf,
-    /// The master key's file, if the data file is encrypted. The backup is encrypted with it too.
-    #[arg(long, value_name = "KEY FILE")]
-    pub key: Option<PathBuf>,
-    /// Sign the backup with the key in this file (see `tigerchat key make-signing`), so that `restore` can check its
-    /// origin and integrity [default: the file that TIGERCHAT_SIGNING_KEY_FILE names].
-    #[arg(long, value_name = "KEY FILE")]
-    pub sign_key: Option<PathBuf>,
-    /// Do not sign the backup. Implied for files of size `dev` if there is no signing key.
-    #[arg(long, conflicts_with = "sign_key")]
-    pub unsigned: bool,
-    /// If log entries are damaged, back up everything before the first of them. Use it only if no other replica has an
-    /// intact file.
-    #[arg(long)]
-    pub without_damaged: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Restore {
-    /// The folder that `tigerchat backup` created.
-    #[arg(long)]
-    pub from: PathBuf,
-    /// The new cluster id: 32 hexadecimal digits, the same for all replicas. `new` generates one and prints it.
-    #[arg(long)]
-    pub cluster: String,
-    /// The id of this replica, which must have been a member of the shard.
-    #[arg(long)]
-    pub replica: u16,
-    /// The data file to create; never overwritten.
-    #[arg(long)]
-    pub out: PathBuf,
-    /// The file of the master key that encrypts the new data file, unless the key is in the environment. It also decrypts
-    /// the backup, unless --backup-key is given.
-    #[arg(long, value_name = "KEY FILE")]
-    pub key: Option<PathBuf>,
-    /// The file of the master key that the backup is encrypted with.
-    #[arg(long, value_name = "KEY FILE")]
-    pub backup_key: Option<PathBuf>,
-    /// Do not encrypt the data file. Implied for files of size `dev` if there is no key.
-    #[arg(long)]
-    pub unsealed: bool,
-    /// The public key that must have signed the backup, as `tigerchat key public` prints it.
-    #[arg(long, value_name = "PUBLIC KEY")]
-    pub signed_by: Option<PublicKey>,
-    /// Accept a backup that is unsigned, or signed by any key.
-    #[arg(long, conflicts_with = "signed_by")]
-    pub unverified: bool,
 }
 
 #[derive(Debug, Args)]

@@ -10,7 +10,8 @@ use super::table::{Field, Table};
 
 pub const SECTION: &str = "operator_roles";
 
-/// The commands that a role can list. Every operator may see the status, members, capacity and retention rules.
+/// The commands that a role can list. Every operator may see the status, placement, members, capacity and retention
+/// rules. Only `admin` has `node-add` built in, because that command makes the cluster trust a key.
 pub const COMMANDS: &[&str] = &[
     "audit",
     "backup",
@@ -19,15 +20,20 @@ pub const COMMANDS: &[&str] = &[
     "disconnect",
     "drain",
     "erase",
+    "node-add",
+    "node-remove",
     "promote",
+    "rebalance",
     "remove",
     "replace",
     "replace-replica",
     "retention",
     "revoke",
     "rooms",
+    "shard",
     "standby",
     "tail",
+    "tenant",
     "transfer-leader",
     "undrain",
 ];
@@ -36,8 +42,8 @@ pub const COMMANDS: &[&str] = &[
 const BUILT_IN: [(&str, &[&str]); 4] = [
     ("viewer", &["audit", "connections", "rooms"]),
     ("moderator", &["audit", "connections", "disconnect", "erase", "revoke", "rooms", "tail"]),
-    ("maintainer", &["audit", "backup", "capacity", "connections", "disconnect", "drain", "promote", "remove", "replace",
-        "replace-replica", "rooms", "standby", "transfer-leader", "undrain"]),
+    ("maintainer", &["audit", "backup", "capacity", "connections", "disconnect", "drain", "node-remove", "promote",
+        "rebalance", "remove", "replace", "replace-replica", "rooms", "shard", "standby", "tenant", "transfer-leader", "undrain"]),
     ("admin", COMMANDS),
 ];
 

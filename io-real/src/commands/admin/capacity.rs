@@ -5,6 +5,7 @@
 
 use serde_json::{Map, json};
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::chat::{AnswerHead, Outcome};
 use tigerchat_core::wire::codec::{Malformed, Reader};
 use tigerchat_core::wire::entry::RequestKind;
@@ -16,7 +17,7 @@ use crate::cli;
 use crate::commands::Failure;
 
 pub fn run(args: &cli::Capacity) -> Result<(), Failure> {
-    let mut operator = Operator::new(&args.shard)?;
+    let mut operator = Operator::on(&args.shard, ShardId(args.which.number))?;
     if let Some(sizes) = wanted(args) {
         operator.require_rooms_release()?;
         operator.grow(sizes)?;

@@ -28,7 +28,6 @@ use crate::net::client::Client;
 use crate::server::audit::statement::Action;
 use crate::server::control::frames::{Needs, needs};
 use crate::server::control::permits::RENEW_AFTER;
-use crate::server::replica_address;
 
 /// Empty ops between two polls of the replicas.
 const OPS: u32 = 64;
@@ -103,7 +102,7 @@ impl Refused {
 pub fn run(args: &cli::Erase) -> Result<(), Failure> {
     let (first, last) = range(args)?;
     let tenant = super::cluster::tenant_id(&args.shard, &args.tenant)?;
-    let mut operator = Operator::new(&args.shard)?;
+    let mut operator = Operator::of_room(&args.shard, tenant, &args.room)?;
     let (mut session, mut op, mut count) = (None, 0, 0);
     let mut failed = None;
     for seq in first..=last {
@@ -346,7 +345,7 @@ impl Operator {
             self.cluster.permit(session.primary, action.clone())?;
             session.permitted = Some((action, Instant::now()));
         }
-        session.client.send(replica_address(session.primary.0), header, payload)?;
+        session.client.send(self.cluster.address(session.primary), header, payload)?;
         let deadline = Instant::now() + IO;
         loop {
             let frame = session.client.receive(deadline)?;

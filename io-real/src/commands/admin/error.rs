@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::types::ReplicaId;
+use tigerchat_core::types::{ReplicaId, ShardId};
 
-use crate::error::numbered;
+use crate::error::{joined, numbered};
 use crate::net::endpoint::Endpoint;
 use crate::net::error::LinkError;
 
@@ -35,6 +35,16 @@ pub(super) enum AdminError {
         "expected a node with `replica = {replica}`{} under [nodes]: `tigerchat init --add` creates one",
         address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default())))]
     NotConfigured { replica: u16, address: Option<Endpoint> },
+    #[error("{}", numbered(ErrorCode::PlacementInvalid, format_args!(
+        "there is no shard {}: `tigerctl shards` lists them", .0.0)))]
+    NoShard(ShardId),
+    #[error("{}", numbered(ErrorCode::TenantUnplaced, format_args!(
+        "tenant {} has no shards: see `tigerctl tenant list`", .0)))]
+    Unplaced(u32),
+    #[error("shard {}: {source}", shard.0)]
+    OnShard { shard: ShardId, source: Box<Self> },
+    #[error("{}", joined(.0, "\n"))]
+    Several(Vec<Self>),
     #[error("not done after {} s: {last} (`tigerchat members` shows whether there is a quorum)", after.as_secs())]
     TimedOut { after: Duration, last: Box<Self> },
 }

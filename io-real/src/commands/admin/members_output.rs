@@ -131,6 +131,7 @@ impl Operator {
         });
         let quorums = answer.members.quorums();
         json!({
+            "shard": self.cluster.shard.0,
             "cluster": self.cluster.id.to_string(),
             "config": answer.members.number,
             "view": answer.view,

@@ -20,8 +20,9 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::shard::map::{FIRST_SHARD, shard_among};
 use tigerchat_core::shard::membership::{ADDRESS_MAX, Change, Member, Members};
-use tigerchat_core::types::{Address, ReplicaId};
+use tigerchat_core::types::{Address, ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::flags::members::{BOOTSTRAPPING, FROM_PRIMARY};
 use tigerchat_core::wire::frame::{Command, Frame};
@@ -33,6 +34,7 @@ use super::Failure;
 use crate::cli;
 use crate::net::endpoint::Endpoint;
 use crate::net::error::LinkError;
+use crate::server::control::protocol::Refusal;
 use crate::server::startup;
 
 /// How long a command keeps retrying.
@@ -82,10 +84,12 @@ struct Operator {
     cluster: Cluster,
     /// Why each replica did not answer the last time that all were asked.
     failures: BTreeMap<ReplicaId, LinkError>,
+    /// Then none answered, or one named a member without a known address.
+    may_have_moved: bool,
 }
 
 pub fn members(args: &cli::Members) -> Result<(), Failure> {
-    let mut operator = Operator::new(&args.shard)?;
+    let mut operator = Operator::on(&args.shard, ShardId(args.which.number))?;
     let answer = operator.current()?;
     if args.json {
         println!("{}", operator.as_json(&answer));
@@ -96,12 +100,12 @@ pub fn members(args: &cli::Members) -> Result<(), Failure> {
 }
 
 pub fn change(args: &cli::Shard, change: &Change) -> Result<(), Failure> {
-    apply(Operator::new(args)?, change)
+    apply(Operator::for_members(args)?, change)
 }
 
 /// A change that adds a replica with its address.
 pub fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> Result<(), Failure> {
-    let (operator, id) = (Operator::new(&args.shard)?, ReplicaId(args.replica));
+    let (operator, id) = (Operator::for_members(&args.shard)?, ReplicaId(args.replica));
     let configured = operator.cluster.replicas.get(&id).map(|target| &target.endpoint);
     let address = match (&args.shard.config, &args.address, configured) {
         (Some(_), given, Some(configured)) if given.as_ref().is_none_or(|given| given == configured) => {
@@ -116,8 +120,17 @@ pub fn join(args: &cli::Join, change: impl Fn(ReplicaId, Vec<u8>) -> Change) -> 
 
 /// Replaces a replica with one that need not be in the configuration. Prints nothing.
 pub fn replace(args: &cli::Shard, lost: ReplicaId, id: ReplicaId, address: &Endpoint) -> Result<(), Failure> {
-    Operator::new(args)?.reconfigure(&Change::Replace { lost, id, address: logged_address(address) })?;
+    Operator::for_members(args)?.reconfigure(&Change::Replace {
+        lost,
+        id,
+        address: logged_address(address),
+    })?;
     Ok(())
+}
+
+/// Fails unless the first shard has been upgraded to the release that a directory needs.
+pub fn require_current_release(args: &cli::Shard) -> Result<(), Failure> {
+    Ok(Operator::on(args, FIRST_SHARD)?.require_rooms_release()?)
 }
 
 /// Configured nodes take addresses from their configuration, so a name that is too long for the log can be left out.
@@ -139,8 +152,45 @@ fn apply(mut operator: Operator, change: &Change) -> Result<(), Failure> {
 }
 
 impl Operator {
-    fn new(args: &cli::Shard) -> Result<Self, Failure> {
-        Ok(Self { cluster: Cluster::new(args)?, failures: BTreeMap::new() })
+    fn new(cluster: Cluster) -> Self {
+        Self { cluster, failures: BTreeMap::new(), may_have_moved: false }
+    }
+
+    fn on(args: &cli::Shard, shard: ShardId) -> Result<Self, Failure> {
+        Ok(Self::new(Cluster::new(args)?.select(shard)?))
+    }
+
+    /// On the shard that has a room.
+    fn of_room(args: &cli::Shard, tenant: TenantId, room: &str) -> Result<Self, Failure> {
+        let cluster = Cluster::new(args)?;
+        Ok(Self::new(cluster.select(shard_among(&cluster.shards_of(tenant)?, room))?))
+    }
+
+    /// For a change of members, which the balancer would undo.
+    fn for_members(args: &cli::Shard) -> Result<Self, Failure> {
+        let cluster = Cluster::new(args)?;
+        if cluster.has_directory() {
+            Err(Refusal::placed_by_directory().into())
+        } else {
+            Ok(Self::new(cluster))
+        }
+    }
+
+    /// Works on each of a tenant's shards. A failure does not keep the others from being tried.
+    fn on_each(
+        args: &cli::Shard,
+        tenant: TenantId,
+        work: &mut dyn FnMut(Self) -> Result<(), AdminError>,
+    ) -> Result<(), Failure> {
+        let (cluster, mut errors) = (Cluster::new(args)?, Vec::new());
+        for shard in cluster.shards_of(tenant)? {
+            match work(Self::new(cluster.select(shard)?)) {
+                Err(error) if error.is_final() || !cluster.has_directory() => return Err(error.into()),
+                Err(error) => errors.push(AdminError::OnShard { shard, source: Box::new(error) }),
+                Ok(()) => {}
+            }
+        }
+        if errors.is_empty() { Ok(()) } else { Err(AdminError::Several(errors).into()) }
     }
 
     /// Retries until the members have changed, the change is refused permanently, or time runs out.
@@ -203,6 +253,9 @@ impl Operator {
 
     /// Asks all replicas at once, so that one that is down does not delay the primary's answer. Learns their addresses too.
     fn ask_all(&mut self, change: Option<(u32, &Change)>) -> Option<Answer> {
+        if std::mem::take(&mut self.may_have_moved) {
+            self.cluster.refresh();
+        }
         let (sender, answers) = mpsc::channel();
         for &id in self.cluster.replicas.keys() {
             let (cluster, sender) = (self.cluster.clone(), sender.clone());
@@ -229,6 +282,8 @@ impl Operator {
                 best = Some(answer);
             }
         }
+        let is_known = |id| self.cluster.replicas.contains_key(&id);
+        self.may_have_moved = best.as_ref().is_none_or(|best| !best.members.ids().all(is_known));
         best
     }
 }

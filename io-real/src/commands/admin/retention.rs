@@ -21,6 +21,7 @@ use super::{AdminError, Operator, PAUSE, TIMEOUT};
 use crate::cli;
 use crate::cli::parse::{UNITS, parse_seconds};
 use crate::commands::Failure;
+use crate::error::numbered;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRule {
@@ -89,7 +90,6 @@ pub fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
         return Err(InvalidRule::Neither.into());
     }
     let tenant = tenant_id(&args.of.shard, &args.of.tenant)?;
-    let mut operator = Operator::new(&args.of.shard)?;
     let retain = Retain {
         tenant,
         room: args.of.room.as_deref().unwrap_or(""),
@@ -99,39 +99,41 @@ pub fn set(args: &cli::RetentionSet) -> Result<(), Failure> {
     };
     let mut commands = Vec::new();
     ChatCommand::Retain(retain).encode(&mut commands).expect("a Vec is never full");
-    operator.with_retries(tenant, &args.of, |operator, session| {
-        let reply = operator.request(session, RequestKind::Commands, &commands)?;
-        let outcome = Outcome::decode(&mut Reader::new(reply.body())).map_err(|_| AdminError::Malformed)?;
-        Ok(outcome.error.map_or(Ok(()), Err))
-    })?;
-    show_with(&mut operator, tenant, &args.of)
+    run(tenant, &args.of, Some(&commands))
 }
 
 pub fn show(args: &cli::RetentionOf) -> Result<(), Failure> {
-    let tenant = tenant_id(&args.shard, &args.tenant)?;
-    show_with(&mut Operator::new(&args.shard)?, tenant, args)
+    run(tenant_id(&args.shard, &args.tenant)?, args, None)
 }
 
-fn show_with(operator: &mut Operator, tenant: TenantId, args: &cli::RetentionOf) -> Result<(), Failure> {
-    let room = args.room.as_deref().unwrap_or("");
-    let mut query = Vec::new();
-    Query::Retention { tenant, room }.encode(&mut query).expect("a Vec is never full");
-    let (head, retained) = operator.with_retries(tenant, args, |operator, session| {
-        let answer = operator.read_room(session, &query)?;
-        let mut reader = Reader::new(answer.body());
-        let malformed = |_| AdminError::Malformed;
-        let head = AnswerHead::decode(&mut reader).map_err(malformed)?;
-        if let Some(error) = head.error {
-            return Ok(Err(error));
-        }
-        Ok(Ok((head, Retained::decode(&mut reader).map_err(malformed)?)))
-    })?;
-    if args.json {
-        println!("{}", as_json(tenant, args, &head, &retained));
-    } else {
-        print!("{}", as_text(args, &head, &retained));
+/// Applies the change, if there is one, and shows the result. Each of a tenant's shards has a copy of its default.
+fn run(tenant: TenantId, args: &cli::RetentionOf, change: Option<&[u8]>) -> Result<(), Failure> {
+    let mut found = Vec::new();
+    let mut work = |mut operator: Operator| {
+        change.map_or(Ok(()), |commands| operator.retain(tenant, args, commands))?;
+        found.push((operator.cluster.shard, operator.retained(tenant, args)?));
+        Ok(())
+    };
+    match &args.room {
+        Some(room) => work(Operator::of_room(&args.shard, tenant, room)?)?,
+        None => Operator::on_each(&args.shard, tenant, &mut work)?,
     }
-    Ok(())
+    let (first, (head, retained)) = &found[0];
+    if args.json {
+        println!("{}", as_json(tenant, args, head, retained));
+    } else {
+        print!("{}", as_text(args, head, retained));
+    }
+    let differs = found.iter().find(|(_, (_, other))| other.tenant != retained.tenant);
+    Ok(differs.map_or(Ok(()), |(other, _)| Err(Differs { first: first.0, other: other.0 }))?)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{}", numbered(ErrorCode::ControlFailed, format_args!(
+    "these are the rules of shard {first}, and shard {other} has others: run `retention set` with --messages and --age")))]
+struct Differs {
+    first: u32,
+    other: u32,
 }
 
 fn as_json(tenant: TenantId, args: &cli::RetentionOf, head: &AnswerHead, retained: &Retained) -> Value {
@@ -191,6 +193,36 @@ fn as_text(args: &cli::RetentionOf, head: &AnswerHead, retained: &Retained) -> S
 }
 
 impl Operator {
+    fn retain(
+        &mut self,
+        tenant: TenantId,
+        args: &cli::RetentionOf,
+        commands: &[u8],
+    ) -> Result<(), AdminError> {
+        self.with_retries(tenant, args, |operator, session| {
+            let reply = operator.request(session, RequestKind::Commands, commands)?;
+            Ok(Outcome::decode(&mut Reader::new(reply.body()))?.error.map_or(Ok(()), Err))
+        })
+    }
+
+    fn retained(
+        &mut self,
+        tenant: TenantId,
+        args: &cli::RetentionOf,
+    ) -> Result<(AnswerHead, Retained), AdminError> {
+        let (room, mut query) = (args.room.as_deref().unwrap_or(""), Vec::new());
+        Query::Retention { tenant, room }.encode(&mut query).expect("a Vec is never full");
+        self.with_retries(tenant, args, |operator, session| {
+            let answer = operator.read_room(session, &query)?;
+            let mut reader = Reader::new(answer.body());
+            let head = AnswerHead::decode(&mut reader)?;
+            if let Some(error) = head.error {
+                return Ok(Err(error));
+            }
+            Ok(Ok((head, Retained::decode(&mut reader)?)))
+        })
+    }
+
     /// Runs `once` in a session with the primary, until it succeeds, is refused permanently, or time runs out.
     fn with_retries<T>(
         &mut self,

@@ -1,4 +1,4 @@
-//! `tigerctl revoke`: voids signed tokens, as a server token can.
+//! `tigerctl revoke`: voids signed tokens, as a server token can. A tenant's revocations are on its first shard.
 
 use tigerchat_core::edge::TOKEN_LIFETIME_MAX;
 use tigerchat_core::errors::ErrorCode;
@@ -7,7 +7,7 @@ use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::RequestKind;
 use tigerchat_core::wire::rooms::{Action, Context, RoomCommand, Subject};
 
-use super::{AdminError, Operator, tenant_id};
+use super::{AdminError, Cluster, Operator, tenant_id};
 use crate::cli::{self, ctl};
 use crate::commands::Failure;
 
@@ -24,7 +24,8 @@ pub fn run(shard: &cli::Shard, args: &ctl::Revoke) -> Result<(), Failure> {
     let mut commands = Vec::new();
     let command = RoomCommand { context: Context { is_admin: true, ..Context::default() }, action };
     command.encode(&mut commands).expect("the name is short");
-    let mut operator = Operator::new(shard)?;
+    let cluster = Cluster::new(shard)?;
+    let mut operator = Operator::new(cluster.select(cluster.shards_of(tenant)?[0])?);
     operator.require_rooms_release()?;
     let op = operator.until_answered(AdminError::Refused, |operator, session| {
         let reply = operator.request(session, RequestKind::Commands, &commands)?;

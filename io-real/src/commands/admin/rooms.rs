@@ -37,8 +37,7 @@ impl From<Malformed> for AdminError {
 }
 
 impl Source {
-    fn new(shard: &cli::Shard) -> Result<Self, Failure> {
-        let mut operator = Operator::new(shard)?;
+    fn new(mut operator: Operator) -> Result<Self, AdminError> {
         operator.current()?;
         Ok(Self { operator, session: None })
     }
@@ -97,20 +96,23 @@ impl Source {
 }
 
 pub fn list(shard: &cli::Shard, args: &ctl::Rooms) -> Result<(), Failure> {
-    let (tenant, mut source, mut next) = (tenant_id(shard, &args.tenant)?, Source::new(shard)?, Some(0));
-    while let Some(from) = next {
-        let (page, names) = source.query(RoomQuery::Changed { tenant, since: 0, from })?;
-        page.error.map_or(Ok(()), |error| Err(AdminError::Refused(error)))?;
-        if from == 0 && !args.json {
-            println!("{:<32} {:<8} {:>10} {:>10}  title", "room", "kind", "first", "head");
+    let (tenant, mut needs_heading) = (tenant_id(shard, &args.tenant)?, !args.json);
+    Operator::on_each(shard, tenant, &mut |operator| {
+        let (mut source, mut next) = (Source::new(operator)?, Some(0));
+        while let Some(from) = next {
+            let (page, names) = source.query(RoomQuery::Changed { tenant, since: 0, from })?;
+            page.error.map_or(Ok(()), |error| Err(AdminError::Refused(error)))?;
+            if std::mem::take(&mut needs_heading) {
+                println!("{:<32} {:<8} {:>10} {:>10}  title", "room", "kind", "first", "head");
+            }
+            let mut names = Reader::new(&names);
+            for _ in 0..page.count {
+                print_room(&mut source, tenant, names.short_str()?, args.json)?;
+            }
+            next = page.more.then_some(page.thread[0] as u32);
         }
-        let mut names = Reader::new(&names);
-        for _ in 0..page.count {
-            print_room(&mut source, tenant, names.short_str().map_err(AdminError::from)?, args.json)?;
-        }
-        next = page.more.then_some(page.thread[0] as u32);
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 fn print_room(source: &mut Source, tenant: TenantId, room: &str, as_json: bool) -> Result<(), AdminError> {
@@ -126,10 +128,9 @@ fn print_room(source: &mut Source, tenant: TenantId, room: &str, as_json: bool) 
     let (kind, title) = (info.kind.name(), info.settings.title.unwrap_or_default());
     if as_json {
         let [epoch, first, head] = [epoch, first, head].map(|number| number.to_string());
-        println!(
-            "{}",
-            json!({"room": room, "kind": kind, "title": title, "epoch": epoch, "first": first, "head": head})
-        );
+        let shard = source.operator.cluster.shard.0;
+        let row = json!({"room": room, "shard": shard, "kind": kind, "title": title, "epoch": epoch, "first": first, "head": head});
+        println!("{row}");
     } else {
         println!("{}", printable(format!("{room:<32} {kind:<8} {first:>10} {head:>10}  {title}").trim_end()));
     }
@@ -141,7 +142,7 @@ pub fn tail(shard: &cli::Shard, args: &ctl::Tail) -> Result<(), Failure> {
     if room.len() > ROOM_NAME_MAX {
         return Err(AdminError::Refused(ErrorCode::RoomNameInvalid).into());
     }
-    let mut source = Source::new(shard)?;
+    let mut source = Source::new(Operator::of_room(shard, tenant, room)?)?;
     let (start, _) = source.history(tenant, room, 0, 1)?;
     let mut next = (start.head + 1).saturating_sub(args.last).max(start.first);
     while !args.no_follow || next <= start.head {

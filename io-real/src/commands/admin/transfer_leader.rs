@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::types::ReplicaId;
+use tigerchat_core::types::{ReplicaId, ShardId};
 use tigerchat_core::wire::frame::Command;
 
 use super::{Answer, Operator, PAUSE, ask};
@@ -59,7 +59,8 @@ struct Transferred {
 }
 
 pub fn run(args: &cli::TransferLeader) -> Result<(), Failure> {
-    let done = Operator::new(&args.shard)?.transfer(args.to.map(ReplicaId), TIMEOUT)?;
+    let mut operator = Operator::on(&args.shard, ShardId(args.which.number))?;
+    let done = operator.transfer(args.to.map(ReplicaId), TIMEOUT)?;
     let (from, to, view) = (done.from.0, done.to.0, done.view);
     let ms = (done.took.as_secs_f64() * 10_000.0).round() / 10.0;
     if args.json {
@@ -242,8 +243,8 @@ mod tests {
             });
             (ReplicaId(me), Target::unnamed(replica_address(me), socket))
         });
-        let cluster = Cluster { id: CLUSTER, replicas: replicas.collect(), credentials: None };
-        Operator { cluster, failures: Default::default() }
+        let replicas = replicas.collect();
+        Operator::new(Cluster { id: CLUSTER, shard: SHARD, replicas, credentials: None, placement: None })
     }
 
     #[test]

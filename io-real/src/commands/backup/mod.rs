@@ -4,6 +4,7 @@
 //! block verified by digest, and the log entries after it. If the superblock names another log or checkpoint once
 //! the copy is done, the command retries and copies what changed. Format: `docs/reference/backup-format.md`.
 
+pub mod cluster;
 pub mod manifest;
 pub mod record_file;
 pub mod restore;
@@ -464,11 +465,12 @@ mod tests {
             let about = copy(&mut read, None, None, false, &part).expect("one of the two");
             let args = Restore {
                 from: part.clone(),
-                cluster: "new".into(),
-                replica: 1,
-                out: out.clone(),
+                config: None,
+                cluster: Some("new".into()),
+                replica: Some(1),
+                out: Some(out.clone()),
                 key: None,
-                backup_key: None,
+                backup_key: Vec::new(),
                 unsealed: false,
                 signed_by: None,
                 unverified: true,

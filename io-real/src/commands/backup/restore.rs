@@ -15,6 +15,8 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::offline::{FileBlocks, ReadError, Stopped, Verified, verify_sealed};
 use tigerchat_core::restore::{Reborn, Refused};
 use tigerchat_core::sha256::Sha256;
+use tigerchat_core::shard::map::FIRST_SHARD;
+use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::forest::Opening;
 use tigerchat_core::store::grid::block::{self, BlockRef};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
@@ -31,8 +33,9 @@ use crate::cli::text::Encoding;
 use crate::commands::Failure;
 use crate::commands::backup::manifest::{About, SealedWith};
 use crate::commands::backup::record_file::{self, RecordError};
-use crate::commands::backup::{PARTS, SEALED_VERSION, SIGNATURE, SUMS, VERSION, digest_of, sums_of};
+use crate::commands::backup::{PARTS, SEALED_VERSION, SIGNATURE, SUMS, VERSION, cluster, digest_of, sums_of};
 use crate::commands::export::{RoomError, verify_rooms};
+use crate::config::{Config, Overrides};
 use crate::crypto::entropy;
 use crate::crypto::keys::{self, KeyError, MasterKey};
 use crate::crypto::signing::{self, PublicKey, SignatureError, SignatureFileError, Signed, signer_of};
@@ -41,7 +44,7 @@ use crate::error::{FileError, InFile, cannot, joined, numbered};
 use crate::server::data_file::{self, UnfitSizes};
 
 #[derive(Debug, thiserror::Error)]
-enum RestoreError {
+pub(super) enum RestoreError {
     #[error(transparent)]
     Invalid(InFile<Invalid>),
     #[error(transparent)]
@@ -54,7 +57,7 @@ enum RestoreError {
 
 /// What is wrong with a file of the backup, or with the restored file.
 #[derive(Debug, thiserror::Error)]
-enum Invalid {
+pub(super) enum Invalid {
     #[error("expected a backup: {0}")]
     Unreadable(io::Error),
     #[error("expected a backup file of at most {SUPERBLOCK_ZONE} bytes, found more")]
@@ -80,6 +83,12 @@ enum Invalid {
     Version(u32),
     #[error("expected the {field} in backup.json, {expected}, found {found}")]
     OtherSuperblock { field: &'static str, expected: String, found: String },
+    #[error("this is the backup of a cluster with many shards: name a node of the new cluster with --config")]
+    NeedsConfig,
+    #[error(
+        "expected the checksums that the cluster's {SUMS} lists, found others: it is damaged, or of another backup"
+    )]
+    NotListed,
     #[error("expected the backup's key in hexadecimal digits, found something else")]
     KeyDigits,
     #[error("expected block {0} of the checkpoint in the backup, found none")]
@@ -114,37 +123,58 @@ enum Invalid {
     Read(#[from] ReadError),
 }
 
-fn invalid(path: &Path, source: impl Into<Invalid>) -> RestoreError {
+pub(super) fn invalid(path: &Path, source: impl Into<Invalid>) -> RestoreError {
     RestoreError::Invalid(InFile { path: path.into(), source: Box::new(source.into()) })
 }
 
 pub fn run(args: &Restore) -> Result<(), Failure> {
-    let cluster = match args.cluster.as_str() {
-        "new" => ClusterId(u128::from_le_bytes(entropy())),
-        text => parse::parse_cluster(text)?,
+    let is_of_cluster = args.from.join(cluster::DIRECTORY).exists()
+        || args.from.join(cluster::shard_folder(FIRST_SHARD)).exists();
+    let Some(path) = &args.config else {
+        if is_of_cluster {
+            return Err(invalid(&args.from, Invalid::NeedsConfig).into());
+        }
+        let given = args.cluster.as_deref().zip(args.replica).zip(args.out.clone());
+        let ((cluster, replica), out) = given.expect("required without --config");
+        let cluster = match cluster {
+            "new" => ClusterId(u128::from_le_bytes(entropy())),
+            text => parse::parse_cluster(text)?,
+        };
+        let backup = Backup::open(&args.from, args, None)?;
+        let key = data_file::key_for(&backup.superblock.config, args.key.as_deref(), args.unsealed)?;
+        return backup.draft(cluster, ReplicaId(replica), key.as_ref(), out)?.finish();
     };
-    let backup = Backup::open(&args.from, args)?;
-    let out = &args.out;
-    let key = data_file::key_for(&backup.superblock.config, args.key.as_deref(), args.unsealed)?;
-    let new = disk::begin_format(out, backup.superblock.config.layout.hot_size())?;
-    let superblock = backup.restore(cluster, ReplicaId(args.replica), key.as_ref(), new.file(), out)?;
-    let rooms = check(new.file(), out, &superblock, key.as_ref())?;
-    disk::finish_format(new, out)?;
-    let sealed =
-        key.map_or("not encrypted".into(), |key| format!("encrypted with master key {}", KeyId(&key.id())));
-    println!(
-        "{}: replica {} of {} in cluster {cluster}, lineage {}, as of op {}, {rooms} rooms, {sealed}",
-        out.display(),
-        args.replica,
-        superblock.members.list().len(),
-        superblock.lineage,
-        superblock.commit
-    );
-    Ok(())
+    let config = Config::load(path, &Overrides::from_process(Vec::new()))?;
+    let Some(replica) = config.node.replica else {
+        let cause = "expected the configuration of a node with the role \"replica\"";
+        return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
+    };
+    let key = config.values.parsed::<bool>("storage.encrypt").then(|| config.master_key()).transpose()?;
+    if is_of_cluster {
+        return cluster::restore(args, &config, key.as_ref());
+    }
+    let (backup, folder) = (Backup::open(&args.from, args, None)?, config.state_folder());
+    disk::create_private_folder(&folder).map_err(cannot("create", &folder))?;
+    backup.draft(config.cluster, replica, key.as_ref(), config.data_file(replica))?.finish()
+}
+
+/// A data file that has been written and read back, and has no name yet.
+pub(super) struct Draft {
+    file: disk::NewFile,
+    out: PathBuf,
+    summary: String,
+}
+
+impl Draft {
+    pub(super) fn finish(self) -> Result<(), Failure> {
+        disk::finish_format(self.file, &self.out)?;
+        println!("{}: {}", self.out.display(), self.summary);
+        Ok(())
+    }
 }
 
 /// A backup whose checksums match.
-struct Backup {
+pub(super) struct Backup {
     folder: PathBuf,
     about: About,
     superblock: Superblock,
@@ -158,9 +188,14 @@ struct Backup {
 }
 
 impl Backup {
-    fn open(folder: &Path, args: &Restore) -> Result<Self, RestoreError> {
+    /// `listed` is the digest that the signed list of a cluster's backup has for the checksum file.
+    pub(super) fn open(folder: &Path, args: &Restore, listed: Option<Digest>) -> Result<Self, RestoreError> {
         let parts = Parts::read(folder)?;
-        check_signature(folder, &parts.sums, args)?;
+        match listed {
+            None => check_signature(folder, &parts.sums, args)?,
+            Some(digest) if digest == Digest::of(parts.sums.as_bytes()) => {}
+            Some(_) => return Err(invalid(folder, Invalid::NotListed)),
+        }
         parts.check(folder)?;
         let path = |name: &str| folder.join(name);
         let (manifest, zone, blocks_path) = (path("backup.json"), path("superblock"), path("blocks"));
@@ -194,6 +229,35 @@ impl Backup {
             Ok(())
         })?;
         Ok(Self { folder: folder.into(), about, superblock, blocks, index, key, log: parts.digests[3] })
+    }
+
+    /// Gives the shard the voters `members` in place of its own. Their config number exceeds any in the backup's log, so
+    /// that executing that log does not bring the old members back.
+    pub(super) fn set_members(&mut self, mut members: Members) {
+        members.number = self.superblock.members.number + self.superblock.config.layout.wal_slots + 1;
+        self.superblock.members = members;
+    }
+
+    pub(super) fn draft(
+        &self,
+        cluster: ClusterId,
+        replica: ReplicaId,
+        key: Option<&MasterKey>,
+        out: PathBuf,
+    ) -> Result<Draft, Failure> {
+        let file = disk::begin_format(&out, self.superblock.config.layout.hot_size())?;
+        let superblock = self.restore(cluster, replica, key, file.file(), &out)?;
+        let rooms = check(file.file(), &out, &superblock, key)?;
+        let sealed = key
+            .map_or("not encrypted".into(), |key| format!("encrypted with master key {}", KeyId(&key.id())));
+        let summary = format!(
+            "replica {} of {} in cluster {cluster}, lineage {}, as of op {}, {rooms} rooms, {sealed}",
+            replica.0,
+            superblock.members.list().len(),
+            superblock.lineage,
+            superblock.commit
+        );
+        Ok(Draft { file, out, summary })
     }
 
     /// Checks the digest again, because the file may have changed since it was indexed.
@@ -304,7 +368,7 @@ impl Backup {
 }
 
 /// Checks that the key of `--signed-by` signed the checksums.
-fn check_signature(folder: &Path, sums: &str, args: &Restore) -> Result<(), RestoreError> {
+pub(super) fn check_signature(folder: &Path, sums: &str, args: &Restore) -> Result<(), RestoreError> {
     let path = folder.join(SIGNATURE);
     let signer = match path.try_exists() {
         Ok(true) => {
@@ -405,7 +469,11 @@ fn copy_of(path: &Path, digest: &Digest, out: &Path) -> Result<File, RestoreErro
 /// Unwraps the key of an encrypted backup.
 fn backup_key(with: &SealedWith, superblock: &Superblock, args: &Restore) -> Result<Prk, Invalid> {
     let wrapped = with.key().ok_or(Invalid::KeyDigits)?;
-    let key = MasterKey::find(args.backup_key.as_deref().or(args.key.as_deref()))?;
+    let mut keys = args.backup_key.iter().map(|path| MasterKey::read(path)).collect::<Result<Vec<_>, _>>()?;
+    // If none fits, the first one gives the error that names the required id.
+    let at = keys.iter().position(|key| key.id() == wrapped.master).unwrap_or(0);
+    let key =
+        if keys.is_empty() { MasterKey::find(args.key.as_deref())? } else { Some(keys.swap_remove(at)) };
     Ok(key.ok_or(KeyError::MissingForBackup(wrapped.master))?.of_backup(&superblock.config, &wrapped)?)
 }
 

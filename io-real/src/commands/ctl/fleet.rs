@@ -1,4 +1,4 @@
-//! The nodes of the operator's configuration, and their control services.
+//! The nodes of the operator's configuration and of the directory, and their control services.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,8 +8,11 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeReport, Observed};
 use tigerchat_core::errors::ErrorCode;
 
+use super::health::all_silent;
+use super::shards::{NO_COORDINATOR, reported};
 use super::terminal::Progress;
 use crate::cli::stdout::printable;
 use crate::commands::Failure;
@@ -19,11 +22,13 @@ use crate::error::{joined, numbered};
 use crate::net::error::LinkError;
 use crate::net::tls::Credentials;
 use crate::server::audit::statement::Action;
-use crate::server::control::client::{Remote, each, learn_replica_ids};
+use crate::server::control::client::{Remote, adopt_directory, each, learn_directory, learn_replica_ids};
 use crate::server::control::protocol::{NodeStatus, ReplicaStatus, Request};
 
 /// The time between two looks at the nodes while a command waits.
 const POLL: Duration = Duration::from_millis(100);
+/// How long a change of the directory is retried.
+const CHANGE_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub enum FleetError {
@@ -33,6 +38,8 @@ pub enum FleetError {
     Call { node: String, source: LinkError },
     #[error("{}", numbered(ErrorCode::WaitTimedOut, format_args!("after {} s, {}", after.as_secs(), printable(obstacle))))]
     TimedOut { after: Duration, obstacle: String },
+    #[error("{}", numbered(*.0, printable(.1)))]
+    Refused(ErrorCode, String),
     #[error("{}", joined(.0, "\n"))]
     Several(Vec<Self>),
 }
@@ -63,6 +70,8 @@ pub struct Seen {
     /// It answered, but one side does not accept the other's key or cluster.
     #[serde(skip)]
     pub is_rejected: bool,
+    #[serde(skip)]
+    pub report: Option<NodeReport>,
 }
 
 impl Seen {
@@ -83,18 +92,21 @@ pub fn primary(nodes: &[Seen]) -> Option<(&Seen, &ReplicaStatus)> {
 pub struct Fleet {
     pub config: Config,
     pub remotes: Vec<Remote>,
+    credentials: Arc<Credentials>,
+    log: DirectoryLog,
 }
 
 impl Fleet {
     pub fn load(path: &Path) -> Result<Self, Failure> {
         let overrides = Overrides::from_process(Vec::new());
         let mut config = Config::load(path, &overrides)?;
-        let credentials: Arc<Credentials> = config.credentials(&overrides)?.ok_or_else(|| {
+        let mut credentials: Arc<Credentials> = config.credentials(&overrides)?.ok_or_else(|| {
             let cause = "this command needs the nodes' keys, which peers.security = \"plain\" does not use";
             config.values.conflict(&["peers.security"], cause)
         })?;
         learn_replica_ids(&mut config, &credentials);
-        Ok(Self { remotes: Remote::all(&config, &credentials, |_| true), config })
+        let log = learn_directory(&mut config, &mut credentials);
+        Ok(Self { remotes: Remote::all(&config, &credentials, |_| true), config, credentials, log })
     }
 
     pub fn node(&self, name: &str) -> Result<&Node, FleetError> {
@@ -114,8 +126,19 @@ impl Fleet {
         remote.act(action, progress).map_err(|error| FleetError::call(remote, error))
     }
 
-    /// Asks every node for its status.
+    /// Asks every node for its status, and keeps up with the directory.
     pub fn survey(&mut self) -> Vec<Seen> {
+        let nodes = self.ask_all();
+        let newest = nodes.iter().filter_map(|node| Some((node.report.as_ref()?.version, &node.name))).max();
+        let Some((_, name)) = newest.filter(|(version, _)| *version > self.directory().version) else {
+            return nodes;
+        };
+        self.follow(name);
+        let is_same = nodes.iter().map(|node| &node.name).eq(self.remotes.iter().map(|remote| &remote.name));
+        if is_same { nodes } else { self.ask_all() }
+    }
+
+    fn ask_all(&mut self) -> Vec<Seen> {
         let answers = each(&mut self.remotes, |remote| remote.ask::<NodeStatus>(&Request::Status));
         for (remote, answer) in self.remotes.iter().zip(&answers) {
             let has_replica = self.node(&remote.name).is_ok_and(|node| node.replica.is_some());
@@ -130,7 +153,8 @@ impl Fleet {
             replica_id: self.node(&remote.name).ok().and_then(|node| Some(node.replica?.0)),
             error: answer.as_ref().err().map(ToString::to_string),
             is_rejected: answer.as_ref().is_err_and(|error| error.rejection().is_some()),
-            status: answer.ok(),
+            report: answer.as_ref().ok().and_then(NodeStatus::decode_report),
+            status: answer.ok().map(|status| NodeStatus { report: None, ..status }),
         };
         self.remotes.iter().zip(answers).map(seen).collect()
     }
@@ -141,8 +165,17 @@ impl Fleet {
         timeout: Duration,
         mut obstacle: impl FnMut(&[Seen]) -> Option<String>,
     ) -> Result<Duration, FleetError> {
+        self.poll(timeout, &mut |fleet| Ok(obstacle(&fleet.survey())))
+    }
+
+    /// Repeats `look` until it finds no obstacle, and shows each one as progress.
+    pub fn poll(
+        &mut self,
+        timeout: Duration,
+        look: &mut dyn FnMut(&mut Self) -> Result<Option<String>, FleetError>,
+    ) -> Result<Duration, FleetError> {
         let mut progress = Progress::new();
-        while let Some(obstacle) = obstacle(&self.survey()) {
+        while let Some(obstacle) = look(self)? {
             if progress.elapsed() >= timeout {
                 return Err(FleetError::TimedOut { after: timeout, obstacle });
             }
@@ -151,4 +184,82 @@ impl Fleet {
         }
         Ok(progress.elapsed())
     }
+
+    /// The newest version that a node has shown. It does not exist in a cluster with a single shard.
+    pub fn directory(&self) -> &Directory {
+        self.log.directory()
+    }
+
+    pub fn require_directory(&mut self) -> Result<(), FleetError> {
+        let silent = if self.directory().exists() { None } else { all_silent(&self.survey()) };
+        match silent {
+            Some(cause) => Err(FleetError::Refused(ErrorCode::PeerUnreachable, cause)),
+            None if self.directory().exists() => Ok(()),
+            None => {
+                let cause =
+                    "the cluster has a single shard and no directory: `tigerctl shard add` creates one";
+                Err(FleetError::Refused(ErrorCode::NoDirectory, cause.into()))
+            }
+        }
+    }
+
+    /// Fetches what a node has of the directory beyond our copy, and adopts its nodes.
+    fn follow(&mut self, node: &str) {
+        let remote = self.remotes.iter_mut().find(|remote| remote.name == node);
+        let log = remote.and_then(|remote| remote.directory(&self.log).ok());
+        let Some(log) = log.filter(|log| log.directory().version > self.directory().version) else { return };
+        let has_other_nodes = log.directory().nodes != self.directory().nodes;
+        adopt_directory(&mut self.config, &mut self.credentials, &log);
+        self.log = log;
+        if has_other_nodes {
+            self.remotes = Remote::all(&self.config, &self.credentials, |_| true);
+        }
+    }
+
+    /// What the coordinator knows of the nodes, if there is one. Our directory is then at least as new as that.
+    pub fn coordinator_view(&mut self) -> Option<Observed> {
+        let name = coordinator(&self.survey())?;
+        let bytes =
+            self.remotes.iter_mut().find(|remote| remote.name == name)?.fetch(&Request::Observed).ok()?;
+        self.follow(&name);
+        Observed::decode(&bytes).ok()
+    }
+
+    /// The coordinator's view or else the nodes' own reports, and whether it is the former.
+    pub fn best_view(&mut self) -> (Observed, bool) {
+        if let Some(observed) = self.coordinator_view() {
+            return (observed, true);
+        }
+        let nodes = self.survey();
+        (reported(self.directory(), &nodes), false)
+    }
+
+    /// Finds the coordinator, and has it make a change. Returns false if the directory was as wanted already.
+    pub fn change(&mut self, action: &Action) -> Result<bool, FleetError> {
+        let (mut has_changed, temporary) = (false, format!("{} ", ErrorCode::DirectoryUnavailable.code()));
+        self.poll(CHANGE_WITHIN, &mut |fleet| {
+            let Some(name) = coordinator(&fleet.survey()) else {
+                return Ok(Some(numbered(ErrorCode::DirectoryUnavailable, NO_COORDINATOR)));
+            };
+            match fleet.act(&name, action.clone(), drop) {
+                Ok(is_new) => has_changed = is_new,
+                Err(FleetError::Call { node, source: LinkError::Refused(message) })
+                    if !message.starts_with(&temporary) =>
+                {
+                    return Err(FleetError::Call { node, source: LinkError::Refused(message) });
+                }
+                Err(error) => return Ok(Some(error.to_string())),
+            }
+            fleet.follow(&name);
+            Ok(None)
+        })?;
+        Ok(has_changed)
+    }
+}
+
+/// The node that takes changes. Of several, it is the one that knows the newest version and view.
+fn coordinator(nodes: &[Seen]) -> Option<String> {
+    let rank = |report: &NodeReport| (report.version, report.replicas.first().map(|replica| replica.view));
+    let claims = nodes.iter().filter(|node| node.status.as_ref().is_some_and(|status| status.coordinates));
+    claims.max_by_key(|node| node.report.as_ref().map(rank)).map(|node| node.name.clone())
 }

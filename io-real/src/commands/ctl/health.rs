@@ -1,8 +1,10 @@
 //! What the nodes' reports mean: whether the cluster is healthy, and whether one node has caught up.
 
 use serde::Serialize;
+use tigerchat_core::directory::Directory;
 
 use super::fleet::{Seen, primary};
+use super::shard_health;
 use crate::server::control::protocol::ReplicaStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -23,13 +25,16 @@ pub struct Health {
     pub problems: Vec<String>,
 }
 
-pub fn assess(nodes: &[Seen]) -> Health {
+pub fn serves(node: &Seen) -> bool {
+    node.status.as_ref().is_some_and(|it| !it.is_leaving() && it.edge.as_ref().is_some_and(|edge| edge.ready))
+}
+
+pub fn of_cluster(directory: &Directory, nodes: &[Seen]) -> Health {
+    if directory.exists() { shard_health::assess(directory, nodes) } else { assess(nodes) }
+}
+
+fn assess(nodes: &[Seen]) -> Health {
     let leader = primary(nodes);
-    let serves = |node: &Seen| {
-        node.status
-            .as_ref()
-            .is_some_and(|it| !it.is_leaving() && it.edge.as_ref().is_some_and(|edge| edge.ready))
-    };
     let mut by_urgency: Vec<&Seen> = nodes.iter().collect();
     by_urgency.sort_by_key(|node| node.status.is_some());
     let shard = leader.map(|(_, replica)| replica);
@@ -63,13 +68,20 @@ pub fn assess(nodes: &[Seen]) -> Health {
     Health { state, summary, problems }
 }
 
+/// The cause, if no node answers.
+pub fn all_silent(nodes: &[Seen]) -> Option<String> {
+    let cause = match nodes.iter().find(|node| node.is_rejected).and_then(|node| node.error.as_ref()) {
+        Some(cause) => format!("no node answers this operator: {cause}"),
+        None => "no node answers: start the nodes, or check the route to their peer ports".into(),
+    };
+    nodes.iter().all(|node| node.status.is_none()).then_some(cause)
+}
+
 fn without_primary(nodes: &[Seen]) -> String {
     let down = nodes.iter().filter(|node| node.replica_id.is_some() && node.status.is_none());
     let down: Vec<&str> = down.map(|node| node.name.as_str()).collect();
-    let is_silent = nodes.iter().all(|node| node.status.is_none());
-    match nodes.iter().find(|node| node.is_rejected).and_then(|node| node.error.as_ref()) {
-        Some(cause) if is_silent => format!("no node answers this operator: {cause}"),
-        _ if is_silent => "no node answers: start the nodes, or check the route to their peer ports".into(),
+    match all_silent(nodes) {
+        Some(cause) => cause,
         _ if down.is_empty() => {
             "no replica leads: if that lasts, check the network between the nodes, and their logs".into()
         }

@@ -2,12 +2,17 @@
 //!
 //! Commands on nodes use the control channel, through `fleet`. Commands on the shard are those of [`super::admin`].
 
+mod backup;
 mod clients;
 pub mod fleet;
 mod health;
 mod maintenance;
 mod manual;
+mod placement;
+mod rebalance;
 mod replace;
+mod shard_health;
+mod shards;
 mod status;
 mod terminal;
 
@@ -20,6 +25,7 @@ use tigerchat_core::types::ReplicaId;
 use self::fleet::Fleet;
 use super::{Failure, admin, audit};
 use crate::cli::ctl::{Ctl, CtlCommand as Command};
+use crate::cli::placement::{NodeCommand, ShardCommand, TenantCommand};
 use crate::cli::{self, RetentionCommand};
 
 pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
@@ -33,7 +39,15 @@ pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
         Command::Undrain(args) => maintenance::undrain(&mut fleet()?, &args.node)?,
         Command::Wait(args) => maintenance::wait(&mut fleet()?, args.node.as_deref(), *args.timeout)?,
         Command::Replace(args) => replace::run(&mut fleet()?, &shard, &args)?,
-        Command::Backup(args) => maintenance::backup(&mut fleet()?, &args)?,
+        Command::Shards(args) => shards::show(&mut fleet()?, args.json)?,
+        Command::Shard(ShardCommand::Add(args)) => placement::add_shards(&mut fleet()?, &shard, &args)?,
+        Command::Shard(ShardCommand::Remove(args)) => placement::remove_shard(&mut fleet()?, args.shard)?,
+        Command::Tenant(TenantCommand::Create(args)) => placement::create_tenant(&mut fleet()?, &args)?,
+        Command::Tenant(TenantCommand::List(args)) => shards::list_tenants(&mut fleet()?, args.json)?,
+        Command::Node(NodeCommand::Add(args)) => placement::add_node(&mut fleet()?, &args)?,
+        Command::Node(NodeCommand::Remove(args)) => placement::remove_node(&mut fleet()?, &args)?,
+        Command::Rebalance(args) => rebalance::run(&mut fleet()?, &args)?,
+        Command::Backup(args) => backup::run(&mut fleet()?, &args)?,
         Command::Rooms(args) => admin::rooms::list(&shard, &args)?,
         Command::Connections(args) => clients::list(&mut fleet()?, &shard, &args)?,
         Command::Tail(args) => admin::rooms::tail(&shard, &args)?,
@@ -75,6 +89,9 @@ fn question(command: &Command) -> Option<String> {
             format!("Drain node {}, even if the cluster needs it?", args.node)
         }
         Command::Replace(args) => format!("Give up the data file of node {} permanently?", args.node),
+        Command::Node(NodeCommand::Remove(args)) => {
+            format!("Remove node {} from the cluster permanently?", args.node)
+        }
         Command::Disconnect(args) => {
             format!("Close all connections of {} in tenant {}?", args.user, args.tenant)
         }

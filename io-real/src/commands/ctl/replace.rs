@@ -16,7 +16,7 @@ use crate::error::numbered;
 use crate::net::error::LinkError;
 use crate::server::audit::statement::Action;
 use crate::server::control::client::each;
-use crate::server::control::protocol::ReplicaStatus;
+use crate::server::control::protocol::{Refusal, ReplicaStatus};
 
 /// How long to wait for a primary, in case the lost node led.
 const PRIMARY_WITHIN: Duration = Duration::from_secs(10);
@@ -40,6 +40,9 @@ impl Refused {
 }
 
 pub fn run(fleet: &mut Fleet, shard_args: &cli::Shard, args: &ctl::ReplaceNode) -> Result<(), Failure> {
+    if fleet.directory().exists() {
+        return Err(Refusal::placed_by_directory().into());
+    }
     let (lost, name) = (&args.node, args.with.as_ref().unwrap_or(&args.node));
     let address =
         fleet.node(lost).and_then(|_| fleet.node(name))?.address.clone().expect("a node has an address");

@@ -5,9 +5,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::json;
+use tigerchat_core::directory::{Condition, Directory};
+use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 
 use super::fleet::{Fleet, Seen, primary};
-use super::health::{Health, State, assess};
+use super::health::{Health, State, of_cluster};
+use super::shards::reported;
+use super::terminal::table;
 use crate::cli::ctl;
 use crate::cli::stdout::printable;
 
@@ -16,18 +20,23 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 pub fn run(fleet: &mut Fleet, args: &ctl::Status) -> ExitCode {
     loop {
         let nodes = fleet.survey();
-        let health = assess(&nodes);
+        let (directory, health) = (fleet.directory(), of_cluster(fleet.directory(), &nodes));
         if args.json {
             let (Health { state, summary, problems }, cluster) = (&health, fleet.config.cluster.to_string());
-            let primary = primary(&nodes).map(|(node, _)| &node.name);
+            let primary = match directory.shards.get(&FIRST_SHARD) {
+                Some(first) => {
+                    reported(directory, &nodes).leader(first).map(|(node, _)| &directory.nodes[&node].name)
+                }
+                None => primary(&nodes).map(|(node, _)| &node.name),
+            };
             let value = json!({
                 "state": state, "summary": summary, "problems": problems, "cluster": cluster, "primary": primary,
-                "nodes": nodes,
+                "nodes": nodes, "shards": directory.exists().then(|| directory.data_shards().count()),
             });
             println!("{value}");
         } else {
             let clear = if args.watch && std::io::stdout().is_terminal() { "\x1b[H\x1b[2J" } else { "" };
-            println!("{clear}{}", text(&health, &nodes).join("\n"));
+            println!("{clear}{}", text(&health, directory, &nodes).join("\n"));
         }
         if !args.watch {
             return ExitCode::from(u8::from(health.state != State::Healthy));
@@ -36,24 +45,36 @@ pub fn run(fleet: &mut Fleet, args: &ctl::Status) -> ExitCode {
     }
 }
 
-fn text(health: &Health, nodes: &[Seen]) -> Vec<String> {
+fn text(health: &Health, directory: &Directory, nodes: &[Seen]) -> Vec<String> {
     let mut lines = vec![health.summary.clone()];
     lines.extend(health.problems.iter().skip(1).map(|problem| format!("also: {problem}")));
     lines.push(String::new());
-    let heading = ["node", "state", "replica", "role", "view", "commit", "clients", "version", "address"];
-    let rows: Vec<_> = [heading.map(String::from)].into_iter().chain(nodes.iter().map(row)).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    for row in &rows {
-        let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:<0$}  ", width(column)));
-        lines.push(cells.collect::<String>().trim_end().into());
-    }
+    lines.extend(if directory.exists() {
+        let heading = ["node", "state", "zone", "replicas", "leaders", "clients", "version", "address"];
+        table(&heading, nodes.iter().map(|node| row_with_shards(directory, node)).collect())
+    } else {
+        let heading = ["node", "state", "replica", "role", "view", "commit", "clients", "version", "address"];
+        table(&heading, nodes.iter().map(|node| row(node).into()).collect())
+    });
     lines.iter().map(|line| printable(line)).collect()
 }
 
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or("-".into(), |value| value.to_string())
+}
+
+/// The counts leave out the directory's own group.
+fn row_with_shards(directory: &Directory, node: &Seen) -> Vec<String> {
+    let [name, state, .., clients, version, address] = row(node);
+    let hosted = node.report.as_ref().map(|report| report.replicas.iter().filter(|it| it.shard != DIRECTORY));
+    let is_behind = hosted.clone().is_some_and(|mut all| all.any(|it| it.condition != Condition::Serving));
+    let state = if is_behind && state == "ready" { "not ready".into() } else { state };
+    let zone = directory.node_named(&node.name).map(|entry| &entry.zone).filter(|zone| !zone.is_empty());
+    let leaders = hosted.clone().map(|all| all.filter(|it| it.leads_for.is_some()).count());
+    vec![name, state, cell(zone), cell(hosted.map(Iterator::count)), cell(leaders), clients, version, address]
+}
+
 fn row(node: &Seen) -> [String; 9] {
-    fn cell(value: Option<impl ToString>) -> String {
-        value.map_or("-".into(), |value| value.to_string())
-    }
     let (status, replica) = (node.status.as_ref(), node.replica());
     let edge = status.and_then(|status| status.edge.as_ref());
     let state = match status {

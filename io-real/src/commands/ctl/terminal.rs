@@ -1,4 +1,4 @@
-//! Questions and progress. Both go to standard error, so that standard output holds only results.
+//! Tables, questions and progress. The last two go to standard error, so that standard output holds only results.
 
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 use std::time::{Duration, Instant};
@@ -28,6 +28,18 @@ pub fn confirm(question: &str) -> Result<(), NotConfirmed> {
     let mut answer = String::new();
     let _ = stdin().read_line(&mut answer);
     matches!(answer.trim().to_lowercase().as_str(), "y" | "yes").then_some(()).ok_or(NotConfirmed::Declined)
+}
+
+/// The lines of a table with aligned columns.
+pub fn table(heading: &[&str], mut rows: Vec<Vec<String>>) -> Vec<String> {
+    rows.insert(0, heading.iter().map(ToString::to_string).collect());
+    let widths: Vec<usize> =
+        (0..heading.len()).map(|at| rows.iter().map(|row| row[at].len()).max().unwrap_or(0)).collect();
+    let line = |row: &Vec<String>| {
+        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}  "));
+        cells.collect::<String>().trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
 }
 
 /// One line that is rewritten on a terminal, and repeated at intervals elsewhere.

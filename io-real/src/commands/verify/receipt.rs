@@ -1,6 +1,6 @@
 //! The check of a receipt against the replicas' public keys, and against an export.
 //!
-//! Invariant: a signature counts only for a key that the caller names, and each replica counts once. The keys in the receipt
+//! Invariant: a signature counts only for a key that the caller names, and each node counts once. The keys in the receipt
 //! prove nothing by themselves.
 
 use std::fs::File;
@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Verifier as _;
+use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 use tigerchat_core::wire::receipt::Statement;
@@ -116,12 +117,12 @@ pub(super) fn find(content: &[u8]) -> Option<Value> {
 }
 
 pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
-    let replicas = trusted_keys(args)?;
+    let (nodes, replicas) = trusted_keys(args)?;
     let receipt: Receipt = serde_json::from_value(json).map_err(|_| ReceiptError::Malformed)?;
     let statement = receipt.statement().ok_or(ReceiptError::Malformed)?;
-    let (found, needed) = (receipt.signers(&statement, &replicas), replicas.len() / 2 + 1);
+    let (found, needed) = (receipt.signers(&statement, &nodes), replicas / 2 + 1);
     let result = match args.chain.filter(|chain| chain.0 != statement.chain) {
-        _ if found < needed => Err(ReceiptError::NoQuorum { needed, replicas: replicas.len(), found }.into()),
+        _ if found < needed => Err(ReceiptError::NoQuorum { needed, replicas, found }.into()),
         Some(expected) => Err(VerifyError::Chain { expected: expected.0, found: statement.chain }),
         None => {
             args.export.as_deref().map_or(Ok(()), |path| compare(&statement, path)).map_err(VerifyError::from)
@@ -131,34 +132,43 @@ pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
     if args.json {
         let what = result.as_ref().err().map(ToString::to_string);
         let row = json!({"whole": result.is_ok(), "what": what, "cluster": cluster.to_string(), "tenant": receipt.tenant, "room": room,
-            "epoch": epoch.to_string(), "seq": seq.to_string(), "chain": chain.to_string(), "signers": found, "replicas": replicas.len()});
+            "epoch": epoch.to_string(), "seq": seq.to_string(), "chain": chain.to_string(), "signers": found, "replicas": replicas});
         println!("{row}");
     } else if result.is_ok() {
         println!(
             "valid: entry {seq} of room {room}, epoch {epoch}, of cluster {cluster} has the chain value {chain}"
         );
         let export = if args.export.is_some() { "; the export is intact and has that value" } else { "" };
-        println!("signed by {found} of {} replicas{export}", replicas.len());
+        println!("signed by {found} of {replicas} replicas{export}");
     }
     result
 }
 
-/// The keys of each replica. A node has two while one replaces the other.
-fn trusted_keys(args: &Verify) -> Result<Vec<Vec<PublicKey>>, ReceiptError> {
+/// The keys of each node that may host a replica, and the number of a shard's replicas. A node has two keys while one
+/// replaces the other.
+fn trusted_keys(args: &Verify) -> Result<(Vec<Vec<PublicKey>>, usize), ReceiptError> {
     if !args.signed_by.is_empty() {
         return Err(ReceiptError::SignedBy);
     }
-    let mut replicas: Vec<Vec<PublicKey>> = Vec::new();
+    let (mut replicas, mut per_shard): (Vec<Vec<PublicKey>>, _) = (Vec::new(), None);
     if let Some(path) = &args.config {
-        let nodes = Config::load(path, &Overrides::default())?.nodes.into_iter();
-        replicas.extend(nodes.filter(|node| node.replica.is_some()).map(|node| node.keys));
+        let mut config = Config::load(path, &Overrides::default())?;
+        // With a directory, a shard is on only some of the nodes. All shards have as many replicas as the first.
+        let log = config.read_directory();
+        config.adopt(log.directory());
+        let founders =
+            config.values.optional::<u32>("cluster.shards").map(|_| config.values.parsed("shard.replicas"));
+        per_shard =
+            log.directory().shards.get(&FIRST_SHARD).map(|shard| shard.staying().count()).or(founders);
+        replicas.extend(config.nodes.into_iter().filter(|node| node.replica.is_some()).map(|node| node.keys));
     }
     for key in &args.replica_keys {
         if !replicas.iter().flatten().any(|known| known == key) {
             replicas.push(vec![*key]);
         }
     }
-    if replicas.is_empty() { Err(ReceiptError::NoKeys) } else { Ok(replicas) }
+    let count = per_shard.unwrap_or(replicas.len());
+    if replicas.is_empty() { Err(ReceiptError::NoKeys) } else { Ok((replicas, count)) }
 }
 
 /// Checks that an intact export has the statement's chain value. Every earlier entry of it is then proved too.

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tigerchat_core::types::ShardId;
 
 use super::line;
 use crate::crypto::entropy;
@@ -37,6 +38,45 @@ pub enum Action {
     },
     Backup {
         name: String,
+    },
+    /// Completes the backup of a whole cluster, whose shards have been backed up under this name.
+    BackupDirectory {
+        name: String,
+    },
+
+    // Actions that the coordinator turns into a change of the directory.
+    CreateDirectory,
+    /// Adds the shards whose numbers follow `after`, so that a retry adds none.
+    ShardAdd {
+        after: u32,
+        count: u32,
+    },
+    ShardRemove {
+        shard: u32,
+    },
+    TenantCreate {
+        tenant: u32,
+        name: String,
+        shards: u32,
+        dedicated: bool,
+    },
+    NodeAdd {
+        node: String,
+        id: u16,
+        zone: String,
+        address: String,
+        keys: Vec<String>,
+        edge: bool,
+    },
+    NodeRemove {
+        node: String,
+    },
+    /// Changes the balancer's settings that are given.
+    Rebalance {
+        paused: Option<bool>,
+        prefer_zone: Option<String>,
+        replace_after_ms: Option<u64>,
+        step_pause_ms: Option<u64>,
     },
 
     // Actions that reach the shard as frames, once the node has permitted them.
@@ -98,7 +138,12 @@ impl Action {
             Self::Connections { .. } => &["connections"],
             Self::Disconnect { .. } => &["disconnect"],
             Self::Replace { .. } => &["replace"],
-            Self::Backup { .. } => &["backup"],
+            Self::Backup { .. } | Self::BackupDirectory { .. } => &["backup"],
+            Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
+            Self::TenantCreate { .. } => &["tenant"],
+            Self::NodeAdd { .. } => &["node-add"],
+            Self::NodeRemove { .. } => &["node-remove"],
+            Self::Rebalance { .. } => &["rebalance"],
             Self::Standby { .. } => &["standby"],
             Self::Promote { .. } => &["promote"],
             Self::Remove { .. } => &["remove"],
@@ -113,6 +158,15 @@ impl Action {
             Self::ReadRoom { .. } => &["tail", "erase"],
         }
     }
+
+    /// Whether it changes a shard's members, which only the balancer does in a cluster with a directory.
+    pub fn changes_members(&self) -> bool {
+        use Action::{Promote, Remove, Replace, ReplaceReplica, Standby};
+        matches!(
+            self,
+            Standby { .. } | Promote { .. } | Remove { .. } | ReplaceReplica { .. } | Replace { .. }
+        )
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +178,9 @@ pub struct Statement {
     pub operator: String,
     /// Identifies one run of a command, so that its retries share a line of the log.
     pub run: String,
+    /// The shard that the action is for. It is absent in a cluster without a directory, where that is shard 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u32>,
     /// When that run began, by the operator's clock.
     pub time: String,
 }
@@ -145,7 +202,7 @@ impl Statement {
 }
 
 impl SignedStatement {
-    pub fn new(credentials: &Credentials, node: &str, action: Action) -> Self {
+    pub fn new(credentials: &Credentials, node: &str, shard: Option<ShardId>, action: Action) -> Self {
         static RUN: LazyLock<(String, String)> = LazyLock::new(|| {
             (
                 HEXLOWER.encode(&entropy::<16>()),
@@ -159,6 +216,7 @@ impl SignedStatement {
             node: node.into(),
             operator: name.clone(),
             run,
+            shard: shard.map(|shard| shard.0),
             time,
         };
         let signature = line::sign(signer, &statement.message());

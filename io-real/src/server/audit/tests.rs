@@ -30,7 +30,7 @@ fn trust() -> Trust {
 
 fn statement(node: &str, action: Action) -> Value {
     let credentials = Arc::new(Credentials::new(CLUSTER, "ada".into(), key(3), Vec::new(), true));
-    json!(SignedStatement::new(&credentials, node, action))
+    json!(SignedStatement::new(&credentials, node, None, action))
 }
 
 struct Folder(TempDir, &'static str, Option<Writer>);

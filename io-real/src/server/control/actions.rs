@@ -41,6 +41,9 @@ impl Control {
         }
         let action = signed.statement.action.clone();
         authorize(caller, action.commands()).map_err(|refusal| self.refuse(&signed, refusal))?;
+        if action.changes_members() && self.directory()?.is_some() {
+            return Err(self.refuse(&signed, Refusal::placed_by_directory()));
+        }
         match action {
             Action::Drain { over_ms, force } => self.drain(&signed, Duration::from_millis(over_ms), force),
             Action::Undrain => {
@@ -62,7 +65,15 @@ impl Control {
                 self.assign(&[(node, replica)].into()).map(|()| Value::Null)
             }
             Action::Backup { name } => self.back_up(&signed, &name, progress),
-            _ => self.permit(signed, key),
+            Action::BackupDirectory { name } => self.back_up_directory(&signed, &name),
+            Action::CreateDirectory
+            | Action::ShardAdd { .. }
+            | Action::ShardRemove { .. }
+            | Action::TenantCreate { .. }
+            | Action::NodeAdd { .. }
+            | Action::NodeRemove { .. }
+            | Action::Rebalance { .. } => self.change_directory(&signed),
+            _ => self.require_shard(&signed).and_then(|()| self.permit(signed, key)),
         }
     }
 
@@ -77,6 +88,16 @@ impl Control {
         // The refusal stands whether or not it can be recorded.
         let _ = self.audit.commit(OPERATOR_REFUSED, data);
         refusal
+    }
+
+    /// A command that knows no directory would act on shard 1, and report success for a tenant or room that is elsewhere.
+    pub(super) fn require_shard(&self, signed: &SignedStatement) -> Result<(), Refusal> {
+        if signed.statement.shard.is_some() || self.directory()?.is_none() {
+            return Ok(());
+        }
+        let cause =
+            "the cluster has a directory, and the command names no shard: repeat it with a current tigerctl";
+        Err(self.refuse(signed, Refusal::failed(cause)))
     }
 
     fn permit(&self, signed: SignedStatement, key: &PublicKey) -> Result<Value, Refusal> {
@@ -106,12 +127,15 @@ impl Control {
         let others: Vec<NodeStatus> =
             each(&mut others, |other| other.ask(&Request::Status).ok()).into_iter().flatten().collect();
         let own = self.status()?;
-        if let (Err(cause), false) = (drain::check(&own, &others), force) {
+        let has_directory = self.directory()?.is_some();
+        let check = if has_directory { drain::check_shards } else { drain::check };
+        if let (Err(cause), false) = (check(&own, &others), force) {
             let cause = format!("{cause}: see `tigerctl status`, or give --force");
             return Err(self.refuse(signed, Refusal::new(ErrorCode::DrainUnsafe, cause)));
         }
         self.record(signed)?;
-        let successors = drain::successors(&own, &others);
+        // With a directory, the agent chooses for each shard.
+        let successors = if has_directory { Vec::new() } else { drain::successors(&own, &others) };
         self.on_loop(move |turn| turn.drain(over, successors))
     }
 

@@ -8,11 +8,17 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tigerchat_core::directory::{Condition, ShardEntry};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::entry::Digest;
 
 use super::Control;
-use super::protocol::Refusal;
-use crate::commands::backup::SUMS;
+use super::client::{Remote, each};
+use super::protocol::{BackedUp, Refusal, Request};
+use crate::cli::parse::parse_hex;
+use crate::commands::backup::{SUMS, cluster};
+use crate::config::nodes::Node;
 use crate::config::settings::{Kind, is_node_name};
 use crate::config::{Config, Overrides};
 use crate::disk;
@@ -31,21 +37,86 @@ impl Control {
     ) -> Result<Value, Refusal> {
         let config = &self.current().config;
         let refuse = |cause: &str| self.refuse(signed, Refusal::failed(cause));
-        let replica = config.node.replica.ok_or_else(|| refuse("the node has no replica"))?;
-        if !is_node_name(name) {
-            return Err(refuse(&format!("expected a backup name of {}", Kind::NodeName)));
-        }
+        self.require_shard(signed)?;
+        let folder = self.backup_folder(name).map_err(|refusal| self.refuse(signed, refusal))?;
+        let (file, out) = match signed.statement.shard.map(ShardId) {
+            None => (
+                config.data_file(config.node.replica.ok_or_else(|| refuse("the node has no replica"))?),
+                folder,
+            ),
+            Some(_) if folder.join(SUMS).exists() => return Err(refuse("a complete backup has this name")),
+            Some(shard) => {
+                let replicas = self.status()?.decode_report().unwrap_or_default().replicas;
+                let replica =
+                    replicas.iter().find(|it| (it.shard, it.condition) == (shard, Condition::Serving));
+                let replica =
+                    replica.ok_or_else(|| refuse(&format!("the node does not serve shard {}", shard.0)))?;
+                (config.replica_file(shard, replica.id), folder.join(cluster::shard_folder(shard)))
+            }
+        };
         let _backing_up = self.backing_up.try_lock().map_err(|_| refuse("another backup is in progress"))?;
         self.record(signed)?;
-        let parent = config
-            .values
-            .path("storage.backup_folder")
-            .unwrap_or_else(|| config.state_folder().join("backups"));
-        let out = std::path::absolute(parent.join(name)).map_err(Refusal::failed)?;
-        let made = disk::create_private_folder(&parent)
-            .and_then(|()| run(command(config, &config.data_file(replica), &out)?, progress))
-            .and_then(|()| std::fs::read(out.join(SUMS)));
-        let folder = out.display().to_string();
+        let made = disk::create_private_folder(out.parent().expect("it ends in a name"))
+            .and_then(|()| run(command(config, &file, &out)?, progress));
+        self.report_backup(&out, made)
+    }
+
+    /// Stores the directory with the digests of the shards' backups, which it gets from their nodes and not from the operator.
+    pub(super) fn back_up_directory(&self, signed: &SignedStatement, name: &str) -> Result<Value, Refusal> {
+        let (current, refuse) = (self.current(), |refusal| self.refuse(signed, refusal));
+        let folder = self.backup_folder(name).map_err(refuse)?;
+        let is_other = |node: &Node| node.replica.is_some() && node.name != current.config.node.name;
+        let request = Request::BackedUp { name: name.into() };
+        let mut others = Remote::all(&current.config, &current.credentials, is_other);
+        let mut found = self.backed_up(name)?;
+        found.extend(
+            each(&mut others, |other| other.ask::<BackedUp>(&request)).into_iter().flatten().flatten(),
+        );
+        let log = self.on_loop(|turn| turn.agent().map(|agent| agent.log().clone()))?.unwrap_or_default();
+        let digest_of = |shard: &ShardEntry| {
+            let id = shard.id.0;
+            let mut digests = found.iter().filter(|(of, _)| *of == id).map(|(_, digest)| parse_hex(digest));
+            match (digests.next().flatten(), digests.next()) {
+                (Some(digest), None) => Ok((shard.id, Digest(digest))),
+                (None, _) => Err(format!(
+                    "shard {id} was added during the backup, or the node with its backup is down"
+                )),
+                _ => Err(format!("several nodes have a backup of shard {id} under this name")),
+            }
+        };
+        let shards: Result<Vec<_>, String> = log.directory().data_shards().map(digest_of).collect();
+        let shards =
+            shards.map_err(|cause| refuse(Refusal::failed(format!("{cause}: make a new backup"))))?;
+        if shards.is_empty() {
+            return Err(refuse(Refusal::new(ErrorCode::NoDirectory, "this node knows no directory")));
+        }
+        self.record(signed)?;
+        let made = cluster::write(&folder, &log, &shards, &current.credentials.signer);
+        self.report_backup(&folder, made)
+    }
+
+    pub(super) fn backed_up(&self, name: &str) -> Result<BackedUp, Refusal> {
+        let entries = std::fs::read_dir(self.backup_folder(name)?).into_iter().flatten().flatten();
+        let shard = |entry: std::fs::DirEntry| {
+            let shard = cluster::shard_of_folder(entry.file_name().to_str()?)?;
+            Some((shard.0, Digest::of(&std::fs::read(entry.path().join(SUMS)).ok()?).to_string()))
+        };
+        Ok(entries.filter_map(shard).collect())
+    }
+
+    fn backup_folder(&self, name: &str) -> Result<PathBuf, Refusal> {
+        let config = &self.current().config;
+        if !is_node_name(name) {
+            return Err(Refusal::failed(format!("expected a backup name of {}", Kind::NodeName)));
+        }
+        let parent = config.values.path("storage.backup_folder");
+        std::path::absolute(parent.unwrap_or_else(|| config.state_folder().join("backups")).join(name))
+            .map_err(Refusal::failed)
+    }
+
+    /// Records how a backup ended.
+    fn report_backup(&self, out: &Path, made: io::Result<()>) -> Result<Value, Refusal> {
+        let (made, folder) = (made.and_then(|()| std::fs::read(out.join(SUMS))), out.display().to_string());
         let data = match &made {
             Ok(sums) => json!({"folder": folder, "sums_sha256": Digest::of(sums).to_string()}),
             Err(error) => json!({"folder": folder, "error": error.to_string()}),

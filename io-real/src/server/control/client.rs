@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::link::Rejection;
+use tigerchat_core::types::ShardId;
 
 use super::protocol::{Reply, Request};
 use crate::config::Config;
@@ -95,8 +96,19 @@ impl Remote {
         action: Action,
         progress: impl FnMut(Value),
     ) -> Result<T, LinkError> {
+        self.act_on(None, action, progress)
+    }
+
+    /// The same for an action on one shard of a cluster with a directory.
+    pub fn act_on<T: DeserializeOwned>(
+        &mut self,
+        shard: Option<ShardId>,
+        action: Action,
+        progress: impl FnMut(Value),
+    ) -> Result<T, LinkError> {
         self.channel = None;
-        self.call(&Request::Act(SignedStatement::new(&self.credentials, &self.name, action)), ACT, progress)
+        let signed = SignedStatement::new(&self.credentials, &self.name, shard, action);
+        self.call(&Request::Act(signed), ACT, progress)
     }
 
     fn call<T: DeserializeOwned>(
@@ -105,6 +117,16 @@ impl Remote {
         timeout: Duration,
         mut progress: impl FnMut(Value),
     ) -> Result<T, LinkError> {
+        let answer = self.exchange(request, timeout, &mut progress)?;
+        serde_json::from_value(answer).map_err(|_| Rejection::Malformed.into())
+    }
+
+    fn exchange(
+        &mut self,
+        request: &Request,
+        timeout: Duration,
+        progress: &mut dyn FnMut(Value),
+    ) -> Result<Value, LinkError> {
         let connect =
             || Channel::connect(&self.name, &self.address, &self.credentials, Instant::now() + CONNECT);
         let mut channel = self.channel.take().map_or_else(connect, Ok)?;
@@ -115,7 +137,7 @@ impl Remote {
                 Reply::Refused(refusal) => return Err(LinkError::Refused(refusal.message)),
                 Reply::Done(value) => {
                     self.channel = Some(channel);
-                    return serde_json::from_value(value).map_err(|_| Rejection::Malformed.into());
+                    return Ok(value);
                 }
             }
         }
@@ -149,6 +171,34 @@ pub fn fetch_directory(config: &Config, credentials: &Arc<Credentials>) -> Direc
         }
     }
     longest
+}
+
+/// For an operator's command: fetches the directory, and adopts its nodes.
+pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) -> DirectoryLog {
+    // All the nodes of the file may have been replaced by ones that only the last copy lists.
+    let (mut wider, cached) = (config.clone(), config.read_directory());
+    wider.adopt(cached.directory());
+    let log = fetch_directory(&wider, &trusting(&wider, credentials));
+    adopt_directory(config, credentials, &log);
+    log
+}
+
+/// Adopts the directory's nodes. An operator keeps a copy, also for the commands that work offline.
+pub fn adopt_directory(config: &mut Config, credentials: &mut Arc<Credentials>, log: &DirectoryLog) {
+    if !log.directory().exists() {
+        return;
+    }
+    config.adopt(log.directory());
+    *credentials = trusting(config, credentials);
+    // The copy in a node's folder belongs to the running node.
+    let is_new = config.node.address.is_none() && config.read_directory().bytes() != log.bytes();
+    if is_new && let Err(error) = config.write_directory(log.bytes()) {
+        tracing::debug!("cannot store the directory: {error}");
+    }
+}
+
+fn trusting(config: &Config, credentials: &Credentials) -> Arc<Credentials> {
+    Arc::new(credentials.with_nodes(config.nodes.iter().map(Node::trusted).collect()))
 }
 
 /// Applies the replica ids that the running replicas know, and stores them if the folder allows it.

@@ -1,7 +1,10 @@
 //! The directory's log and the coordinator's view, as other nodes and operators read them.
 
+use std::sync::Arc;
+
 use data_encoding::BASE64;
 use serde_json::{Value, json};
+use tigerchat_core::directory::Directory;
 use tigerchat_core::errors::ErrorCode;
 
 use super::Control;
@@ -11,6 +14,11 @@ use super::protocol::Refusal;
 const PIECE: usize = 256 * 1024;
 
 impl Control {
+    /// This node's version of the directory, if the cluster has one.
+    pub(super) fn directory(&self) -> Result<Option<Arc<Directory>>, Refusal> {
+        self.on_loop(|turn| turn.agent().map(|agent| agent.directory().clone()).filter(|it| it.exists()))
+    }
+
     pub(super) fn send_log(
         &self,
         from: usize,

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `protocol`, `client` | the messages, and the calling side |
 //! | `service`, `actions`, `backup` | a thread per connection, and the actions that it carries out |
-//! | `directory` | the directory's log, and the coordinator's view of the nodes |
+//! | `directory`, `changes` | reading the directory and the coordinator's view, and the actions that change it |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
 //! | `recorder` | the replicas' views, members and commit heads, for the audit log |
@@ -15,6 +15,7 @@
 
 mod actions;
 mod backup;
+mod changes;
 pub mod client;
 mod directory;
 mod drain;

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use tigerchat_core::link::{Grant, Peer};
+use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::Address;
 use tigerchat_core::wire::frame::Frame;
 
@@ -43,14 +44,16 @@ impl Permits {
         is_ordinary
             || match needs(&frame.header, frame.body()) {
                 Needs::Nothing => true,
-                Needs::Permit(action) => self.allows(&peer.name, &action, now),
+                Needs::Permit(action) => self.allows(&peer.name, frame.header.shard.get(), &action, now),
                 Needs::Forbidden => false,
             }
     }
 
-    fn allows(&self, operator: &str, action: &Action, now: Instant) -> bool {
+    fn allows(&self, operator: &str, shard: u32, action: &Action, now: Instant) -> bool {
         let mut current = self.0.iter().filter(|(end, _)| now < *end).map(|(_, signed)| &signed.statement);
-        current.any(|statement| statement.operator == operator && statement.action == *action)
+        current.any(|it| {
+            it.operator == operator && it.shard.unwrap_or(FIRST_SHARD.0) == shard && it.action == *action
+        })
     }
 }
 
@@ -64,7 +67,7 @@ mod tests {
     use crate::server::{SHARD, replica_address};
 
     #[test]
-    fn a_frame_passes_only_with_a_current_permit_for_its_operator_and_arguments() {
+    fn a_frame_passes_only_with_a_current_permit_for_its_operator_shard_and_arguments() {
         let transfer = |to| {
             let mut frame =
                 Frame { header: FrameHeader::new(Command::HandOver, ClusterId(1), SHARD), payload: None };
@@ -79,10 +82,13 @@ mod tests {
 
         let [cluster, node, run, time, key, signature] = Default::default();
         let action = Action::TransferLeader { to: Some(1) };
-        let statement = Statement { action, cluster, node, operator: "ada".into(), run, time };
+        let statement = Statement { action, cluster, node, operator: "ada".into(), run, shard: None, time };
         permits.add(SignedStatement { statement, key, signature }, now);
         assert!(permits.admits(&peer("ada"), &transfer(1), now));
         assert!(!permits.admits(&peer("ada"), &transfer(2), now));
+        let mut on_another_shard = transfer(1);
+        on_another_shard.header.shard = 2.into();
+        assert!(!permits.admits(&peer("ada"), &on_another_shard, now));
         assert!(!permits.admits(&peer("bob"), &transfer(1), now));
         assert!(!permits.admits(&peer("ada"), &transfer(1), now + LIFETIME));
     }

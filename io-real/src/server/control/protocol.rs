@@ -28,6 +28,8 @@ pub enum Request {
     Directory { from: usize },
     /// Gives the coordinator's `Observed` in the same way.
     Observed,
+    /// Gives [`BackedUp`].
+    BackedUp { name: String },
     /// Records an action, and carries it out or permits its frames.
     Act(SignedStatement),
 }
@@ -39,6 +41,9 @@ pub enum Reply {
     Done(Value),
     Refused(Refusal),
 }
+
+/// The shards that a node has backed up under one name, each with the digest of its checksum file.
+pub type BackedUp = Vec<(u32, String)>;
 
 #[derive(Clone, Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
@@ -54,6 +59,11 @@ impl Refusal {
 
     pub fn failed(cause: impl std::fmt::Display) -> Self {
         Self::new(ErrorCode::ControlFailed, cause)
+    }
+
+    pub fn placed_by_directory() -> Self {
+        let entry = ErrorCode::PlacedByDirectory.entry();
+        Self::new(ErrorCode::PlacedByDirectory, format_args!("{}: {}", entry.message, entry.action))
     }
 }
 

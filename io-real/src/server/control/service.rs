@@ -123,6 +123,10 @@ impl Control {
             }
             Request::Directory { from } => self.send_log(from, progress),
             Request::Observed => self.send_observed(progress),
+            Request::BackedUp { name } => {
+                caller.replica.map_or_else(|| authorize(caller, &["backup"]), |_| Ok(()))?;
+                Ok(json!(self.backed_up(&name)?))
+            }
             Request::Act(signed) => self.act(signed, caller, key, progress),
         }
     }

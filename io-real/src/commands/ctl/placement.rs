@@ -1,0 +1,185 @@
+//! `tigerctl shard`, `tenant create` and `node`: changes of the directory, and the waits for their effect.
+
+use std::time::Duration;
+
+use tigerchat_core::directory::{NodeId, NodeState, Observed, balancer};
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::types::{ShardId, TenantId};
+
+use super::fleet::{Fleet, FleetError, Seen, primary};
+use super::shards::reported;
+use crate::cli;
+use crate::cli::placement::{NodeChange, ShardAdd, TenantCreate};
+use crate::cli::stdout::printable;
+use crate::commands::{Failure, admin};
+use crate::config::Origin;
+use crate::error::{joined, numbered};
+use crate::server::audit::statement::Action;
+
+/// How long a cluster may take to become fit for a directory.
+const FIT_WITHIN: Duration = Duration::from_secs(10);
+
+pub fn add_shards(fleet: &mut Fleet, shard: &cli::Shard, args: &ShardAdd) -> Result<(), Failure> {
+    let timeout = *args.wait.timeout;
+    fleet.survey();
+    if !fleet.directory().exists() {
+        fleet.wait_until(FIT_WITHIN.min(timeout), unfit)?;
+        admin::require_current_release(shard)?;
+        if fleet.change(&Action::CreateDirectory)? {
+            println!("created the directory: the existing rooms stay on shard 1");
+        }
+    }
+    fleet.poll(timeout, &mut |fleet| {
+        fleet.survey();
+        Ok((!fleet.directory().is_complete).then(|| "the directory is being set up".into()))
+    })?;
+    let (after, has) = (fleet.directory().highest_shard.0, fleet.directory().data_shards().count() as u32);
+    let count = args.total.map_or(args.count, |total| total.saturating_sub(has));
+    if count > 0 {
+        fleet.change(&Action::ShardAdd { after, count })?;
+        let numbers: Vec<u32> = (after + 1..=after + count).collect();
+        println!("added shard{} {}", if count == 1 { "" } else { "s" }, joined(&numbers, ", "));
+    }
+    fleet.poll(timeout, &mut |fleet| {
+        let nodes = fleet.survey();
+        let (directory, observed) = (fleet.directory(), reported(fleet.directory(), &nodes));
+        // A repeated command waits for the shards that the first one added.
+        let new = directory
+            .data_shards()
+            .filter(|it| it.id.0 > after || directory.tenants_on(it.id).next().is_none());
+        let mut idle =
+            new.filter(|it| observed.leader(it).is_none_or(|(_, leader)| leader.ranges_through == 0));
+        Ok(match idle.next() {
+            Some(shard) => {
+                Some(format!("shard {} does not serve yet: all of its nodes must be up", shard.id.0))
+            }
+            None => (directory.highest_shard.0 < after + count)
+                .then(|| "the nodes do not know the shards yet".into()),
+        })
+    })?;
+    println!(
+        "the cluster has {} shards: `tigerctl tenant create` gives them to a tenant",
+        fleet.directory().data_shards().count()
+    );
+    Ok(())
+}
+
+/// Why a cluster cannot get a directory now. Its group starts only when the nodes of all voters are up, and a lost one
+/// could no longer be replaced by hand.
+fn unfit(nodes: &[Seen]) -> Option<String> {
+    if let Some(old) = nodes.iter().find(|node| node.status.is_some() && node.report.is_none()) {
+        return Some(format!("node {} runs a release without many shards: upgrade it first", old.name));
+    }
+    let Some((_, shard)) = primary(nodes) else { return Some("no replica leads".into()) };
+    let serves = |id: u16| nodes.iter().filter_map(Seen::replica).any(|it| it.id == id && it.is_caught_up());
+    let absent = shard.voters.iter().find(|id| !serves(**id))?;
+    Some(format!(
+        "a directory needs all voters, and replica {absent} is down or behind: see `tigerctl status`"
+    ))
+}
+
+pub fn remove_shard(fleet: &mut Fleet, shard: u32) -> Result<(), FleetError> {
+    fleet.require_directory()?;
+    let is_new = fleet.change(&Action::ShardRemove { shard })?;
+    println!(
+        "shard {shard} {}",
+        if is_new { "is removed, and its nodes delete its files" } else { "was removed already" }
+    );
+    Ok(())
+}
+
+pub fn create_tenant(fleet: &mut Fleet, args: &TenantCreate) -> Result<(), Failure> {
+    let TenantCreate { name, shards, dedicated, .. } = args;
+    let id = match (fleet.config.tenants.iter().find(|tenant| tenant.name == *name), args.id) {
+        (Some(listed), Some(id)) if listed.id.0 != id => {
+            let cause = format!("--id: tenant {name} has the id {} under [tenants], found {id}", listed.id.0);
+            return Err(Origin::Flag.error(ErrorCode::ConfigConflict, cause).into());
+        }
+        (Some(listed), _) => listed.id,
+        (None, Some(id)) => TenantId(id),
+        (None, None) => {
+            let cause =
+                format!("expected a table [tenants.{}] in this configuration, or --id", printable(name));
+            return Err(Origin::Flag.error(ErrorCode::TenantUnknown, cause).into());
+        }
+    };
+    fleet.require_directory()?;
+    fleet.change(&Action::TenantCreate {
+        tenant: id.0,
+        name: name.clone(),
+        shards: *shards,
+        dedicated: *dedicated,
+    })?;
+    fleet.poll(*args.wait.timeout, &mut |fleet| {
+        let (nodes, directory) = (fleet.survey(), fleet.directory());
+        if !directory.tenant(id).is_some_and(|tenant| tenant.is_ready) {
+            return Ok(Some(format!("tenant {name} waits for its shards")));
+        }
+        // A client may connect to any node next.
+        let is_behind = |node: &&Seen| node.report.as_ref().is_some_and(|it| it.version < directory.version);
+        Ok(nodes
+            .iter()
+            .find(is_behind)
+            .map(|node| format!("node {} does not know the tenant yet", node.name)))
+    })?;
+    let shards = fleet.directory().tenant(id).expect("it was awaited").shards.iter();
+    let shards: Vec<u32> = shards.map(|ShardId(number)| *number).collect();
+    println!("tenant {name} (id {}) is served by its shards: {}", id.0, joined(&shards, ", "));
+    Ok(())
+}
+
+pub fn add_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), Failure> {
+    fleet.require_directory()?;
+    let (name, node) = (&args.node, fleet.node(&args.node)?);
+    let Some(entry) = node.entry() else {
+        let cause = format!(
+            "node {name} only has an edge, and needs no entry in the directory: list it under [nodes]"
+        );
+        return Err(numbered(ErrorCode::PlacementInvalid, cause).into());
+    };
+    let (id, keys) = (entry.id, node.keys.iter().map(ToString::to_string).collect());
+    let (zone, address, edge) = (entry.zone, entry.address, entry.has_edge);
+    fleet.change(&Action::NodeAdd { node: entry.name, id: id.0, zone, address, keys, edge })?;
+    println!("node {name} is in the directory with the id {}", id.0);
+    if !args.no_wait {
+        fleet.poll(*args.timeout, &mut |fleet| {
+            let is_up = fleet.coordinator_view().is_some_and(|observed| observed.live(id).is_some());
+            Ok((!is_up).then(|| format!("waiting for node {name} to start and reach the others")))
+        })?;
+        println!("node {name} is up: `tigerctl rebalance --wait` returns when it has its share");
+    }
+    Ok(())
+}
+
+pub fn remove_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), FleetError> {
+    let name = &args.node;
+    fleet.require_directory()?;
+    fleet.change(&Action::NodeRemove { node: name.clone() })?;
+    if args.no_wait {
+        println!("node {name} is being removed: the same command without --no-wait waits for that");
+        return Ok(());
+    }
+    fleet.poll(*args.timeout, &mut |fleet| {
+        let observed = fleet.coordinator_view();
+        Ok(match (fleet.directory().node_named(name), observed) {
+            (None, _) => None,
+            (Some(_), None) => Some("the directory has no leader".into()),
+            (Some(node), _) if node.state == NodeState::Active => {
+                Some(format!("node {name} was added again"))
+            }
+            (Some(node), Some(observed)) => Some(still_on(fleet, node.id, &observed)),
+        })
+    })?;
+    println!("node {name} is removed: stop it, and delete [nodes.{name}] from the configurations");
+    Ok(())
+}
+
+/// What a node that is being removed still has, and what the balancer does next.
+fn still_on(fleet: &Fleet, node: NodeId, observed: &Observed) -> String {
+    let (directory, sighting) = (fleet.directory(), observed.live(node));
+    let (replicas, clients) =
+        (directory.replicas_on(node).count(), sighting.map_or(0, |it| it.report.clients));
+    let plan = balancer::plan(directory, observed);
+    let next = plan.next.map(|step| step.reason).or(plan.waits.last().cloned()).unwrap_or_default();
+    format!("node {} has {replicas} replicas and {clients} clients left: {next}", directory.nodes[&node].name)
+}
