@@ -1,6 +1,7 @@
 """A cluster with its operator, and clients that follow the rules for retries."""
 
 import contextlib
+import hashlib
 import json
 import os
 import re
@@ -26,14 +27,14 @@ def make_key(path):
 class Site(contextlib.ExitStack):
     """Nodes as `init` makes them. Those whose names start with `e` are edges only."""
 
-    def __init__(self, folder, names="abc", settings=(), size="dev"):
+    def __init__(self, folder, names="abc", settings=(), size="dev", flags=()):
         super().__init__()
         first = free_ports(4 * len(names))
         ports = {name: first + 4 * at for at, name in enumerate(names)}
         hosts = [f"--{'edge' if name[0] == 'e' else 'node'}={name}=127.0.0.1:{port}" for name, port in ports.items()]
-        self.id = re.search(r"cluster (\w+)", tigerchat("init", folder, "--size", size, *hosts))[1]
+        self.id = re.search(r"cluster (\w+)", tigerchat("init", folder, "--size", size, *flags, *hosts))[1]
         settings = {**NO_RATE_LIMITS, **dict(settings)}
-        self.folder = folder
+        self.folder, self.settings = folder, settings
         self.nodes = {name: Member(folder, name, port, settings) for name, port in ports.items()}
         self.program = folder / "tigerctl"
         self.program.symlink_to(os.path.abspath(BINARY))
@@ -51,6 +52,14 @@ class Site(contextlib.ExitStack):
             self.spawn(name)
         self.ctl("wait", "--timeout", f"{PATIENCE}s")
         return self
+
+    def add_node(self, name):
+        """Creates and starts a node. The others are not reloaded, so they can only learn of it from the directory."""
+        port = free_ports(4, offset=4100)
+        tigerchat("init", self.folder, "--add", f"--node={name}=127.0.0.1:{port}")
+        self.nodes = {**self.nodes, name: Member(self.folder, name, port, self.settings)}
+        self.spawn(name)
+        self.ctl("node", "add", name, "--timeout", f"{PATIENCE}s")
 
     def stop(self, name, how=signal.SIGTERM):
         self[name].process.send_signal(how)
@@ -71,6 +80,22 @@ class Site(contextlib.ExitStack):
 
     def status(self):
         return json.loads(subprocess.run(self.command("status", "--json"), stdout=subprocess.PIPE).stdout)
+
+    def shards(self):
+        return self.rows("shards")[0]
+
+    def rooms_by_shard(self, tenant="default"):
+        """For each of a tenant's shards, a room that the documented hash sends there."""
+        (ranges,) = [row["shards"] for row in self.rows("tenant", "list") if row["tenant"] == tenant]
+        buckets = {f"room-{n}": int(hashlib.sha256(f"room-{n}".encode()).hexdigest()[:3], 16) for n in range(500)}
+        return {
+            it["shard"]: next(room for room, at in buckets.items() if it["first_bucket"] <= at <= it["last_bucket"])
+            for it in ranges
+        }
+
+    def history(self, room, *flags):
+        entries = self.rows("tail", room, "--last", 10**9, "--no-follow", *flags)
+        return [(int(entry["seq"]), json.loads(entry["body"])) for entry in entries]
 
     def edit_all(self, change):
         """Changes every configuration, and reloads the running nodes."""
@@ -104,8 +129,9 @@ class Site(contextlib.ExitStack):
 class Client(threading.Thread):
     """Works on one edge after another. A temporary error or a lost connection leads to the next."""
 
-    def __init__(self, site, user, first):
+    def __init__(self, site, user, first, room):
         super().__init__(daemon=True)
+        self.room = room
         self.site, self.token, self.at = site, site["a"].mint(user), first
         self.stopping, self.error, self.connects = False, None, 0
 
@@ -145,8 +171,8 @@ class Client(threading.Thread):
 class Writer(Client):
     """Publishes 0, 1, 2 and so on, each until it is acknowledged. A latency counts from when the message was due."""
 
-    def __init__(self, site, user, first, interval=0.005):
-        super().__init__(site, user, first)
+    def __init__(self, site, user, first, interval=0.005, room="load"):
+        super().__init__(site, user, first, room)
         self.user, self.interval, self.seqs, self.latencies = user, interval, [], []
         self.key, self.due = None, time.monotonic()
 
@@ -157,7 +183,7 @@ class Writer(Client):
         while not self.is_done():
             time.sleep(max(0, self.due - time.monotonic()))
             self.key = self.key or f"{time.time_ns() // 10**6:012x}{os.urandom(10).hex()}"
-            done = self.call(chat, "publish", room="load", key=self.key, body=[self.user, len(self.seqs)])
+            done = self.call(chat, "publish", room=self.room, key=self.key, body=[self.user, len(self.seqs)])
             self.latencies.append((self.due, time.monotonic() - self.due))
             self.seqs.append(int(done["seq"]))
             self.key, self.due = None, self.due + self.interval
@@ -170,14 +196,14 @@ class Writer(Client):
 class Reader(Client):
     """Keeps every event that it is sent, so that a repeated one would show."""
 
-    def __init__(self, site, user, first):
-        super().__init__(site, user, first)
+    def __init__(self, site, user, first, room="load"):
+        super().__init__(site, user, first, room)
         self.events, self.epoch = [], None
 
     def work(self, chat):
-        self.epoch = self.call(chat, "room_open", room="load")["epoch"]
+        self.epoch = self.call(chat, "room_open", room=self.room)["epoch"]
         since = {"epoch": self.epoch, "seq": self.events[-1]["seq"] if self.events else "0"}
-        chat.socket.send(json.dumps({"id": 99, "subscribe": {"room": "load", "since": since}}))
+        chat.socket.send(json.dumps({"id": 99, "subscribe": {"room": self.room, "since": since}}))
         while not self.stopping:
             with contextlib.suppress(TimeoutError):
                 frame = json.loads(chat.socket.recv(0.1))
@@ -186,3 +212,32 @@ class Reader(Client):
                     return
                 if event := frame.get("push", {}).get("event"):
                     self.events.append(event)
+
+
+class Load:
+    """A writer and a reader in each room."""
+
+    def __init__(self, site, rooms):
+        self.site, self.pairs = site, []
+        for at, room in enumerate(rooms):
+            site.chat("a").join(room).socket.close()
+            self.pairs.append((Writer(site, f"writer{at}", at, 0.03, room), Reader(site, f"reader{at}", at + 1, room)))
+            for client in self.pairs[-1]:
+                client.start()
+
+    def advances(self):
+        for writer, _ in self.pairs:
+            writer.advances()
+
+    def finish(self):
+        """Checks that each acknowledged message was stored once and delivered once, in order."""
+        self.advances()
+        for writer, _ in self.pairs:
+            writer.finish()
+        for writer, reader in self.pairs:
+            sent = [(seq, [writer.user, count]) for count, seq in enumerate(writer.seqs)]
+            assert writer.seqs == list(range(1, len(sent) + 1))
+            wait_until("the reader has everything", lambda it=reader, n=sent: it.error or len(it.events) >= len(n))
+            reader.finish()
+            received = [(int(event["seq"]), event["body"]) for event in reader.events]
+            assert received == sent == self.site.history(writer.room)

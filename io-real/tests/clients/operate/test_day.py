@@ -1,6 +1,5 @@
 """An operator's day on real processes, while clients write and read."""
 
-import json
 import re
 import shutil
 import signal
@@ -65,11 +64,6 @@ def restore(site, backup, restored):
     restored.start()
 
 
-def history(site):
-    entries = site.rows("tail", "load", "--last", 10**9, "--no-follow")
-    return [(int(entry["seq"]), json.loads(entry["body"])) for entry in entries]
-
-
 def test_an_operators_day(tmp_path):
     with Site(tmp_path / "live", "abce", {"audit.file_kib": 16, "audit.commit_head_every": "1s"}) as site:
         assert site.start().ctl("status").startswith("healthy")
@@ -95,7 +89,7 @@ def test_an_operators_day(tmp_path):
         assert [seq for seq, _ in sent] == list(range(1, len(sent) + 1))
         wait_until("the reader has everything", lambda: reader.error or len(reader.events) >= len(sent))
         reader.finish()
-        assert [(int(event["seq"]), event["body"]) for event in reader.events] == sent == history(site)
+        assert [(int(event["seq"]), event["body"]) for event in reader.events] == sent == site.history("load")
         assert all(client.connects > 1 for client in [*writers, reader])
         assert site.ctl("status").startswith("healthy")
 
@@ -108,7 +102,7 @@ def test_an_operators_day(tmp_path):
 
         with Site(tmp_path / "restored") as restored:
             restore(site, backup["folder"], restored)
-            kept = history(restored)
+            kept = restored.history("load")
             assert len(kept) >= before_backup and kept == sent[: len(kept)]
             assert restored.ctl("audit", "verify").startswith("intact")
             assert restored.audit("b")[0]["data"]["data_file"]["lineage"] == 1
