@@ -138,6 +138,8 @@ fn check(config_path: &Path, args: &AuditVerify) -> Result<ExitCode, Failure> {
         fetched: BTreeSet::new(),
     };
     let mut remotes = if args.offline { Vec::new() } else { Fleet::load(config_path)?.remotes };
+    // A key from the directory is a node's word, and so proves nothing about a log.
+    remotes.retain(|remote| trust.keys.iter().any(|(name, _)| *name == remote.name));
     let copies = tempfile::tempdir().map_err(cannot("create a folder", &std::env::temp_dir()))?;
     let mut attempts = if args.offline { 1 } else { ATTEMPTS };
     loop {

@@ -7,7 +7,7 @@ use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ShardId, TenantId};
 
 use super::fleet::{Fleet, FleetError, Seen, primary};
-use super::shards::reported;
+use super::shards::{NO_COORDINATOR, reported};
 use crate::cli;
 use crate::cli::placement::{NodeChange, ShardAdd, TenantCreate};
 use crate::cli::stdout::printable;
@@ -23,8 +23,8 @@ pub fn add_shards(fleet: &mut Fleet, shard: &cli::Shard, args: &ShardAdd) -> Res
     let timeout = *args.wait.timeout;
     fleet.survey();
     if !fleet.directory().exists() {
-        fleet.wait_until(FIT_WITHIN.min(timeout), unfit)?;
-        admin::require_current_release(shard)?;
+        let is_held = || admin::require_current_release(shard).err().map(|error| error.to_string());
+        fleet.wait_until(FIT_WITHIN.min(timeout), |nodes| unfit(nodes).or_else(is_held))?;
         if fleet.change(&Action::CreateDirectory)? {
             println!("created the directory: the existing rooms stay on shard 1");
         }
@@ -46,7 +46,7 @@ pub fn add_shards(fleet: &mut Fleet, shard: &cli::Shard, args: &ShardAdd) -> Res
         // A repeated command waits for the shards that the first one added.
         let new = directory
             .data_shards()
-            .filter(|it| it.id.0 > after || directory.tenants_on(it.id).next().is_none());
+            .filter(|it| it.id.0 > after || (count == 0 && directory.tenants_on(it.id).next().is_none()));
         let mut idle =
             new.filter(|it| observed.leader(it).is_none_or(|(_, leader)| leader.ranges_through == 0));
         Ok(match idle.next() {
@@ -163,9 +163,12 @@ pub fn remove_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), FleetErro
         let observed = fleet.coordinator_view();
         Ok(match (fleet.directory().node_named(name), observed) {
             (None, _) => None,
-            (Some(_), None) => Some("the directory has no leader".into()),
+            (Some(_), None) => Some(NO_COORDINATOR.into()),
             (Some(node), _) if node.state == NodeState::Active => {
-                Some(format!("node {name} was added again"))
+                return Err(FleetError::Refused(
+                    ErrorCode::PlacementInvalid,
+                    format!("`node add` has cancelled the removal of {name}"),
+                ));
             }
             (Some(node), Some(observed)) => Some(still_on(fleet, node.id, &observed)),
         })

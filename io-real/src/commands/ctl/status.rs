@@ -14,12 +14,13 @@ use super::shards::reported;
 use super::terminal::table;
 use crate::cli::ctl;
 use crate::cli::stdout::printable;
+use crate::server::control::protocol::{LOOK_EVERY, LOOKS};
 
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 pub fn run(fleet: &mut Fleet, args: &ctl::Status) -> ExitCode {
     loop {
-        let nodes = fleet.survey();
+        let nodes = steady_survey(fleet);
         let (directory, health) = (fleet.directory(), of_cluster(fleet.directory(), &nodes));
         if args.json {
             let (Health { state, summary, problems }, cluster) = (&health, fleet.config.cluster.to_string());
@@ -43,6 +44,21 @@ pub fn run(fleet: &mut Fleet, args: &ctl::Status) -> ExitCode {
         }
         std::thread::sleep(WATCH_EVERY);
     }
+}
+
+/// Looks again at a cluster whose nodes all answer, but whose replicas seem to be behind.
+fn steady_survey(fleet: &mut Fleet) -> Vec<Seen> {
+    let mut nodes = fleet.survey();
+    for _ in 1..LOOKS {
+        let is_degraded =
+            fleet.directory().exists() && of_cluster(fleet.directory(), &nodes).state == State::Degraded;
+        if !is_degraded || nodes.iter().any(|node| node.status.is_none()) {
+            break;
+        }
+        std::thread::sleep(LOOK_EVERY);
+        nodes = fleet.survey();
+    }
+    nodes
 }
 
 fn text(health: &Health, directory: &Directory, nodes: &[Seen]) -> Vec<String> {

@@ -152,14 +152,13 @@ fn trusted_keys(args: &Verify) -> Result<(Vec<Vec<PublicKey>>, usize), ReceiptEr
     }
     let (mut replicas, mut per_shard): (Vec<Vec<PublicKey>>, _) = (Vec::new(), None);
     if let Some(path) = &args.config {
-        let mut config = Config::load(path, &Overrides::default())?;
-        // With a directory, a shard is on only some of the nodes. All shards have as many replicas as the first.
+        let config = Config::load(path, &Overrides::default())?;
+        // With a directory, a shard is on only some of the nodes. The copy of the directory came from one node, so it adds
+        // no key, and cannot lower the configured number of replicas.
         let log = config.read_directory();
-        config.adopt(log.directory());
-        let founders =
-            config.values.optional::<u32>("cluster.shards").map(|_| config.values.parsed("shard.replicas"));
-        per_shard =
-            log.directory().shards.get(&FIRST_SHARD).map(|shard| shard.staying().count()).or(founders);
+        let placed = log.directory().shards.get(&FIRST_SHARD).map(|shard| shard.staying().count());
+        let placed = placed.or(config.values.optional::<u32>("cluster.shards").map(|_| 0));
+        per_shard = placed.map(|count| count.max(config.values.parsed("shard.replicas")));
         replicas.extend(config.nodes.into_iter().filter(|node| node.replica.is_some()).map(|node| node.keys));
     }
     for key in &args.replica_keys {

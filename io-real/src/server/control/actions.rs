@@ -8,7 +8,7 @@ use tigerchat_core::errors::ErrorCode;
 
 use super::client::{Remote, each};
 use super::on_loop::Filter;
-use super::protocol::{NodeStatus, Refusal, Request};
+use super::protocol::{LOOK_EVERY, LOOKS, NodeStatus, Refusal, Request};
 use super::service::authorize;
 use super::{Control, drain, locked};
 use crate::config::nodes::Node;
@@ -124,12 +124,20 @@ impl Control {
         let current = self.current();
         let mut others =
             Remote::all(&current.config, &current.credentials, |node| node.name != current.config.node.name);
-        let others: Vec<NodeStatus> =
-            each(&mut others, |other| other.ask(&Request::Status).ok()).into_iter().flatten().collect();
-        let own = self.status()?;
         let has_directory = self.directory()?.is_some();
-        let check = if has_directory { drain::check_shards } else { drain::check };
-        if let (Err(cause), false) = (check(&own, &others), force) {
+        let (check, mut looks): (fn(&_, &[_]) -> _, _) =
+            if has_directory { (drain::check_shards, LOOKS) } else { (drain::check, 1) };
+        let (own, others, checked) = loop {
+            let answers = each(&mut others, |other| other.ask::<NodeStatus>(&Request::Status).ok());
+            let (own, others) = (self.status()?, answers.into_iter().flatten().collect::<Vec<_>>());
+            let checked = check(&own, &others);
+            looks -= 1;
+            if checked.is_ok() || force || looks == 0 {
+                break (own, others, checked);
+            }
+            std::thread::sleep(LOOK_EVERY);
+        };
+        if let (Err(cause), false) = (checked, force) {
             let cause = format!("{cause}: see `tigerctl status`, or give --force");
             return Err(self.refuse(signed, Refusal::new(ErrorCode::DrainUnsafe, cause)));
         }

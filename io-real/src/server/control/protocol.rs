@@ -1,5 +1,7 @@
 //! The messages of the control channel. A request gets any number of `Progress` replies, then `Done` or `Refused`.
 
+use std::time::Duration;
+
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -128,6 +130,11 @@ pub struct Connection {
 
 /// A replica that is this many ops behind still counts as caught up: under load, backups trail the primary.
 const LAG_MAX: u64 = 256;
+
+/// A leader's report counts a replica as caught up only within a few ops, which one under load misses now and then. So
+/// a problem counts only if this many reports in a row show it. A replica reports ten times a second.
+pub const LOOKS: u32 = 3;
+pub const LOOK_EVERY: Duration = Duration::from_millis(120);
 
 impl ReplicaStatus {
     pub fn is_caught_up(&self) -> bool {

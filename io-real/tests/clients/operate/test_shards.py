@@ -121,7 +121,7 @@ def test_the_balancer_explains_its_plan_and_a_drain_covers_every_shard(site):
 
 
 def test_a_whole_cluster_is_backed_up_and_restored(site, tmp_path):
-    # Shard 2 gets members and a config number that the new cluster must not inherit.
+    # Some shards get members that the new cluster must not inherit.
     site.add_node("d")
     site.ctl("rebalance", "--resume", "--wait", "--timeout", f"{PATIENCE}s")
     assert any(replica["replica"] > 2 for shard in site.shards()["shards"] for replica in shard["replicas"])
