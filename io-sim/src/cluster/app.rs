@@ -18,15 +18,24 @@ use crate::world::random::Random;
 
 const OPEN_ROOMS: u64 = 8;
 const PRIVATE_ROOMS: u32 = 4;
+const LAST_ROOMS: u32 = 2;
 /// With this many commands unanswered, a client waits.
 const PENDING_MAX: usize = 24;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Pending {
     Open(String),
-    Create { room: String, is_alone: bool },
+    /// The opening of a room that gets a single message.
+    OpenLast(String),
+    Create {
+        room: String,
+        is_alone: bool,
+    },
     Invite,
-    Publish { room: String, body: String },
+    Publish {
+        room: String,
+        body: String,
+    },
     List,
 }
 
@@ -46,7 +55,7 @@ pub(super) struct App {
     /// What is still to be recorded.
     pub(super) events: Vec<ClientEvent>,
     /// It begins nothing new.
-    pub(super) is_finishing: bool,
+    is_finishing: bool,
     is_connected: bool,
     pending: BTreeMap<Ticket, (Instant, Pending)>,
     rooms: BTreeMap<String, Room>,
@@ -110,6 +119,16 @@ impl App {
         1
     }
 
+    /// Takes its last step: it opens new rooms, and publishes to each while it subscribes. No later message can then
+    /// reveal a gap to the edge, so a subscriber that misses this one stays behind.
+    pub(super) fn finish(&mut self, now: Instant) {
+        self.is_finishing = true;
+        for number in 0..LAST_ROOMS {
+            let room = format!("last-{}{number}", self.user.name);
+            self.call(now, "room_open", &json!({"room": room}), Pending::OpenLast(room));
+        }
+    }
+
     fn create(&mut self, now: Instant) {
         let (room, is_alone) = (format!("team{}", self.created), self.random.chance(400_000));
         self.created += 1;
@@ -146,7 +165,7 @@ impl App {
         room.subscription = Some(ticket.expect("it is not subscribed"));
         self.events.push(ClientEvent::Subscribing { room: name.into(), after: after.map(|it| it.seq) });
         // This message commits while the edge is still asking for the room's events.
-        if self.random.chance(500_000) {
+        if self.is_finishing || self.random.chance(500_000) {
             self.publish(now, name.into());
         }
     }
@@ -188,6 +207,10 @@ impl App {
             },
             Output::Answered(ticket, result) => match (self.resolve(ticket), result) {
                 (Pending::Open(room), Ok(_)) => self.learn(now, &room),
+                (Pending::OpenLast(room), Ok(_)) => {
+                    self.rooms.insert(room.clone(), Room::default());
+                    self.toggle_subscription(now, &room);
+                }
                 (_, Ok(answer)) => self.on_list(now, &answer.parse().expect("it is JSON")),
                 (_, Err(Failure::TimedOut)) => {}
                 (_, Err(failure)) if failure.server_error().is_some_and(|error| error.temporary) => {}

@@ -103,7 +103,10 @@ impl Cluster<'_> {
     }
 
     pub(super) fn finish_clients(&mut self) {
-        self.clients.iter_mut().for_each(|client| client.app.is_finishing = true);
+        for index in 0..self.clients.len() {
+            self.clients[index].app.finish(self.now);
+            self.drive_client(index);
+        }
     }
 
     pub(super) fn list_all_rooms(&mut self) {

@@ -39,7 +39,7 @@ use crate::world::digest::TraceDigest;
 use crate::world::network::Place;
 use crate::world::process::Bytes;
 use crate::world::queue::{HasTurn, Queue};
-use crate::world::random::Random;
+use crate::world::random::{Ppm, Random};
 
 /// The longest wait for the placement to converge. A leader transfer that failed repeatedly is barred for a long time.
 const SETTLE_MAX: Duration = Duration::from_secs(120);
@@ -49,6 +49,8 @@ const SETTLED_POLLS: u32 = 3;
 /// Longer than an edge keeps a shard open that it does not need.
 const REST: Duration = Duration::from_secs(75);
 const OUTAGE: Duration = Duration::from_millis(2_500);
+/// The chance of each frame fault while clients subscribe for the last time, and for how long.
+const LAST_FRAME_FAULTS: (Ppm, Duration) = (30_000, Duration::from_millis(100));
 /// Longer than the balancer bars a first transfer.
 const QUIET: Duration = Duration::from_secs(3);
 
@@ -174,17 +176,22 @@ impl<'a> Cluster<'a> {
         self.after(Duration::ZERO, Event::Fault);
         self.run_for(self.setup.fault_time);
         self.heal();
-        self.settle(Phase::Healing);
+        self.enter(Phase::Healing);
+        self.settle();
         if self.setup.rests {
             self.run_for(REST);
             (0..self.setup.probe()).for_each(|place| self.break_connections(place));
-            self.settle(Phase::Healing);
+            self.settle();
         }
         self.begin_outage();
         self.run_for(OUTAGE);
         self.heal();
+        self.enter(Phase::Finishing);
+        self.network.chance = LAST_FRAME_FAULTS.0;
         self.finish_clients();
-        self.settle(Phase::Finishing);
+        self.run_for(LAST_FRAME_FAULTS.1);
+        self.network.heal();
+        self.settle();
         self.enter(Phase::Quiet);
         self.run_for(QUIET);
         self.enter(Phase::Listing);
@@ -201,8 +208,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Runs until nothing is left to do, or records what is left and stops the run.
-    fn settle(&mut self, phase: Phase) {
-        self.enter(phase);
+    fn settle(&mut self) {
         self.run_for(self.faults_end.since(self.now));
         let (end, mut polls) = (self.now.after(SETTLE_MAX), 0);
         while polls < SETTLED_POLLS && !self.is_stopped {

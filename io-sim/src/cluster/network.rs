@@ -20,7 +20,7 @@ use crate::world::random::{Ppm, Random};
 pub(super) struct Network {
     random: Random,
     /// The chance of each kind of frame fault.
-    chance: Ppm,
+    pub(super) chance: Ppm,
     /// By sender and receiver.
     links: Vec<Vec<Link>>,
     /// Until when each machine gets no frames of agents.

@@ -16,7 +16,7 @@ pub enum Phase {
     Healing,
     /// This shard is down, and nothing else is wrong.
     Outage(ShardId),
-    /// The outage is over, and clients only complete what they have begun.
+    /// The outage is over. Clients take a last step under frame faults, and complete what they have begun.
     Finishing,
     /// The balancer has reported that it has nothing to do.
     Quiet,

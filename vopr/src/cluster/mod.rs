@@ -118,3 +118,35 @@ fn stats(activity: &Activity, totals: &Totals) -> Stats {
         ..Stats::default()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::Args;
+    use crate::report::Report;
+    use crate::stats::Floors;
+    use crate::swarm::Harvest;
+
+    #[test]
+    fn h60_every_fifth_seed_also_has_a_reproducible_cluster_run() {
+        let runs = [4, 5].map(|seed| add_to(SeedResult { seed, ..SeedResult::default() }, true));
+        assert_eq!(runs.each_ref().map(|run| run.coverage.clusters.runs()), [0, 1]);
+        assert_eq!((&runs[1].failure, runs[1].digest, runs[1].stats), (&None, None, Stats::default()));
+    }
+
+    #[test]
+    fn a_failure_in_a_swarm_replays_with_the_cluster_plan() {
+        let harvest =
+            Harvest { failed: 1, listed: [(5, "cluster-moves".into())].into(), ..Harvest::default() };
+        let report =
+            Report::new(&Args::parse_from(["vopr"]), &harvest, Floors::default(), Default::default());
+        let text = report.summary();
+        assert!(
+            text.contains("replay: cargo run -p vopr -- --seed 5 --plan cluster\n")
+                && !text.contains("--shrink"),
+            "{text}"
+        );
+    }
+}

@@ -83,6 +83,10 @@ impl Checker for Isolation {
             ));
         }
         match record {
+            Record::Phase(_) => {
+                self.waiting.clear();
+                Ok(())
+            }
             Record::Client(user, event) => self.on_client(run, *user, event),
             Record::Directory(_) => check_dedicated(run),
             Record::End(end) => end.rooms.iter().try_for_each(|((tenant, room), entries)| {
