@@ -137,7 +137,10 @@ impl Steward {
             self.ranges(directory, replica, &mut commands);
             self.entry(replica, &mut commands);
         }
-        let writes = is_primary && !commands.is_empty();
+        // No member counts as caught up while the log is empty, and a shard that has lost one cannot write its upgrade. A
+        // registration gives it the first entry.
+        let needs_entry = replica.observe().op == 0 && wanted.is_some_and(ShardEntry::is_moving);
+        let writes = is_primary && (needs_entry || !commands.is_empty());
         if writes {
             self.submit(now, &commands, replica, effects);
         }
