@@ -27,9 +27,11 @@ impl Delivery {
                 self.acknowledged.insert(body.clone(), ((user.tenant, room.clone()), *seq));
             }
             ClientEvent::Subscribing { room, after } => {
-                drop(self.subscriptions.insert((user, room.clone()), *after))
+                self.subscriptions.insert((user, room.clone()), *after);
             }
-            ClientEvent::Unsubscribed { room } => drop(self.subscriptions.remove(&(user, room.clone()))),
+            ClientEvent::Unsubscribed { room } => {
+                self.subscriptions.remove(&(user, room.clone()));
+            }
             ClientEvent::Subscribed { room, next } => {
                 let last =
                     *self.subscriptions.entry((user, room.clone())).or_default().get_or_insert(next - 1);
