@@ -175,7 +175,8 @@ fn decode_all(stream: &[u8], piece: usize, mut guard: Guard<Verdict>) -> (Vec<Ve
             let len = match next(waiting.make_contiguous(), &mut guard, &receivers, &mut Hosts::default()) {
                 Ok(Next::Partial) => break,
                 Ok(Next::Starved) => panic!("the buffer of the last frame was returned"),
-                Ok(Next::Batch(len) | Next::Skipped(len)) => len,
+                Ok(Next::Skipped(_)) => panic!("nothing is skipped without a directory"),
+                Ok(Next::Batch(len)) => len,
                 Ok(Next::Frame { from, to, frame }) => {
                     assert_eq!((Some(from), to), (frame.header.from(), ME));
                     frames.push([frame.header.as_bytes(), frame.body()].concat());

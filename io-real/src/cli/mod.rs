@@ -254,7 +254,8 @@ pub struct FormatLimits {
     /// [default: 65536; 8192 with `--size dev`].
     #[arg(long, value_name = "NUMBER")]
     pub present: Option<u32>,
-    /// Maximum number of edges and operator commands that use the shard at once, up to 1024 [default: 64].
+    /// Maximum number of edges and operator commands that use the shard at once: up to 256, or 1024 with a --block-size of
+    /// 128 or more [default: 64].
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=i64::from(EDGES_MAX)))]
     pub edges: Option<u16>,
     /// The capacity of the log in entries, an even number. At most half are replayed after a restart. Each takes

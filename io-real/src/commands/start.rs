@@ -73,7 +73,7 @@ pub fn edge(args: cli::Edge) -> Result<(), Failure> {
     let (replicas, targets) = startup::plain_targets(&args.replicas)?.into_iter().unzip();
     let cluster = parse::parse_cluster(&args.cluster)?;
     let shard = data_file::shard_config(cluster, ReplicaId(0), args.size);
-    let mut options = EdgeOptions::from_flags(&shard, args.clients.max_connections)?;
+    let mut options = EdgeOptions::from_flags(&shard, args.clients.max_connections, 0)?;
     if !args.clients.origins.is_empty() {
         options.gateway.origins = Origins(args.clients.origins);
     }

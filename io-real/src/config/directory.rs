@@ -16,6 +16,7 @@ use super::nodes::Node;
 use super::{Config, Origin};
 use crate::crypto::signing::PublicKey;
 use crate::disk;
+use crate::net::sockets::RESERVED_PER_LOOP;
 use crate::server::capacity;
 use crate::server::data_file::{Size, shard_config};
 
@@ -32,6 +33,7 @@ impl Config {
             let entry = node.id().and_then(|id| directory.nodes.get(&id));
             entry.is_some_and(|entry| entry.state == NodeState::Removed)
         };
+        self.placed = self.node.id().map_or(0, |id| directory.replicas_on(id).count());
         let own = &self.node.name;
         self.nodes
             .retain(|node| node.name == *own || (node.origin != Origin::Directory && !is_removed(node)));
@@ -85,6 +87,13 @@ impl Config {
     /// The memory that this node's replicas may take together.
     pub fn memory_mib(&self) -> u64 {
         self.values.optional("storage.memory_mib").unwrap_or_else(capacity::default_budget_mib)
+    }
+
+    /// The file descriptors of the replicas and their loops, in a cluster with a directory.
+    pub(super) fn hosting_descriptors(&self) -> u64 {
+        let new = self.values.optional::<usize>("cluster.shards").filter(|_| self.node.replica.is_some());
+        let replicas = new.map_or(0, |shards| shards + 1).max(self.placed);
+        replicas as u64 + RESERVED_PER_LOOP * self.loops().min(replicas) as u64
     }
 
     /// The number of event loops for replicas, the main loop included.

@@ -21,7 +21,10 @@ impl Config {
         let loops: usize = values.parsed("edge.loops");
         let outbound =
             webhooks::CONNECTIONS_MAX * self.tenants.iter().map(|it| it.webhooks.len()).sum::<usize>();
-        let reserved = RESERVED_FOR_NODE + RESERVED_PER_LOOP * (loops as u64 - 1) + outbound as u64;
+        let reserved = RESERVED_FOR_NODE
+            + RESERVED_PER_LOOP * (loops as u64 - 1)
+            + outbound as u64
+            + self.hosting_descriptors();
         let base = EdgeOptions::new(self.edge_limits(), values.optional("edge.max_connections"), reserved)?;
         let checked = "checked against its kind";
         let gateway = Settings {

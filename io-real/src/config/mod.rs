@@ -48,7 +48,7 @@ use crate::cli::FormatLimits;
 use crate::cli::parse::parse_cluster;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
-use crate::server::data_file;
+use crate::server::{capacity, data_file};
 
 /// The name of the configuration file in a folder that `init` writes.
 pub const FILE_NAME: &str = "tigerchat.toml";
@@ -69,6 +69,8 @@ pub struct Config {
     pub assigned: ReplicaIds,
     /// SHA-256 of the file's text.
     pub digest: Digest,
+    /// The number of replicas that the adopted directory places on this node.
+    placed: usize,
 }
 
 /// The addresses that a node listens on. One is absent if the node lacks the role for it.
@@ -96,8 +98,17 @@ impl Config {
         let cluster = parse_cluster(values.text("cluster.id")).expect("checked against its kind");
         let tenants = tenants::read(&file, &root)?;
         let (timeouts, digest) = (AllTimeouts::from_values(&values)?, Digest::of(file.text().as_bytes()));
-        let mut config =
-            Self { cluster, node, nodes, tenants, timeouts, values, assigned: ReplicaIds::new(), digest };
+        let mut config = Self {
+            cluster,
+            node,
+            nodes,
+            tenants,
+            timeouts,
+            values,
+            assigned: ReplicaIds::new(),
+            digest,
+            placed: 0,
+        };
         config.read_assigned()?;
         config.founders()?;
         config.check_edge()?;
@@ -190,7 +201,10 @@ impl Config {
     }
 
     fn check_sizes(&self) -> Result<(), ConfigError> {
-        data_file::check_sizes(&self.shard(ReplicaId(0))).map_err(|error| {
+        let shard = self.shard(ReplicaId(0));
+        capacity::check_edges(&shard)
+            .map_err(|error| self.values.conflict(&["shard.edges"], format!("shard.edges: {error}")))?;
+        data_file::check_sizes(&shard).map_err(|error| {
             let sizes = ["log_entries", "block_kib", "entry_kib", "rooms", "threads", "file_max_gib"];
             let keys = sizes.map(|name| format!("shard.{name}"));
             self.values.conflict(&keys.each_ref().map(String::as_str), format!("[shard]: {error}"))

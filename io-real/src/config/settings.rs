@@ -99,7 +99,7 @@ const GENERAL: &[Setting] = &[
     setting("shard.threads", Kind::Integer(0, TABLE_MAX), BY_SIZE, "Maximum number of threads with replies."),
     setting("shard.keys", Kind::Integer(1, TABLE_MAX), BY_SIZE, "How many idempotency keys are remembered."),
     setting("shard.present", Kind::Integer(1, TABLE_MAX), BY_SIZE, "Maximum number of present users, counted per room and edge."),
-    setting("shard.edges", Kind::Integer(1, EDGES_MAX as u32), Value("64"), "Maximum number of edges and operator commands that use the shard at once."),
+    setting("shard.edges", Kind::Integer(1, EDGES_MAX as u32), Value("64"), "Maximum number of edges and operator commands that use the shard at once. More than 256 need `block_kib` of 128 or more."),
     setting("shard.log_entries", Kind::Integer(16, 1 << 20), BY_SIZE, "Slots of the write-ahead log, an even number."),
     setting("shard.entry_kib", UNITS_KIB, BY_SIZE, "The largest log entry."),
     setting("shard.block_kib", UNITS_KIB, BY_SIZE, "The size of a storage block, at most `entry_kib`."),

@@ -5,7 +5,9 @@ use tigerchat_core::errors::ErrorCode::{
     ConfigConflict, ConfigKeyMissing, ConfigKeyUnknown, ConfigUnreadable, ConfigValueInvalid,
 };
 
+use tigerchat_core::directory::{Change, DirectoryLog, NewShard, NodeEntry, NodeId, NodeState};
 use tigerchat_core::edge::EdgeLimits;
+use tigerchat_core::shard::map::DIRECTORY;
 
 use super::settings::{Setting, Unset};
 use super::timeouts::TIMEOUTS;
@@ -280,4 +282,60 @@ fn a_reload_cannot_change_the_id_of_a_tenant() {
         Ok(Vec::new())
     );
     assert_eq!(running.check_reload(&with("[tenants.acme]\nid = 3")).unwrap_err().code, ConfigConflict);
+}
+
+fn founded(nodes: Vec<NodeEntry>, config: &Config) -> DirectoryLog {
+    let (sizes, replicas) = (Some(config.directory_sizes()), vec![(ReplicaId(0), NodeId(0))]);
+    let shards = vec![NewShard { id: DIRECTORY, sizes, existing: None, replicas }];
+    let mut log = DirectoryLog::default();
+    log.append(1, &Change::Found { nodes, shards, spreads: true, restored: Vec::new() }.encode());
+    log
+}
+
+#[test]
+fn the_directory_adds_updates_and_removes_nodes_but_the_file_wins() {
+    let mut config = load(base()).unwrap();
+    let [a, b] = config.founding().0.try_into().unwrap();
+    let key = Signer::parse(&secret(2)).unwrap().public().to_bytes();
+    let c =
+        NodeEntry { id: NodeId(2), name: "c".into(), address: "c:1".into(), keys: vec![key], ..b.clone() };
+    let mut log = founded(vec![a, NodeEntry { address: "old:1".into(), ..b }, c.clone()], &config);
+    let mut addresses = |log: &DirectoryLog| {
+        config.adopt(log.directory());
+        config.founding().0.into_iter().map(|node| node.address).collect::<Vec<_>>()
+    };
+    assert_eq!(addresses(&log), ["a.example:7877", "b.example:7877", "c:1"]);
+    log.append(2, &Change::SetNode { node: NodeEntry { address: "c:2".into(), ..c } }.encode());
+    log.append(3, &Change::SetNodeState { node: NodeId(1), state: NodeState::Removed }.encode());
+    assert_eq!(addresses(&log), ["a.example:7877", "c:2"]);
+}
+
+#[test]
+fn a_damaged_or_foreign_cache_counts_as_empty() {
+    let (config, folder) = (load(base()).unwrap(), TempDir::new().unwrap());
+    let (log, file) = (founded(config.founding().0, &config), folder.path().join("directory.cache"));
+    let version = |cluster| directory::read_cache(folder.path(), ClusterId(cluster)).directory().version;
+    assert_eq!(version(7), 0);
+    directory::write_cache(folder.path(), ClusterId(7), log.bytes()).unwrap();
+    assert_eq!((version(7), version(8)), (1, 0));
+    let intact = std::fs::read(&file).unwrap();
+    for at in 0..intact.len() {
+        let mut flipped = intact.clone();
+        flipped[at] ^= 1;
+        for damaged in [&flipped, &intact[..at]] {
+            std::fs::write(&file, damaged).unwrap();
+            assert_eq!(version(7), 0, "at byte {at}");
+        }
+    }
+}
+
+#[test]
+fn many_edges_need_blocks_whose_root_can_list_their_sessions() {
+    let edges =
+        |shard: &str| load(format!("{}[shard]\n{shard}", base())).map(|it| it.shard(ReplicaId(0)).sessions);
+    assert_eq!(
+        [edges(""), edges("edges = 256"), edges("edges = 1024\nblock_kib = 128")],
+        [Ok(64), Ok(256), Ok(1024)]
+    );
+    assert!(edges("edges = 257").unwrap_err().cause.contains("expected at most 256 edges"));
 }

@@ -108,7 +108,7 @@ pub fn next(
     let header = FrameHeader::decode(header, usize::MAX).map_err(|_| Rejection::Malformed)?;
     let (from, to) = header.from().zip(header.to()).ok_or(Rejection::Malformed)?;
     let receiver = receivers.iter().find(|receiver| receiver.address == to);
-    let may_skip = matches!(to, Address::Replica { shard, .. } if hosts.is_sharded || shard != FIRST_SHARD);
+    let may_skip = hosts.is_sharded && matches!(to, Address::Replica { .. });
     if receiver.is_none() && !may_skip {
         return Err(Rejection::Receiver(to));
     }

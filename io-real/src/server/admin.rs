@@ -117,8 +117,9 @@ async fn respond(request: Request<Incoming>, report: &SharedReport) -> Response<
         "/readyz" => probe(stuck.or(not_ready)),
         "/metrics" => metrics(report).await,
         "/placement" => placement(placement_of(report).as_deref()),
-        path => (path.strip_prefix('/').and_then(console::file))
-            .unwrap_or_else(|| text(StatusCode::NOT_FOUND, "expected /livez, /readyz, /metrics or /console")),
+        path => (path.strip_prefix('/').and_then(console::file)).unwrap_or_else(|| {
+            text(StatusCode::NOT_FOUND, "expected /livez, /readyz, /metrics, /placement or /console")
+        }),
     }
 }
 

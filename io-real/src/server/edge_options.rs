@@ -58,12 +58,16 @@ impl EdgeOptions {
         })
     }
 
-    /// The options of `tigerchat edge` and `tigerchat dev`.
-    pub fn from_flags(shard: &ShardConfig, connections: Option<u32>) -> Result<Self, TooFewFiles> {
+    /// The options of `tigerchat edge` and `tigerchat dev`. `files` is the number of further data files in the process.
+    pub fn from_flags(
+        shard: &ShardConfig,
+        connections: Option<u32>,
+        files: u64,
+    ) -> Result<Self, TooFewFiles> {
         Self::new(
             EdgeLimits::for_shard(shard.layout.entry_max(), shard.window),
             connections,
-            sockets::RESERVED_FOR_EDGE,
+            sockets::RESERVED_FOR_EDGE + files,
         )
     }
 

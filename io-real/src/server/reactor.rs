@@ -228,6 +228,7 @@ impl Reactor {
         let mut leaving: Option<StdInstant> = None;
         while leaving.is_none_or(|end| self.is_leaving(end)) && !self.handle.abort.load(Ordering::SeqCst) {
             self.poll(&mut events, self.timeout())?;
+            self.hosting.awake();
             // Taken first, so that a job runs after any reload that preceded it.
             let jobs = self.control.as_ref().map(OnLoop::take_jobs).unwrap_or_default();
             self.apply_reload();

@@ -116,7 +116,13 @@ fn four_shards_serve_on_three_nodes_and_an_edge_and_survive_a_restart() {
     assert!(all.iter().all(|name| !nodes.log(name).contains("peer link refused")));
 
     all.iter().rev().for_each(|name| stop(&mut nodes, name));
-    assert_eq!(times_in_file(nodes.path("cluster/a/data/shard-3-replica-0.tigerchat"), "first in"), 0);
+    let files = fs::read_dir(nodes.path("cluster/a/data")).unwrap().map(|entry| entry.unwrap().path());
+    let files = files.filter(|path| path.extension().is_some_and(|end| end == "tigerchat"));
+    assert_eq!(
+        files.map(|path| times_in_file(path, "first in")).collect::<Vec<_>>(),
+        [0; 5],
+        "all are encrypted"
+    );
     let checked = nodes.run("check-config --config cluster/a/tigerchat.toml").unwrap();
     assert_eq!(checked.matches(".tigerchat exists").count(), 5, "{checked}");
     all.iter().for_each(|name| start(&mut nodes, name));

@@ -150,7 +150,8 @@ impl Dev {
         ready: mpsc::Sender<()>,
     ) -> Result<(Handle, JoinHandle<()>), Failure> {
         let shard = data_file::shard_config(cluster, ReplicaId(0), Size::Dev);
-        let mut options = EdgeOptions::from_flags(&shard, clients.max_connections)?;
+        let files = u64::from(REPLICAS) * u64::from(replicas.shards.unwrap_or(0));
+        let mut options = EdgeOptions::from_flags(&shard, clients.max_connections, files)?;
         options.gateway.origins =
             Origins(clients.origins.iter().cloned().chain([Pattern::Loopback]).collect());
         (options.gateway.page, options.gateway.checks_host) = (Some(PAGE), true);

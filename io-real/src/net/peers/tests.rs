@@ -1,5 +1,6 @@
 //! Links between `Peers` on loopback, plain and authenticated.
 
+mod placement;
 mod plain;
 mod secure;
 
@@ -20,8 +21,9 @@ const PAYLOAD_MAX: usize = 64 * 1024;
 fn frame(command: Command, from: Address, to: Address, body: &[u8]) -> Frame {
     let receiver =
         Receiver { address: to, pool: Pool::lazy(&[Class { size: PAYLOAD_MAX, count: 1 }]), payload_max: 0 };
+    let shard = if let Address::Replica { shard, .. } = to { shard } else { SHARD };
     let mut frame =
-        Frame { header: FrameHeader::new(command, CLUSTER, SHARD), payload: receiver.copy(body).unwrap() };
+        Frame { header: FrameHeader::new(command, CLUSTER, shard), payload: receiver.copy(body).unwrap() };
     frame.seal(from, to, 1, 1);
     frame
 }

@@ -10,8 +10,10 @@ use std::path::Path;
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::directory::Sizes;
 use tigerchat_core::machine::Machine as _;
+use tigerchat_core::store::grid::block::BLOCK_REF;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::vsr::CACHED_MAX;
+use tigerchat_core::wire::chat::{COMMANDS_MAX, OUTCOME};
 
 use self::memory_limit::memory_limit;
 use crate::error::{InFile, InFileExt as _};
@@ -28,6 +30,10 @@ const PRESENT: u64 = 326;
 const THREAD: u64 = 180;
 /// The usual number of entry-sized buffers in use at once.
 const BUFFERS: u64 = 256;
+/// The number of edges that [`BUFFERS`] and the estimate's margin allow for.
+const USUAL_EDGES: u16 = 64;
+/// The most bytes that a kept reply takes in a checkpoint, with its share of the session's own fields.
+const REPLY: u64 = (COMMANDS_MAX * OUTCOME + 48) as u64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CapacityError {
@@ -39,12 +45,33 @@ pub enum CapacityError {
         tables / MIB, file / MIB
     )]
     Space { tables: u64, file: u64 },
+    #[error(transparent)]
+    Edges(#[from] TooManyEdges),
     #[error(
         "expected sizes that fit the {} MiB of memory of this machine or container, found sizes that need up to {} \
          MiB: {}",
         available / MIB, needed.div_ceil(MIB), breakdown(limits)
     )]
     Memory { available: u64, needed: u64, limits: Limits },
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "expected at most {most} edges, whose sessions fit in a checkpoint, found {found}: choose larger blocks"
+)]
+pub struct TooManyEdges {
+    most: u64,
+    found: u16,
+}
+
+/// A checkpoint's root is one block, which lists all blocks of its manifest. Full sessions may take less than half of
+/// those. The rest is for the index of history.
+pub fn check_edges(config: &ShardConfig) -> Result<(), TooManyEdges> {
+    let body = config.layout.grid().body_max() as u64;
+    let fitting = body / BLOCK_REF as u64 * body / 2 / (u64::from(config.window.max(1)) * REPLY);
+    let most = 1 << fitting.max(1).ilog2();
+    let found = config.sessions;
+    if found <= USUAL_EDGES || u64::from(found) <= most { Ok(()) } else { Err(TooManyEdges { most, found }) }
 }
 
 fn breakdown(limits: &Limits) -> String {
@@ -68,7 +95,10 @@ pub fn memory(config: &ShardConfig) -> u64 {
     // The messages of two checkpoint intervals, and their index.
     let messages = 3 * config.layout.interval_bytes();
     let cache = (CACHED_MAX * config.layout.grid().block_bytes()) as u64;
-    tables + messages + cache + BUFFERS * config.layout.entry_max() as u64
+    let buffers = BUFFERS * config.layout.entry_max() as u64;
+    // A session's replies are in the state, in the checkpoint's tail and in its manifest.
+    let edge = buffers / u64::from(USUAL_EDGES) + 3 * u64::from(config.window) * REPLY;
+    tables + messages + cache + buffers + u64::from(config.sessions.saturating_sub(USUAL_EDGES)) * edge
 }
 
 /// A shard's sizes as the directory records them.
@@ -89,6 +119,7 @@ pub fn memory_shown(config: &ShardConfig) -> String {
 /// Checks that a replica with these sizes can run on this machine.
 pub fn check(path: &Path, config: &ShardConfig) -> Result<(), InFile<CapacityError>> {
     check_sizes(config).map_err(CapacityError::from).in_file(path)?;
+    check_edges(config).map_err(CapacityError::from).in_file(path)?;
     check_memory(config, memory_limit()).and_then(|()| check_space(config)).in_file(path)
 }
 

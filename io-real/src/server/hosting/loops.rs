@@ -10,7 +10,7 @@ use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::directory::Order;
 use tigerchat_core::io::{Clients, Clock, DiskOp, Event, Fatal, FileId, Io, Network, Storage};
 use tigerchat_core::node::{Node, NodeEvent};
-use tigerchat_core::types::{Address, Now};
+use tigerchat_core::types::{Address, Instant as Mono, Now};
 use tigerchat_core::wire::frame::Frame;
 use tigerchat_core::wire::receipt::ReceiptKey;
 
@@ -77,6 +77,7 @@ impl Loop {
             inputs: Vec::new(),
             events: Vec::new(),
             directory: None,
+            deadline: None,
             is_leaving: false,
             has_ended: false,
             status: StatusLog::new(ping),
@@ -157,6 +158,8 @@ struct Running {
     events: Vec<NodeEvent<'static>>,
     /// The last [`Order::Directory`].
     directory: Option<Order>,
+    /// The node's, after the last turn.
+    deadline: Option<Mono>,
     is_leaving: bool,
     has_ended: bool,
     status: StatusLog,
@@ -170,7 +173,7 @@ impl Running {
         let mut events = Events::with_capacity(1);
         while !self.has_ended {
             let mono = read_clocks(self.started).mono;
-            let timeout = self.node.deadline().map_or(REPORT_EVERY, |at| at.since(mono).min(REPORT_EVERY));
+            let timeout = self.deadline.map_or(REPORT_EVERY, |at| at.since(mono).min(REPORT_EVERY));
             if !timeout.is_zero()
                 && self.inputs.is_empty()
                 && self.mailbox.may_sleep()
@@ -214,6 +217,7 @@ impl Running {
             self.is_leaving = false;
             self.io.batch.push(Message::Left);
         }
+        self.deadline = self.node.deadline();
         self.status.check(&self.node);
         self.recorder.iter_mut().for_each(|recorder| recorder.record(&self.node));
         self.monitor.record_turn(self.io.now.mono, self.started.elapsed());
@@ -243,5 +247,73 @@ impl Running {
             }
             Input::End => self.has_ended = true,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tigerchat_core::directory::{Directory, Notice};
+    use tigerchat_core::io::{DiskError, Token as DiskToken};
+    use tigerchat_core::shard::membership::Members;
+    use tigerchat_core::store::superblock::ShardConfig;
+    use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
+    use tigerchat_core::vsr::replica::{ProtocolTimeouts, Timeouts};
+
+    use super::*;
+    use crate::disk::Mode;
+    use crate::server::data_file::{self, Size};
+    use crate::server::startup::{ReplicaPlan, open_replica};
+
+    /// A loop with the shards 1 to 3, each of one replica whose file id is its shard's number.
+    fn three_shards(folder: &std::path::Path, main: &Arc<Mailbox<Message>>) -> Loop {
+        let (started, timeouts, protocol) =
+            (Instant::now(), Timeouts::default(), ProtocolTimeouts::default());
+        let plan = Plan { number: 1, started, ping: timeouts.ping, recorder: None, main: Arc::clone(main) };
+        let (mut running, mut directory) = (Loop::start(plan).unwrap(), Directory::default());
+        directory.version = 1;
+        running.batch.push(Input::Order(Order::Directory(Arc::new(directory))));
+        let plan = ReplicaPlan { mode: Mode::Buffered, hold_release: false, key: None, timeouts, protocol };
+        for shard in 1..=3 {
+            let dev = data_file::shard_config(ClusterId(1), ReplicaId(0), Size::Dev);
+            let (path, config) =
+                (folder.join(shard.to_string()), ShardConfig { shard: ShardId(shard), ..dev });
+            data_file::format(&path, &config, Members::first(1, 1).unwrap(), None).unwrap();
+            let opened = open_replica(&path, &plan, &|| read_clocks(started)).unwrap();
+            running.batch.push(Input::Add(FileId(shard), Box::new(opened)));
+        }
+        running
+    }
+
+    #[test]
+    fn a_panic_or_a_failed_flush_stops_only_its_own_replica() {
+        let (folder, mut poll) = (tempfile::tempdir().unwrap(), Poll::new().unwrap());
+        let main = Mailbox::new(Arc::new(Waker::new(poll.registry(), Token(0)).unwrap()));
+        let mut running = three_shards(folder.path(), &main);
+        // No operation has the first token, which fails an assertion. The event behind it must not be lost.
+        for (file, token) in [(1, u64::MAX), (2, 8 << 32)] {
+            let event = Event::Stored { token: DiskToken(token), result: Err(DiskError::Fsync) };
+            running.batch.push(Input::Event(FileId(file), event));
+        }
+        running.post();
+        let (began, mut stopped, mut leaders) = (Instant::now(), Vec::new(), Vec::new());
+        while leaders.is_empty() {
+            assert!(began.elapsed() < Duration::from_secs(60), "{stopped:?}");
+            if main.may_sleep() {
+                poll.poll(&mut Events::with_capacity(1), Some(Duration::from_secs(1))).unwrap();
+            }
+            let mut messages = Vec::new();
+            main.take(&mut messages);
+            for message in messages {
+                match message {
+                    Message::Stopped(file, why) => stopped.push((file.0, why)),
+                    Message::Notice(Notice::Report(it)) if it.leads_for.is_some() => leaders.push(it.shard.0),
+                    _ => {}
+                }
+            }
+        }
+        assert_eq!((stopped, leaders[0]), (vec![(1, None), (2, Some(Fatal::FsyncFailed))], 3));
+        running.batch.push(Input::End);
+        running.post();
+        running.join();
     }
 }

@@ -63,6 +63,11 @@ impl<T: Item> Mailbox<T> {
         state.is_asleep
     }
 
+    /// The loop is running again, and will take its items without being woken.
+    pub(super) fn awake(&self) {
+        self.lock().is_asleep = false;
+    }
+
     /// Moves the waiting items to the end of `into`.
     pub(super) fn take(&self, into: &mut Vec<T>) {
         let mut state = self.lock();

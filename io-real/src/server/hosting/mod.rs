@@ -199,6 +199,13 @@ impl Hosting {
         self.driver.is_none() || self.mailbox.may_sleep()
     }
 
+    /// Call it when the main loop wakes up.
+    pub fn awake(&self) {
+        if !self.loops.is_empty() {
+            self.mailbox.awake();
+        }
+    }
+
     /// Takes what other threads have sent. Call it at the start of a turn.
     pub fn take_messages(&mut self, node: &mut Node, outside: &mut Outside) -> Result<(), LoopError> {
         let mut messages = std::mem::take(&mut self.messages);

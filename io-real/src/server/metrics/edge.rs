@@ -23,6 +23,11 @@ pub(super) fn collect(out: &mut Snapshot, edge: &Edge) {
     let mut add = |name, help, value: u64| out.add(name, help, &[], value);
     add("edge_connections", "Open client connections.", stats.connections);
     add("edge_subscriptions", "Subscriptions of all clients.", stats.subscriptions);
+    add(
+        "edge_shards_open",
+        "Shards with which the edge has a session and a feed.",
+        edge.open_shards().count() as u64,
+    );
     add("edge_requests_in_flight", "Unanswered requests to the shard.", stats.requests_in_flight);
     add("edge_commands_total", "Commands that the shard answered.", stats.commands);
     add("edge_requests_total", "Requests that the shard answered.", stats.requests);

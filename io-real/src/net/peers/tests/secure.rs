@@ -47,7 +47,7 @@ fn to_b(b: &Side) -> Vec<Target> {
     vec![Target { node: "b".into(), endpoint: Endpoint::Socket(b.socket), replicas: vec![replica(1)] }]
 }
 
-fn linked() -> (Side, Side) {
+pub(super) fn linked() -> (Side, Side) {
     let mut b = node_b();
     let mut a = start(replica(0), credentials("a", 0, nodes()), to_b(&b));
     a.until(&mut [&mut b], |side| side.reaches(replica(1)));
