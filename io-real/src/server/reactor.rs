@@ -334,7 +334,8 @@ impl Reactor {
         hosting.tick(is_draining, node, outside);
         hosting.post();
         let from_clients = self.turn.edge_events().map(NodeEvent::Edge);
-        let mut all = events.drain(..).map(|event| -> NodeEvent<'_> { event }).chain(from_clients);
+        let others: std::vec::Drain<'_, NodeEvent<'_>> = events.drain(..);
+        let mut all = others.chain(from_clients);
         seats::contain(node, outside, &mut |node, outside| node.turn(outside, all.by_ref()));
         drop(all);
         if let Some((gateway, edge)) = self.outside.gateway.as_mut().zip(self.node.edge_mut()) {

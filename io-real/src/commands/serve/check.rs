@@ -88,7 +88,7 @@ fn print_shards(config: &Config, directory: &Directory) {
         match superblock_of(&path) {
             Ok(_) => println!("  data file  {} exists", path.display()),
             Err(_) if is_absent(&path) => {
-                println!("  data file  {} is formatted on the next start", path.display())
+                println!("  data file  {} is formatted on the next start", path.display());
             }
             Err(error) => println!("  data file  cannot be used: {error}"),
         }

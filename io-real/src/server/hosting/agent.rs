@@ -157,7 +157,7 @@ impl Hosting {
             }
             Some(why) => error!(shard, replica, "a replica stopped, the others continue: {why}"),
             None if self.replicas[&key].on.is_some() => {
-                error!(shard, replica, "a replica panicked, the others continue")
+                error!(shard, replica, "a replica panicked, the others continue");
             }
             None => {}
         }

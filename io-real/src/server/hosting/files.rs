@@ -202,7 +202,7 @@ impl Worker {
             Ok(()) => info!(%file, "deleted the data file of a replica that has left its shard"),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {
-                warn!(%file, "cannot delete the data file of a replica that has left its shard: {error}")
+                warn!(%file, "cannot delete the data file of a replica that has left its shard: {error}");
             }
         }
     }

@@ -249,7 +249,7 @@ impl Hosting {
                 }
             }
             Arrived::Frame { from, frame, .. } => {
-                events.push(NodeEvent::Edge(EdgeEvent::Received { from, frame }))
+                events.push(NodeEvent::Edge(EdgeEvent::Received { from, frame }));
             }
             Arrived::Reset(peer) => {
                 if let Address::Replica { shard, .. } = peer {

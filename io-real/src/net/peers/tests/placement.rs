@@ -32,6 +32,7 @@ fn nodes(shards: [u16; 2]) -> (Side, Side) {
     for (side, shards) in [&mut a, &mut b].into_iter().zip(shards) {
         side.peers.set_directory(directory(shards));
     }
+    a.peers.remove_receiver(of(1, 0));
     b.host(of(1, 0));
     b.host(of(2, 2));
     b.host(NodeId(1).address());
