@@ -3,6 +3,7 @@
 mod admin;
 pub mod audit;
 mod backup;
+mod bench;
 mod chat;
 pub mod ctl;
 mod node;
@@ -28,6 +29,7 @@ pub use self::admin::{
     Shard, TransferLeader,
 };
 pub use self::backup::{Backup, Restore};
+pub use self::bench::{Bench, Encoding};
 pub use self::chat::Chat;
 pub use self::node::{Init, Log, Serve};
 pub use self::token::{Signed, Token};
@@ -503,52 +505,6 @@ pub struct Verify {
     #[arg(long, value_name = "FILE")]
     pub export: Option<PathBuf>,
     /// Print JSON: one object for an export or a receipt.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Args)]
-pub struct Bench {
-    /// Start a development cluster in a temporary folder, and measure that.
-    #[arg(long)]
-    pub dev: bool,
-    /// The number of shards of that cluster, up to 16. Give --rooms too, because a room is on one shard.
-    #[arg(long, value_name = "NUMBER", conflicts_with = "edge", value_parser = clap::value_parser!(u32).range(1..=16))]
-    pub shards: Option<u32>,
-    /// Address of a running edge.
-    #[arg(long, conflicts_with = "dev", required_unless_present = "dev")]
-    pub edge: Option<Endpoint>,
-    /// A file with the token to use (not needed with --dev).
-    #[arg(long)]
-    pub token_file: Option<PathBuf>,
-    /// The numbers of messages in flight to measure.
-    #[arg(long, value_delimiter = ',', default_value = "1,64,1024", value_parser = clap::value_parser!(u32).range(1..))]
-    pub windows: Vec<u32>,
-    /// Send this many messages per second without waiting for replies (open loop). Latency counts from the due time.
-    #[arg(long, conflicts_with = "windows", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    pub rate: Option<u32>,
-    /// The duration of each run, in seconds.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
-    pub seconds: u64,
-    /// Runs per window; the median is shown.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
-    pub runs: u32,
-    /// The size of a message's body, in bytes.
-    #[arg(long, default_value_t = 100)]
-    pub size: usize,
-    /// Spread messages evenly over this many rooms, named bench-0 and so on. With 1, each run uses a new room.
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    pub rooms: u32,
-    /// End each run after this many messages instead of after --seconds.
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
-    pub messages: Option<u64>,
-    /// Instead of publishing, read this many pages of 50 messages, one at a time, at random positions of the rooms.
-    #[arg(long, default_value_t = 0, requires = "edge")]
-    pub pages: u32,
-    /// The replicas' `start --tell-checkpoints` files, to report latencies during and between checkpoints separately.
-    #[arg(long, value_delimiter = ',', requires = "edge")]
-    pub checkpoints: Vec<PathBuf>,
-    /// Print JSON.
     #[arg(long)]
     pub json: bool,
 }

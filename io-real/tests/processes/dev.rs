@@ -1,9 +1,9 @@
-//! `tigerchat dev`: data survives a restart, and malformed requests do not affect other clients.
+//! `tigerchat dev`: data survives a restart, malformed requests do not affect other clients, and `bench` measures it.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::support::process::{key, wait_until};
+use crate::support::process::{key, tigerchat, wait_until};
 use crate::support::{Dev, Folder, connect, hear, say};
 use serde_json::{Value, json};
 use tungstenite::{Message, WebSocket};
@@ -130,5 +130,44 @@ fn a_frame_that_is_too_large_is_refused_by_number_before_anything_ends() {
     assert_eq!(read(&mut client)["error"]["code"], json!(11001));
     let closed = client.read().expect("a close frame");
     assert!(matches!(&closed, Message::Close(Some(frame)) if u16::from(frame.code) == 3501), "{closed:?}");
+    dev.stop();
+}
+
+#[test]
+fn bench_counts_every_acknowledgement_and_delivery_in_both_encodings() {
+    let folder = Folder::new("bench");
+    let mut dev = Dev::start(&folder.0);
+    std::fs::write(folder.path("token"), "demo:ada").unwrap();
+    let bench = |options: &str| {
+        let mut command = tigerchat();
+        command.args([
+            "bench",
+            "--json",
+            "--runs=1",
+            "--edge",
+            &dev.web,
+            "--token-file",
+            &folder.path("token"),
+        ]);
+        command.args("--messages=200 --connections=3 --subscribers=4".split(' ').chain(options.split(' ')));
+        command.output().unwrap()
+    };
+    for (encoding, options, deliveries) in
+        [("json", "--windows=8", 800), ("protobuf", "--rate=2000 --rooms=2", 400)]
+    {
+        let output = bench(&format!("--encoding={encoding} {options}"));
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let run: Value =
+            serde_json::from_slice(output.stdout.split(|byte| *byte == b'\n').next().unwrap()).unwrap();
+        let counts = json!([run["encoding"], run["connections"], run["acks"], run["deliveries"]["count"]]);
+        assert_eq!(counts, json!([encoding, 3, 200, deliveries]));
+        assert!(
+            run["deliveries"]["p50_ns"].as_u64() > Some(0)
+                && run["deliveries_per_second"].as_f64() > Some(0.0)
+        );
+    }
+    let refused = bench("--encoding=protobuf --size=20000");
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && error.contains("too_large"), "{error}");
     dev.stop();
 }

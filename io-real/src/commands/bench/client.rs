@@ -2,9 +2,22 @@
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
 
-/// The first byte of a WebSocket ping.
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+
+use super::encoding::{CONNECT, Member, Reply, TOKEN};
+use crate::cli::Encoding;
+
+/// How long the edge may leave a client waiting.
+pub const SILENCE_MAX: Duration = Duration::from_secs(20);
+const INPUT_MAX: usize = 256 * 1024;
+/// The first bytes of WebSocket frames.
+const TEXT: u8 = 0x81;
+const BINARY: u8 = 0x82;
+const CLOSE: u8 = 0x88;
 const PING: u8 = 0x89;
 
 #[derive(Debug, thiserror::Error)]
@@ -19,30 +32,46 @@ pub enum ClientError {
     Closed,
     #[error("expected frames below 64 KiB, found a larger one")]
     FrameTooLarge,
+    #[error("a message was not acknowledged, or did not reach all subscribers, in {} s", SILENCE_MAX.as_secs())]
+    Stalled,
     #[error("expected {expected}, found {reply}")]
     Reply { expected: &'static str, reply: String },
+}
+
+impl ClientError {
+    /// The readable part of a frame: all of JSON, and the strings of Protobuf.
+    pub fn reply(expected: &'static str, frame: &[u8]) -> Self {
+        let is_unreadable = |c: char| c.is_control() || c == char::REPLACEMENT_CHARACTER;
+        Self::Reply { expected, reply: String::from_utf8_lossy(frame).replace(is_unreadable, " ") }
+    }
 }
 
 /// One connection to an edge.
 pub struct Client {
     stream: TcpStream,
+    encoding: Encoding,
     input: Vec<u8>,
     filled: usize,
     output: Vec<u8>,
+    /// The command that is being encoded.
+    payload: Vec<u8>,
 }
 
 impl Client {
-    pub fn connect(edge: SocketAddr, token: &str) -> Result<Self, ClientError> {
+    pub fn connect(edge: SocketAddr, token: &str, encoding: Encoding) -> Result<Self, ClientError> {
         let fail = |source| ClientError::Connect { edge, source };
         let mut stream = TcpStream::connect(edge).map_err(fail)?;
         stream.set_nodelay(true).map_err(fail)?;
-        stream.set_read_timeout(Some(Duration::from_secs(20))).map_err(fail)?;
+        stream.set_read_timeout(Some(SILENCE_MAX)).map_err(fail)?;
         let request = format!(
             "GET /v1/ws HTTP/1.1\r\nHost: {edge}\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-             Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"
+             Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\
+             Sec-WebSocket-Protocol: {}\r\n\r\n",
+            encoding.subprotocol()
         );
         stream.write_all(request.as_bytes()).map_err(fail)?;
-        let mut client = Self { stream, input: vec![0; 1 << 20], filled: 0, output: Vec::new() };
+        let (input, output, payload) = (vec![0; INPUT_MAX], Vec::new(), Vec::new());
+        let mut client = Self { stream, encoding, input, filled: 0, output, payload };
         loop {
             client.read()?;
             let Some(end) = client.input[..client.filled].windows(4).position(|four| four == b"\r\n\r\n")
@@ -56,80 +85,53 @@ impl Client {
             client.filled -= end + 4;
             break;
         }
-        client.ask(&format!(r#"{{"id":1,"connect":{{"token":"{token}"}}}}"#), r#"{"id":1,"connect""#)?;
+        client.ask(CONNECT, TOKEN, &[token])?;
         Ok(client)
     }
 
-    /// A second handle on the same connection, for writing only.
-    pub fn writer(&self) -> Result<Self, ClientError> {
-        let stream = self.stream.try_clone()?;
-        Ok(Self { stream, input: Vec::new(), filled: 0, output: Vec::new() })
+    /// Makes the connection non-blocking, for an event loop.
+    pub fn register(&self, registry: &Registry, token: Token) -> Result<(), ClientError> {
+        self.stream.set_nonblocking(true)?;
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        Ok(registry.register(&mut SourceFd(&self.stream.as_raw_fd()), token, interest)?)
     }
 
-    /// Sends one command and waits for its reply.
-    pub fn ask(&mut self, command: &str, expected: &'static str) -> Result<(), ClientError> {
-        self.frame(command.as_bytes());
-        self.flush()?;
-        loop {
-            let mut found = None;
-            self.frames(|frame| {
-                found = found.take().or_else(|| Some(String::from_utf8_lossy(frame).into_owned()));
-            })?;
-            match found {
-                Some(reply) if reply.starts_with(expected) => return Ok(()),
-                Some(reply) => return Err(ClientError::Reply { expected, reply }),
-                None => {}
-            }
-        }
-    }
-
-    /// Opens the rooms, with all requests in flight together.
-    pub fn open(&mut self, rooms: &[String]) -> Result<(), ClientError> {
-        for (at, room) in rooms.iter().enumerate() {
-            self.frame(format!(r#"{{"id":{},"room_open":{{"room":"{room}"}}}}"#, at + 10).as_bytes());
+    /// Sends a command for each of the values of its one parameter, and waits for all results.
+    pub fn ask(&mut self, method: Member, parameter: Member, values: &[&str]) -> Result<(), ClientError> {
+        for (id, value) in (1..).zip(values) {
+            self.command(id, method, &[(parameter, value)])?;
         }
         self.flush()?;
-        let (mut left, mut wrong) = (rooms.len(), None);
-        while left > 0 && wrong.is_none() {
-            self.frames(|frame| {
-                let text = String::from_utf8_lossy(frame);
-                match text.contains(r#","room_open":"#) {
-                    true => left -= 1,
-                    false if frame == b"{}" => {}
-                    false => wrong = Some(text.into_owned()),
+        let (encoding, mut results) = (self.encoding, 0);
+        while results < values.len() {
+            self.frames(&mut |frame| {
+                match encoding.reply(frame, method) {
+                    Reply::Result(_) => results += 1,
+                    Reply::Push | Reply::KeepAlive => {}
+                    Reply::Unexpected => return Err(ClientError::reply(method.0, frame)),
                 }
+                Ok(())
             })?;
         }
-        wrong.map_or(Ok(()), |reply| Err(ClientError::Reply { expected: "rooms to open", reply }))
+        Ok(())
     }
 
-    pub fn publish(&mut self, room: &str, slot: u32, number: u64, run: [u8; 4], body: &str) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let run = u32::from_le_bytes(run);
-        let text = format!(
-            r#"{{"id":{},"publish":{{"room":"{room}","key":"{now:012x}{run:08x}{number:012x}","body":"{body}"}}}}"#,
-            slot + 10
-        );
-        self.frame(text.as_bytes());
-    }
-
-    /// A masked frame; the mask of zeroes leaves the payload as it is.
-    pub fn frame(&mut self, payload: &[u8]) {
-        self.output.push(0x81);
-        match payload.len() {
-            len @ 0..126 => self.output.push(0x80 | u8::try_from(len).expect("below 126")),
-            len => {
-                self.output.push(0x80 | 126);
-                self.output.extend_from_slice(&u16::try_from(len).expect("below 64 KiB").to_be_bytes());
-            }
-        }
-        self.output.extend_from_slice(&[0; 4]);
-        self.output.extend_from_slice(payload);
+    pub fn command(
+        &mut self,
+        id: u64,
+        method: Member,
+        parameters: &[(Member, &str)],
+    ) -> Result<(), ClientError> {
+        self.payload.clear();
+        self.encoding.command(&mut self.payload, id, method, parameters);
+        frame(&mut self.output, self.encoding, &self.payload)
     }
 
     pub fn flush(&mut self) -> Result<(), ClientError> {
-        self.stream.write_all(&self.output)?;
-        self.output.clear();
+        while !self.output.is_empty() {
+            let written = self.stream.write(&self.output)?;
+            self.output.drain(..written);
+        }
         Ok(())
     }
 
@@ -143,16 +145,18 @@ impl Client {
         }
     }
 
-    /// Requests a page of history, and returns the raw reply.
+    /// Requests a page of history in JSON, and returns the raw reply.
     fn history(&mut self, room: &str, position: &str) -> Result<String, ClientError> {
-        self.frame(format!(r#"{{"id":5,"history":{{"room":"{room}",{position}}}}}"#).as_bytes());
+        let command = format!(r#"{{"id":5,"history":{{"room":"{room}",{position}}}}}"#);
+        frame(&mut self.output, self.encoding, command.as_bytes())?;
         self.flush()?;
         loop {
             let mut found = None;
-            self.frames(|frame| {
+            self.frames(&mut |frame| {
                 if frame != b"{}" {
                     found = Some(String::from_utf8_lossy(frame).into_owned());
                 }
+                Ok(())
             })?;
             match found {
                 Some(reply) if reply.starts_with(r#"{"id":5,"history""#) => return Ok(reply),
@@ -176,9 +180,13 @@ impl Client {
         head.ok_or(ClientError::Reply { expected: "the room's head", reply })
     }
 
-    /// Reads once, and passes each complete frame to `take`.
-    pub fn frames(&mut self, mut take: impl FnMut(&[u8])) -> Result<(), ClientError> {
+    /// Reads once, and passes each complete message to `take`. Returns whether the read filled the buffer.
+    pub fn frames(
+        &mut self,
+        take: &mut dyn FnMut(&[u8]) -> Result<(), ClientError>,
+    ) -> Result<bool, ClientError> {
         self.read()?;
+        let is_full = self.filled == self.input.len();
         let mut start = 0;
         loop {
             let rest = &self.input[start..self.filled];
@@ -188,35 +196,28 @@ impl Client {
                 [_, len, ..] if *len < 126 => (usize::from(*len), 2),
                 _ => break,
             };
-            let Some(frame) = rest.get(header..header + len) else { break };
-            // The edge sends `{}` beside each ping frame, and that is what callers look for.
-            if rest[0] != PING {
-                take(frame);
+            let Some(payload) = rest.get(header..header + len) else { break };
+            match rest[0] {
+                PING => frame(&mut self.output, self.encoding, self.encoding.keep_alive())?,
+                CLOSE => return Err(ClientError::Closed),
+                _ => take(payload)?,
             }
             start += header + len;
         }
         self.input.copy_within(start..self.filled, 0);
         self.filled -= start;
-        Ok(())
-    }
-
-    /// The slots of the publishes that were acknowledged since the last call.
-    pub fn acknowledgements(&mut self) -> Result<Vec<u32>, ClientError> {
-        let (mut slots, mut wrong) = (Vec::new(), None);
-        self.frames(|frame| match slot_of(frame) {
-            Some(slot) => slots.push(slot),
-            // `{}` is the server's ping.
-            None if frame == b"{}" => {}
-            None => wrong = Some(String::from_utf8_lossy(frame).into_owned()),
-        })?;
-        wrong.map_or(Ok(slots), |reply| Err(ClientError::Reply { expected: "acknowledgements", reply }))
+        Ok(is_full)
     }
 }
 
-/// `{"id":17,"publish":...` is slot 7.
-fn slot_of(frame: &[u8]) -> Option<u32> {
-    let rest = frame.strip_prefix(br#"{"id":"#)?;
-    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let id: u32 = std::str::from_utf8(&rest[..digits]).ok()?.parse().ok()?;
-    rest[digits..].starts_with(br#","publish""#).then(|| id.wrapping_sub(10))
+/// Appends a masked frame. The mask of zeroes leaves the payload as it is.
+fn frame(output: &mut Vec<u8>, encoding: Encoding, payload: &[u8]) -> Result<(), ClientError> {
+    output.push(if encoding == Encoding::Json { TEXT } else { BINARY });
+    match u16::try_from(payload.len()).map_err(|_| ClientError::FrameTooLarge)?.to_be_bytes() {
+        [0, len @ ..=125] => output.push(0x80 | len),
+        [high, low] => output.extend_from_slice(&[0x80 | 126, high, low]),
+    }
+    output.extend_from_slice(&[0; 4]);
+    output.extend_from_slice(payload);
+    Ok(())
 }

@@ -1,13 +1,13 @@
-//! `tigerchat bench`: publishes over one WebSocket in a closed loop or at a fixed rate ([`open_loop`]), or reads history
-//! ([`pages`]).
+//! `tigerchat bench`: publishes and subscribes over WebSockets ([`load`]), or reads history ([`pages`]).
 //!
 //! The client is minimal, so that the server is what is measured. Latency runs from writing a publish to reading its
 //! acknowledgement. The same run measures the disk: the second fastest of three concurrent 4 KiB flushes, which is what
 //! a quorum of three replicas waits for.
 
 mod client;
+mod encoding;
 mod flush;
-mod open_loop;
+mod load;
 mod pages;
 
 use std::io::{Read, Write};
@@ -22,15 +22,17 @@ use tigerchat_core::types::ShardId;
 use tigerchat_core::vsr::replica::Stages;
 
 use super::Failure;
-use crate::cli::Bench;
+use crate::cli::{Bench, Encoding};
 use crate::commands::dev::{Dev, temporary_folder};
 use crate::crypto::entropy;
 use crate::disk::Mode;
 use crate::error::cannot;
 use crate::net::endpoint::Endpoint;
-use crate::server::checkpoint_flag::FlagReader;
+use crate::net::sockets::client_capacity;
 
 use client::{Client, ClientError};
+use encoding::{ROOM, ROOM_OPEN};
+use load::Run;
 
 #[derive(Debug, thiserror::Error)]
 enum BenchError {
@@ -56,19 +58,8 @@ const ROOMS_MAX: u32 = 1_000_000;
 /// How long to wait for the balancer of a new cluster, and how often to look.
 const BALANCING_MAX: Duration = Duration::from_secs(120);
 const BALANCING_POLL: Duration = Duration::from_millis(100);
-/// Not counted at the beginning of a run.
-const WARM_UP: Duration = Duration::from_millis(300);
-
-/// The results of one run.
-#[derive(Debug)]
-struct Run {
-    window: u32,
-    acknowledged: u64,
-    seconds: f64,
-    latencies: Histogram<u64>,
-    /// The latencies of the messages that were in flight during a checkpoint.
-    during_checkpoint: Histogram<u64>,
-}
+/// Files that the process needs besides its connections.
+const FILES_RESERVED: u64 = 128;
 
 pub fn run(args: &Bench) -> Result<(), Failure> {
     if args.windows.iter().any(|window| !(1..=1024).contains(window)) || !(1..=60).contains(&args.seconds) {
@@ -84,6 +75,10 @@ pub fn run(args: &Bench) -> Result<(), Failure> {
         let (edge, token, _) = target(args, Path::new(""))?;
         return pages::run(args, edge, &token);
     }
+    // With `--dev`, both ends of a connection are in this process.
+    client_capacity(
+        FILES_RESERVED + u64::from(args.connections + args.subscribers) * (1 + u64::from(args.dev)),
+    )?;
     let folder = temporary_folder()?;
     let flush = flush::measure(folder.path())?;
     let (edge, token, dev) = target(args, folder.path())?;
@@ -98,14 +93,14 @@ pub fn run(args: &Bench) -> Result<(), Failure> {
             args.runs.max(1)
         );
     }
-    let windows = if args.rate.is_some() { &[open_loop::WINDOW][..] } else { &args.windows };
+    let windows = if args.rate.is_some() { &[load::OPEN_WINDOW][..] } else { &args.windows };
     for window in windows {
         let before = Counted::now(edge, dev.as_ref());
         let mut runs = (0..args.runs.max(1))
-            .map(|_| one_run(args, edge, &token, *window))
+            .map(|_| load::run(args, edge, &token, &open_rooms(args, edge, &token)?, *window))
             .collect::<Result<Vec<_>, _>>()?;
         runs.sort_by(|a, b| a.rate().total_cmp(&b.rate()));
-        show(&runs, flush, args.json);
+        show(&runs, flush, args);
         show_stages(&before, &Counted::now(edge, dev.as_ref()), args.json);
     }
     if let Some(dev) = dev {
@@ -115,9 +110,9 @@ pub fn run(args: &Bench) -> Result<(), Failure> {
 }
 
 impl Run {
-    #[expect(clippy::cast_precision_loss, reason = "counts far below 2^52")]
+    /// Acknowledgements per second.
     fn rate(&self) -> f64 {
-        self.acknowledged as f64 / self.seconds
+        self.latencies.len() as f64 / self.seconds
     }
 }
 
@@ -149,10 +144,12 @@ fn target(args: &Bench, folder: &Path) -> Result<(SocketAddr, String, Option<Dev
     Ok((dev.ws, "demo:bench".into(), Some(dev)))
 }
 
-fn show(runs: &[Run], flush: (u64, u64), json: bool) {
+fn show(runs: &[Run], flush: (u64, u64), args: &Bench) {
     let median = &runs[runs.len() / 2];
     let at = |quantile| median.latencies.value_at_quantile(quantile);
-    if json {
+    let delivery_rate = median.deliveries.len() as f64 / median.seconds;
+    if args.json {
+        let encoding = if args.encoding == Encoding::Json { "json" } else { "protobuf" };
         let rates: Vec<f64> = runs.iter().map(Run::rate).collect();
         let mut between = median.latencies.clone();
         between.subtract(&median.during_checkpoint).expect("they are part of all");
@@ -161,19 +158,25 @@ fn show(runs: &[Run], flush: (u64, u64), json: bool) {
             json!({"window": median.window, "acks_per_second": median.rate(), "runs": rates, "p50_ns": at(0.5),
                 "p99_ns": at(0.99), "p999_ns": at(0.999), "max_ns": median.latencies.max(),
                 "flush_p50_ns": flush.0, "flush_p99_ns": flush.1,
-                "beside_checkpoints": distribution(&median.during_checkpoint), "between_checkpoints": distribution(&between)})
+                "beside_checkpoints": distribution(&median.during_checkpoint), "between_checkpoints": distribution(&between),
+                "connections": args.connections, "subscribers": args.subscribers, "encoding": encoding,
+                "acks": median.latencies.len(), "deliveries_per_second": delivery_rate,
+                "deliveries": distribution(&median.deliveries)})
         );
-    } else {
+        return;
+    }
+    println!("{:>6} {:>8.0} {}", median.window, median.rate(), columns(&median.latencies));
+    if args.subscribers > 0 {
         println!(
-            "{:>6} {:>8.0} {:>11} {:>10} {:>10} {:>10}",
-            median.window,
-            median.rate(),
-            at(0.5) / 1000,
-            at(0.99) / 1000,
-            at(0.999) / 1000,
-            median.latencies.max() / 1000
+            "{delivery_rate:>15.0} {}   (deliveries/s, and from publish to delivery)",
+            columns(&median.deliveries)
         );
     }
+}
+
+fn columns(latencies: &Histogram<u64>) -> String {
+    let at = |quantile| latencies.value_at_quantile(quantile) / 1000;
+    format!("{:>11} {:>10} {:>10} {:>10}", at(0.5), at(0.99), at(0.999), latencies.max() / 1000)
 }
 
 fn distribution(latencies: &Histogram<u64>) -> Value {
@@ -183,14 +186,15 @@ fn distribution(latencies: &Histogram<u64>) -> Value {
 }
 
 /// Opens the rooms to publish in: a new room for each run, or with `--rooms` the same ones every time.
-fn rooms_of(args: &Bench, client: &mut Client) -> Result<Vec<String>, ClientError> {
+fn open_rooms(args: &Bench, edge: SocketAddr, token: &str) -> Result<Vec<String>, ClientError> {
     let rooms: Vec<String> = match args.rooms {
         1 => vec![format!("bench-{:08x}", u32::from_le_bytes(entropy()))],
         many => spread_rooms(many, args.shards.unwrap_or(1)),
     };
+    let mut client = Client::connect(edge, token, args.encoding)?;
     // Opening a room that exists already succeeds.
     for some in rooms.chunks(256) {
-        client.open(some)?;
+        client.ask(ROOM_OPEN, ROOM, &some.iter().map(String::as_str).collect::<Vec<_>>())?;
     }
     Ok(rooms)
 }
@@ -217,134 +221,6 @@ impl Spread {
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         let wide = u128::from(mixed) * below as u128;
         usize::try_from(wide >> 64).expect("below a usize")
-    }
-}
-
-/// What a run needs before its first message.
-struct Prepared {
-    client: Client,
-    rooms: Vec<String>,
-    spread: Spread,
-    body: String,
-    run_key: [u8; 4],
-    flags: FlagReader,
-}
-
-impl Prepared {
-    fn new(args: &Bench, edge: SocketAddr, token: &str) -> Result<Self, Failure> {
-        let mut client = Client::connect(edge, token)?;
-        Ok(Self {
-            rooms: rooms_of(args, &mut client)?,
-            client,
-            spread: Spread(u64::from_le_bytes(entropy())),
-            body: "x".repeat(args.size.saturating_sub(2).max(1)),
-            run_key: entropy(),
-            flags: FlagReader::new(&args.checkpoints)?,
-        })
-    }
-}
-
-/// The latencies of acknowledged messages.
-struct Measured {
-    latencies: Histogram<u64>,
-    during_checkpoint: Histogram<u64>,
-    /// Whether a replica was writing a checkpoint at the last poll, and the latest time when one may have been.
-    is_checkpointing: bool,
-    checkpointed_until: Option<Instant>,
-}
-
-impl Measured {
-    fn new() -> Self {
-        let latencies = Histogram::new(3).expect("three digits");
-        Self {
-            during_checkpoint: latencies.clone(),
-            latencies,
-            is_checkpointing: false,
-            checkpointed_until: None,
-        }
-    }
-
-    /// Polls the checkpoint flags after acknowledgements arrived. Returns the current time.
-    fn poll(&mut self, flags: &FlagReader) -> Instant {
-        let now = Instant::now();
-        let was_checkpointing = std::mem::replace(&mut self.is_checkpointing, flags.is_any_set());
-        if was_checkpointing || self.is_checkpointing {
-            self.checkpointed_until = Some(now);
-        }
-        now
-    }
-
-    /// A message that overlapped a checkpoint counts as during it, even if the checkpoint has finished since.
-    fn record(&mut self, sent: Instant, now: Instant) {
-        let nanos = u64::try_from(now.saturating_duration_since(sent).as_nanos()).unwrap_or(u64::MAX);
-        self.latencies.record(nanos).expect("it grows by itself");
-        if self.checkpointed_until >= Some(sent) {
-            self.during_checkpoint.record(nanos).expect("it grows by itself");
-        }
-    }
-
-    fn into_run(self, window: u32, time: Duration) -> Run {
-        let Self { latencies, during_checkpoint, .. } = self;
-        Run {
-            window,
-            acknowledged: latencies.len(),
-            seconds: time.as_secs_f64(),
-            latencies,
-            during_checkpoint,
-        }
-    }
-}
-
-fn one_run(args: &Bench, edge: SocketAddr, token: &str, window: u32) -> Result<Run, Failure> {
-    let prepared = Prepared::new(args, edge, token)?;
-    match args.rate {
-        Some(rate) => {
-            let messages = args.messages.unwrap_or(args.seconds * u64::from(rate));
-            Ok(open_loop::run(prepared, messages, rate)?)
-        }
-        None => closed_loop(args, prepared, window),
-    }
-}
-
-/// Each message is sent as another one is acknowledged.
-fn closed_loop(args: &Bench, prepared: Prepared, window: u32) -> Result<Run, Failure> {
-    let Prepared { mut client, rooms, mut spread, body, run_key, flags } = prepared;
-    let mut measured = Measured::new();
-    let mut number = 0_u64;
-    let most = args.messages.unwrap_or(MESSAGES_MAX);
-    // With `--messages`, every message counts.
-    let warm = Instant::now() + if args.messages.is_some() { Duration::ZERO } else { WARM_UP };
-    let time = if args.messages.is_some() { Duration::MAX } else { Duration::from_secs(args.seconds) };
-    let (mut started, mut acknowledged) = (Instant::now(), 0);
-    for slot in (0..window).take_while(|slot| u64::from(*slot) < most) {
-        client.publish(&rooms[spread.next(rooms.len())], slot, number, run_key, &body);
-        number += 1;
-    }
-    client.flush()?;
-    let mut sent_at = vec![Instant::now(); window as usize];
-    loop {
-        let slots = client.acknowledgements()?;
-        let now = measured.poll(&flags);
-        let counts = now >= warm;
-        if counts && acknowledged == 0 && args.messages.is_none() {
-            started = now;
-        }
-        let done = counts && now.duration_since(started) >= time;
-        for slot in slots {
-            if counts {
-                measured.record(sent_at[slot as usize], now);
-                acknowledged += 1;
-            }
-            if args.messages.is_none_or(|most| number < most) {
-                client.publish(&rooms[spread.next(rooms.len())], slot, number, run_key, &body);
-                sent_at[slot as usize] = now;
-                number += 1;
-            }
-        }
-        if done || acknowledged >= most {
-            return Ok(measured.into_run(window, now.duration_since(started)));
-        }
-        client.flush()?;
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::Spread;
 use super::client::Client;
-use crate::cli::Bench;
+use crate::cli::{Bench, Encoding};
 use crate::commands::Failure;
 use crate::crypto::entropy;
 
@@ -16,7 +16,7 @@ use crate::crypto::entropy;
 const LIMIT: u32 = 50;
 
 pub fn run(args: &Bench, edge: SocketAddr, token: &str) -> Result<(), Failure> {
-    let mut client = Client::connect(edge, token)?;
+    let mut client = Client::connect(edge, token, Encoding::Json)?;
     let mut spread = Spread(u64::from_le_bytes(entropy()));
     let mut latencies = Histogram::<u64>::new(3).expect("three digits");
     let mut messages = 0;

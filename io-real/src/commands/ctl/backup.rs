@@ -66,7 +66,10 @@ fn whole_cluster(fleet: &mut Fleet, name: &str, args: &ctl::Backup) -> Result<()
     let progress = Mutex::new(Progress::new());
     let copy = |remote: &mut Remote, shard: ShardId| {
         let show = |_| {
-            progress.lock().expect("nothing panics with the lock").show(&format!("copying shard {}", shard.0));
+            progress
+                .lock()
+                .expect("nothing panics with the lock")
+                .show(&format!("copying shard {}", shard.0));
         };
         let done = remote.act_on::<Value>(Some(shard), Action::Backup { name: name.into() }, show);
         let mut done = done.map_err(|error| FleetError::call(remote, error))?;
