@@ -6,6 +6,7 @@ mod built;
 mod compare;
 mod dist;
 mod errors;
+mod gate;
 mod hazards;
 mod invariants;
 mod layers;
@@ -32,6 +33,7 @@ cargo xtask COMMAND
   dist       Build the release archive in target/dist; --binary FILE packs a static binary that is built already
   errors     Generate docs/reference/errors.md from the error registry; --check only compares
   faults     Kill, pause, partition and corrupt real processes on loopback (see `faults --help`)
+  gate       Count the instructions of fixed workloads, and fail 2 % off the baseline; --update rewrites it
   growth     Publish millions of messages to a real shard and measure how costs grow (see `growth --help`)
   hazards    Check docs/internals/hazards.md against the tests and the planted bugs
   hosts      Run a cluster in network namespaces (as root); measure failover and the cost of TLS and signatures
@@ -57,6 +59,7 @@ fn main() -> ExitCode {
         Some("dist") => dist::run(&arguments),
         Some("errors") => errors::run(&arguments),
         Some(test @ ("faults" | "growth" | "hosts")) => processes::run(test, &arguments),
+        Some("gate") => gate::run(&arguments),
         Some("hazards") => hazards::run(&arguments),
         Some("invariants") => invariants::run(&arguments),
         Some("links") => links::run(&arguments),
