@@ -16,7 +16,7 @@ use crate::wire::frame::{Command, Frame};
 
 impl<M: Machine> Replica<M> {
     pub(super) fn on_ping_timer(&mut self, effects: &mut Effects) {
-        self.timers.set(Timer::Ping, self.deadline_in(self.timeouts.ping));
+        self.timers.set(Timer::Ping, self.next_tick(self.timeouts.ping));
         if self.announce_removal(effects) {
             return;
         }

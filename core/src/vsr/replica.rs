@@ -700,6 +700,13 @@ impl<M: Machine> Replica<M> {
         self.now.mono.after(while_)
     }
 
+    /// The next multiple of `period` on the clock. Replicas on one node thus send their periodic frames in the
+    /// same turn, which costs one wake-up and one signature for all of them.
+    pub(super) fn next_tick(&self, period: Duration) -> Instant {
+        let past = u128::from(self.now.mono.0).checked_rem(period.as_nanos()).unwrap_or(0);
+        self.now.mono.before(Duration::from_nanos(past as u64)).after(period)
+    }
+
     pub(super) fn submit(effects: &mut Effects, op: DiskOp) {
         effects.push(Effect::Disk(op));
     }

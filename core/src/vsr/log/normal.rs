@@ -601,7 +601,7 @@ impl<M: Machine> Replica<M> {
         if !self.is_primary() {
             return;
         }
-        self.timers.set(Timer::Heartbeat, self.deadline_in(self.timeouts.heartbeat));
+        self.timers.set(Timer::Heartbeat, self.next_tick(self.timeouts.heartbeat));
         if !self.consider_abdicating(effects) {
             return;
         }

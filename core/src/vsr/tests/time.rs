@@ -206,3 +206,12 @@ fn only_the_first_entry_waits_for_the_clocks_of_others() {
     one.journal.append(first, first.digest());
     assert!(one.time_is_known());
 }
+
+#[test]
+fn heartbeats_and_pings_are_due_at_multiples_of_their_interval() {
+    let mut one = replica(0);
+    wait(&mut one, ms(27));
+    effects_of(|effects| one.on_heartbeat(effects));
+    effects_of(|effects| one.on_ping_timer(effects));
+    assert_eq!([Timer::Heartbeat, Timer::Ping].map(|it| timer(&one, it)), [Some(ms(13)), Some(ms(73))]);
+}
