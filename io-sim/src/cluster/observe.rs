@@ -89,7 +89,6 @@ impl Cluster<'_> {
         let mut snapshot = Snapshot::default();
         for (place, machine) in self.machines[..self.setup.nodes.len()].iter().enumerate() {
             let mut node = FinalNode {
-                is_up: machine.process.is_some(),
                 version: DirectoryLog::decode(&machine.cached).map_or(0, |log| log.directory().version),
                 files: machine.files.keys().copied().collect(),
                 replicas: Vec::new(),

@@ -195,6 +195,13 @@ impl Cluster<'_> {
             let place = usize::from(node.id.0);
             if std::mem::take(&mut self.machines[place].is_installed) {
                 self.record(Record::Note(format!("the operator switches node {place} off")));
+                let machine = &self.machines[place];
+                if machine.agent().is_some_and(Agent::is_retired) {
+                    self.record(Record::Retired {
+                        node: node.id,
+                        files: machine.files.keys().copied().collect(),
+                    });
+                }
                 self.end_process(place, false);
             }
         }

@@ -172,6 +172,11 @@ pub enum Record {
         shard: ShardId,
         replica: ReplicaId,
     },
+    /// A node that knows that it has no replica left is switched off, with these files.
+    Retired {
+        node: NodeId,
+        files: Vec<(ShardId, ReplicaId)>,
+    },
     /// A shard has a new room, other than a system room.
     Room {
         shard: ShardId,
@@ -230,7 +235,6 @@ pub struct Snapshot {
 
 #[derive(Clone, Debug, Default)]
 pub struct FinalNode {
-    pub is_up: bool,
     /// The version of its cached directory.
     pub version: u64,
     pub files: Vec<(ShardId, ReplicaId)>,

@@ -121,6 +121,8 @@ fn stats(activity: &Activity, totals: &Totals) -> Stats {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use clap::Parser as _;
 
     use super::*;
@@ -140,8 +142,7 @@ mod tests {
     fn a_failure_in_a_swarm_replays_with_the_cluster_plan() {
         let harvest =
             Harvest { failed: 1, listed: [(5, "cluster-moves".into())].into(), ..Harvest::default() };
-        let report =
-            Report::new(&Args::parse_from(["vopr"]), &harvest, Floors::default(), Default::default());
+        let report = Report::new(&Args::parse_from(["vopr"]), &harvest, Floors::default(), Duration::ZERO);
         let text = report.summary();
         assert!(
             text.contains("replay: cargo run -p vopr -- --seed 5 --plan cluster\n")

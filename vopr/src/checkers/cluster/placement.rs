@@ -28,6 +28,11 @@ fn hosts(shard: &ShardEntry) -> impl Iterator<Item = NodeId> {
     shard.replicas.iter().map(|placed| placed.node)
 }
 
+/// A node that starts without a directory may format this replica, and does not delete it unless it was placed.
+fn is_stray(node: NodeId, file: (ShardId, ReplicaId)) -> bool {
+    usize::from(node.0) >= REPLICAS && file == (ShardId(1), ReplicaId(node.0))
+}
+
 impl End<'_> {
     fn zone(&self, node: NodeId) -> &str {
         &self.directory.nodes[&node].zone
@@ -88,9 +93,7 @@ impl End<'_> {
                 let mut all = self.directory.shards.get(&shard).into_iter().flat_map(|shard| &shard.replicas);
                 all.any(|placed| (placed.id, placed.node) == (replica, *id))
             };
-            // A node that starts without a directory formats this replica, and never deletes it unless it was placed.
-            let is_stray = |file| usize::from(id.0) >= REPLICAS && file == (ShardId(1), ReplicaId(id.0));
-            let files = node.files.iter().copied().filter(|file| !is_stray(*file));
+            let files = node.files.iter().copied().filter(|file| !is_stray(*id, *file));
             let running = node.replicas.iter().map(|replica| (replica.shard, replica.id));
             if let Some((shard, replica)) = files.chain(running).find(|replica| !is_placed(*replica)) {
                 return Err(format!("node {} still has replica {} of shard {}", id.0, replica.0, shard.0));
@@ -163,6 +166,11 @@ impl Checker for Placement {
                 if matches!(run.phase, Phase::Quiet | Phase::Listing) =>
             {
                 Err(format!("the placement changes after it has converged: {record}"))
+            }
+            Record::Retired { node, files } => {
+                require(files.iter().all(|file| is_stray(*node, *file)), || {
+                    format!("node {} was removed, but still has the files {files:?}", node.0)
+                })
             }
             Record::End(snapshot) => {
                 let active = run.directory.nodes.values().filter(|node| node.state == NodeState::Active);

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use io_sim::cluster::record::{ClientEvent, Snapshot};
 use tigerchat_core::directory::{NodeId, NodeState};
+use tigerchat_core::types::ReplicaId;
 
 use super::*;
 
@@ -104,13 +105,17 @@ fn h60_a_shard_that_waits_for_another_is_found() {
 #[test]
 fn h57_a_file_that_is_deleted_before_its_member_is_removed_is_found() {
     violates("cluster-moves", "which is still a member", |records| {
-        let at = first(records, |record| matches!(record, Record::Deleted { .. }));
-        let Record::Deleted { replica, .. } = records[at].1 else { unreachable!() };
-        for (_, record) in records {
-            if let Record::Members { standbys, .. } = record {
-                standbys.push(replica);
-            }
-        }
+        let (node, shard, replica) = (NodeId(0), ShardId(0), ReplicaId(0));
+        let at = first(records, |record| matches!(record, Record::Members { shard: ShardId(0), .. }));
+        records.insert(at + 1, (records[at].0, Record::Deleted { node, shard, replica }));
+    });
+    violates("cluster-moves", "down to 2 of 3 voters", |records| {
+        let at = first(records, |record| matches!(record, Record::Members { .. }));
+        let voters = vec![ReplicaId(0), ReplicaId(1)];
+        records.insert(
+            at + 1,
+            (records[at].0, Record::Members { shard: ShardId(1), voters, standbys: Vec::new() }),
+        );
     });
 }
 
@@ -163,7 +168,11 @@ fn h58_a_placement_that_has_not_converged_is_found() {
         let node = directory.shards[&ShardId(0)].replicas[0].node;
         directory.nodes.get_mut(&node).unwrap().state = NodeState::Retiring;
     });
+    violates("cluster-placement", "was removed, but still has", |records| {
+        let files = vec![(ShardId(2), ReplicaId(0))];
+        records.insert(1, (Instant(0), Record::Retired { node: NodeId(3), files }));
+    });
     violates("cluster-placement", "still has replica", |records| {
-        end(records).nodes.values_mut().for_each(|node| node.files.push((ShardId(99), Default::default())));
+        end(records).nodes.values_mut().for_each(|node| node.files.push((ShardId(99), ReplicaId(0))));
     });
 }
