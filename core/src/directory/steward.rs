@@ -77,6 +77,8 @@ pub(crate) struct Steward {
     /// The counter of its last frame.
     counter: u64,
     attempts: u32,
+    /// Since when the primary has lacked a live member's acknowledgement.
+    unacknowledged: Option<Instant>,
     append: Option<(u64, Vec<u8>)>,
     ranges_through: u64,
     /// The view that the replica leads, and since when.
@@ -131,16 +133,14 @@ impl Steward {
         if let Some(wanted) = wanted.filter(|_| is_primary) {
             change_members(now, wanted, replica, effects);
         }
+        self.renew_acknowledgements(now.mono, replica);
         self.append.take_if(|(version, _)| !is_primary || stored(replica) >= *version);
         let mut commands = Vec::new();
         if replica.machine().release() >= ROOMS_RELEASE {
             self.ranges(directory, replica, &mut commands);
             self.entry(replica, &mut commands);
         }
-        // No member counts as caught up while the log is empty, and a shard that has lost one cannot write its upgrade. A
-        // registration gives it the first entry.
-        let needs_entry = replica.observe().op == 0 && wanted.is_some_and(ShardEntry::is_moving);
-        let writes = is_primary && (needs_entry || !commands.is_empty());
+        let writes = is_primary && !commands.is_empty();
         if writes {
             self.submit(now, &commands, replica, effects);
         }
@@ -167,6 +167,15 @@ impl Steward {
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
             let version = message.seq - u64::from(frame.header.shard.get() == FIRST_SHARD.0);
             notices.push(Notice::Entry { version, entry: message.body.into() });
+        }
+    }
+
+    /// A member counts as caught up only by its acknowledgement, which it does not repeat for a committed entry. If that
+    /// was lost, or the log is empty, an idle shard could never move a leader or a replica. So it gets a no-op.
+    fn renew_acknowledgements(&mut self, now: Instant, replica: &mut Replica<Chat>) {
+        self.unacknowledged = replica.lacks_acknowledgement().then(|| self.unacknowledged.unwrap_or(now));
+        if self.unacknowledged.take_if(|since| now.since(*since) >= STUCK).is_some() {
+            replica.enqueue_noop();
         }
     }
 

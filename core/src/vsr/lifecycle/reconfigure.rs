@@ -125,6 +125,17 @@ impl<M: Machine> Replica<M> {
         self.follows(id)
     }
 
+    /// Whether this is an idle primary, and a member that is alive and reports a recent log is still not caught up.
+    pub(crate) fn lacks_acknowledgement(&self) -> bool {
+        let is_idle = self.journal.head == self.commit_min() && !self.is_changing() && !self.is_upgrading();
+        let is_heard =
+            |id| self.peer_heard.get(id).is_some_and(|at| self.now.mono.since(*at) < self.peer_timeout());
+        let is_recent = |id| self.progress.of(id).is_some_and(|it| it.lag <= u64::from(self.config.pipeline));
+        self.is_primary()
+            && is_idle
+            && self.members.ids().any(|id| is_heard(id) && is_recent(id) && !self.follows(id))
+    }
+
     /// Validates a change and queues it. `base` is the config number that the operator saw.
     fn request_change(&mut self, base: u64, change: &Change) -> Result<(), ErrorCode> {
         if !self.is_primary() {
@@ -211,7 +222,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Queues a no-op entry with the current view and config number, unless one is queued or in flight.
-    pub(in crate::vsr) fn enqueue_noop(&mut self) {
+    pub(crate) fn enqueue_noop(&mut self) {
         let waits = |pending: &Pending| matches!(pending, Pending::Reconfigure { .. });
         let flies = self.journal.head > self.commit_min()
             && self.journal.header(self.journal.head).is_some_and(|head| head.view.get() == self.view);
