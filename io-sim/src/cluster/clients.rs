@@ -93,7 +93,7 @@ impl Cluster<'_> {
             client.step_at = Some(now.after(client.app.random.waiting(THINK)));
             match self.phase {
                 Phase::Faults | Phase::Healing if client.steps < STEPS_MAX => {
-                    client.steps += client.app.step(now)
+                    client.steps += client.app.step(now);
                 }
                 Phase::Outage(_) => client.steps += client.app.step(now),
                 _ => {}

@@ -75,7 +75,7 @@ impl Cluster<'_> {
             }
             Output::Start { config, .. } if self.faults.fails_to_start(self.now, config.shard) => {
                 self.with_io(place, |process, _| {
-                    process.agent.replica_stopped(config.shard, config.replica, None)
+                    process.agent.replica_stopped(config.shard, config.replica, None);
                 });
             }
             Output::Start { config, members } => self.open_replica(place, config, members),
@@ -167,7 +167,7 @@ impl Cluster<'_> {
         match self.disk(place, file).and_then(|disk| disk.step(now, ticket)) {
             Some(Step::Wait(at)) => self.queue.push(at, Event::Disk { place, file, ticket }),
             Some(Step::Done(Done { token, result })) => {
-                self.inform(place, Input::Stored { file, token, result })
+                self.inform(place, Input::Stored { file, token, result });
             }
             None => {}
         }

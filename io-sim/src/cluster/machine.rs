@@ -327,7 +327,7 @@ impl Clients for Outside {
     fn send(&mut self, to: ConnectionId, bytes: SharedBuffer) {
         match self.acts.last_mut() {
             Some(Act::Client(last, ToClient::Bytes(before))) if *last == to => {
-                before.extend_from_slice(&bytes)
+                before.extend_from_slice(&bytes);
             }
             _ => self.acts.push(Act::Client(to, ToClient::Bytes(bytes.to_vec()))),
         }

@@ -250,7 +250,7 @@ impl<'a> Cluster<'a> {
             Event::Frame { from, to, bytes } => self.deliver(from, to, bytes),
             Event::Disk { place, file, ticket } => self.on_disk(place, file, ticket),
             Event::Input { place, life, input } if self.machines[place].life == life => {
-                self.inform(place, input)
+                self.inform(place, input);
             }
             Event::Input { .. } => {}
             Event::Start(place) => self.start(place),

@@ -71,7 +71,7 @@ impl Setup {
         let node = |id: usize| NodeSetup {
             zone: match zones {
                 0 => ["a", "b", "c"][id % 3],
-                1 => *random.pick(&["a", "a", "b", "c", ""]),
+                1 => ["a", "a", "b", "c", ""][random.index(5)],
                 _ => "",
             },
             has_edge: id == 0 || random.chance(800_000),
