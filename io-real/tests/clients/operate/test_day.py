@@ -55,10 +55,11 @@ def rotate_the_keys_of_c(site):
 def restore(site, backup, restored):
     signer = tigerchat("key", "public", site["a"].folder / "node.key").strip()
     restored.edit_all(lambda text: re.sub(r"(?m)^replica = 1$", "replica = 3", text))
-    for name, replica in {"a": 0, "b": 3, "c": 2}.items():
+    source = ["--from", backup, "--signed-by", signer, "--backup-key", site["a"].folder / "master.key"]
+    tigerchat("restore", *source, "--config", restored["b"].folder / "tigerchat.toml")
+    for name, replica in {"a": 0, "c": 2}.items():
         folder = restored[name].folder
         (folder / "data").mkdir()
-        source = ["--from", backup, "--signed-by", signer, "--backup-key", site["a"].folder / "master.key"]
         target = ["--key", folder / "master.key", "--out", folder / f"data/replica-{replica}.tigerchat"]
         tigerchat("restore", *source, "--cluster", restored.id, "--replica", replica, *target)
     restored.start()

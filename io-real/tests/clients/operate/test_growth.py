@@ -90,6 +90,7 @@ def test_a_single_shard_gains_a_directory_and_a_dedicated_tenant(tmp_path, recei
         for command in ("shards", "tenant list", "rebalance", "members --shard 2", "node remove c --yes"):
             assert "16023" in site.ctl(*command.split(), code=1), command
 
+        assert site.ctl("backup").startswith(f"node {site.status()['primary']} wrote")
         assert "created the directory" in site.ctl("shard", "add", "--count", 3)
         assert "added" not in site.ctl("shard", "add", "--total", 4)
         add_acme(site, hooks)

@@ -33,6 +33,10 @@ def leaders(site):
     return [shard["leader"] for shard in site.shards()["shards"]]
 
 
+def replica_states(site):
+    return {(it["node"], it["state"]) for shard in site.shards()["shards"] for it in shard["replicas"]}
+
+
 def test_commands_go_to_the_shard_of_their_room_or_tenant(site):
     site.ctl("erase", "--room", site.rooms[3], "--seq", 1, "--yes")
     assert site.rows("tail", site.rooms[3], "--no-follow")[0]["erased"]
@@ -163,5 +167,4 @@ def test_a_whole_cluster_is_backed_up_and_restored(site, tmp_path):
             assert chat.call("publish", room=room, body="new")["publish"]["seq"] == str(len(entries) + 1)
         restored.ctl("rebalance", "--step-pause", "500ms")
         restored.add_node("d")
-        restored.ctl("rebalance", "--wait", "--timeout", f"{PATIENCE}s")
-        assert restored.shards()["nodes"][-1]["replicas"] > 0, "a restored shard can change its members"
+        wait_until("a restored shard has a new voter", lambda: ("d", "serving") in replica_states(restored))
