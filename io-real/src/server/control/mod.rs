@@ -202,8 +202,15 @@ impl Control {
             Arc::new(current.credentials.with_nodes(config.nodes.iter().map(Node::trusted).collect()));
         let (for_links, targets) = (Some(Arc::clone(&credentials)), config.targets());
         tracing::info!(ids = ?config.assigned, "replica ids changed");
+        let (nodes, tenants) = config.founding();
         self.reconfigure(config, credentials);
-        self.on_loop(|turn| turn.peers.reconfigure(for_links, targets))
+        self.on_loop(|turn| {
+            turn.peers.reconfigure(for_links, targets);
+            // A directory that is created later must list the node under its new id.
+            if let Some(agent) = turn.agent() {
+                agent.reconfigure(nodes, tenants);
+            }
+        })
     }
 }
 

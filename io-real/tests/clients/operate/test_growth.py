@@ -83,9 +83,17 @@ def add_acme(site, hooks):
 
 def test_a_single_shard_gains_a_directory_and_a_dedicated_tenant(tmp_path, receiver):
     with Site(tmp_path / "cluster") as site:
-        load, hooks = Load(site.start(), ["old", "older"]), receiver()
+        site.start().stop("c", signal.SIGKILL)
+        assert "16022" in site.ctl("shard", "add", "--timeout", "0s", code=1), "a directory needs all voters"
+        site.ctl("replace", "c", "--yes", "--no-wait")
+        site.spawn("c")
+        site.ctl("wait")
+        load, hooks = Load(site, ["old", "older"]), receiver()
         load.advances()
-        files = [site[name].folder / f"data/replica-{replica}.tigerchat" for replica, name in enumerate("abc")]
+        files = [
+            site[name].folder / f"data/replica-{replica}.tigerchat"
+            for name, replica in zip("abc", (0, 1, 3), strict=True)
+        ]
         inodes = [file.stat().st_ino for file in files]
         for command in ("shards", "tenant list", "rebalance", "members --shard 2", "node remove c --yes"):
             assert "16023" in site.ctl(*command.split(), code=1), command
