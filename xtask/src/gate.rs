@@ -133,9 +133,10 @@ fn measure(source: &Path, target: &Path) -> Outcome<Measured> {
     });
     let mut counts = Counts::new();
     for (at, workload) in lines.enumerate() {
-        let profile = folder.join(workload);
-        fs::rename(folder.join(format!("profile.{}", at + 1)), &profile)?;
-        let (hashing, rest) = split_profile(&fs::read_to_string(profile)?)?;
+        let profile = fs::read_to_string(folder.join(format!("profile.{}", at + 1)))?;
+        // `callgrind_annotate` would take a call that began in an earlier workload for the caller's own cost.
+        fs::write(folder.join(workload), profile.replace("\ncalls=0 ", "\ncalls=1 "))?;
+        let (hashing, rest) = split_profile(&profile)?;
         counts.extend([(workload.to_owned(), rest), (format!("{workload} hashing"), hashing)]);
     }
     Ok(Measured { environment, counts })

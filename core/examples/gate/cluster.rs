@@ -220,9 +220,9 @@ impl Cluster {
     fn turn(&mut self, at: usize, mut events: Vec<NodeEvent<'_>>) {
         let mut turn = || self.hosts[at].node.turn(&mut self.outbox, events.drain(..));
         if self.is_counting {
-            counted(&mut turn)
+            counted(&mut turn);
         } else {
-            turn()
+            turn();
         }
         for op in self.outbox.disk_ops.drain(..) {
             self.hosts[at].complete(op);
