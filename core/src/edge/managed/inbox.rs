@@ -182,8 +182,14 @@ impl Inboxes {
                 self.has_changed_rooms = true;
             }
             ShardEvent::Member { user, state, .. } => {
+                let before = tenant.counts(room);
                 if tenant.put(user, room, Some(state).filter(has_row), op) {
                     tenant.owe(user, &room.into(), &mut self.owed);
+                }
+                // After a feed jump, the counts may be news to the room's other members.
+                if before.is_some() && before != tenant.counts(room) {
+                    tenant.changed.insert(room.into());
+                    self.has_changed_rooms = true;
                 }
             }
             _ => {
