@@ -22,6 +22,9 @@ jobs:
       options: --privileged
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The gate of instruction counts may have to build the commit of its baseline.
+          fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
           node-version: 20
