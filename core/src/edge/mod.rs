@@ -415,7 +415,7 @@ impl Edge {
                 EdgeTimer::Resend | EdgeTimer::Follow => {
                     let shard = self.upstreams().find(|shard| shard.deadline() == due).map(|shard| shard.id);
                     self.if_open(shard.expect("only shards have these"), |edge| {
-                        edge.on_shard_timer(timer, effects)
+                        edge.on_shard_timer(timer, effects);
                     });
                 }
                 EdgeTimer::Ping => {

@@ -574,7 +574,7 @@ impl Edge {
                 self.on_webhook_answer((hook, reading), &read.query, Some((head, commit, reader)), effects);
             }
             (_, Purpose::Rooms { gather }) => {
-                self.on_rooms_page(gather, Some((head, commit, reader)), effects)
+                self.on_rooms_page(gather, Some((head, commit, reader)), effects);
             }
             (_, Purpose::Memberships) => self.on_memberships(&read.query, Some((head, commit, reader))),
             (_, Purpose::Revocations { .. }) => self.on_revocations(head, commit, reader, effects),

@@ -117,7 +117,7 @@ impl Edge {
             self.managed.gathers.waiting.first_key_value().filter(|(_, it)| it.until <= self.now.mono)
         {
             self.each_shard(|edge| {
-                edge.shard.reads.forget(|_, purpose| purpose == Purpose::Rooms { gather: number })
+                edge.shard.reads.forget(|_, purpose| purpose == Purpose::Rooms { gather: number });
             });
             self.end_gather(number, effects);
         }
@@ -128,7 +128,7 @@ impl Edge {
         for gather in theirs.map(|(number, _)| *number).collect::<Vec<u64>>() {
             self.managed.gathers.waiting.remove(&gather);
             self.each_shard(|edge| {
-                edge.shard.reads.forget(|_, purpose| purpose == Purpose::Rooms { gather })
+                edge.shard.reads.forget(|_, purpose| purpose == Purpose::Rooms { gather });
             });
         }
     }

@@ -132,7 +132,7 @@ pub(super) fn write_room(
     write_state(out, &item.state, now);
     match last {
         Some((message, annotation)) => {
-            page::write_current(member(out, "last"), shard, message, Some(annotation))
+            page::write_current(member(out, "last"), shard, message, Some(annotation));
         }
         None => text::text(member(out, "last"), "null"),
     }
