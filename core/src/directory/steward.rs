@@ -129,6 +129,7 @@ impl Steward {
             return None;
         }
         let (shard, is_primary) = (replica.config().shard, replica.observe().is_primary);
+        replica.aligns_ticks = directory.exists();
         let wanted = directory.shards.get(&shard);
         if let Some(wanted) = wanted.filter(|_| is_primary) {
             change_members(now, wanted, replica, effects);

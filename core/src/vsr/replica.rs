@@ -241,6 +241,8 @@ pub struct Replica<M> {
     pub(super) pool: Pool,
     pub(super) random: ChaCha8Rng,
     pub(super) timers: Timers,
+    /// Set in a cluster with a directory. See [`Self::next_tick`].
+    pub(crate) aligns_ticks: bool,
 
     pub(super) status: Status,
     pub(super) view: u64,
@@ -318,6 +320,7 @@ impl<M: Machine> Replica<M> {
             sealing,
             random: ChaCha8Rng::from_seed(seed),
             timers: Timers::default(),
+            aligns_ticks: false,
             status: Status::Recovering,
             view: superblock.durable().view,
             log_view: superblock.durable().log_view,
@@ -700,11 +703,11 @@ impl<M: Machine> Replica<M> {
         self.now.mono.after(while_)
     }
 
-    /// The next multiple of `period` on the clock. Replicas on one node thus send their periodic frames in the
-    /// same turn, which costs one wake-up and one signature for all of them.
+    /// When a periodic frame is next due. With `aligns_ticks`, that is a multiple of `period` on the clock, so that a
+    /// node's replicas send in the same turn, with one wake-up and one signature.
     pub(super) fn next_tick(&self, period: Duration) -> Instant {
-        let past = u128::from(self.now.mono.0).checked_rem(period.as_nanos()).unwrap_or(0);
-        self.now.mono.before(Duration::from_nanos(past as u64)).after(period)
+        let past = u128::from(self.now.mono.0).checked_rem(period.as_nanos()).filter(|_| self.aligns_ticks);
+        self.now.mono.before(Duration::from_nanos(past.unwrap_or(0) as u64)).after(period)
     }
 
     pub(super) fn submit(effects: &mut Effects, op: DiskOp) {

@@ -208,10 +208,13 @@ fn only_the_first_entry_waits_for_the_clocks_of_others() {
 }
 
 #[test]
-fn heartbeats_and_pings_are_due_at_multiples_of_their_interval() {
-    let mut one = replica(0);
-    wait(&mut one, ms(27));
-    effects_of(|effects| one.on_heartbeat(effects));
-    effects_of(|effects| one.on_ping_timer(effects));
-    assert_eq!([Timer::Heartbeat, Timer::Ping].map(|it| timer(&one, it)), [Some(ms(13)), Some(ms(73))]);
+fn aligned_heartbeats_and_pings_are_due_at_multiples_of_their_interval() {
+    for (aligns_ticks, due) in [(true, [13, 73]), (false, [20, 100])] {
+        let mut one = replica(0);
+        one.aligns_ticks = aligns_ticks;
+        wait(&mut one, ms(27));
+        effects_of(|effects| one.on_heartbeat(effects));
+        effects_of(|effects| one.on_ping_timer(effects));
+        assert_eq!([Timer::Heartbeat, Timer::Ping].map(|it| timer(&one, it)), due.map(|it| Some(ms(it))));
+    }
 }
