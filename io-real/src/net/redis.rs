@@ -77,10 +77,10 @@ impl RedisBus {
         let bus = Self { state: Arc::clone(&state), prefix, outgoing, incoming };
         let publisher =
             Arc::new(Link { options, state, holder: format!("{:x}", u128::from_le_bytes(entropy())) });
-        let subscriber = Arc::clone(&publisher);
+        let (subscriber, lease_waker) = (Arc::clone(&publisher), Arc::clone(&waker));
         std::thread::Builder::new().name("redis-out".into()).spawn(move || {
             publisher.keep_up("publish", &publisher.state.is_publishing, |redis| {
-                publisher.publish(redis, &to_publish)
+                publisher.publish(redis, &to_publish, &lease_waker)
             });
         })?;
         std::thread::Builder::new().name("redis-in".into()).spawn(move || {
@@ -166,7 +166,7 @@ impl Link {
         }
     }
 
-    fn publish(&self, redis: &mut Connection, queue: &Receiver<Outgoing>) -> RedisResult<()> {
+    fn publish(&self, redis: &mut Connection, queue: &Receiver<Outgoing>, waker: &Waker) -> RedisResult<()> {
         let state = &*self.state;
         let release = |(_, message): &Outgoing| {
             state.queued_bytes.fetch_sub(message.len(), Relaxed);
@@ -178,6 +178,10 @@ impl Link {
             if next_tick <= Instant::now() {
                 self.tick(redis)?;
                 self.note_up("publish", &state.is_publishing);
+                // An idle edge that has just got the lease must ask the shards for all events now.
+                if state.has_lease.load(Relaxed) {
+                    waker.wake()?;
+                }
                 next_tick = Instant::now() + TICK;
             }
             let Ok(first) = queue.recv_timeout(next_tick.saturating_duration_since(Instant::now())) else {
