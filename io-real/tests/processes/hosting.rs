@@ -96,7 +96,10 @@ fn four_shards_serve_on_three_nodes_and_an_edge_and_survive_a_restart() {
     rooms.iter().for_each(|room| drop(call(&mut subscriber, "subscribe", &json!({"room": room}))));
     for room in rooms.chunks(1) {
         publish(&mut nodes.client("b"), room, "second");
-        assert_eq!(subscriber.event().unwrap()["body"]["text"], format!("second in {}", room[0]));
+        // A subscription that began on a lagging replica also gets the room's first message.
+        let mut texts = std::iter::repeat_with(|| subscriber.event().unwrap()["body"]["text"].clone());
+        let text = texts.find(|text| !text.as_str().unwrap().starts_with("first in"));
+        assert_eq!(text.unwrap(), format!("second in {}", room[0]));
     }
 
     assert_eq!(wait_until_whole(nodes.port("c", 3), "/placement", |_| true).len(), 5);
