@@ -3,6 +3,7 @@
 
 mod driver;
 mod nats;
+mod pairs;
 mod plot;
 mod redis;
 mod report;
@@ -38,11 +39,13 @@ Runs TigerChat, NATS and Redis with three replicas each under the same loads, an
   --set NAME=VALUE  A setting for TigerChat's nodes, as for `serve --set`. Repeatable
   --json FILE       Write the figures of all rounds
   --plot FILE       Write the medians as an SVG image
+  --against FILE    Instead, pair TigerChat with this other build of it
   --shards A,B      Instead, measure only TigerChat with these numbers of shards, up to 16: throughput,
                     idle CPU, and failover after a node is killed";
 
 struct Options {
     binary: Option<PathBuf>,
+    against: Option<PathBuf>,
     rounds: usize,
     time: Duration,
     rows: Vec<&'static Row>,
@@ -54,9 +57,9 @@ struct Options {
 
 impl Options {
     fn parse(arguments: &[String]) -> Outcome<Self> {
-        let (binary, settings, json, plot, shards) = Default::default();
+        let (binary, against, settings, json, plot, shards) = Default::default();
         let (time, rows) = (Duration::from_secs(3), ROWS.iter().collect());
-        let mut options = Self { binary, rounds: 3, time, rows, settings, json, plot, shards };
+        let mut options = Self { binary, against, rounds: 3, time, rows, settings, json, plot, shards };
         for pair in arguments.chunks(2) {
             let flag = pair[0].as_str();
             let value = pair.get(1).ok_or_else(|| format!("{flag} needs a value\n\n{HELP}"));
@@ -71,6 +74,7 @@ impl Options {
             };
             match flag {
                 "--binary" => options.binary = Some(value?.into()),
+                "--against" => options.against = Some(value?.into()),
                 "--rounds" => options.rounds = number(value?, 1..=99)? as usize,
                 "--seconds" => options.time = Duration::from_secs(number(value?, 1..=60)?.into()),
                 "--rows" => {
@@ -89,6 +93,9 @@ impl Options {
         }
         if !options.shards.is_empty() && (options.plot.is_some() || options.rows.len() < ROWS.len()) {
             return Err("--shards takes neither --rows nor --plot".into());
+        }
+        if options.against.is_some() && (options.plot.is_some() || !options.shards.is_empty()) {
+            return Err("--against takes neither --shards nor --plot".into());
         }
         Ok(options)
     }
@@ -111,7 +118,11 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
         format!("three replicas and the clients on {cores} cores, medians of {rounds} x {seconds} s");
     let mut json =
         json!({"tigerchat": ours.version, "settings": options.settings, "cores": cores, "seconds": seconds});
-    if options.shards.is_empty() {
+    if let Some(other) = &options.against {
+        let (table, pairs) = pairs::run([&ours, &tools::tigerchat(Some(other))?], &options)?;
+        println!("TigerChat {}: {method}.\n\n{table}", ours.version);
+        json["pairs"] = pairs;
+    } else if options.shards.is_empty() {
         let (nats, redis) = (tools::nats()?, tools::redis()?);
         let rows = compare(&options, &ours, &nats, &redis)?;
         let caption = format!(
@@ -163,13 +174,9 @@ fn compare(options: &Options, ours: &Program, nats: &Program, redis: &Program) -
             };
             let mut idle = None;
             // The idle rows come last in the table, but need the fresh cluster.
-            let is_idle = |it: &&mut Measured| matches!(it.row.load, Load::IdleMemory | Load::IdleCpu);
-            let (first, then): (Vec<_>, Vec<_>) = rows.iter_mut().partition(is_idle);
+            let (first, then): (Vec<_>, Vec<_>) = rows.iter_mut().partition(|it| it.row.is_idle());
             for measured in first.into_iter().chain(then) {
-                let what = format!("round {}, {}, {}", round + 1, system.name(), measured.row.title);
-                let figure = measure(&*cluster, measured.row, options.time, &mut idle)
-                    .map_err(|error| explain(&what, &*error, &*cluster))?;
-                eprintln!("{what}: {}", report::figure(figure));
+                let figure = measure(&*cluster, system.name(), (measured.row, round), options.time, &mut idle)?;
                 measured.rounds[system as usize].push(figure);
             }
         }
@@ -177,20 +184,30 @@ fn compare(options: &Options, ours: &Program, nats: &Program, redis: &Program) -
     Ok(rows)
 }
 
-/// `idle` keeps the result of the one load that gives two rows.
-fn measure(cluster: &dyn Cluster, row: &Row, time: Duration, idle: &mut Option<(f64, f64)>) -> Outcome<f64> {
-    match row.load {
-        Load::Publish { connections, in_flight } => {
-            let rooms = workloads::rooms(row.key, 1, false);
-            workloads::throughput(cluster, &[cluster.leader()?], connections, in_flight, &rooms, time)
-        }
-        Load::Latency { subscribers, rate } => workloads::latency(cluster, row.key, subscribers, rate, time),
-        Load::FanOut { subscribers } => workloads::fan_out(cluster, row.key, subscribers, time),
-        Load::IdleMemory | Load::IdleCpu => {
-            let (memory, cpu) = *idle.insert(idle.map_or_else(|| workloads::idle(cluster, time), Ok)?);
-            Ok(if row.load == Load::IdleMemory { memory } else { cpu })
-        }
-    }
+/// Runs a row's load, and shows the figure. `idle` keeps the result of the one load that gives two rows.
+fn measure(
+    cluster: &dyn Cluster,
+    name: &str,
+    (row, round): (&Row, usize),
+    time: Duration,
+    idle: &mut Option<(f64, f64)>,
+) -> Outcome<f64> {
+    let (what, room) = (format!("round {}, {name}, {}", round + 1, row.title), format!("{}-{round}", row.key));
+    let figure = match row.load {
+        Load::Publish { connections, in_flight } => cluster.leader().and_then(|leader| {
+            let rooms = workloads::rooms(&room, 1, false);
+            workloads::throughput(cluster, &[leader], connections, in_flight, &rooms, time)
+        }),
+        Load::Latency { subscribers, rate } => workloads::latency(cluster, &room, subscribers, rate, time),
+        Load::FanOut { subscribers } => workloads::fan_out(cluster, &room, subscribers, time),
+        Load::IdleMemory | Load::IdleCpu => idle.map_or_else(|| workloads::idle(cluster, time), Ok).map(|both| {
+            let (memory, cpu) = *idle.insert(both);
+            if row.load == Load::IdleMemory { memory } else { cpu }
+        }),
+    };
+    let figure = figure.map_err(|error| explain(&what, &*error, cluster))?;
+    eprintln!("{what}: {}", report::figure(figure));
+    Ok(figure)
 }
 
 /// Adds the servers' logs to an error, unless it is a consequence of Ctrl-C, which the servers receive too.
@@ -222,6 +239,7 @@ mod tests {
             ("--rounds 0", "--rounds: expected 1 to 99, found 0"),
             ("--shards 1,17", "--shards: expected 1 to 16, found 17"),
             ("--shards 4 --plot a.svg", "--shards takes neither --rows nor --plot"),
+            ("--against old --shards 4", "--against takes neither --shards nor --plot"),
             ("--json", "--json needs a value"),
             ("--fast", "unknown option --fast"),
         ] {

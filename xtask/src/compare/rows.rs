@@ -91,6 +91,10 @@ pub(super) static ROWS: [Row; 8] = [
 ];
 
 impl Row {
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.load, Load::IdleMemory | Load::IdleCpu)
+    }
+
     pub(super) fn is_higher_better(&self) -> bool {
         matches!(self.load, Load::Publish { .. } | Load::FanOut { .. })
     }

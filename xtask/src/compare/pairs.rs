@@ -1,0 +1,65 @@
+//! `compare --against`: two builds of TigerChat in turn, to measure what a change gains.
+//!
+//! Both clusters run throughout, so that the two figures of a pair are only seconds apart.
+
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use super::report::figure;
+use super::rows::{Load, Row, median};
+use super::tigerchat::TigerChat;
+use super::tools::Program;
+use super::{Options, measure};
+use crate::repository::Outcome;
+
+const NAMES: [&str; 2] = ["this build", "the other"];
+
+/// Returns the table and the figures of all rounds.
+pub(super) fn run(builds: [&Program; 2], options: &Options) -> Outcome<(String, Value)> {
+    let mut rows = vec![[Vec::new(), Vec::new()]; options.rows.len()];
+    let start = |build: usize| TigerChat::start(&builds[build].path, None, &options.settings);
+    let clusters = [start(0)?, start(1)?];
+    for round in 0..options.rounds {
+        let mut idle = [None; 2];
+        let (first, then): (Vec<_>, Vec<_>) = options.rows.iter().zip(&mut rows).partition(|(row, _)| row.is_idle());
+        // Only a fresh cluster shows what connections add to its memory.
+        let first = first.into_iter().filter(|(row, _)| round == 0 || row.load != Load::IdleMemory);
+        for (row, figures) in first.chain(then) {
+            for at in [round % 2, 1 - round % 2] {
+                figures[at].push(measure(&clusters[at], NAMES[at], (row, round), options.time, &mut idle[at])?);
+            }
+        }
+    }
+    let mut table = String::from("| | This build | The other | Gain | Least | Most |\n|---|--:|--:|--:|--:|--:|\n");
+    let mut all = Vec::new();
+    for (row, [ours, theirs]) in options.rows.iter().zip(&rows) {
+        write!(table, "| {} | {} | {} |", row.title, figure(median(ours)), figure(median(theirs)))?;
+        gains(row, ours, theirs).iter().try_for_each(|gain| write!(table, " {gain:+.1} % |"))?;
+        table.push('\n');
+        all.push(json!({"row": row.key, "this": ours, "other": theirs}));
+    }
+    Ok((table, all.into()))
+}
+
+/// The median, the least and the most of the gains within each round, in percent. Positive is better in every row.
+fn gains(row: &Row, ours: &[f64], theirs: &[f64]) -> [f64; 3] {
+    let ratio = |(ours, theirs): (&f64, &f64)| if row.is_higher_better() { ours / theirs } else { theirs / ours };
+    let mut gains: Vec<f64> = ours.iter().zip(theirs).map(|pair| 100.0 * (ratio(pair) - 1.0)).collect();
+    gains.sort_by(f64::total_cmp);
+    [median(&gains), gains[0], gains[gains.len() - 1]]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rows::measured;
+    use super::*;
+
+    #[test]
+    fn a_gain_is_paired_within_its_round_and_positive_when_better() {
+        let (ours, theirs) = ([2.0, 100.0, 30.0], [1.0, 200.0, 24.0]);
+        let of = |key| gains(measured(key, [0.0; 4]).row, &ours, &theirs).map(f64::round);
+        assert_eq!(of("64"), [25.0, -50.0, 100.0]);
+        assert_eq!(of("latency"), [-20.0, -50.0, 100.0]);
+    }
+}
