@@ -23,6 +23,12 @@ impl Instant {
         Self(self.0.saturating_sub(u64::try_from(before.as_nanos()).unwrap_or(u64::MAX)))
     }
 
+    /// The first multiple of `period` after this. Timers that use it expire together.
+    pub(crate) fn next_multiple(self, period: Duration) -> Self {
+        let past = u128::from(self.0).checked_rem(period.as_nanos()).unwrap_or(0);
+        Self(self.0 - past as u64).after(period)
+    }
+
     /// The time from `earlier` to `self`; zero when `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {

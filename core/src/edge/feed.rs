@@ -6,6 +6,8 @@
 //! An idle shard and a hung replica are both silent. The pongs that all replicas send at each renewal
 //! distinguish them: a pong reports the replica's last executed op, and is sent after that op's feed frames.
 
+use core::time::Duration;
+
 use super::EdgeTimeouts;
 use crate::types::{Instant, ReplicaId};
 use crate::wire::flags::committed::{PARTIAL, RESET};
@@ -15,6 +17,8 @@ use crate::wire::frame::Frame;
 /// history. Each request resends everything missing, up to 48 frames. On a link that reorders frames only the
 /// first few are usable, so the requests would otherwise multiply. See `core/tests/edge/reordering.rs`.
 const FOLLOW_REQUESTS_MAX: u32 = 8;
+/// How long the edge stays away from its preferred replica after leaving it.
+const RETURN_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Feed {
@@ -40,6 +44,8 @@ pub(super) struct Feed {
     pub(super) follow_due: bool,
     /// The next replica that answers a ping is followed.
     is_choosing: bool,
+    /// The replica to follow while it keeps up, and the earliest time to return to it.
+    pub(super) preferred: Option<(ReplicaId, Instant)>,
 }
 
 /// Evidence that another replica had executed ops beyond the cursor when it was pinged.
@@ -80,6 +86,7 @@ impl Feed {
             followings: 0,
             follow_due: true,
             is_choosing: false,
+            preferred: None,
         }
     }
 
@@ -139,6 +146,9 @@ impl Feed {
             return self.move_on(from, now);
         }
         if from != self.replica {
+            if executed >= self.cursor && self.preferred.is_some_and(|(it, at)| it == from && at <= now) {
+                return self.move_on(from, now);
+            }
             if executed > self.cursor && self.ahead.is_none_or(|ahead| ahead.op <= self.cursor) {
                 self.ahead = Some(Ahead { replica: from, op: executed, asked });
             }
@@ -173,6 +183,9 @@ impl Feed {
 
     /// Switches to another replica.
     pub(super) fn move_on(&mut self, replica: ReplicaId, now: Instant) {
+        if let Some((_, at)) = self.preferred.as_mut().filter(|(it, _)| *it == self.replica) {
+            *at = now.after(RETURN_AFTER);
+        }
         self.replica = replica;
         (self.heard, self.owed, self.ahead, self.follow_due) = (now, None, None, true);
     }
@@ -202,5 +215,19 @@ mod tests {
         assert_eq!(feed.wanted(), 0);
         feed.look_around(ReplicaId(1), Instant(0));
         assert_eq!(feed.wanted(), 8);
+    }
+
+    #[test]
+    fn the_preferred_replica_is_followed_once_it_has_caught_up_and_not_soon_after_it_was_left() {
+        let (mut feed, near) = (Feed::new(EdgeTimeouts::default(), Instant(0)), ReplicaId(2));
+        (feed.cursor, feed.preferred) = (7, Some((near, Instant(0))));
+        let after_pong = |feed: &mut Feed, from, executed, now| {
+            feed.on_pong(ReplicaId(from), executed, now, now);
+            feed.replica.0
+        };
+        assert_eq!([(1, 7), (2, 6), (2, 7)].map(|(from, op)| after_pong(&mut feed, from, op, Instant(1))), [0, 0, 2]);
+        feed.move_on(ReplicaId(1), Instant(0));
+        let back = Instant(0).after(RETURN_AFTER);
+        assert_eq!([Instant(back.0 - 1), back].map(|now| after_pong(&mut feed, 2, 7, now)), [1, 2]);
     }
 }

@@ -174,6 +174,7 @@ pub struct Edge {
     /// Effects of calls between turns.
     deferred: EdgeEffects,
     sweep_at: Instant,
+    aligns_ticks: bool,
     /// Timers for heartbeats and timeouts.
     checks: Timers,
     /// Timers of line connections that wait.
@@ -233,6 +234,7 @@ impl Edge {
             connections: BTreeMap::new(),
             rooms: Rooms::default(),
             sweep_at: now.mono,
+            aligns_ticks: false,
             checks: Timers::default(),
             wakeups: Timers::default(),
             busy: Busy::default(),
@@ -276,6 +278,18 @@ impl Edge {
         for client in self.connections.values_mut() {
             client.unread_max = client.unread_max.max(limits.unread());
         }
+    }
+
+    /// Moves periodic work to multiples of its period on the clock. The pings of all shards, and of the node's idle
+    /// replicas, then leave in one turn, with one wake-up and one signature.
+    pub fn align_ticks(&mut self) {
+        self.aligns_ticks = true;
+    }
+
+    /// Takes the feed of the configured shard from this replica whenever it keeps up. A feed from the same process needs
+    /// no network.
+    pub fn prefer_replica(&mut self, replica: ReplicaId) {
+        self.shard.feed.preferred = Some((replica, self.now.mono));
     }
 
     /// Handles one event and appends its effects.
@@ -434,8 +448,12 @@ impl Edge {
         }
     }
 
+    fn next_tick(&self, period: Duration) -> Instant {
+        if self.aligns_ticks { self.now.mono.next_multiple(period) } else { self.now.mono.after(period) }
+    }
+
     fn sweep(&mut self, effects: &mut EdgeEffects) {
-        self.sweep_at = self.now.mono.after(SWEEP_EVERY);
+        self.sweep_at = self.next_tick(SWEEP_EVERY);
         self.each_shard(|edge| edge.sweep_shard(effects));
         self.open_needed_shards();
         self.close_idle_shards();

@@ -19,6 +19,7 @@ use crate::wire::chat::{COMMANDS_MAX, OUTCOME};
 use crate::wire::codec::Reader;
 use crate::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use crate::wire::flags::eviction::SESSIONS_FULL;
+use crate::wire::flags::ping_client::SEARCHING;
 use crate::wire::flags::pong_client::{NO_QUORUM, NORMAL, SHARD_FULL};
 use crate::wire::flags::relay::PASSED_ON;
 use crate::wire::frame::{Command, Frame, FrameHeader};
@@ -644,11 +645,12 @@ impl Session {
     fn ping(&self, now: Instant, effects: &mut EdgeEffects) {
         let is_late = |search: &Search| now.since(search.since) >= self.timeouts.cut_off;
         let is_cut_off = self.relay.is_some() || self.search.as_ref().is_some_and(is_late);
+        let searching = if self.search.is_some() { SEARCHING } else { 0 };
         for replica in self.replicas.iter().copied() {
             let mut frame = self.frame(Command::PingClient);
             frame.header.set_session(self.session);
             frame.header.set_ping_time(now);
-            frame.header.flags = if is_cut_off { PASSED_ON } else { 0 }.into();
+            frame.header.flags = (searching | if is_cut_off { PASSED_ON } else { 0 }).into();
             effects.push(EdgeEffect::Send { to: self.address(replica), frame });
         }
     }

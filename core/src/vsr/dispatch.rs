@@ -76,6 +76,7 @@ impl<M: Machine> Replica<M> {
                 }
                 self.peer_heard.set(replica, self.now.mono);
                 self.note_release(replica, &frame.header);
+                self.wake_for_frame(from, &frame.header);
                 self.on_peer_frame(replica, frame, effects);
             }
         }
@@ -114,6 +115,7 @@ impl<M: Machine> Replica<M> {
     }
 
     pub(super) fn on_edge_frame(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
+        self.wake_for_frame(Address::Edge(edge), &frame.header);
         match frame.header.command() {
             Command::PingClient => self.on_ping_client(edge, frame, effects),
             Command::Request => self.on_request(edge, frame, effects),

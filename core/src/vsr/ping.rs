@@ -11,12 +11,12 @@ use super::replica::{Ignored, Replica, Status, Timer};
 use crate::io::{Effect, Effects, Fatal};
 use crate::machine::Machine;
 use crate::types::ReplicaId;
-use crate::wire::flags::ping::{DISK_FULL, NORMAL, ROLLBACK_CHECK_PENDING};
+use crate::wire::flags::ping::{DISK_FULL, MAY_IDLE, NORMAL, ROLLBACK_CHECK_PENDING};
 use crate::wire::frame::{Command, Frame};
 
 impl<M: Machine> Replica<M> {
     pub(super) fn on_ping_timer(&mut self, effects: &mut Effects) {
-        self.timers.set(Timer::Ping, self.next_tick(self.timeouts.ping));
+        self.timers.set(Timer::Ping, self.next_ping());
         if self.announce_removal(effects) {
             return;
         }
@@ -69,7 +69,7 @@ impl<M: Machine> Replica<M> {
         } else {
             0
         };
-        frame.header.flags = (stands | no_room).into();
+        frame.header.flags = (stands | no_room | if self.may_idle() { MAY_IDLE } else { 0 }).into();
         frame
     }
 

@@ -23,6 +23,12 @@ pub struct ProtocolTimeouts {
     pub follow_lease: Duration,
     /// How long a backup keeps sending replies to an edge after relaying its last request.
     pub relay_lease: Duration,
+    /// Interval between heartbeats, and between pings, once a shard has had no work for about twice as long. Idle mode
+    /// is off unless this is longer than the ordinary heartbeat interval, and is on at every member.
+    pub idle_heartbeat: Duration,
+    /// Time after a commit at which the primary sends a heartbeat, unless a prepare has told the backups by then. With
+    /// zero, they learn of it from the next ordinary heartbeat.
+    pub commit_notice: Duration,
 }
 
 impl Default for ProtocolTimeouts {
@@ -34,6 +40,17 @@ impl Default for ProtocolTimeouts {
             view_change_backoff_max: Duration::from_millis(3_200),
             follow_lease: Duration::from_secs(5),
             relay_lease: Duration::from_secs(2),
+            idle_heartbeat: Duration::ZERO,
+            commit_notice: Duration::ZERO,
         }
+    }
+}
+
+impl ProtocolTimeouts {
+    /// The defaults with idle mode and commit notices, as servers run.
+    #[must_use]
+    pub fn recommended() -> Self {
+        let ms = Duration::from_millis;
+        Self { idle_heartbeat: ms(500), commit_notice: ms(1), ..Self::default() }
     }
 }

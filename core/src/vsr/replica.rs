@@ -46,6 +46,7 @@ use super::timers::Timers;
 use super::view::abdication::Fitness;
 use super::view::clock::Clock;
 use super::view::failure_detector::Detector;
+use super::view::idle::Idle;
 use super::view::leader_transfer::LeaderTransfer;
 use super::view::view_change::ViewChange;
 use crate::io::{DiskError, DiskOp, Effect, Effects, Event, Fatal};
@@ -270,6 +271,7 @@ pub struct Replica<M> {
     pub(super) recall: Recall,
     pub(super) clock: Clock,
     pub(super) detector: Detector,
+    pub(super) idle: Idle,
     pub(super) fitness: Fitness,
     pub(super) leader_transfer: LeaderTransfer,
     pub(super) edges: Edges,
@@ -341,6 +343,7 @@ impl<M: Machine> Replica<M> {
             release: Release::new(binary, members.ids()),
             clock: Clock::new(&members),
             detector: Detector::new(&members),
+            idle: Idle::default(),
             fitness: Fitness::default(),
             leader_transfer: LeaderTransfer::default(),
             edges: Edges::default(),
@@ -411,6 +414,7 @@ impl<M: Machine> Replica<M> {
         self.continue_view_change(effects);
         self.scrub_turn(effects);
         self.superblock.pump(&self.pool, effects);
+        self.wake_for_work();
     }
 
     /// Does background work. Call it after the turn's frames have been sent, because building checkpoint
@@ -648,7 +652,7 @@ impl<M: Machine> Replica<M> {
     /// The number of voters seen within the given time, including this replica, and the replication quorum.
     #[must_use]
     pub fn quorum_heard(&self, within: Duration) -> (usize, usize) {
-        let heard = self.voters_heard(within) + usize::from(self.members.is_voter(self.me));
+        let heard = self.voters_heard(within + self.idle_allowance()) + usize::from(self.members.is_voter(self.me));
         (heard, usize::from(self.members.quorums().replication))
     }
 
@@ -706,8 +710,7 @@ impl<M: Machine> Replica<M> {
     /// When a periodic frame is next due. With `aligns_ticks`, that is a multiple of `period` on the clock, so that a
     /// node's replicas send in the same turn, with one wake-up and one signature.
     pub(super) fn next_tick(&self, period: Duration) -> Instant {
-        let past = u128::from(self.now.mono.0).checked_rem(period.as_nanos()).filter(|_| self.aligns_ticks);
-        self.now.mono.before(Duration::from_nanos(past.unwrap_or(0) as u64)).after(period)
+        if self.aligns_ticks { self.now.mono.next_multiple(period) } else { self.deadline_in(period) }
     }
 
     pub(super) fn submit(effects: &mut Effects, op: DiskOp) {

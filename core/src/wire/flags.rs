@@ -1,6 +1,7 @@
 //! The values of a frame header's `flags` field, in one module per command.
 //!
-//! `request_prepare` has no module: its field holds the number of entries requested. The values are part of
+//! `request_prepare` and `commit` have no module: their field holds the number of entries requested, and the
+//! idle period in milliseconds. The values are part of
 //! the wire format (`docs/reference/wire-format.md`) and never change.
 
 /// Flags of `ping` and `pong`.
@@ -16,6 +17,14 @@ pub(crate) mod ping {
     /// The sender has not finished its rollback check, so [`NORMAL`] is clear. In a ping, this asks the
     /// receiver for what it remembers of the sender.
     pub(crate) const ROLLBACK_CHECK_PENDING: u16 = 16;
+    /// The sender has had no work for a while, and agrees to idle mode.
+    pub(crate) const MAY_IDLE: u16 = 32;
+}
+
+/// Flags of `ping_client`, in addition to `relay::PASSED_ON`.
+pub(crate) mod ping_client {
+    /// The edge misses the primary. This wakes a replica from idle mode.
+    pub(crate) const SEARCHING: u16 = 1;
 }
 
 /// The flag that `ping_client`, `request`, `query` and `pong_client` share.

@@ -56,7 +56,7 @@ pub fn replica(args: &cli::Start) -> Result<(), Failure> {
     let mut flag = checkpoint_flag::FlagWriter::new(args.tell_checkpoints.as_deref())?;
     let timeouts = Timeouts { scrub_cycle: args.scrub_cycle.0, ..Timeouts::default() };
     let mut status = StatusLog::new(timeouts.ping);
-    let protocol = ProtocolTimeouts::default();
+    let protocol = ProtocolTimeouts::recommended();
     let plan =
         ReplicaPlan { mode: args.io, hold_release: args.hold_release, key: key.as_ref(), timeouts, protocol };
     let about = startup::add_replica(&mut reactor, &args.file, &plan)?;

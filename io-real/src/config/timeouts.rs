@@ -11,12 +11,19 @@ use super::values::Values;
 use crate::net::peers::LinkTimeouts;
 
 /// The default is the `lan` preset.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllTimeouts {
     pub replica: Timeouts,
     pub protocol: ProtocolTimeouts,
     pub edge: EdgeTimeouts,
     pub link: LinkTimeouts,
+}
+
+impl Default for AllTimeouts {
+    fn default() -> Self {
+        let (replica, edge, link) = Default::default();
+        Self { replica, protocol: ProtocolTimeouts::recommended(), edge, link }
+    }
 }
 
 #[derive(Debug)]
@@ -49,7 +56,9 @@ macro_rules! timeouts {
 }
 
 pub static TIMEOUTS: &[Timeout] = timeouts! {
-    "heartbeat", replica.heartbeat, 100, 5..=10_000, "How often an idle primary sends a heartbeat.";
+    "heartbeat", replica.heartbeat, 100, 5..=10_000, "How often a primary without entries to prepare sends a heartbeat.";
+    "idle_heartbeat", protocol.idle_heartbeat, 1_000, 5..=2_000, "The same, and the interval of pings, in a shard that has had no work for twice this long. Idle mode is off unless this is longer than `heartbeat`.";
+    "commit_notice", protocol.commit_notice, 0, 1..=10_000, "How soon after a commit the primary tells the backups, unless a prepare does. Deliveries through a backup wait for that.";
     "primary_silent_initial", replica.primary_silent.first, 1_000, 10..=60_000, "Silence of the primary after which a backup asks for a view change, until heartbeats have been measured. Up to half is added at random.";
     "primary_silent_min", replica.primary_silent.least, 750, 10..=60_000, "Lower bound of that timeout.";
     "primary_silent_max", replica.primary_silent.most, 3_000, 10..=60_000, "Upper bound of that timeout.";
@@ -72,7 +81,7 @@ pub static TIMEOUTS: &[Timeout] = timeouts! {
     "relay_lease", protocol.relay_lease, 6_000, 100..=600_000, "How long a backup answers an edge after relaying its last request.";
     "scrub_cycle", replica.scrub_cycle, 0, 1_000..=31_536_000_000, "The whole data file is read and checked within this time.";
     "link_connect", link.connect, 5_000, 100..=60_000, "Limit for connecting to a peer, TLS handshake included.";
-    "link_silent", link.silent, 10_000, 1_000..=600_000, "A peer link is closed and reopened after this much silence. Idle links send four heartbeats a second.";
+    "link_silent", link.silent, 10_000, 1_000..=600_000, "A peer link is closed and reopened after this much silence. An idle link sends a heartbeat after a quarter of it, and at least every 750 ms.";
     "edge_resend_min", edge.resend_min, 400, 5..=60_000, "Shortest wait before the edge counts a request as lost.";
     "edge_resend_max", edge.resend_max, 2_000, 5..=60_000, "Longest such wait.";
     "edge_search_min", edge.search_min, 50, 1..=60_000, "First interval between pings while the edge searches for the primary.";

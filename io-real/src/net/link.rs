@@ -20,8 +20,9 @@ use super::transport::Transport;
 use crate::crypto::entropy;
 use crate::crypto::signing::PublicKey;
 
-/// An authenticated link that has sent nothing for this long sends a heartbeat.
-const HEARTBEAT_EVERY: Duration = Duration::from_millis(250);
+/// An authenticated link that has sent nothing for this long sends a heartbeat. It is below every node's limit for silence,
+/// and above the interval of an idle shard's pings.
+const HEARTBEAT_MAX: Duration = Duration::from_millis(750);
 /// The least size of an open link's input buffer.
 const INPUT_MIN: usize = 256 * 1024;
 const _: () = assert!(INPUT_MIN >= BATCH_HEADER_MAX && SKIPPED_MAX >= crate::server::PAYLOAD_MAX);
@@ -316,12 +317,13 @@ impl Link {
         }
     }
 
-    pub fn next_heartbeat(&self) -> Option<Instant> {
-        (self.peer().is_some() && self.output.is_empty()).then(|| self.last_sent + HEARTBEAT_EVERY)
+    pub fn next_heartbeat(&self, timeouts: &LinkTimeouts) -> Option<Instant> {
+        let every = HEARTBEAT_MAX.min(timeouts.silent / 4);
+        (self.peer().is_some() && self.output.is_empty()).then(|| self.last_sent + every)
     }
 
-    pub fn heartbeat(&mut self, now: Instant) {
-        if self.next_heartbeat().is_some_and(|due| due <= now) {
+    pub fn heartbeat(&mut self, now: Instant, timeouts: &LinkTimeouts) {
+        if self.next_heartbeat(timeouts).is_some_and(|due| due <= now) {
             self.output.push_control(HEARTBEAT.to_vec());
         }
     }

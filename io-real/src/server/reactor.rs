@@ -189,6 +189,11 @@ impl Reactor {
         options: EdgeOptions,
     ) -> io::Result<()> {
         options.apply(&mut edge);
+        edge.align_ticks();
+        let shard = edge.config().shard;
+        if let Some(local) = self.node.replicas().map(|(_, it)| it.config()).find(|it| it.shard == shard) {
+            edge.prefer_replica(local.replica);
+        }
         self.webhooks.configure(&options.webhooks, &mut edge);
         let (report, registry, waker) = (Arc::clone(&self.report), self.poll.registry(), &self.handle.waker);
         self.outside.gateway =

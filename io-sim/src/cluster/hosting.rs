@@ -10,7 +10,7 @@ use tigerchat_core::pool::Pool;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::vsr::replica::{Replica, ShardConfig, StartOptions, pool_classes};
+use tigerchat_core::vsr::replica::{ProtocolTimeouts, Replica, ShardConfig, StartOptions, pool_classes};
 
 use super::machine::{Input, Key, Machine, Seat};
 use super::record::{Fault, Record};
@@ -112,7 +112,7 @@ impl Cluster<'_> {
             assert!(process.seats.iter().all(|seat| seat.key != key), "node {place} starts {key:?} twice");
             let (pool, mut effects) = (Pool::lazy(&pool_classes(&config, INCOMING)), Effects::new());
             let machine = Chat::new(config.limits, &config.layout);
-            let replica = Replica::open(&zone, machine, pool.clone(), start, io.now, &mut effects)
+            let replica = Replica::open_with(&zone, machine, pool.clone(), start, ProtocolTimeouts::recommended(), io.now, &mut effects)
                 .unwrap_or_else(|error| panic!("node {place} cannot open {key:?}: {error}"));
             process.seats.push(Seat { file, key, pool });
             process.node.add_replica(file, replica, effects, io);

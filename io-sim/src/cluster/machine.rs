@@ -191,6 +191,7 @@ impl Cluster<'_> {
         if self.setup.has_edge(place) {
             let mut edge = Edge::new(edge_config(edge), pool.clone(), self.random.bytes(), now);
             edge.filter_feeds();
+            edge.align_ticks();
             node.set_edge(edge);
         }
         machine.life += 1;

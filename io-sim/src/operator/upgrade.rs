@@ -19,6 +19,7 @@ use crate::faults::Shape;
 use crate::nemesis::Trouble;
 use crate::operator::key_rotation::ROTATING_CYCLE;
 use crate::world::network::Place;
+use crate::world::pacing::Pacing;
 use crate::world::random::{Ppm, Random};
 use crate::world::{Event, World};
 
@@ -168,7 +169,8 @@ impl World<'_> {
             let file_size = process.disk.as_ref().expect("checked above").reach();
             let start = StartOptions { timeouts, binary, sealing, home: None, file_size, seed, hears_once };
             let mut effects = Effects::new();
-            match Replica::open(&zone, machine, pool, start, now, &mut effects) {
+            let protocol = if binary == OLD { Pacing::default() } else { self.pacing }.timeouts;
+            match Replica::open_with(&zone, machine, pool, start, protocol, now, &mut effects) {
                 Ok(replica) => return (replica, effects),
                 Err(OpenError::Release(_)) => self.upgrade_binary(place),
                 Err(error) => panic!("replica {place} cannot open its data file: {error}"),

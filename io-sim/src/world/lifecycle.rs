@@ -42,7 +42,7 @@ impl World<'_> {
                 self.processes[place].address = Some(Address::Replica { shard: SHARD, replica: id });
                 process::add_replica(&mut node, replica, effects, now)
             }
-            Role::Edge(_) => {
+            Role::Edge(number) => {
                 let process = &mut self.processes[place];
                 let config = edge_config(edge, &self.drawn);
                 let mut started =
@@ -52,6 +52,7 @@ impl World<'_> {
                 } else if self.users.edge_options.filters_feeds {
                     started.filter_feeds();
                 }
+                self.pacing.apply(&mut started, number);
                 self.users.webhooks.iter().for_each(|webhooks| webhooks.apply(&mut started));
                 node.set_edge(started);
                 process.address = Some(Address::Edge(edge));

@@ -10,6 +10,7 @@ pub(crate) mod digest;
 pub(crate) mod lifecycle;
 pub mod links;
 pub mod network;
+pub(crate) mod pacing;
 pub mod process;
 pub(crate) mod queue;
 pub mod random;
@@ -142,6 +143,7 @@ pub struct World<'a> {
     pub network: Network,
     /// Present in runs with signed links.
     pub(crate) links: Option<Links>,
+    pub(crate) pacing: pacing::Pacing,
     pub users: Users,
     pub(crate) connections: Connections,
     /// The random stream for faults and scheduling.
@@ -222,6 +224,7 @@ impl<'a> World<'a> {
         let mut world = Self {
             now: Instant(0),
             users: Users::new(&drawn, seed),
+            pacing: pacing::Pacing::draw(&drawn, seed),
             crash_points: CrashPoints::default(),
             connections: Connections::new(drawn.own_lines.then(|| Random::new(seed, "connections", 0))),
             drawn,

@@ -81,6 +81,7 @@ impl Suite {
             checkers: vec![
                 Box::new(liveness::Liveness::default()),
                 Box::new(service::Service::default()),
+                Box::new(replication::idle::Idle),
                 Box::new(agreement::Agreement::default()),
                 Box::new(tenants::Tenants::new(setup)),
                 Box::new(chain::Chain::new(setup)),

@@ -59,7 +59,7 @@ impl Edge {
                     self.send_follow(false, effects);
                 }
                 self.shard.session.renew(now, effects);
-                self.shard.follow_at = now.after(self.timeouts.follow_renew);
+                self.shard.follow_at = self.next_tick(self.timeouts.follow_renew);
             }
             EdgeTimer::Ping => {
                 if self.shard.interest.due.is_some_and(|at| at <= now) {

@@ -161,6 +161,8 @@ marks! {
     UpgradeExecuted = "release: the next one is in force",
     ReleaseBeyond = "release: an entry beyond the binary is not let into the log",
     ReleaseEnds = "release: a replica whose binary is too old ends",
+    IdleBegun = "idle mode: the primary slows its heartbeats",
+    IdleWoken = "idle mode: a replica wakes",
 }
 
 /// The marks that a replica reached since it was opened.

@@ -54,7 +54,7 @@ impl<M: Machine> Replica<M> {
             return (true, self.commit_max.saturating_sub(self.writes.durable_op()));
         }
         let acked = self.progress.of(member).copied().unwrap_or_default();
-        if self.hears(member, within) {
+        if self.hears(member, within + self.idle_allowance()) {
             // A report is up to one ping old, so it is compared with the commit number of its time.
             return (true, acked.lag);
         }

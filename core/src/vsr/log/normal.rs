@@ -472,6 +472,16 @@ impl<M: Machine> Replica<M> {
             self.pipeline.on_committed(self.commit_max + 1..=committed, self.now.mono);
             self.progress.on_advanced(self.now.mono);
             self.commit_max = committed;
+            self.announce_commit();
+        }
+    }
+
+    /// Brings the next heartbeat forward, because the edges that follow a backup wait for its commit number. The next
+    /// prepare carries that too and postpones the heartbeat, so a busy shard sends no further frame.
+    fn announce_commit(&mut self) {
+        let delay = self.protocol_timeouts.commit_notice;
+        if !delay.is_zero() && self.commit_max == self.journal.head {
+            self.timers.hasten(Timer::Heartbeat, self.deadline_in(delay));
         }
     }
 
@@ -587,7 +597,11 @@ impl<M: Machine> Replica<M> {
         if !self.is_backup() || from != self.primary_of(self.view) {
             return self.ignore(Ignored::NotNow);
         }
-        self.note_primary(from, true, frame.header.commit.get());
+        let idle = frame.header.flags.get();
+        self.note_primary(from, idle == 0, frame.header.commit.get());
+        if idle > 0 {
+            self.follow_idle_primary(idle);
+        }
         let head = frame.header.op.get();
         if head > self.journal.head {
             self.repair.behind(head);
@@ -601,7 +615,8 @@ impl<M: Machine> Replica<M> {
         if !self.is_primary() {
             return;
         }
-        self.timers.set(Timer::Heartbeat, self.next_tick(self.timeouts.heartbeat));
+        let next = self.plan_heartbeat();
+        self.timers.set(Timer::Heartbeat, next);
         if !self.consider_abdicating(effects) {
             return;
         }
@@ -616,6 +631,7 @@ impl<M: Machine> Replica<M> {
         frame.header.set_checkpoint_op(self.superblock.durable().checkpoint.op());
         let head = self.journal.digest(self.journal.head).unwrap_or_default();
         frame.header.set_head_digest(head.half());
+        frame.header.flags = self.heartbeat_flags().into();
         self.broadcast(&frame, effects);
     }
 

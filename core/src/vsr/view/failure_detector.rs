@@ -57,7 +57,7 @@ impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn peer_timeout(&self) -> Duration {
         let trips = self.voting_peers().map(|id| self.detector.trip_bound(id));
         let trip = nth(trips, self.others_needed()).unwrap_or_default();
-        (self.timeouts.ping * 3 + trip).min(self.timeouts.primary_silent.most * 2)
+        (self.timeouts.ping * 3 + trip).min(self.timeouts.primary_silent.most * 2) + self.idle_allowance()
     }
 
     /// Number of other voters that answered within the given time.

@@ -4,5 +4,6 @@ pub mod abdication;
 pub mod clock;
 pub(crate) mod do_view_change;
 pub(crate) mod failure_detector;
+pub(crate) mod idle;
 pub mod leader_transfer;
 pub(crate) mod view_change;

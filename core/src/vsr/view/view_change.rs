@@ -153,7 +153,7 @@ impl fmt::Display for ViewChange {
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn heard_primary(&mut self) {
         let gap = self.detector.on_primary_heard(self.now.mono);
-        if gap >= self.timeouts.heartbeat / 2 {
+        if !self.follow_awake_primary() && gap >= self.timeouts.heartbeat / 2 {
             // A busy primary sends more often. Only gaps as long as heartbeats are useful samples.
             self.detector.note_heartbeat(gap.min(self.timeouts.primary_silent.most));
         }

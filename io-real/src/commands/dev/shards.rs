@@ -62,7 +62,7 @@ impl Store for Folder {
     }
 
     fn plan(&self) -> ReplicaPlan<'static> {
-        let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::default());
+        let (timeouts, protocol) = (Timeouts::default(), ProtocolTimeouts::recommended());
         ReplicaPlan { mode: self.mode, hold_release: false, key: None, timeouts, protocol }
     }
 }

@@ -218,7 +218,7 @@ impl Peers {
         let links = self.links.values().flat_map(|link| {
             let backlog =
                 link.backlog.map(|why| if why == Backlog::Starved { now + STARVED_RETRY } else { now });
-            [backlog, link.next_heartbeat(), link.expiry(&self.timeouts).map(|(at, _)| at)]
+            [backlog, link.next_heartbeat(&self.timeouts), link.expiry(&self.timeouts).map(|(at, _)| at)]
         });
         let has_work = (self.accepts_more || !self.arrived.is_empty()).then_some(now);
         let listener = self.listener.as_ref().and_then(Listener::deadline);
@@ -288,7 +288,7 @@ impl Peers {
                 self.close(token, &error);
             }
         }
-        self.links.values_mut().for_each(|link| link.heartbeat(now));
+        self.links.values_mut().for_each(|link| link.heartbeat(now, &timeouts));
         for (socket, expected) in self.dialer.take_due(now) {
             let node = expected.node.clone();
             let link = Link::connect(socket, expected, self.identity.clone());

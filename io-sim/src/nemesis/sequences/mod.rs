@@ -6,6 +6,7 @@
 //!
 //! Invariant: a sequence leaves no fault behind, even if a step times out.
 
+mod idle_failover;
 mod returning_primary;
 mod stage;
 mod stale_reads;
@@ -17,7 +18,7 @@ use tigerchat_core::types::Instant;
 use self::stage::Stage;
 use crate::faults::Drawn;
 use crate::world::World;
-use crate::world::random::{Ppm, Random};
+use crate::world::random::{ALWAYS, Ppm, Random};
 
 #[derive(Clone, Copy, Debug)]
 struct Sequence {
@@ -45,6 +46,10 @@ const SEQUENCES: [Sequence; 3] = [
     },
     Sequence { label: "returning primary", runs: 600_000, edges_min: 1, play: returning_primary::play },
 ];
+
+/// Played in all runs with idle mode that allow it, before the other faults.
+const IDLE_FAILOVER: Sequence =
+    Sequence { label: "failover of an idle shard", runs: ALWAYS, edges_min: 1, play: idle_failover::play };
 
 /// The share of sequences that are played before the random faults, unless those are to hit bootstrap.
 const BEFORE_FAULTS: Ppm = 700_000;
@@ -81,6 +86,9 @@ impl Sequences {
 
     /// Plays the sequences that come before the random faults.
     pub(crate) fn play_early(&mut self, world: &mut World<'_>) {
+        if idle_failover::is_possible(world) {
+            IDLE_FAILOVER.run(world, &mut self.random, BOOTSTRAP_TIMEOUT);
+        }
         for (_, sequence) in self.pending.extract_if(.., |(at, _)| *at == Instant(0)) {
             sequence.run(world, &mut self.random, BOOTSTRAP_TIMEOUT);
         }

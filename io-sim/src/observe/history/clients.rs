@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
@@ -67,6 +68,10 @@ pub enum ClientEvent {
     Session(SessionEvent),
     /// Something happened at the receiver of the webhooks.
     Webhook(WebhookEvent),
+    /// A shard without faults has been left in idle mode for a while.
+    Idled { changed_view: bool },
+    /// Then its primary was cut off and a user published. A backup left the view this much later, or never did.
+    IdleFailover { detection: Duration },
 }
 
 impl fmt::Display for ClientEvent {
@@ -75,6 +80,9 @@ impl fmt::Display for ClientEvent {
             Self::Team(event) => write!(f, "teams: {event:?}"),
             Self::Webhook(event) => write!(f, "webhooks: {event:?}"),
             Self::Session(event) => write!(f, "sessions: {event:?}"),
+            Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
+            Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
+            Self::IdleFailover { detection } => write!(f, "the idle shard has missed its primary for {detection:?}"),
             Self::Identified { user, tenant, name } => {
                 write!(f, "user {} is {name} of tenant {}", user.0, tenant.0)
             }

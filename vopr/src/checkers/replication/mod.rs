@@ -5,6 +5,7 @@ pub mod bounds;
 pub mod chain;
 pub mod claims;
 pub mod convergence;
+pub(crate) mod idle;
 pub mod liveness;
 pub mod membership;
 pub mod release;

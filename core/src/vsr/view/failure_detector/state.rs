@@ -148,7 +148,7 @@ impl Detector {
     }
 
     /// A time that round trips to `peer` rarely exceed.
-    pub(super) fn trip_bound(&self, peer: ReplicaId) -> Option<Duration> {
+    pub(in crate::vsr::view) fn trip_bound(&self, peer: ReplicaId) -> Option<Duration> {
         self.trips.get(peer)?.bound()
     }
 

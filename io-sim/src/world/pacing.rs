@@ -1,0 +1,47 @@
+//! Which runs use idle mode, commit notices and a preferred feed, as servers do.
+
+use std::time::Duration;
+
+use tigerchat_core::edge::Edge;
+use tigerchat_core::types::ReplicaId;
+use tigerchat_core::vsr::replica::ProtocolTimeouts;
+
+use crate::faults::Drawn;
+use crate::world::random::{Ppm, Random};
+
+/// The share of runs that use them.
+const AS_SERVERS: Ppm = 500_000;
+/// Idle periods in milliseconds. With the short ones, a shard idles between its faults.
+const PERIODS: [u64; 4] = [25, 60, 500, 500];
+
+/// The default has none of them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pacing {
+    pub(crate) timeouts: ProtocolTimeouts,
+}
+
+impl Pacing {
+    /// Drills and scenarios have the default.
+    pub(crate) fn draw(drawn: &Drawn, seed: u64) -> Self {
+        let (mut random, mut timeouts) = (Random::new(seed, "pacing", 0), ProtocolTimeouts::recommended());
+        if drawn.drill.is_some() || drawn.work.users == 0 || !random.chance(AS_SERVERS) {
+            return Self::default();
+        }
+        timeouts.idle_heartbeat = Duration::from_millis(*random.pick(&PERIODS));
+        Self { timeouts }
+    }
+
+    pub(crate) fn idles(self) -> bool {
+        !self.timeouts.idle_heartbeat.is_zero()
+    }
+
+    /// Sets up the edge with this number as if it shared a node with a replica.
+    pub(crate) fn apply(self, edge: &mut Edge, number: usize) {
+        if self.idles() {
+            let replicas = &edge.config().replicas;
+            let local: ReplicaId = replicas[(number + 1) % replicas.len()];
+            edge.align_ticks();
+            edge.prefer_replica(local);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! The `idle` checker (I19). Idle mode neither deposes a healthy primary, nor delays the failover that a publish waits for.
+
+use std::time::Duration;
+
+use io_sim::observe::history::clients::ClientEvent;
+use io_sim::observe::history::{Final, Observation, Violation};
+
+use crate::checkers::{Checker, violated};
+
+const NAME: &str = "idle";
+
+/// The edge's wait for a reply, a backup's short timeout with jitter, and a superblock write, with a margin. A backup that
+/// stayed idle would take 0.6 to 1.2 s.
+const DETECTION_MAX: Duration = Duration::from_millis(700);
+
+#[derive(Debug, Default)]
+pub(crate) struct Idle;
+
+impl Checker for Idle {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
+        match event {
+            ClientEvent::Idled { changed_view: true } => violated(NAME, "an idle shard changed its view without a fault".to_owned()),
+            ClientEvent::IdleFailover { detection } if *detection > DETECTION_MAX => {
+                violated(NAME, format!("a publish waited {} ms for an idle shard to miss its primary", detection.as_millis()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkers::testing::Story;
+
+    #[test]
+    fn h17_a_view_change_in_a_healthy_idle_shard_is_found() {
+        let mut story = Story::good();
+        story.push_client(ClientEvent::Idled { changed_view: false });
+        assert_eq!(story.violations(), [""; 0]);
+        story.push_client(ClientEvent::Idled { changed_view: true });
+        story.violates::<Idle>("an idle shard changed its view without a fault");
+    }
+
+    #[test]
+    fn h18_a_slow_failover_of_an_idle_shard_is_found() {
+        let mut story = Story::good();
+        story.push_client(ClientEvent::IdleFailover { detection: DETECTION_MAX });
+        assert_eq!(story.violations(), [""; 0]);
+        story.push_client(ClientEvent::IdleFailover { detection: Duration::from_millis(701) });
+        story.violates::<Idle>("a publish waited 701 ms for an idle shard to miss its primary");
+    }
+}
