@@ -76,7 +76,13 @@ impl Options {
                 "--binary" => options.binary = Some(value?.into()),
                 "--against" => options.against = Some(value?.into()),
                 "--rounds" => options.rounds = number(value?, 1..=99)? as usize,
-                "--seconds" => options.time = Duration::from_secs(number(value?, 1..=60)?.into()),
+                "--seconds" => {
+                    let text = value?;
+                    let seconds = text.parse().ok().filter(|seconds| (0.1..=60.0).contains(seconds));
+                    let seconds =
+                        seconds.ok_or_else(|| format!("{flag}: expected 0.1 to 60, found {text}"))?;
+                    options.time = Duration::from_secs_f64(seconds);
+                }
                 "--rows" => {
                     let chosen = value?.split(',').map(row).collect::<Result<Vec<_>, _>>()?;
                     options.rows.retain(|row| chosen.iter().any(|chosen| chosen.key == row.key));
@@ -112,7 +118,7 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
     }
     let ours = tools::tigerchat(options.binary.as_deref())?;
     servers::prepare_process()?;
-    let (rounds, seconds) = (options.rounds, options.time.as_secs());
+    let (rounds, seconds) = (options.rounds, options.time.as_secs_f64());
     let cores = std::thread::available_parallelism()?;
     let method =
         format!("three replicas and the clients on {cores} cores, medians of {rounds} x {seconds} s");
@@ -176,7 +182,8 @@ fn compare(options: &Options, ours: &Program, nats: &Program, redis: &Program) -
             // The idle rows come last in the table, but need the fresh cluster.
             let (first, then): (Vec<_>, Vec<_>) = rows.iter_mut().partition(|it| it.row.is_idle());
             for measured in first.into_iter().chain(then) {
-                let figure = measure(&*cluster, system.name(), (measured.row, round), options.time, &mut idle)?;
+                let figure =
+                    measure(&*cluster, system.name(), (measured.row, round), options.time, &mut idle)?;
                 measured.rounds[system as usize].push(figure);
             }
         }
@@ -192,7 +199,8 @@ fn measure(
     time: Duration,
     idle: &mut Option<(f64, f64)>,
 ) -> Outcome<f64> {
-    let (what, room) = (format!("round {}, {name}, {}", round + 1, row.title), format!("{}-{round}", row.key));
+    let (what, room) =
+        (format!("round {}, {name}, {}", round + 1, row.title), format!("{}-{round}", row.key));
     let figure = match row.load {
         Load::Publish { connections, in_flight } => cluster.leader().and_then(|leader| {
             let rooms = workloads::rooms(&room, 1, false);
@@ -200,10 +208,12 @@ fn measure(
         }),
         Load::Latency { subscribers, rate } => workloads::latency(cluster, &room, subscribers, rate, time),
         Load::FanOut { subscribers } => workloads::fan_out(cluster, &room, subscribers, time),
-        Load::IdleMemory | Load::IdleCpu => idle.map_or_else(|| workloads::idle(cluster, time), Ok).map(|both| {
-            let (memory, cpu) = *idle.insert(both);
-            if row.load == Load::IdleMemory { memory } else { cpu }
-        }),
+        Load::IdleMemory | Load::IdleCpu => {
+            idle.map_or_else(|| workloads::idle(cluster, time), Ok).map(|both| {
+                let (memory, cpu) = *idle.insert(both);
+                if row.load == Load::IdleMemory { memory } else { cpu }
+            })
+        }
     };
     let figure = figure.map_err(|error| explain(&what, &*error, cluster))?;
     eprintln!("{what}: {}", report::figure(figure));
@@ -240,6 +250,7 @@ mod tests {
             ("--shards 1,17", "--shards: expected 1 to 16, found 17"),
             ("--shards 4 --plot a.svg", "--shards takes neither --rows nor --plot"),
             ("--against old --shards 4", "--against takes neither --shards nor --plot"),
+            ("--seconds NaN", "--seconds: expected 0.1 to 60, found NaN"),
             ("--json", "--json needs a value"),
             ("--fast", "unknown option --fast"),
         ] {

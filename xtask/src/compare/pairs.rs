@@ -22,16 +22,25 @@ pub(super) fn run(builds: [&Program; 2], options: &Options) -> Outcome<(String, 
     let clusters = [start(0)?, start(1)?];
     for round in 0..options.rounds {
         let mut idle = [None; 2];
-        let (first, then): (Vec<_>, Vec<_>) = options.rows.iter().zip(&mut rows).partition(|(row, _)| row.is_idle());
+        let (first, then): (Vec<_>, Vec<_>) =
+            options.rows.iter().zip(&mut rows).partition(|(row, _)| row.is_idle());
         // Only a fresh cluster shows what connections add to its memory.
         let first = first.into_iter().filter(|(row, _)| round == 0 || row.load != Load::IdleMemory);
         for (row, figures) in first.chain(then) {
             for at in [round % 2, 1 - round % 2] {
-                figures[at].push(measure(&clusters[at], NAMES[at], (row, round), options.time, &mut idle[at])?);
+                figures[at].push(measure(
+                    &clusters[at],
+                    NAMES[at],
+                    (row, round),
+                    options.time,
+                    &mut idle[at],
+                )?);
             }
         }
     }
-    let mut table = String::from("| | This build | The other | Gain | Least | Most |\n|---|--:|--:|--:|--:|--:|\n");
+    let mut table = String::from(
+        "| | This build | The other | Gain | Lower quartile | Upper quartile |\n|---|--:|--:|--:|--:|--:|\n",
+    );
     let mut all = Vec::new();
     for (row, [ours, theirs]) in options.rows.iter().zip(&rows) {
         write!(table, "| {} | {} | {} |", row.title, figure(median(ours)), figure(median(theirs)))?;
@@ -42,12 +51,13 @@ pub(super) fn run(builds: [&Program; 2], options: &Options) -> Outcome<(String, 
     Ok((table, all.into()))
 }
 
-/// The median, the least and the most of the gains within each round, in percent. Positive is better in every row.
+/// The median and the quartiles of the gains within each round, in percent. Positive is better in every row.
 fn gains(row: &Row, ours: &[f64], theirs: &[f64]) -> [f64; 3] {
-    let ratio = |(ours, theirs): (&f64, &f64)| if row.is_higher_better() { ours / theirs } else { theirs / ours };
+    let ratio =
+        |(ours, theirs): (&f64, &f64)| if row.is_higher_better() { ours / theirs } else { theirs / ours };
     let mut gains: Vec<f64> = ours.iter().zip(theirs).map(|pair| 100.0 * (ratio(pair) - 1.0)).collect();
     gains.sort_by(f64::total_cmp);
-    [median(&gains), gains[0], gains[gains.len() - 1]]
+    [median(&gains), gains[gains.len() / 4], gains[gains.len() - 1 - gains.len() / 4]]
 }
 
 #[cfg(test)]

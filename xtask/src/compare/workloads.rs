@@ -17,7 +17,7 @@ const IDLE_ROOMS: usize = 500;
 pub(super) const USERS_MAX: usize = IDLE_CONNECTIONS;
 /// Time for Redis to shrink its buffers, and for NATS to send its first pings.
 pub(super) const IDLE_SETTLING: Duration = Duration::from_secs(3);
-/// Not counted at the start of a load.
+/// Not counted at the start of a load. A short load has a quarter of its time.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// In the fan-out load, the messages that have not reached all subscribers.
 const FAN_OUT_WINDOW: usize = 64;
@@ -41,14 +41,16 @@ pub(super) fn rooms(prefix: &str, count: usize, has_subscribers: bool) -> Vec<Ro
 
 /// The phases of a load: warming up, measuring, and waiting for what is still in flight.
 struct Phases {
+    warm_up: Duration,
     measured_from: Instant,
     measured_until: Instant,
 }
 
 impl Phases {
     fn begin(time: Duration) -> Self {
-        let measured_from = Instant::now() + WARM_UP;
-        Self { measured_from, measured_until: measured_from + time }
+        let warm_up = WARM_UP.min(time / 4);
+        let measured_from = Instant::now() + warm_up;
+        Self { warm_up, measured_from, measured_until: measured_from + time }
     }
 
     fn is_measuring(&self, now: Instant) -> bool {
@@ -195,7 +197,7 @@ pub(super) fn latency(
     let (waker, has_ended) = (audience.driver.waker()?, AtomicBool::new(false));
     let (began, phases, interval) = (Instant::now(), Phases::begin(time), Duration::from_secs(1) / rate);
     let due = |number: usize| began + interval * number as u32;
-    let messages = (WARM_UP + time).div_duration_f64(interval) as usize;
+    let messages = (phases.warm_up + time).div_duration_f64(interval) as usize;
     let mut latencies = Vec::with_capacity(messages);
     let mut publish_all = || -> Outcome<()> {
         while latencies.len() < messages {
@@ -219,7 +221,7 @@ pub(super) fn latency(
         outcome
     })?;
     audience.finish(cluster, &phases)?;
-    let measured = &mut latencies[WARM_UP.div_duration_f64(interval) as usize..];
+    let measured = &mut latencies[phases.warm_up.div_duration_f64(interval) as usize..];
     measured.sort_unstable();
     Ok(measured[(measured.len() * 99).div_ceil(100) - 1].as_secs_f64() * 1e3)
 }
