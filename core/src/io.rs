@@ -220,6 +220,8 @@ pub trait Storage {
     /// Sends pending output and starts the flushes, with group commit per file and files in
     /// parallel. Background work may follow in the same turn.
     fn turn_ended(&mut self);
+    /// May do the same in the middle of a turn, before a long step that the output so far need not wait for.
+    fn start_early(&mut self) {}
 }
 
 /// Sends bytes to clients. Nothing is dropped, and [`EdgeEvent::Drained`] reports progress.

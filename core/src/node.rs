@@ -63,8 +63,13 @@ impl Seat {
     }
 
     #[inline(never)]
-    fn turn_ended(&mut self, now: Now, effects: &mut Effects) {
-        self.replica.turn_ended(now, effects);
+    fn replicate(&mut self, now: Now, effects: &mut Effects) -> bool {
+        self.replica.replicate(now, effects)
+    }
+
+    #[inline(never)]
+    fn execute_and_answer(&mut self, effects: &mut Effects) {
+        self.replica.execute_and_answer(effects);
     }
 
     #[inline(never)]
@@ -253,7 +258,16 @@ impl Node {
         if let Some(directory) = &self.directory {
             self.notices.extend(seat.steward.tick(now, directory, &mut seat.replica, &mut self.effects));
         }
-        seat.turn_ended(now, &mut self.effects);
+        if seat.replicate(now, &mut self.effects) {
+            // Execution takes long, and meanwhile the disk and the peers can work on the next entries.
+            if seat.replica.has_entries_to_execute() {
+                self.carry_out(at, io);
+                io.start_early();
+                self.running = Some(self.replicas[at].file);
+            }
+            self.replicas[at].execute_and_answer(&mut self.effects);
+        }
+        let seat = &mut self.replicas[at];
         let members = seat.replica.members();
         if members.number > seat.members {
             seat.members = members.number;

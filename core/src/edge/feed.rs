@@ -225,7 +225,10 @@ mod tests {
             feed.on_pong(ReplicaId(from), executed, now, now);
             feed.replica.0
         };
-        assert_eq!([(1, 7), (2, 6), (2, 7)].map(|(from, op)| after_pong(&mut feed, from, op, Instant(1))), [0, 0, 2]);
+        assert_eq!(
+            [(1, 7), (2, 6), (2, 7)].map(|(from, op)| after_pong(&mut feed, from, op, Instant(1))),
+            [0, 0, 2]
+        );
         feed.move_on(ReplicaId(1), Instant(0));
         let back = Instant(0).after(RETURN_AFTER);
         assert_eq!([Instant(back.0 - 1), back].map(|now| after_pong(&mut feed, 2, 7, now)), [1, 2]);

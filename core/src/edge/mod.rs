@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `shards` | routing, the state for each shard, and the filter of its feed |
 //! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
-//! | `rooms` | subscriptions and fan-out |
+//! | `rooms`, `bursts` | subscriptions and fan-out |
 //! | `presence` | rosters, presence pushes, reports to the shard |
 //! | `managed` | private rooms, members, edits, reactions and the inbox |
 //! | `signals` | events that bypass the log, and the external bus |
@@ -25,6 +25,7 @@
 mod admission;
 mod auth;
 mod body;
+mod bursts;
 mod command;
 mod connection;
 mod control;

@@ -43,6 +43,13 @@ pub(super) struct Room {
     pub(super) presence: RoomPresence,
 }
 
+impl Room {
+    /// Notes an entry on the feed.
+    pub(super) fn see(&mut self, message: &MessageEvent<'_>) {
+        (self.epoch, self.seen) = (self.epoch, self.seen).max((message.epoch, message.seq));
+    }
+}
+
 /// All rooms with subscribers. A room keeps its index as long as it has any.
 #[derive(Debug, Default)]
 pub(super) struct Rooms {
@@ -238,7 +245,7 @@ impl Edge {
                 continue;
             }
             match RoomEvent::decode(&mut reader) {
-                Ok(RoomEvent::Message(message)) => self.deliver(&message, op, effects),
+                Ok(RoomEvent::Message(message)) => self.deliver_from(message, &mut reader, op, effects),
                 Ok(RoomEvent::Presence { tenant, room, user, present }) => {
                     if let Some(at) = self.room_here(tenant, room) {
                         self.presence_changed(at, user, present, op);
@@ -254,11 +261,14 @@ impl Edge {
     }
 
     /// Delivers a live message to every subscriber whose cursor is at it. It is encoded once per encoding.
-    fn deliver(&mut self, message: &MessageEvent<'_>, op: u64, effects: &mut EdgeEffects) {
-        self.shard.webhooks.note(message, self.shard.id);
-        let Some(at) = self.room_here(message.tenant, message.room) else { return };
-        let room = self.rooms.get_mut(at).expect("found");
-        (room.epoch, room.seen) = (room.epoch, room.seen).max((message.epoch, message.seq));
+    pub(super) fn deliver(
+        &mut self,
+        at: usize,
+        message: &MessageEvent<'_>,
+        op: u64,
+        effects: &mut EdgeEffects,
+    ) {
+        let room = self.rooms.get(at).expect("it has subscribers");
         let shard = self.shard.id;
         let mut encoded: [Option<SharedBuffer>; Format::SHARED] = Default::default();
         let budget = self.config.limits.send_queue as usize;
@@ -511,7 +521,7 @@ fn concerns(thread: u64, entry: &MessageEvent<'_>) -> bool {
     }
 }
 
-fn write_event(
+pub(super) fn write_event(
     out: &mut Vec<u8>,
     (transport, shard): (Transport, ShardId),
     message: &MessageEvent<'_>,

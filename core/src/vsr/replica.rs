@@ -389,17 +389,36 @@ impl<M: Machine> Replica<M> {
     /// Ends a turn: does the work that is batched across its events, such as new entries and
     /// acknowledgements.
     pub fn turn_ended(&mut self, now: Now, effects: &mut Effects) {
+        if self.replicate(now, effects) {
+            self.execute_and_answer(effects);
+        }
+    }
+
+    /// The first half of [`Self::turn_ended`], which peers wait for. Returns whether the second must follow.
+    pub(crate) fn replicate(&mut self, now: Now, effects: &mut Effects) -> bool {
         self.now = now;
         if self.stop_if_release_too_new(effects) {
-            return;
+            return false;
         }
         if self.recovery.is_some() {
-            return self.recovery_turn(effects);
+            self.recovery_turn(effects);
+            return false;
         }
         self.superblock.pump(&self.pool, effects);
         self.write_pending_entries(effects);
         self.look_for_change(effects);
         self.advance_durable(effects);
+        if self.is_primary() && self.has_entries_to_execute() {
+            self.build_entries(effects);
+        }
+        true
+    }
+
+    pub(crate) fn has_entries_to_execute(&self) -> bool {
+        self.commit_min() < self.commit_max.min(self.journal.head)
+    }
+
+    pub(crate) fn execute_and_answer(&mut self, effects: &mut Effects) {
         self.execute_committed(effects);
         self.sync_turn(effects);
         if self.is_primary() {
@@ -652,7 +671,8 @@ impl<M: Machine> Replica<M> {
     /// The number of voters seen within the given time, including this replica, and the replication quorum.
     #[must_use]
     pub fn quorum_heard(&self, within: Duration) -> (usize, usize) {
-        let heard = self.voters_heard(within + self.idle_allowance()) + usize::from(self.members.is_voter(self.me));
+        let heard =
+            self.voters_heard(within + self.idle_allowance()) + usize::from(self.members.is_voter(self.me));
         (heard, usize::from(self.members.quorums().replication))
     }
 

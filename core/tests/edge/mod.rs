@@ -1,10 +1,12 @@
 //! Tests of the edge against a cluster.
 
+mod bursts;
 mod control;
 mod drain;
 mod fairness;
 mod feed;
 mod filter;
+mod idle;
 mod json;
 mod lines;
 mod negative_reads;

@@ -272,6 +272,11 @@ impl World {
         self.edges[edge].2.unread.insert(connection, Vec::new());
     }
 
+    /// The buffers that a client has been sent since it stopped reading.
+    pub(crate) fn unread_buffers(&self, edge: usize, connection: ConnectionId) -> usize {
+        self.edges[edge].2.unread[&connection].len()
+    }
+
     /// Payloads of the WebSocket frames received since the last call. An incomplete frame is kept for the next.
     pub(crate) fn frames(&mut self, connection: ConnectionId) -> Vec<String> {
         let bytes = self.read.remove(&connection).unwrap_or_default();

@@ -43,6 +43,10 @@ impl Completions {
         self.update(|state| state.pending.extend(ops.iter().map(token)));
     }
 
+    pub(super) fn register_token(&self, token: Token) {
+        self.update(|state| state.pending.push_back(token));
+    }
+
     pub(super) fn put(&self, completions: Vec<Completion>) {
         self.update(|state| {
             for completion in completions {

@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use signal_hook::consts::SIGXFSZ;
 use tigerchat_core::io::DiskError;
@@ -12,6 +13,10 @@ use tigerchat_core::io::DiskError;
 use super::files::NewFile;
 use super::{platform, refusal};
 use crate::error::{InFile, InFileExt as _};
+
+/// How long opening waits for the lock, and how often it tries.
+const LOCK_WAIT: Duration = Duration::from_secs(1);
+const LOCK_RETRY: Duration = Duration::from_millis(5);
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -79,7 +84,7 @@ fn open_locked(path: &Path, mode: Mode) -> Result<(File, bool), OpenError> {
     };
     let is_direct = direct.is_some();
     let file = direct.map_or_else(|| options.open(path), Ok).map_err(cannot_open)?;
-    file.try_lock().map_err(|error| match error {
+    lock(&file).map_err(|error| match error {
         TryLockError::WouldBlock => OpenError::InUse,
         TryLockError::Error(error) => OpenError::Lock(error),
     })?;
@@ -90,6 +95,17 @@ fn open_locked(path: &Path, mode: Mode) -> Result<(File, bool), OpenError> {
         tracing::warn!(file = %name, mode, "the data file is readable by other users: chmod 600 it");
     }
     Ok((file, is_direct))
+}
+
+/// A killed process keeps its lock until its last write through io_uring has ended, which may be after it was reaped.
+fn lock(file: &File) -> Result<(), TryLockError> {
+    let began = Instant::now();
+    loop {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) if began.elapsed() < LOCK_WAIT => std::thread::sleep(LOCK_RETRY),
+            result => return result,
+        }
+    }
 }
 
 /// Creates a data file: the superblock zone, and zeros in the part that is overwritten all the time. The grid grows later.

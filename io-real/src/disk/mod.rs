@@ -8,6 +8,9 @@
 //! before it. Only the commit task flushes, because the kernel reports a write-back error to just one of two concurrent
 //! flushes. Different files flush in parallel.
 //!
+//! While that task has nothing to do, a lone durable write goes through the [`ring`] instead. Later operations wait for it, as
+//! they would for the task, so there is still one flush at a time.
+//!
 //! The grid grows by whole steps, before the write that needs them. A full disk refuses that write or a later one.
 
 mod completions;
@@ -16,6 +19,8 @@ mod fault_log;
 mod files;
 pub mod platform;
 mod reader;
+#[cfg_attr(not(target_os = "linux"), path = "no_ring.rs")]
+mod ring;
 #[cfg(test)]
 mod tests;
 mod threads;
@@ -27,8 +32,9 @@ use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use mio::Waker;
+use mio::{Registry, Waker};
 use tigerchat_core::io::{DiskError, DiskOp, Token};
+use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::store::grid::GridShape;
 
 pub use self::completions::Completion;
@@ -39,15 +45,34 @@ pub use self::data_file::{
 use self::fault_log::FaultLog;
 pub use self::files::{NewFile, create_private_folder, flush_folder_of, private_file, private_folder};
 pub use self::reader::{DirectReader, open_read_only};
+use self::ring::Ring;
 use self::threads::Task;
 use self::workers::{Span, Workers};
+
+/// Longer writes come from a loop so busy that the commit task starts the next one sooner than the loop would.
+const RING_WRITE_MAX: usize = 32 * 1024;
 
 /// A data file that this process holds. Dropping it waits until the file is closed.
 #[derive(Debug)]
 pub struct Disk {
     batch: Vec<DiskOp>,
     commits: Arc<Commits>,
+    ring: Option<Ring>,
     is_closing: bool,
+}
+
+/// A durable write for the ring.
+#[derive(Debug)]
+struct Write {
+    token: Token,
+    offset: u64,
+    data: SharedBuffer,
+}
+
+impl From<Write> for DiskOp {
+    fn from(Write { token, offset, data }: Write) -> Self {
+        Self::Write { token, offset, data, durable: true }
+    }
 }
 
 /// The commit task.
@@ -58,6 +83,7 @@ struct Commits {
     /// Locked by the running task only. `None` once the file is closed.
     open: Mutex<Option<(Growing, Workers)>>,
     done: Completions,
+    log: Arc<FaultLog>,
     span: tracing::Span,
 }
 
@@ -65,6 +91,9 @@ struct Commits {
 struct Queue {
     /// As many as the replica has in flight, which its pool limits.
     ops: Vec<DiskOp>,
+    /// What precedes them: a write that the ring did not complete, or the ring of a file that is being closed.
+    unfinished: Option<(Write, io::Result<usize>)>,
+    ring: Option<Ring>,
     /// The task is queued or running.
     is_started: bool,
     is_closing: bool,
@@ -127,6 +156,12 @@ fn refusal(error: &io::Error) -> DiskError {
     }
 }
 
+/// Whether the ring failed before it wrote, for a reason that is not the disk's.
+fn is_unsupported(error: &io::Error) -> bool {
+    use io::ErrorKind::{Interrupted, InvalidInput, Unsupported, WouldBlock};
+    matches!(error.kind(), Interrupted | InvalidInput | Unsupported | WouldBlock)
+}
+
 /// Runs `work` so that it logs in `span`. A panic counts as a failure.
 fn guarded(span: &tracing::Span, work: impl FnOnce() -> Result<(), Failed>) -> Result<(), Failed> {
     catch_unwind(AssertUnwindSafe(|| span.in_scope(work))).unwrap_or_else(|_| {
@@ -142,30 +177,73 @@ impl Disk {
         // If the length is unknown, the whole file is allocated again, which changes nothing.
         let len = file.metadata().map_or(0, |data| data.len());
         let workers = Workers::new(Arc::clone(&file), done.clone(), Arc::clone(&log), workers::THREADS);
-        let open = Mutex::new(Some((Growing { file, grid, len, log }, workers)));
+        let open = Mutex::new(Some((Growing { file, grid, len, log: Arc::clone(&log) }, workers)));
         let (queue, closed, span) = (Mutex::default(), Condvar::new(), tracing::Span::current());
-        Self {
-            batch: Vec::new(),
-            commits: Arc::new(Commits { queue, closed, open, done, span }),
-            is_closing: false,
-        }
+        let commits = Arc::new(Commits { queue, closed, open, done, log, span });
+        Self { batch: Vec::new(), commits, ring: None, is_closing: false }
+    }
+
+    /// Lets durable writes use io_uring. Their completions wake the loop with `token`. After an error, threads do all the work.
+    pub fn use_ring(&mut self, registry: &Registry, token: mio::Token) -> io::Result<()> {
+        let open = self.commits.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let file =
+            open.as_ref().map(|(growing, _)| Arc::clone(&growing.file)).ok_or(io::ErrorKind::NotFound)?;
+        self.ring = Some(Ring::new(file, registry, token)?);
+        Ok(())
     }
 
     pub fn submit(&mut self, op: DiskOp) {
         self.batch.push(op);
     }
 
-    /// Hands over the operations of this turn.
+    /// Hands over the operations of this turn, unless they must wait for the ring.
     pub fn turn_ended(&mut self) {
+        if self.batch.is_empty() || self.ring.as_ref().is_some_and(Ring::is_busy) {
+            return;
+        }
+        if let Some((write, ring)) = self.take_lone_write().zip(self.ring.as_mut())
+            && let Err((write, error)) = ring.start(write)
+        {
+            self.give_up_ring(&error);
+            self.batch.push(write.into());
+        }
         if !self.batch.is_empty() {
-            self.hand_over();
+            self.hand_over(None);
         }
     }
 
-    fn hand_over(&mut self) {
+    /// The batch's only flush, if it is that of a write which has nothing to wait for and does not grow the file.
+    fn take_lone_write(&mut self) -> Option<Write> {
+        self.ring.as_ref()?;
+        let flushes = |op: &DiskOp| matches!(op, DiskOp::Write { durable: true, .. } | DiskOp::Sync { .. });
+        let is_short = |op: &DiskOp| matches!(op, DiskOp::Write { data, .. } if data.len() <= RING_WRITE_MAX);
+        let at = self.batch.iter().position(flushes).filter(|at| is_short(&self.batch[*at]))?;
+        let (span, queue) = (Span::of(&self.batch[at]), self.commits.lock());
+        let mut others = self.batch[..at].iter().chain(&self.batch[at + 1..]);
+        let is_alone = others.all(|other| !flushes(other) && !Span::of(other).conflicts(&span));
+        if !is_alone || queue.is_started || queue.has_failed {
+            return None;
+        }
+        // The task does not run, so nothing else holds this lock.
+        let open = self.commits.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.as_ref().filter(|(file, workers)| span.ends_by(file.len) && workers.leave_free(span))?;
+        let DiskOp::Write { token, offset, data, .. } = self.batch.remove(at) else {
+            unreachable!("checked")
+        };
+        Some(Write { token, offset, data })
+    }
+
+    fn give_up_ring(&mut self, error: &io::Error) {
+        tracing::warn!(parent: &self.commits.span, %error, "io_uring does not work for this file; threads take over");
+        self.ring = None;
+    }
+
+    fn hand_over(&mut self, unfinished: Option<(Write, io::Result<usize>)>) {
         self.commits.done.register(&self.batch);
         let mut queue = self.commits.lock();
         queue.ops.append(&mut self.batch);
+        queue.unfinished = queue.unfinished.take().or(unfinished);
+        queue.ring = self.ring.take_if(|_| self.is_closing);
         queue.is_closing = self.is_closing;
         let was_started = std::mem::replace(&mut queue.is_started, true);
         drop(queue);
@@ -175,8 +253,23 @@ impl Disk {
     }
 
     /// The operations that have completed since the last call.
-    pub fn completions(&self) -> Vec<Completion> {
-        self.commits.done.take()
+    pub fn completions(&mut self) -> Vec<Completion> {
+        let mut completions = self.commits.done.take();
+        match self.ring.as_mut().and_then(Ring::take) {
+            Some((write, Ok(len))) if len == write.data.len() => {
+                self.commits.log.write_succeeded(write.offset, len);
+                completions.push((write.token, Ok(None)));
+                self.turn_ended();
+            }
+            Some((write, result)) => {
+                if let Some(error) = result.as_ref().err().filter(|error| is_unsupported(error)) {
+                    self.give_up_ring(error);
+                }
+                self.hand_over(Some((write, result)));
+            }
+            None => {}
+        }
+        completions
     }
 
     /// Returns at once. The file is closed, and its lock released, when every submitted operation has completed.
@@ -192,7 +285,7 @@ impl Disk {
 
     fn begin_close(&mut self) {
         if !std::mem::replace(&mut self.is_closing, true) {
-            self.hand_over();
+            self.hand_over(None);
         }
     }
 }
@@ -217,9 +310,16 @@ impl Task for Commits {
         let mut queue = self.lock();
         // All turns that ended since the last run share the flush.
         let (ops, is_last, has_failed) = (std::mem::take(&mut queue.ops), queue.is_closing, queue.has_failed);
+        let (unfinished, ring) = (queue.unfinished.take(), queue.ring.take());
         drop(queue);
+        let unfinished = ring.and_then(|mut ring| ring.wait()).or(unfinished);
+        unfinished.iter().for_each(|(write, _)| self.done.register_token(write.token));
         if let Some((file, workers)) = open.as_mut().filter(|_| !has_failed)
-            && guarded(&self.span, || commit(file, ops, &self.done, workers)).is_err()
+            && guarded(&self.span, || {
+                let repeated = unfinished.map_or(Ok(None), |it| finish(file, it, &self.done))?;
+                commit(file, repeated.into_iter().chain(ops).collect(), &self.done, workers)
+            })
+            .is_err()
         {
             self.lock().has_failed = true;
             self.done.fail();
@@ -236,9 +336,33 @@ impl Task for Commits {
             self.closed.notify_all();
             return false;
         }
-        queue.is_started = !queue.ops.is_empty() || queue.is_closing;
+        queue.is_started = !queue.ops.is_empty() || queue.unfinished.is_some() || queue.is_closing;
         queue.is_started
     }
+}
+
+/// Completes a write that the ring has ended, or returns it to be repeated.
+///
+/// The ring does not say whether the write or its flush failed. The write is at fault only if it fails again by itself.
+fn finish(
+    file: &mut Growing,
+    (write, result): (Write, io::Result<usize>),
+    done: &Completions,
+) -> Result<Option<DiskOp>, Failed> {
+    let outcome = match result {
+        Ok(len) if len == write.data.len() => Ok(None),
+        Err(error) if !is_unsupported(&error) => {
+            Err(file.write(write.offset, &write.data).err().ok_or_else(|| flush_failed(&error))?)
+        }
+        _ => return Ok(Some(write.into())),
+    };
+    done.put(vec![(write.token, outcome)]);
+    Ok(None)
+}
+
+fn flush_failed(error: &io::Error) -> Failed {
+    tracing::error!(operation = "flush", %error, "a flush of the data file failed; the replica stops");
+    Failed
 }
 
 fn commit(file: &mut Growing, ops: Vec<DiskOp>, done: &Completions, workers: &Workers) -> Result<(), Failed> {
@@ -249,10 +373,7 @@ fn commit(file: &mut Growing, ops: Vec<DiskOp>, done: &Completions, workers: &Wo
     workers.wake();
     if !durable.is_empty() {
         // After a failed flush, a later one can succeed without having written the data (H31), so none follows.
-        file.file.sync_data().map_err(|error| {
-            tracing::error!(operation = "flush", %error, "a flush of the data file failed; the replica stops");
-            Failed
-        })?;
+        file.file.sync_data().map_err(|error| flush_failed(&error))?;
         completions.extend(durable.into_iter().map(|token| (token, Ok(None))));
     }
     done.put(completions);

@@ -46,7 +46,11 @@ impl Span {
         Self { from, to: from.saturating_add(len as u64), writes }
     }
 
-    fn conflicts(&self, other: &Self) -> bool {
+    pub(super) fn ends_by(&self, offset: u64) -> bool {
+        self.to <= offset
+    }
+
+    pub(super) fn conflicts(&self, other: &Self) -> bool {
         (self.writes || other.writes) && self.from < other.to && other.from < self.to
     }
 }
@@ -117,6 +121,12 @@ impl Workers {
     /// Starts the queued operations.
     pub(super) fn wake(&self) {
         self.shared.wake_one(self.shared.lock());
+    }
+
+    /// Whether they work, and no operation that conflicts with `span` is in flight.
+    pub(super) fn leave_free(&self, span: Span) -> bool {
+        let state = self.shared.lock();
+        !state.has_failed && !state.busy.iter().any(|busy| busy.conflicts(&span))
     }
 
     /// Returns once no operation that conflicts with `span` is in flight.

@@ -13,6 +13,8 @@ use crate::net::peers::Peers;
 
 /// How often a loop reports its metrics, and its longest sleep.
 pub const REPORT_EVERY: Duration = Duration::from_millis(500);
+/// A little less, because an idle loop wakes only about that often.
+pub const REPORT_AFTER: Duration = Duration::from_millis(450);
 
 /// Everything that is not the node.
 #[derive(Debug)]
@@ -41,9 +43,14 @@ impl Storage for Outside {
         self.seats.submit(file, op);
     }
 
+    fn start_early(&mut self) {
+        self.turn_ended();
+    }
+
     fn turn_ended(&mut self) {
-        self.seats.turn_ended();
+        // Peers first: a backup's write ends later than ours.
         self.peers.flush();
+        self.seats.turn_ended();
     }
 }
 

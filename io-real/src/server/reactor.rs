@@ -22,7 +22,7 @@ use super::edge_options::EdgeOptions;
 use super::hosting::seats::{self, Seats};
 use super::hosting::{AgentPlan, Hosting};
 use super::metrics;
-use super::outside::{Outside, REPORT_EVERY, read_clocks};
+use super::outside::{Outside, REPORT_AFTER, REPORT_EVERY, read_clocks};
 use super::startup::Opened;
 use crate::gateway::turn::{ClientEvent, Turn};
 use crate::gateway::{self, Gateway, Listeners};
@@ -139,11 +139,12 @@ impl Reactor {
         let peers = Peers::new(peers, poll.registry(), PEERS, Arc::clone(&waker))?;
         let started = StdInstant::now();
         let now = read_clocks(started);
+        let seats = Seats::new(Arc::clone(&waker), (poll.registry().try_clone()?, WAKE));
         Ok(Self {
             poll,
             node: Node::new(),
             webhooks: Senders::new(Arc::clone(&waker)),
-            outside: Outside { started, now, seats: Seats::new(Arc::clone(&waker)), peers, gateway: None },
+            outside: Outside { started, now, seats, peers, gateway: None },
             hosting: Hosting::new(Arc::clone(&waker)),
             handle: Handle { stop: Arc::default(), abort: Arc::default(), pending: Arc::default(), waker },
             control: None,
@@ -399,7 +400,7 @@ impl Reactor {
         let is_draining = self.control.as_ref().is_some_and(OnLoop::is_draining);
         let problems = if is_draining { [Some("the node is drained"); 2] } else { problems };
         let problems = if is_stopping { [Some("the node is stopping"); 2] } else { problems };
-        if self.reported.is_some_and(|(at, before)| before == problems && at.elapsed() < REPORT_EVERY) {
+        if self.reported.is_some_and(|(at, before)| before == problems && at.elapsed() < REPORT_AFTER) {
             return;
         }
         let metrics = Arc::new(self.monitor.collect(&self.node, &self.outside, &self.hosting));

@@ -10,7 +10,6 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::link::Verifier as _;
 use tigerchat_core::shard::map::FIRST_SHARD;
 use tigerchat_core::types::{ClusterId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
@@ -103,7 +102,8 @@ impl Receipt {
         let message = statement.signed_bytes();
         let has_signed = |key: &PublicKey| {
             let own = self.signatures.iter().filter(|it| it.key.parse().as_ref() == Ok(key));
-            own.filter_map(|it| parse_hex(&it.signature)).any(|signature| key.verify(&message, &signature))
+            own.filter_map(|it| parse_hex(&it.signature))
+                .any(|signature| key.verify_strict(&message, &signature))
         };
         replicas.iter().filter(|keys| keys.iter().any(has_signed)).count()
     }

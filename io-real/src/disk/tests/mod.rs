@@ -3,6 +3,7 @@
 mod faults;
 #[cfg(target_os = "linux")]
 mod linux;
+mod ring;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,9 +38,11 @@ impl Bench {
         let (file, direct) = open(&path, mode).unwrap();
         let poll = mio::Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap());
-        let disk = Some(Disk::start(file, GRID, waker));
+        let mut disk = Disk::start(file, GRID, waker);
+        let has_ring = disk.use_ring(poll.registry(), mio::Token(0)).is_ok();
+        assert!(direct || !has_ring);
         let pool = Pool::new(&[Class { size: BLOCK, count: 8 }]);
-        Self { folder, path, disk, direct, pool, poll }
+        Self { folder, path, disk: Some(disk), direct, pool, poll }
     }
 
     fn len(&self) -> u64 {

@@ -20,6 +20,10 @@ impl Stream {
         Self { socket: TcpStream::from_std(socket), tls: tls.map(Box::new), slot }
     }
 
+    pub fn is_plain(&self) -> bool {
+        self.tls.is_none()
+    }
+
     /// Reads plaintext. Returns 0 at the end of the stream, and `WouldBlock` only if the socket did.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.read(into) };
@@ -37,9 +41,11 @@ impl Stream {
     /// Takes plaintext. Under TLS it takes more only after the socket has taken all earlier ciphertext.
     pub fn write(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.flush()?;
-        match &mut self.tls {
-            Some(tls) => tls.writer().write_vectored(slices),
-            None => self.socket.write_vectored(slices),
+        match (&mut self.tls, slices) {
+            (Some(tls), _) => tls.writer().write_vectored(slices),
+            // `send` skips the file layer, which `writev` passes through.
+            (None, [only]) => self.socket.write(only),
+            (None, _) => self.socket.write_vectored(slices),
         }
     }
 

@@ -19,7 +19,7 @@ use super::mailbox::{Item, Mailbox};
 use super::seats::{self, LoopIo, Seats};
 use crate::server::control::recorder::Recorder;
 use crate::server::metrics::Monitor;
-use crate::server::outside::{REPORT_EVERY, read_clocks};
+use crate::server::outside::{REPORT_AFTER, REPORT_EVERY, read_clocks};
 use crate::server::startup::Opened;
 use crate::server::status_log::StatusLog;
 
@@ -72,7 +72,12 @@ impl Loop {
             started,
             ping,
             node: Node::new(),
-            io: Relay { now: read_clocks(started), seats: Seats::new(waker), batch: Vec::new(), main },
+            io: Relay {
+                now: read_clocks(started),
+                seats: Seats::new(waker, (poll.registry().try_clone()?, Token(0))),
+                batch: Vec::new(),
+                main,
+            },
             mailbox: Arc::clone(&mailbox),
             inputs: Vec::new(),
             events: Vec::new(),
@@ -122,6 +127,10 @@ impl Network for Relay {
 impl Storage for Relay {
     fn submit(&mut self, file: FileId, op: DiskOp) {
         self.seats.submit(file, op);
+    }
+
+    fn start_early(&mut self) {
+        self.turn_ended();
     }
 
     fn turn_ended(&mut self) {
@@ -221,7 +230,7 @@ impl Running {
         self.status.check(&self.node);
         self.recorder.iter_mut().for_each(|recorder| recorder.record(&self.node));
         self.monitor.record_turn(self.io.now.mono, self.started.elapsed());
-        if self.reported.elapsed() >= REPORT_EVERY {
+        if self.reported.elapsed() >= REPORT_AFTER {
             self.reported = Instant::now();
             let metrics = self.monitor.collect_loop(self.number, &self.node, &self.io.seats, self.ping);
             self.io.batch.push(Message::Metrics(self.number, Arc::new(metrics)));

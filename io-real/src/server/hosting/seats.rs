@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mio::Waker;
+use mio::{Registry, Token, Waker};
 use tigerchat_core::io::{DiskOp, Event, Fatal, FileId, Io};
 use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::wire::receipt::ReceiptKey;
@@ -22,6 +22,8 @@ pub struct Seats {
     pub stopped: Vec<(FileId, Option<Fatal>)>,
     pub receipt_key: Option<Arc<dyn ReceiptKey>>,
     waker: Arc<Waker>,
+    /// Where the disks' rings are polled, with the token of the waker.
+    rings: (Registry, Token),
 }
 
 /// The IO of a loop that has [`Seats`].
@@ -30,8 +32,8 @@ pub trait LoopIo: Io {
 }
 
 impl Seats {
-    pub fn new(waker: Arc<Waker>) -> Self {
-        Self { disks: BTreeMap::new(), stopped: Vec::new(), receipt_key: None, waker }
+    pub fn new(waker: Arc<Waker>, rings: (Registry, Token)) -> Self {
+        Self { disks: BTreeMap::new(), stopped: Vec::new(), receipt_key: None, waker, rings }
     }
 
     pub fn submit(&mut self, file: FileId, op: DiskOp) {
@@ -45,8 +47,8 @@ impl Seats {
     }
 
     /// Adds the operations that have completed to `events`.
-    pub fn completions(&self, events: &mut Vec<NodeEvent<'static>>) {
-        for (file, (disk, _)) in &self.disks {
+    pub fn completions(&mut self, events: &mut Vec<NodeEvent<'static>>) {
+        for (file, (disk, _)) in &mut self.disks {
             let stored = |(token, result)| NodeEvent::Replica(*file, Event::Stored { token, result });
             events.extend(disk.completions().into_iter().map(stored));
         }
@@ -83,7 +85,11 @@ pub fn add(node: &mut Node, io: &mut impl LoopIo, file: FileId, opened: Opened) 
     let (Opened { data, path, mut replica, effects, .. }, seats) = (opened, io.seats());
     // The disk's tasks log in this span.
     let span = tracing::error_span!("disk", file = %path.display());
-    let disk = span.in_scope(|| Disk::start(data, replica.config().layout.grid(), Arc::clone(&seats.waker)));
+    let mut disk =
+        span.in_scope(|| Disk::start(data, replica.config().layout.grid(), Arc::clone(&seats.waker)));
+    if let Err(error) = disk.use_ring(&seats.rings.0, seats.rings.1) {
+        tracing::debug!(parent: &span, %error, "io_uring is not used");
+    }
     seats.disks.insert(file, (disk, path));
     replica.set_receipt_key(seats.receipt_key.clone());
     node.add_replica(file, replica, effects, io);
