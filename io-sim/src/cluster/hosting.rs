@@ -112,8 +112,16 @@ impl Cluster<'_> {
             assert!(process.seats.iter().all(|seat| seat.key != key), "node {place} starts {key:?} twice");
             let (pool, mut effects) = (Pool::lazy(&pool_classes(&config, INCOMING)), Effects::new());
             let machine = Chat::new(config.limits, &config.layout);
-            let replica = Replica::open_with(&zone, machine, pool.clone(), start, ProtocolTimeouts::recommended(), io.now, &mut effects)
-                .unwrap_or_else(|error| panic!("node {place} cannot open {key:?}: {error}"));
+            let replica = Replica::open_with(
+                &zone,
+                machine,
+                pool.clone(),
+                start,
+                ProtocolTimeouts::recommended(),
+                io.now,
+                &mut effects,
+            )
+            .unwrap_or_else(|error| panic!("node {place} cannot open {key:?}: {error}"));
             process.seats.push(Seat { file, key, pool });
             process.node.add_replica(file, replica, effects, io);
         });

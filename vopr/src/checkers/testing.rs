@@ -33,6 +33,7 @@ use super::replication::bounds::Bounds;
 use super::replication::chain::{Chain, link};
 use super::replication::claims::Claims;
 use super::replication::convergence::Convergence;
+use super::replication::idle::Idle;
 use super::replication::liveness::Liveness;
 use super::replication::membership::Membership;
 use super::replication::release::Release;
@@ -76,7 +77,7 @@ macro_rules! fresh {
 
 fresh!(Agreement Bounds Checkpoint Claims Convergence Delivery Durability Erasing ExactlyOnce Linearizability Liveness);
 fresh!(Membership Pages Presence Release Service Storage Storms Time View ViewChange);
-fresh!(KeyReuse Order PresenceView RateLimit SlowConsumer);
+fresh!(KeyReuse Order PresenceView RateLimit SlowConsumer Idle);
 
 impl Fresh for Chain {
     fn fresh() -> Self {

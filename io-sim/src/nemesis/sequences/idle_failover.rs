@@ -23,8 +23,10 @@ pub(super) fn is_possible(world: &World<'_>) -> bool {
 pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {
     let (primary, view, period) = (stage.primary, stage.view, stage.world.pacing.timeouts.idle_heartbeat);
     let (_, backups) = stage.split()?;
-    let is_idle = |world: &World<'_>| backups.iter().all(|at| world.replica(*at).is_some_and(|it| it.is_idle()));
-    let has_left = |world: &World<'_>| backups.iter().any(|at| world.view_of(*at).is_some_and(|it| it.view > view));
+    let is_idle =
+        |world: &World<'_>| backups.iter().all(|at| world.replica(*at).is_some_and(|it| it.is_idle()));
+    let has_left =
+        |world: &World<'_>| backups.iter().any(|at| world.view_of(*at).is_some_and(|it| it.view > view));
     stage.wait(period * 4 + SETTLING, |world| is_idle(world) && !has_left(world))?;
     let rest = stage.random.duration(&(Duration::ZERO..=period * 4));
     stage.wait_at_most(rest, has_left)?;

@@ -82,7 +82,9 @@ impl fmt::Display for ClientEvent {
             Self::Session(event) => write!(f, "sessions: {event:?}"),
             Self::Idled { changed_view: false } => f.write_str("the idle shard keeps its view"),
             Self::Idled { changed_view: true } => f.write_str("the idle shard has changed its view"),
-            Self::IdleFailover { detection } => write!(f, "the idle shard has missed its primary for {detection:?}"),
+            Self::IdleFailover { detection } => {
+                write!(f, "the idle shard has missed its primary for {detection:?}")
+            }
             Self::Identified { user, tenant, name } => {
                 write!(f, "user {} is {name} of tenant {}", user.0, tenant.0)
             }

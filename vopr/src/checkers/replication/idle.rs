@@ -27,10 +27,16 @@ impl Checker for Idle {
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         match event {
-            ClientEvent::Idled { changed_view: true } => violated(NAME, "an idle shard changed its view without a fault".to_owned()),
-            ClientEvent::IdleFailover { detection } if *detection > DETECTION_MAX => {
-                violated(NAME, format!("a publish waited {} ms for an idle shard to miss its primary", detection.as_millis()))
+            ClientEvent::Idled { changed_view: true } => {
+                violated(NAME, "an idle shard changed its view without a fault".to_owned())
             }
+            ClientEvent::IdleFailover { detection } if *detection > DETECTION_MAX => violated(
+                NAME,
+                format!(
+                    "a publish waited {} ms for an idle shard to miss its primary",
+                    detection.as_millis()
+                ),
+            ),
             _ => Ok(()),
         }
     }
