@@ -16,6 +16,8 @@ mod disk;
 mod error;
 mod gateway;
 mod net;
+#[cfg(test)]
+mod own_process;
 mod server;
 
 use std::io::Write as _;

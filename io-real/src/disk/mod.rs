@@ -257,7 +257,7 @@ impl Disk {
         let mut completions = self.commits.done.take();
         match self.ring.as_mut().and_then(Ring::take) {
             Some((write, Ok(len))) if len == write.data.len() => {
-                self.commits.log.write_succeeded(write.offset, len);
+                self.commits.span.in_scope(|| self.commits.log.write_succeeded(write.offset, len));
                 completions.push((write.token, Ok(None)));
                 self.turn_ended();
             }

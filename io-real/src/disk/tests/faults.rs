@@ -2,16 +2,12 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
 use super::*;
-
-/// Set in the process that runs a single test.
-const OWN_PROCESS: &str = "TIGERCHAT_TEST_OWN_PROCESS";
 
 static LOG: Mutex<String> = Mutex::new(String::new());
 /// Makes the next thread that logs panic.
@@ -38,19 +34,12 @@ fn logged() -> Vec<String> {
 
 /// Limits and the log subscriber are global, so the calling test runs again in a process of its own. Returns true there.
 fn is_own_process() -> bool {
-    if std::env::var_os(OWN_PROCESS).is_some() {
+    let is_own = crate::own_process::is_own_process();
+    if is_own {
         ignore_file_size_signal();
         tracing_subscriber::fmt().without_time().with_target(false).with_writer(|| Capture).init();
-        return true;
     }
-    let again = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", std::thread::current().name().expect("a test's thread has its name")])
-        .env(OWN_PROCESS, "1")
-        .output()
-        .unwrap();
-    let output = String::from_utf8_lossy(&again.stdout);
-    assert!(again.status.success() && output.contains("1 passed"), "{output}");
-    false
+    is_own
 }
 
 fn limit(current: Option<u64>) {

@@ -33,8 +33,6 @@ pub struct Connection {
     phase: Phase,
     /// A line connection waits for the edge to catch up with its input.
     pub is_paused: bool,
-    /// The socket has reported the end of its input, or an error.
-    pub is_hung_up: bool,
     has_input_ended: bool,
     is_binary: bool,
 }
@@ -82,7 +80,6 @@ impl Connection {
             output,
             phase,
             is_paused: false,
-            is_hung_up: false,
             has_input_ended: false,
             is_binary: encoding == Encoding::Protobuf,
         };
@@ -109,13 +106,7 @@ impl Connection {
             }
             match self.stream.read(buffer) {
                 Ok(0) => return self.end_input(turn),
-                Ok(len) if self.is_open() => {
-                    self.decode(&buffer[..len], turn);
-                    // A short read has emptied the socket, and more input raises a new event. An end that came with it does not.
-                    if len < buffer.len() && self.stream.is_plain() && !self.is_hung_up {
-                        return Needs::Nothing;
-                    }
-                }
+                Ok(len) if self.is_open() => self.decode(&buffer[..len], turn),
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Needs::Nothing,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

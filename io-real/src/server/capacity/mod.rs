@@ -166,10 +166,13 @@ mod tests {
         1024 * size.unwrap().trim().parse::<u64>().unwrap()
     }
 
-    /// Memory is measured for the whole process, so each table is far larger than what other tests allocate meanwhile. Copies
-    /// of pages come later, and are up to half of the estimate.
+    /// Copies of pages come later, and are up to half of the estimate.
+    #[test]
     #[cfg(target_os = "linux")]
     fn each_row_takes_the_estimated_memory() {
+        if !crate::own_process::is_own_process() {
+            return;
+        }
         let few = with(Size::Dev, |_| {});
         for change in [
             |limits: &mut Limits| limits.rooms = MANY,
@@ -191,12 +194,8 @@ mod tests {
         }
     }
 
-    /// One test, because the large tables of the second part would disturb the measurement of the first.
     #[test]
-    fn memory_is_estimated_and_sizes_that_could_not_be_served_are_refused() {
-        #[cfg(target_os = "linux")]
-        each_row_takes_the_estimated_memory();
-
+    fn sizes_that_could_not_be_served_are_refused() {
         let path = Path::new("file");
         for size in [Size::Dev, Size::Standard] {
             check(path, &with(size, |_| {})).unwrap();
