@@ -40,7 +40,8 @@ pub fn direct_room_id(users: &BTreeSet<&str>) -> String {
 /// Replicas execute this rule, so it cannot change. [`check_new_user_name`] is stricter.
 #[must_use]
 pub fn is_user_name(name: &str) -> bool {
-    (1..=USER_NAME_MAX).contains(&name.len()) && name.chars().all(is_visible)
+    (1..=USER_NAME_MAX).contains(&name.len())
+        && (name.bytes().all(|byte| byte.is_ascii_graphic()) || name.chars().all(is_visible))
 }
 
 /// The rule for names that are being chosen: [`is_user_name`], and no character that is blank or that Unicode

@@ -51,6 +51,8 @@ pub(super) fn check_portable(json: &str) -> Result<(), ErrorCode> {
 fn is_portable(text: &str) -> bool {
     let (json, mut at, mut depth) = (text.as_bytes(), 0, 0);
     let (mut starts, mut names) = ([0; DEPTH_MAX + 1], Names::default());
+    // Without escapes a string ends at its next quote, which is found a word at a time.
+    let has_escapes = json.contains(&b'\\');
     while let Some(byte) = json.get(at) {
         match byte {
             b'{' | b'[' if depth == DEPTH_MAX => return false,
@@ -60,7 +62,12 @@ fn is_portable(text: &str) -> bool {
             }
             b'}' | b']' => depth -= 1,
             b'"' => {
-                let Some(len) = string(&json[at + 1..]) else { return false };
+                let len = if has_escapes {
+                    string(&json[at + 1..])
+                } else {
+                    text[at + 1..].find('"').map(|end| end + 1)
+                };
+                let Some(len) = len else { return false };
                 let is_name = json[at + len + 1..].trim_ascii_start().starts_with(b":");
                 if is_name
                     && !unquote(&text[at..=at + len]).is_some_and(|name| names.insert(starts[depth], name))

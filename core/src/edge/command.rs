@@ -253,11 +253,14 @@ pub(super) fn parse_keys(members: &Members<'_>) -> Result<Option<Key>, Refusal> 
 pub(super) fn parse_key(text: &str) -> Result<Key, Refusal> {
     const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
     let base32 = |byte: u8| CROCKFORD.iter().position(|digit| *digit == byte.to_ascii_uppercase());
+    let hexadecimal = |key: u128, byte: u8| Some(key << 4 | u128::from(char::from(byte).to_digit(16)?));
     let digits = || text.bytes().filter(|byte| *byte != b'-');
     let key = if text.len() == 26 {
         text.bytes().try_fold(0_u128, |key, byte| Some(key.checked_mul(32)? | base32(byte)? as u128))
+    } else if text.len() == 32 {
+        text.bytes().try_fold(0, hexadecimal)
     } else if digits().count() == 32 {
-        digits().try_fold(0_u128, |key, byte| Some(key << 4 | u128::from(char::from(byte).to_digit(16)?)))
+        digits().try_fold(0, hexadecimal)
     } else {
         None
     };

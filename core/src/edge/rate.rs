@@ -103,9 +103,9 @@ impl Buckets {
         hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         let first = (hash >> 32) as usize % (BUCKETS / WAYS) * WAYS;
         // An unused cell is all zeros, and is not the bucket of key zero.
-        let rank =
-            |at: &usize| (self.cells[*at].0 != key || self.cells[*at].1 == Instant(0), self.cells[*at].1);
-        (first..first + WAYS).min_by_key(rank).expect("a set is not empty")
+        let set = || (first..).zip(&self.cells[first..first + WAYS]);
+        let own = set().find(|(_, (owner, full_at))| *owner == key && *full_at != Instant(0));
+        own.or_else(|| set().min_by_key(|(_, (_, full_at))| *full_at)).expect("a set is not empty").0
     }
 
     /// The time until the bucket has a token.

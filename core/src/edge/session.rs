@@ -141,6 +141,8 @@ pub(super) struct Session {
     waiting: VecDeque<Request>,
     sent: VecDeque<Request>,
     spare: Vec<Vec<Waiter>>,
+    /// A reusable buffer for one command.
+    encoded: Vec<u8>,
 }
 
 /// The result of handling a reply frame.
@@ -194,6 +196,7 @@ impl Session {
             waiting: VecDeque::with_capacity(held_max),
             sent: VecDeque::with_capacity(window),
             spare: Vec::new(),
+            encoded: Vec::new(),
         }
     }
 
@@ -285,7 +288,9 @@ impl Session {
             self.filling = Some(Filling { draft, waiters, since: now });
         }
         let filling = self.filling.as_mut().expect("just made");
-        if command.encode(&mut filling.draft).is_err() {
+        // Each write to a draft costs an atomic operation, and a command has a dozen fields.
+        self.encoded.clear();
+        if command.encode(&mut self.encoded).and_then(|()| filling.draft.extend(&self.encoded)).is_err() {
             return false;
         }
         filling.waiters.push(waiter);

@@ -276,8 +276,13 @@ impl Reactor {
             return Duration::ZERO;
         }
         let mono = read_clocks(self.outside.started).mono;
-        let node =
-            self.node.deadline().into_iter().chain(self.hosting.deadline()).min().map(|at| at.since(mono));
+        let node = self
+            .node
+            .deadline()
+            .into_iter()
+            .chain(self.hosting.deadline(self.outside.peers.is_sharded()))
+            .min()
+            .map(|at| at.since(mono));
         let clients = self.outside.gateway.as_ref().and_then(Gateway::deadline);
         let sockets = self.outside.peers.deadline().into_iter().chain(clients).min();
         let sockets = sockets.map(|at| at.saturating_duration_since(StdInstant::now()));

@@ -143,7 +143,7 @@ impl Agent {
 
     pub(super) fn send_heartbeats(&mut self) {
         let (now, directory, me) = (self.now, self.directory().clone(), self.node());
-        (self.gossip.sent, self.gossip.due) = (now, now.after(HEARTBEAT));
+        (self.gossip.sent, self.gossip.due) = (now, now.next_multiple(HEARTBEAT));
         self.gossip.rounds += 1;
         let keepers = directory.shards.get(&DIRECTORY).into_iter().flat_map(|shard| &shard.replicas);
         let keepers: BTreeSet<NodeId> = keepers.map(|placed| placed.node).collect();

@@ -113,8 +113,10 @@ impl Hosting {
         self.driver.as_ref().map(|driver| driver.agent.directory()).filter(|directory| directory.exists())
     }
 
-    pub fn deadline(&self) -> Option<Instant> {
-        self.driver.as_ref().map(|driver| if driver.has_news { Instant(0) } else { driver.agent.deadline() })
+    /// Without shards the agent sends nothing, so its heartbeat is no reason to wake.
+    pub fn deadline(&self, is_sharded: bool) -> Option<Instant> {
+        let driver = self.driver.as_ref()?;
+        if driver.has_news { Some(Instant(0)) } else { is_sharded.then(|| driver.agent.deadline()) }
     }
 
     /// Whether the node has been emptied for its removal.
