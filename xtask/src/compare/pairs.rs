@@ -51,11 +51,15 @@ pub(super) fn run(builds: [&Program; 2], options: &Options) -> Outcome<(String, 
     Ok((table, all.into()))
 }
 
-/// The median and the quartiles of the gains within each round, in percent. Positive is better in every row.
+/// The median and the quartiles of the gains, in percent. Positive is better in every row.
+///
+/// A load disturbs the one that follows it, so each gain is the geometric mean of two rounds with opposite orders.
 fn gains(row: &Row, ours: &[f64], theirs: &[f64]) -> [f64; 3] {
     let ratio =
         |(ours, theirs): (&f64, &f64)| if row.is_higher_better() { ours / theirs } else { theirs / ours };
-    let mut gains: Vec<f64> = ours.iter().zip(theirs).map(|pair| 100.0 * (ratio(pair) - 1.0)).collect();
+    let ratios: Vec<f64> = ours.iter().zip(theirs).map(ratio).collect();
+    let mean = |ratios: &[f64]| ratios.iter().product::<f64>().powf(1.0 / ratios.len() as f64);
+    let mut gains: Vec<f64> = ratios.chunks(2).map(|ratios| 100.0 * (mean(ratios) - 1.0)).collect();
     gains.sort_by(f64::total_cmp);
     [median(&gains), gains[gains.len() / 4], gains[gains.len() - 1 - gains.len() / 4]]
 }
@@ -66,8 +70,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gain_is_paired_within_its_round_and_positive_when_better() {
-        let (ours, theirs) = ([2.0, 100.0, 30.0], [1.0, 200.0, 24.0]);
+    fn a_gain_spans_two_rounds_and_is_positive_when_better() {
+        let (ours, theirs) = ([4.0, 10.0, 100.0, 3.0, 30.0], [1.0, 10.0, 200.0, 6.0, 24.0]);
         let of = |key| gains(measured(key, [0.0; 4]).row, &ours, &theirs).map(f64::round);
         assert_eq!(of("64"), [25.0, -50.0, 100.0]);
         assert_eq!(of("latency"), [-20.0, -50.0, 100.0]);
