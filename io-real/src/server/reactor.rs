@@ -1,6 +1,6 @@
 //! The main event loop: the sockets, disks and deadlines around one [`Node`], and the agent. [`Hosting`] has further loops.
 //!
-//! Each wake-up is one turn. Everything that arrived goes to the node together, and everything that it produces goes out
+//! Each wake-up is one turn, and a second one for frames that stay on this loop. Everything that arrived goes to the node together, and everything that it produces goes out
 //! together, with one write per socket and one flush per file.
 
 use std::io;
@@ -239,7 +239,11 @@ impl Reactor {
             let jobs = self.control.as_ref().map(OnLoop::take_jobs).unwrap_or_default();
             self.apply_reload();
             self.gather(&events);
-            let outcome = self.one_turn(jobs, leaving.is_some());
+            let mut outcome = self.one_turn(jobs, leaving.is_some());
+            if outcome.is_ok() && self.outside.peers.has_arrived() {
+                // A request or a reply between the edge and the replica of this loop need not wait for another poll.
+                outcome = self.one_turn(Vec::new(), leaving.is_some());
+            }
             self.update_report(leaving.is_some());
             every_turn(&self.node);
             outcome?;

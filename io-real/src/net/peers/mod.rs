@@ -207,6 +207,10 @@ impl Peers {
         failed.collect::<Vec<_>>().into_iter().for_each(|(token, error)| self.close(token, &error));
     }
 
+    pub fn has_arrived(&self) -> bool {
+        !self.arrived.is_empty()
+    }
+
     /// Moves what has arrived to the end of `into`.
     pub fn take_arrived(&mut self, into: &mut Vec<Arrived>) {
         into.append(&mut self.arrived);
@@ -220,7 +224,7 @@ impl Peers {
                 link.backlog.map(|why| if why == Backlog::Starved { now + STARVED_RETRY } else { now });
             [backlog, link.next_heartbeat(&self.timeouts), link.expiry(&self.timeouts).map(|(at, _)| at)]
         });
-        let has_work = (self.accepts_more || !self.arrived.is_empty()).then_some(now);
+        let has_work = (self.accepts_more || self.has_arrived()).then_some(now);
         let listener = self.listener.as_ref().and_then(Listener::deadline);
         links.chain([has_work, listener, self.dialer.deadline()]).flatten().min()
     }
