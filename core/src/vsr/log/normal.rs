@@ -27,6 +27,8 @@ use crate::wire::frame::{Command, Frame};
 
 /// With fewer entries than this in flight, a small batch is prepared without waiting for more requests.
 const EAGER: u64 = 2;
+/// A batch of this many bytes, or of half an entry, outweighs the fixed cost of an entry and never waits.
+const WORTHWHILE: usize = 32 * 1024;
 
 impl<M: Machine> Replica<M> {
     pub(in crate::vsr) fn on_request(&mut self, edge: EdgeId, frame: &Frame, effects: &mut Effects) {
@@ -207,7 +209,8 @@ impl<M: Machine> Replica<M> {
         let mut starved = self.fitness.starved.take();
         while self.pipeline.has_queued() && self.admits_entries() {
             let flying = self.journal.head - self.commit_max;
-            let wanted = flying < EAGER || self.next_entry_size() >= self.config.layout.entry_max() / 2;
+            let wanted = flying < EAGER
+                || self.next_entry_size() >= WORTHWHILE.min(self.config.layout.entry_max() / 2);
             let allowed = self.pipeline_allowed();
             if wanted && allowed <= flying && allowed < u64::from(self.config.pipeline) {
                 self.mark(Mark::PipelineHeld);

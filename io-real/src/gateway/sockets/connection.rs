@@ -98,15 +98,23 @@ impl Connection {
         self.phase == Phase::Open
     }
 
-    /// Reads the available input, up to the client's share of the turn.
+    /// Reads the available input, up to the client's share of the turn: about one buffer. A long pipeline thus becomes several
+    /// requests, and the shard works on one while the edge parses the next.
     pub fn read(&mut self, buffer: &mut [u8], turn: &mut Turn) -> Needs {
+        let mut share = buffer.len();
         for _ in 0..READS {
             if self.is_paused || self.has_input_ended {
                 return Needs::Nothing;
             }
             match self.stream.read(buffer) {
                 Ok(0) => return self.end_input(turn),
-                Ok(len) if self.is_open() => self.decode(&buffer[..len], turn),
+                Ok(len) if self.is_open() => {
+                    self.decode(&buffer[..len], turn);
+                    share = share.saturating_sub(len);
+                    if share == 0 {
+                        break;
+                    }
+                }
                 Ok(_) => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Needs::Nothing,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

@@ -158,7 +158,7 @@ fn a_line_client_is_not_read_while_the_edge_is_behind() {
 
 #[test]
 fn a_flooding_client_has_a_bounded_share_of_a_turn() {
-    for (mut harness, limit) in harnesses().zip([4 * READ, INPUT_MAX + 4 * READ]) {
+    for (mut harness, limit) in harnesses().zip([2 * READ, INPUT_MAX + 2 * READ]) {
         let (mut client, _) = harness.websocket();
         client.set_nonblocking(true).unwrap();
         let (frames, mut at) = (frame(0x81, &[b'x'; 122]).repeat(8_192), 0);
