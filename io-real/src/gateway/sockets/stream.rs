@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, IoSlice, Read as _, Write as _};
 use std::net::Shutdown;
 
 use mio::net::TcpStream;
+use rustix::net::{SendFlags, sendmsg};
 use rustls::ServerConnection;
 
 use crate::gateway::slots::Slot;
@@ -39,9 +40,9 @@ impl Stream {
         self.flush()?;
         match (&mut self.tls, slices) {
             (Some(tls), _) => tls.writer().write_vectored(slices),
-            // `send` skips the file layer, which `writev` passes through.
+            // These calls skip the file layer, which `writev` passes through.
             (None, [only]) => self.socket.write(only),
-            (None, _) => self.socket.write_vectored(slices),
+            (None, _) => Ok(sendmsg(&self.socket, slices, &mut Default::default(), SendFlags::empty())?),
         }
     }
 
