@@ -13,7 +13,7 @@
 //! | `managed` | private rooms, members, edits, reactions and the inbox |
 //! | `signals` | events that bypass the log, and the external bus |
 //! | `serve`, `page`, `erase` | handling of client commands |
-//! | `envelope`, `command`, `body` | parsing of JSON commands |
+//! | `command` | parsing of JSON commands |
 //! | `text`, `refusal`, `framing` | replies and errors as JSON, and their other encodings |
 //! | `webhooks` | delivery of entries to a tenant's backend |
 //! | `line` | the line protocol |
@@ -24,13 +24,11 @@
 
 mod admission;
 mod auth;
-mod body;
 mod bursts;
 mod command;
 mod connection;
 mod control;
 mod drain;
-mod envelope;
 mod erase;
 mod feed;
 mod framing;

@@ -5,8 +5,8 @@
 
 use alloc::vec::Vec;
 
+use super::command::envelope::Members;
 use super::command::{PAGE_MAX, Reading, RoomMethod};
-use super::envelope::Members;
 use super::line::{self, parse::sequence};
 use super::refusal::Refusal;
 use super::{Edge, text};

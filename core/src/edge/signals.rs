@@ -14,7 +14,7 @@ use rand_chacha::rand_core::Rng;
 use serde_json::value::RawValue;
 
 use super::auth::{Right, User};
-use super::body::check_portable;
+use super::command::body::check_portable;
 use super::connection::{GATHER, SubscriptionState, share};
 use super::rate::{Buckets, Rate};
 use super::refusal::Refusal;

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use serde::Deserialize;
 
 use crate::chat::erased_seq;
-use crate::edge::envelope::Text;
+use crate::edge::command::envelope::Text;
 use crate::edge::text::{number, text};
 use crate::wire::chat::{JSON, KIND_ERASURE, MessageEvent};
 use crate::wire::rooms::{KIND_EDIT, KIND_MEMBER, KIND_REACTION, KIND_ROOM};

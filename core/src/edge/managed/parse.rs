@@ -8,9 +8,9 @@ use serde::Deserialize;
 
 use crate::chat::{check_new_user_name, is_user_name};
 use crate::edge::auth::Right;
-use crate::edge::body::check_portable;
+use crate::edge::command::body::check_portable;
+use crate::edge::command::envelope::{Members, Text};
 use crate::edge::command::{Reading, parse_keys};
-use crate::edge::envelope::{Members, Text};
 use crate::edge::refusal::Refusal;
 use crate::edge::shards::Floors;
 use crate::errors::ErrorCode;

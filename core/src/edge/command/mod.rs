@@ -1,11 +1,14 @@
 //! Client commands, and their parsing from JSON. A command borrows from the input, and allocates only for
 //! strings with escapes.
 
+pub(super) mod body;
+pub(super) mod envelope;
+
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 
-use super::body::check_portable;
-use super::envelope::{Envelope, Members, bad_id};
+use self::body::check_portable;
+use self::envelope::{Envelope, Members, bad_id};
 use super::managed::parse::{self as managed, Managed, TenantMethod};
 use super::page;
 use super::refusal::Refusal;

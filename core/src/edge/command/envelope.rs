@@ -11,8 +11,8 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::refusal::Refusal;
-use super::shards::Floors;
+use crate::edge::refusal::Refusal;
+use crate::edge::shards::Floors;
 use crate::shard::map::FIRST_SHARD;
 use crate::types::ShardId;
 
@@ -97,20 +97,20 @@ const METHODS: &[Signature] = &[
 ];
 
 #[derive(Debug, Default)]
-pub(super) struct Envelope<'a> {
+pub(in crate::edge) struct Envelope<'a> {
     id: Option<&'a RawValue>,
     /// The member `as`.
     acting: Option<&'a RawValue>,
-    pub(super) method: Option<Members<'a>>,
+    pub(in crate::edge) method: Option<Members<'a>>,
     /// The number of members, known or not.
-    pub(super) size: usize,
+    pub(in crate::edge) size: usize,
     /// The first structural mistake.
-    pub(super) mistake: Option<Refusal>,
+    pub(in crate::edge) mistake: Option<Refusal>,
 }
 
 impl<'a> Envelope<'a> {
     /// Returns `None` unless the input is a JSON object.
-    pub(super) fn parse(bytes: &'a [u8]) -> Option<Self> {
+    pub(in crate::edge) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut json = serde_json::Deserializer::from_slice(bytes);
         let envelope = json.deserialize_map(Self::default()).ok().filter(|_| json.end().is_ok());
         // Valid JSON can fail above, for example with a number out of range in place of a method's members.
@@ -129,13 +129,13 @@ impl<'a> Envelope<'a> {
     }
 
     /// The id, or zero if there is none.
-    pub(super) fn id(&self) -> Result<u64, Refusal> {
+    pub(in crate::edge) fn id(&self) -> Result<u64, Refusal> {
         let id = self.id.map(RawValue::get).filter(|id| *id != "null");
         id.map_or(Ok(0), str::parse).map_err(|_| bad_id())
     }
 
     /// The user that `as` names, beside the method or among its members.
-    pub(super) fn acting(&self) -> Result<Option<Cow<'a, str>>, Refusal> {
+    pub(in crate::edge) fn acting(&self) -> Result<Option<Cow<'a, str>>, Refusal> {
         let inner = self.method.as_ref().and_then(|members| members.acting);
         let mut given =
             [self.acting, inner].into_iter().flatten().map(RawValue::get).filter(|json| *json != "null");
@@ -148,7 +148,7 @@ impl<'a> Envelope<'a> {
     }
 }
 
-pub(super) fn bad_id() -> Refusal {
+pub(in crate::edge) fn bad_id() -> Refusal {
     Refusal::of_member("id", "must be a whole number above zero")
 }
 
@@ -188,12 +188,12 @@ impl<'a> Visitor<'a> for Envelope<'a> {
 
 /// A JSON string, borrowed unless it has escapes.
 #[derive(Deserialize)]
-pub(super) struct Text<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);
+pub(in crate::edge) struct Text<'a>(#[serde(borrow)] pub(in crate::edge) Cow<'a, str>);
 
 /// The known members of an object. One whose value is null counts as absent.
 #[derive(Debug)]
-pub(super) struct Members<'a> {
-    pub(super) name: &'static str,
+pub(in crate::edge) struct Members<'a> {
+    pub(in crate::edge) name: &'static str,
     names: &'static [&'static str],
     values: [Option<&'a RawValue>; MEMBERS_MAX],
     /// The member `as`, which every method has. Ignoring it would run a command with a server's authority.
@@ -209,39 +209,39 @@ impl<'a> Members<'a> {
     }
 
     /// A member's JSON text, even if it is null.
-    pub(super) fn json(&self, member: &'static str) -> Option<&'a str> {
+    pub(in crate::edge) fn json(&self, member: &'static str) -> Option<&'a str> {
         let at = self.names.iter().position(|name| *name == member).expect("in the signature");
         self.values[at].map(RawValue::get)
     }
 
     /// A member's JSON text, unless it is null.
-    pub(super) fn given(&self, member: &'static str) -> Option<&'a str> {
+    pub(in crate::edge) fn given(&self, member: &'static str) -> Option<&'a str> {
         self.json(member).filter(|json| *json != "null")
     }
 
-    pub(super) fn text(&self, member: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
+    pub(in crate::edge) fn text(&self, member: &'static str) -> Result<Option<Cow<'a, str>>, Refusal> {
         let parse = |json| unquote(json).ok_or(Refusal::of_member(member, "must be a string"));
         self.given(member).map(parse).transpose()
     }
 
     /// A whole number, written as a JSON number or as a string.
-    pub(super) fn number(&self, member: &'static str) -> Result<Option<u64>, Refusal> {
+    pub(in crate::edge) fn number(&self, member: &'static str) -> Result<Option<u64>, Refusal> {
         let wrong = Refusal::of_member(member, "must be a whole number from 0 to 2^64 - 1");
         self.given(member).map(|json| whole_number(json).ok_or(wrong)).transpose()
     }
 
-    pub(super) fn flag(&self, member: &'static str) -> Result<Option<bool>, Refusal> {
+    pub(in crate::edge) fn flag(&self, member: &'static str) -> Result<Option<bool>, Refusal> {
         let wrong = Refusal::of_member(member, "must be true or false");
         self.given(member).map(|json| json.parse().map_err(|_| wrong)).transpose()
     }
 
     /// The floor for the shard that the command goes to, or zero.
-    pub(super) fn floor(&self) -> Result<u64, Refusal> {
+    pub(in crate::edge) fn floor(&self) -> Result<u64, Refusal> {
         Ok(self.floors()?.of(self.shard))
     }
 
     /// The member `floors`, raised by `floor`, which is for the first shard.
-    pub(super) fn floors(&self) -> Result<Floors, Refusal> {
+    pub(in crate::edge) fn floors(&self) -> Result<Floors, Refusal> {
         let wrong = Refusal::of_member("floors", "must be an object from shard numbers to ops");
         let given: Option<BTreeMap<u32, &RawValue>> =
             self.given("floors").map(serde_json::from_str).transpose().map_err(|_| wrong)?;
@@ -254,7 +254,7 @@ impl<'a> Members<'a> {
     }
 
     /// Finds the shard of a read's room, whose floor applies.
-    pub(super) fn route(&mut self, route: &dyn Fn(&str) -> Option<ShardId>) {
+    pub(in crate::edge) fn route(&mut self, route: &dyn Fn(&str) -> Option<ShardId>) {
         if self.names.contains(&"floors") && self.names.contains(&"room") {
             self.shard =
                 self.text("room").ok().flatten().and_then(|room| route(&room)).unwrap_or(FIRST_SHARD);
@@ -262,12 +262,12 @@ impl<'a> Members<'a> {
     }
 
     /// A number that is capped at `most`.
-    pub(super) fn count(&self, member: &'static str, most: u32) -> Result<Option<u32>, Refusal> {
+    pub(in crate::edge) fn count(&self, member: &'static str, most: u32) -> Result<Option<u32>, Refusal> {
         Ok(self.number(member)?.map(|count| u32::try_from(count).unwrap_or(most).min(most)))
     }
 
     /// Reads a member with `read`, and refuses its absence.
-    pub(super) fn required<T>(
+    pub(in crate::edge) fn required<T>(
         &self,
         member: &'static str,
         read: fn(&Self, &'static str) -> Result<Option<T>, Refusal>,
@@ -275,7 +275,7 @@ impl<'a> Members<'a> {
         read(self, member)?.ok_or(Refusal::of_member(member, "is missing"))
     }
 
-    pub(super) fn object(&self, signature: Signature) -> Result<Option<Self>, Refusal> {
+    pub(in crate::edge) fn object(&self, signature: Signature) -> Result<Option<Self>, Refusal> {
         let Some(json) = self.given(signature.0) else { return Ok(None) };
         let members = Self::of(signature).deserialize(&mut serde_json::Deserializer::from_str(json));
         let members = members.ok().flatten().ok_or(Refusal::of_member(signature.0, NOT_AN_OBJECT))?;
@@ -294,7 +294,7 @@ fn whole_number(json: &str) -> Option<u64> {
 const NOT_AN_OBJECT: &str = "must be an object";
 
 /// The value of `json`, which is valid JSON, if it is a string.
-pub(super) fn unquote(json: &str) -> Option<Cow<'_, str>> {
+pub(in crate::edge) fn unquote(json: &str) -> Option<Cow<'_, str>> {
     let inner = json.strip_prefix('"')?.strip_suffix('"')?;
     if inner.contains('\\') {
         serde_json::from_str(json).ok().map(|Text(text)| text)

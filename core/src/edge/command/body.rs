@@ -43,7 +43,7 @@ impl<'a> Names<'a> {
     }
 }
 
-pub(super) fn check_portable(json: &str) -> Result<(), ErrorCode> {
+pub(in crate::edge) fn check_portable(json: &str) -> Result<(), ErrorCode> {
     if is_portable(json) { Ok(()) } else { Err(ErrorCode::BodyUnfit) }
 }
 
