@@ -398,11 +398,11 @@ impl Reactor {
     fn update_report(&mut self, is_stopping: bool) {
         let (node, now, ping) = (&self.node, self.outside.now.mono, self.hosting.ping);
         self.monitor.record_turn(now, self.outside.started.elapsed());
-        let of_edge = metrics::edge_not_ready(node);
+        let of_edge = self.monitor.edge.not_ready(node, now);
         let of_node = if self.outside.peers.is_sharded() {
             self.hosting.not_ready().or(of_edge)
         } else {
-            metrics::not_ready(node, ping).or(self.monitor.behind(node, now))
+            metrics::not_ready(node, ping).or(of_edge).or(self.monitor.behind(node, now))
         };
         let problems =
             if self.is_retired { [Some("the node is being removed"); 2] } else { [of_node, of_edge] };

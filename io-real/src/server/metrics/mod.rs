@@ -21,7 +21,7 @@ pub use self::edge::count_http_refusal;
 pub use self::host::Host;
 pub use self::placement::Placement;
 use self::readiness::CatchUp;
-pub use self::readiness::{edge_not_ready, not_ready, quorum_contact};
+pub use self::readiness::{EdgeReadiness, not_ready, quorum_contact};
 pub use self::snapshot::{Snapshot, encode};
 use super::hosting::Hosting;
 use super::hosting::seats::Seats;
@@ -32,6 +32,7 @@ use crate::net::peers::Peers;
 /// What a loop measures about itself between two reports.
 #[derive(Debug, Default)]
 pub struct Monitor {
+    pub edge: EdgeReadiness,
     catch_up: CatchUp,
     turns: Histogram,
     uptime: Duration,

@@ -11,6 +11,8 @@ use tigerchat_core::vsr::replica::{Replica, Status};
 const SILENT: Duration = Duration::from_secs(2);
 /// A replica is caught up while it executes an op within this time of learning about it. A limit in ops would flap under load.
 const BEHIND_MAX: Duration = Duration::from_secs(2);
+/// How long a starting edge waits for release 2. A new shard gets there within a round of pings, and a held one never.
+const UPGRADE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) fn silence_max(ping: Duration) -> Duration {
     SILENT.max(ping * 4)
@@ -21,7 +23,7 @@ pub fn quorum_contact(replica: &Replica<Chat>, ping: Duration) -> (usize, usize)
     replica.quorum_heard(silence_max(ping))
 }
 
-/// Why the node should get no traffic now, if there is a reason. [`CatchUp`] adds the one that takes time to see.
+/// Why its replicas should keep traffic from a node, if there is a reason. [`CatchUp`] adds the one that takes time to see.
 pub fn not_ready(node: &Node, ping: Duration) -> Option<&'static str> {
     let of_replica = |(_, replica): (_, &Replica<Chat>)| {
         let (state, (reached, needed)) = (replica.observe(), quorum_contact(replica, ping));
@@ -33,11 +35,30 @@ pub fn not_ready(node: &Node, ping: Duration) -> Option<&'static str> {
             (reached < needed).then_some("the replica reaches no quorum")
         }
     };
-    node.replicas().find_map(of_replica).or_else(|| edge_not_ready(node))
+    node.replicas().find_map(of_replica)
 }
 
-pub fn edge_not_ready(node: &Node) -> Option<&'static str> {
-    node.edge().filter(|edge| !edge.is_ready()).map(|_| "the edge has no session with the shard")
+/// Tracks whether the edge serves. A new shard begins with release 1, and until its upgrade would refuse most commands.
+#[derive(Debug, Default)]
+pub struct EdgeReadiness {
+    /// When the edge first had a session.
+    since: Option<Instant>,
+}
+
+impl EdgeReadiness {
+    /// Call it after each turn.
+    pub fn not_ready(&mut self, node: &Node, now: Instant) -> Option<&'static str> {
+        let edge = node.edge()?;
+        self.judge(edge.is_ready(), edge.has_rooms(), now)
+    }
+
+    fn judge(&mut self, has_session: bool, is_upgraded: bool, now: Instant) -> Option<&'static str> {
+        if !has_session {
+            return Some("the edge has no session with the shard");
+        }
+        let waited = now.since(*self.since.get_or_insert(now));
+        (!is_upgraded && waited < UPGRADE_MAX).then_some("the edge waits for the shard to upgrade")
+    }
 }
 
 /// Tracks whether each replica keeps up with its primary.
@@ -82,6 +103,20 @@ impl Pursuit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_edge_waits_for_the_upgrade_once_and_not_for_long() {
+        let is_ready = |steps: [(u64, bool, bool); 5]| {
+            let mut edge = EdgeReadiness::default();
+            steps.map(|(second, session, upgraded)| {
+                edge.judge(session, upgraded, Instant(second * 1_000_000_000)).is_none()
+            })
+        };
+        let new = [(0, false, false), (9, true, false), (9, true, true), (9, false, true), (9, true, true)];
+        let held =
+            [(0, true, false), (1, true, false), (2, true, false), (3, false, false), (3, true, false)];
+        assert_eq!([new, held].map(is_ready), [[false, false, true, false, true]; 2]);
+    }
 
     #[test]
     fn a_replica_is_caught_up_while_it_reaches_its_goals_in_time() {
