@@ -1,6 +1,7 @@
 """Thin wrappers of the third-party clients."""
 
 import json
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -32,6 +33,10 @@ class Chat:
     """A client on the `websockets` package."""
 
     def __init__(self, url, token=None, **options):
+        if "ssl" in options:
+            # This client uses one OpenSSL session from two threads, and stalls in about one of 400 handshakes of
+            # TLS 1.3. Its asyncio twin never does. The Node client covers WebSockets over TLS 1.3.
+            options["ssl"].maximum_version = ssl.TLSVersion.TLSv1_2
         self.socket, self.pushes, self.last_id = connect(url, proxy=None, close_timeout=1, **options), [], 0
         if token:
             assert "connect" in self.call("connect", token=token)
