@@ -1,4 +1,4 @@
-//! The `idle` checker (I19). Idle mode neither deposes a healthy primary, nor delays the failover that a publish waits for.
+//! The `idle` checker (I19, I20). Idle mode neither deposes a healthy primary, nor delays the failover that a publish waits for.
 
 use std::time::Duration;
 
