@@ -106,6 +106,18 @@ impl Pool {
         if shelf.level() <= shelf.class.count / 4 { None } else { self.draft(size) }
     }
 
+    /// Moves a short content from a large buffer to one of the smallest class, if that has plenty.
+    /// A burst of short frames then reuses one large buffer, and does not make many resident.
+    pub(crate) fn shrink(&self, draft: Draft) -> Draft {
+        let smallest = self.shelves.first().map_or(0, |shelf| shelf.class.size);
+        let is_short = draft.len() <= smallest && draft.capacity() > smallest;
+        let Some(mut small) = is_short.then(|| self.draft_of_plenty(smallest)).flatten() else {
+            return draft;
+        };
+        small.extend(draft.bytes()).expect("measured");
+        small
+    }
+
     /// Whether half of the class for `size` would stay free after taking `buffers` more. `buffers`
     /// is capped at a quarter of the class; a caller that needs more takes them one at a time.
     #[must_use]
@@ -397,6 +409,19 @@ mod tests {
         assert_eq!(pool.free(64), 1);
         drop(two);
         assert!(pool.is_full());
+    }
+
+    #[test]
+    fn a_short_draft_moves_to_a_small_buffer_while_there_is_one() {
+        let pool = Pool::new(&[Class { size: 64, count: 1 }, Class { size: 8192, count: 2 }]);
+        let drafts = [65, 64, 1].map(|len| {
+            let mut draft = pool.draft(8192).unwrap();
+            draft.extend(&vec![7; len]).unwrap();
+            let draft = pool.shrink(draft);
+            assert_eq!(draft.bytes(), vec![7; len]);
+            draft
+        });
+        assert_eq!(drafts.map(|draft| draft.capacity()), [8192, 64, 8192]);
     }
 
     #[test]

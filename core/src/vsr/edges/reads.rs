@@ -219,7 +219,7 @@ impl<M: Machine> Replica<M> {
         answer.header.set_answer_to(&query.header);
         answer.header.op = self.commit_min().into();
         answer.header.commit = self.commit_min().into();
-        answer.payload = Some(draft.seal());
+        answer.payload = Some(self.pool.shrink(draft).seal());
         self.send_back(edge, Some(query), answer, effects);
         Ok(())
     }
