@@ -36,7 +36,7 @@ fn address_of(Source(bits): Source) -> IpAddr {
 impl Edge {
     /// The open connections whose id is `first` or higher, in the order of their ids.
     pub fn connections_from(&self, first: ConnectionId) -> impl Iterator<Item = ConnectionInfo<'_>> {
-        self.connections.range(first..).map(|(id, client)| ConnectionInfo {
+        self.connections.iter_from(first).map(|(id, client)| ConnectionInfo {
             id: *id,
             transport: client.transport,
             user: client.user.as_ref().map(|user| (user.tenant, &*user.name)),

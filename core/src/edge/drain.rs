@@ -50,7 +50,7 @@ impl Edge {
     /// Notifies every client that the edge is shutting down, and closes its connection.
     pub fn shutdown(&mut self, now: Now, effects: &mut EdgeEffects) {
         self.now = now;
-        while let Some((&connection, _)) = self.connections.first_key_value() {
+        while let Some(connection) = self.connections.first() {
             self.send_away(connection, effects);
         }
     }

@@ -19,7 +19,7 @@
 //! | `line` | the line protocol |
 //! | `admission`, `auth`, `rate`, `drain` | new connections, tokens, rate limits, shutdown |
 //! | `control` | an operator's listing and closing of connections |
-//! | `connection`, `liveness`, `timers` | per-client state and buffering, heartbeats and timeouts |
+//! | `connection`, `connection_map`, `liveness`, `timers` | per-client state and buffering, heartbeats and timeouts |
 //! | `limits`, `timeouts`, `loads` | settings, queue occupancy |
 
 mod admission;
@@ -27,6 +27,7 @@ mod auth;
 mod bursts;
 mod command;
 mod connection;
+mod connection_map;
 mod control;
 mod drain;
 mod erase;
@@ -53,7 +54,6 @@ mod timers;
 mod webhooks;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -65,6 +65,7 @@ use self::admission::Admission;
 use self::auth::{Auth, TokenIndex};
 pub use self::auth::{Cap, Claims, InvalidCap, TOKEN_LIFETIME_MAX, TokenError, TokenRules, TokenVerifier};
 use self::connection::Connection;
+pub use self::connection_map::ConnectionMap;
 pub use self::control::ConnectionInfo;
 use self::drain::Drain;
 pub use self::framing::{Encoding, Record};
@@ -164,7 +165,7 @@ pub struct Edge {
     pool: Pool,
     random: ChaCha8Rng,
     now: Now,
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: ConnectionMap<Connection>,
     rooms: Rooms,
     /// The shard that is being worked on. See [`shards`].
     shard: Box<Upstream>,
@@ -230,7 +231,7 @@ impl Edge {
             pool,
             random: ChaCha8Rng::from_seed(seed),
             now,
-            connections: BTreeMap::new(),
+            connections: ConnectionMap::default(),
             rooms: Rooms::default(),
             sweep_at: now.mono,
             aligns_ticks: false,
@@ -274,9 +275,7 @@ impl Edge {
     pub fn set_limits(&mut self, limits: EdgeLimits) {
         let EdgeLimits { request, window, .. } = self.config.limits;
         self.config.limits = EdgeLimits { request, window, ..limits };
-        for client in self.connections.values_mut() {
-            client.unread_max = client.unread_max.max(limits.unread());
-        }
+        self.connections.for_each_mut(|_, client| client.unread_max = client.unread_max.max(limits.unread()));
     }
 
     /// Moves periodic work to multiples of its period on the clock. The pings of all shards, and of the node's idle

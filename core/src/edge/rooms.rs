@@ -311,7 +311,7 @@ impl Edge {
 
     /// After a feed jump, makes every live subscription catch up from history.
     pub(super) fn feed_was_reset(&mut self) {
-        for (connection, client) in &mut self.connections {
+        self.connections.for_each_mut(|connection, client| {
             let mut is_concerned = false;
             for subscription in client.subscriptions.iter_mut().filter(|one| one.shard == self.shard.id) {
                 if subscription.state == SubscriptionState::Live {
@@ -321,9 +321,9 @@ impl Edge {
             }
             if is_concerned && !client.touched {
                 client.touched = true;
-                self.touched.push(*connection);
+                self.touched.push(connection);
             }
-        }
+        });
     }
 
     /// Requests the next pages of a client's subscriptions, from each of their shards.

@@ -156,7 +156,9 @@ impl Edge {
                     self.user(connection).map_or(Vec::new(), |user| self.shards_of(user.tenant).into())
                 {
                     let floor = floors.of(self.floor_name(shard));
-                    self.connections.entry(connection).and_modify(|client| client.floors.raise(shard, floor));
+                    if let Some(client) = self.connections.get_mut(&connection) {
+                        client.floors.raise(shard, floor);
+                    }
                 }
             }
             Method::Whoami => {

@@ -101,9 +101,9 @@ impl Edge {
         let Some(gather) = self.managed.gathers.waiting.get_mut(&number) else { return };
         if let Some((head, commit, items)) = page.filter(|(head, ..)| head.error.is_none()) {
             gather.pages.push((self.shard.id, *head, items.rest().into()));
-            self.connections
-                .entry(gather.to.0)
-                .and_modify(|client| client.floors.raise(self.shard.id, commit));
+            if let Some(client) = self.connections.get_mut(&gather.to.0) {
+                client.floors.raise(self.shard.id, commit);
+            }
         }
         gather.pending -= 1;
         if gather.pending == 0 {

@@ -180,7 +180,7 @@ impl Edge {
             }
             return;
         }
-        let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
+        let connections: Vec<ConnectionId> = self.connections.iter().map(|(id, _)| *id).collect();
         for connection in connections {
             self.send_error(connection, 0, ErrorCode::TooManyEdges, effects);
             self.close(connection, CloseCode::GOING_AWAY, effects);

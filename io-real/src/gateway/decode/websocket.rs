@@ -12,7 +12,9 @@ use tungstenite::{Error, Message};
 
 use super::{Decoded, INVALID_UTF8, NORMAL_CLOSURE, PROTOCOL_ERROR};
 
-const READ_BUFFER: usize = 4096;
+/// tungstenite clears its buffer before each read, so a short input gets a short one.
+const READ_BUFFER_MIN: usize = 512;
+const READ_BUFFER_MAX: usize = 4096;
 /// The longest frame header, in bytes.
 const HEADER_MAX: usize = 14;
 
@@ -39,7 +41,7 @@ impl Decoder {
         if self.has_ended {
             return;
         }
-        let mut parser = self.incomplete.take().map_or_else(|| self.parser(), |parser| *parser);
+        let mut parser = self.incomplete.take().map_or_else(|| self.parser(bytes.len()), |parser| *parser);
         let mut input = Input(bytes);
         let last = loop {
             match parser.context.read(&mut input) {
@@ -70,9 +72,9 @@ impl Decoder {
         self.incomplete.is_some()
     }
 
-    fn parser(&self) -> Parser {
+    fn parser(&self, input: usize) -> Parser {
         let config = WebSocketConfig::default()
-            .read_buffer_size(READ_BUFFER)
+            .read_buffer_size(input.clamp(READ_BUFFER_MIN, READ_BUFFER_MAX))
             .write_buffer_size(0)
             .max_message_size(Some(self.message_max))
             .max_frame_size(Some(self.message_max));

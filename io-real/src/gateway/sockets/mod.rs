@@ -8,12 +8,12 @@ mod output;
 pub mod stream;
 pub mod worker;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
 use mio::{Interest, Registry, Token};
-use tigerchat_core::edge::Encoding;
+use tigerchat_core::edge::{ConnectionMap, Encoding};
 use tigerchat_core::io::{CloseCode, Transport};
 use tigerchat_core::pool::SharedBuffer;
 use tigerchat_core::types::ConnectionId;
@@ -56,7 +56,7 @@ pub enum Command {
 #[derive(Debug)]
 pub struct Sockets {
     registry: Registry,
-    entries: BTreeMap<ConnectionId, Box<Entry>>,
+    entries: ConnectionMap<Entry>,
     /// Connections that may have input, in the order in which they are read.
     to_read: Vec<ConnectionId>,
     to_write: Vec<ConnectionId>,
@@ -90,7 +90,7 @@ impl Sockets {
         let registered = self.registry.register(connection.socket(), token(id), Interest::READABLE);
         let entry =
             Entry { connection, is_to_read: false, is_to_write: false, polls_writable: false, timeout: None };
-        self.entries.insert(id, Box::new(entry));
+        self.entries.insert(id, entry);
         match registered {
             // The TLS session may hold input and output that the socket will not report.
             Ok(()) => self.schedule(id, true),
@@ -225,6 +225,6 @@ impl Sockets {
     /// Bytes of pending output.
     #[cfg(test)]
     pub fn unwritten(&self) -> usize {
-        self.entries.values().map(|entry| entry.connection.output.bytes()).sum()
+        self.entries.iter().map(|(_, entry)| entry.connection.output.bytes()).sum()
     }
 }
