@@ -200,6 +200,17 @@ fn clients_that_vanish_are_reported_once_and_free_their_sockets() {
 }
 
 #[test]
+fn an_end_that_arrives_together_with_a_message_is_noticed() {
+    for mut harness in harnesses() {
+        let (mut client, _) = harness.websocket();
+        client.write_all(b"\x81\x84\0\0\0\0last").unwrap();
+        drop(client);
+        harness.until("it is closed", |harness| harness.count(|event| *event == ClientEvent::Closed) == 1);
+        assert_eq!(harness.texts(), ["last"]);
+    }
+}
+
+#[test]
 fn a_request_of_a_browser_to_the_line_port_runs_no_command() {
     let mut harness = Harness::new(1, |_| {});
     let (mut client, _) = harness.open(harness.line, b"POST / HTTP/1.1\r\nHost: a\r\n\r\njoin h\nsend x\n");
