@@ -251,8 +251,8 @@ impl Dedup {
             self.links.push(Links::alone(&used));
             self.len() - 1
         };
-        // Look the author up again: the eviction may have removed them.
-        let author = self.author(tenant, name).unwrap_or_else(|| {
+        // The eviction may have removed the author.
+        let author = author.filter(|author| self.author_slots.is_taken(*author)).unwrap_or_else(|| {
             let author = self.author_slots.take();
             let name = UserName::new(name).expect("the caller checked the name");
             self.put_author(author, tenant, name, 0);

@@ -164,8 +164,10 @@ impl Chat {
 
     /// Advances the forest's cut past a room's expired messages.
     pub(super) fn cut_off(&mut self, id: RoomId) {
-        let first = self.first(id);
-        self.cut(id, first);
+        if self.retention.is_any() {
+            let first = self.first(id);
+            self.cut(id, first);
+        }
     }
 
     /// Removes a room's entries before a position.
