@@ -178,6 +178,7 @@ fn compare(options: &Options, ours: &Program, nats: &Program, redis: &Program) -
                 System::RedisDurable => Box::new(redis::Redis::start(&redis.path, true)?),
                 System::RedisNoFlush => Box::new(redis::Redis::start(&redis.path, false)?),
             };
+            cluster.servers().let_disk_settle()?;
             let mut idle = None;
             // The idle rows come last in the table, but need the fresh cluster.
             let (first, then): (Vec<_>, Vec<_>) = rows.iter_mut().partition(|it| it.row.is_idle());

@@ -20,6 +20,7 @@ pub(super) fn run(builds: [&Program; 2], options: &Options) -> Outcome<(String, 
     let mut rows = vec![[Vec::new(), Vec::new()]; options.rows.len()];
     let start = |build: usize| TigerChat::start(&builds[build].path, None, &options.settings);
     let clusters = [start(0)?, start(1)?];
+    clusters[1].servers.let_disk_settle()?;
     for round in 0..options.rounds {
         let mut idle = [None; 2];
         let (first, then): (Vec<_>, Vec<_>) =

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +26,10 @@ const PORTS: Range<u16> = 24_000..32_000;
 const OPEN_FILES_MIN: u64 = 8_192;
 const START_MAX: Duration = Duration::from_secs(180);
 const START_POLL: Duration = Duration::from_millis(100);
+/// The disk has settled when no flush has taken [`STALL`] for [`CALM`]. Some never do.
+const STALL: Duration = Duration::from_millis(50);
+const CALM: Duration = Duration::from_secs(4);
+const SETTLING_MAX: Duration = Duration::from_secs(40);
 const LOG_LINES_SHOWN: usize = 8;
 
 static IS_INTERRUPTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
@@ -101,6 +106,26 @@ impl Servers {
             }
             std::thread::sleep(START_POLL);
         }
+    }
+
+    /// Waits until flushes are prompt. A virtual disk can stall for many seconds after large files were written or removed.
+    pub(super) fn let_disk_settle(&self) -> Outcome<()> {
+        let (file, began) = (tempfile::tempfile_in(self.folder())?, Instant::now());
+        let mut calm_since = began;
+        while calm_since.elapsed() < CALM {
+            check_interrupt()?;
+            if began.elapsed() > SETTLING_MAX {
+                eprintln!("the disk still stalls after {SETTLING_MAX:?}, so expect noisy figures");
+                break;
+            }
+            std::thread::sleep(STALL / 5);
+            let flush = Instant::now();
+            file.write_all_at(&[1; 4096], 0).and_then(|()| file.sync_data())?;
+            if flush.elapsed() >= STALL {
+                calm_since = Instant::now();
+            }
+        }
+        Ok(())
     }
 
     /// The end of each server's log, to follow an error message.

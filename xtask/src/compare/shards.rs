@@ -40,6 +40,7 @@ pub(super) fn run(program: &Path, options: &Options) -> Outcome<(String, Value)>
         for turn in 0..results.len() {
             let (count, rounds) = &mut results[(round + turn) % options.shards.len()];
             let mut cluster = TigerChat::start(program, Some(*count), &settings)?;
+            cluster.servers.let_disk_settle()?;
             let it = measure(&mut cluster, *count, options.time)
                 .map_err(|error| explain(&format!("{count} shards"), &*error, &cluster))?;
             let [acks, cpu, failover] = [it.acks_per_second, it.idle_cpu_percent, it.failover_ms].map(figure);
