@@ -33,8 +33,6 @@ pub struct Connection {
     phase: Phase,
     /// A line connection waits for the edge to catch up with its input.
     pub is_paused: bool,
-    /// The socket has reported an error or the end of its input, and will not do so again.
-    pub is_hung_up: bool,
     has_input_ended: bool,
     is_binary: bool,
 }
@@ -82,7 +80,6 @@ impl Connection {
             output,
             phase,
             is_paused: false,
-            is_hung_up: false,
             has_input_ended: false,
             is_binary: encoding == Encoding::Protobuf,
         };
@@ -103,6 +100,8 @@ impl Connection {
 
     /// Reads the available input, up to the client's share of the turn: about one buffer. A long pipeline thus becomes several
     /// requests, and the shard works on one while the edge parses the next.
+    ///
+    /// A short read does not show that the socket is empty: it also ends at a TLS record or an urgent byte.
     pub fn read(&mut self, buffer: &mut [u8], turn: &mut Turn) -> Needs {
         let mut share = buffer.len();
         for _ in 0..READS {
@@ -113,11 +112,6 @@ impl Connection {
                 Ok(0) => return self.end_input(turn),
                 Ok(len) if self.is_open() => {
                     self.decode(&buffer[..len], turn);
-                    // A short read has emptied the socket, and more input raises a new event. Telnet's urgent data shortens a
-                    // read too, but a line connection is paused now, and is read again when it resumes.
-                    if len < buffer.len() && self.stream.is_plain() && !self.is_hung_up {
-                        return Needs::Nothing;
-                    }
                     share = share.saturating_sub(len);
                     if share == 0 {
                         break;

@@ -123,12 +123,8 @@ impl Sockets {
 
     /// Notes a readiness event.
     pub fn ready(&mut self, event: &Event) {
-        let id = ConnectionId(event.token().0 as u64);
-        let is_hung_up = event.is_read_closed() || event.is_error();
-        if is_hung_up && let Some(entry) = self.entries.get_mut(&id) {
-            entry.connection.is_hung_up = true;
-        }
-        self.schedule(id, event.is_readable() || is_hung_up);
+        let has_input = event.is_readable() || event.is_read_closed() || event.is_error();
+        self.schedule(ConnectionId(event.token().0 as u64), has_input);
     }
 
     /// Has a connection written, and optionally read, at the next opportunity.

@@ -21,10 +21,6 @@ impl Stream {
         Self { socket: TcpStream::from_std(socket), tls: tls.map(Box::new), slot }
     }
 
-    pub fn is_plain(&self) -> bool {
-        self.tls.is_none()
-    }
-
     /// Reads plaintext. Returns 0 at the end of the stream, and `WouldBlock` only if the socket did.
     pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.socket.read(into) };
