@@ -72,6 +72,11 @@ impl FaultLog {
         kind
     }
 
+    /// True for at least [`INTERVAL`] after each failed write, whether or not that one was logged.
+    pub(super) fn has_write_failed_lately(&self) -> bool {
+        self.lock().writes.logged_at.is_some_and(|at| at.elapsed() < 2 * INTERVAL)
+    }
+
     /// Only a write to the place that failed counts as recovery: a full disk still accepts writes to allocated space.
     pub(super) fn write_succeeded(&self, offset: u64, len: usize) {
         let written = offset..offset.saturating_add(len as u64);

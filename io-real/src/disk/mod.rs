@@ -214,7 +214,8 @@ impl Disk {
 
     /// The batch's only flush, if it is that of a write which has nothing to wait for and does not grow the file.
     fn take_lone_write(&mut self) -> Option<Write> {
-        self.ring.as_ref()?;
+        // Retries stay off the ring, where space that returns at the wrong moment looks like a failed flush.
+        self.ring.as_ref().filter(|_| !self.commits.log.has_write_failed_lately())?;
         let flushes = |op: &DiskOp| matches!(op, DiskOp::Write { durable: true, .. } | DiskOp::Sync { .. });
         let is_short = |op: &DiskOp| matches!(op, DiskOp::Write { data, .. } if data.len() <= RING_WRITE_MAX);
         let at = self.batch.iter().position(flushes).filter(|at| is_short(&self.batch[*at]))?;
@@ -343,7 +344,8 @@ impl Task for Commits {
 
 /// Completes a write that the ring has ended, or returns it to be repeated.
 ///
-/// The ring does not say whether the write or its flush failed. The write is at fault only if it fails again by itself.
+/// The ring does not say whether the write or its flush failed. Only a write can exceed the size limit. A lack of space is
+/// the write's if it recurs without a flush. Any other error may be a failed flush, which must not be followed by another (H31).
 fn finish(
     file: &mut Growing,
     (write, result): (Write, io::Result<usize>),
@@ -351,8 +353,12 @@ fn finish(
 ) -> Result<Option<DiskOp>, Failed> {
     let outcome = match result {
         Ok(len) if len == write.data.len() => Ok(None),
-        Err(error) if !is_unsupported(&error) => {
-            Err(file.write(write.offset, &write.data).err().ok_or_else(|| flush_failed(&error))?)
+        Err(error) if !is_unsupported(&error) && error.kind() != io::ErrorKind::FileTooLarge => {
+            let full = DiskError::Full;
+            if refusal(&error) != full || file.write(write.offset, &write.data) != Err(full) {
+                return Err(flush_failed(&error));
+            }
+            Err(full)
         }
         _ => return Ok(Some(write.into())),
     };

@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// An offset beyond the grid, where every write fails.
+const OUTSIDE: u64 = 1 << 30;
+
 impl Bench {
     /// Submits a lone durable write, and checks that the ring took it if there is one.
     fn start_write(&mut self, token: u64, fill: u8) -> Disk {
@@ -61,6 +64,7 @@ fn h31_an_error_that_the_write_alone_does_not_repeat_counts_as_a_failed_flush() 
         (failure(libc::EIO), Err(DiskError::Fsync)),
         (failure(libc::ENOSPC), Err(DiskError::Fsync)),
         (failure(libc::EOPNOTSUPP), Ok(())),
+        (failure(libc::EFBIG), Ok(())),
         (Ok(4096), Ok(())),
     ] {
         let mut bench = Bench::new("ring-failure", Mode::Auto);
@@ -72,6 +76,29 @@ fn h31_an_error_that_the_write_alone_does_not_repeat_counts_as_a_failed_flush() 
         assert_eq!(completions(disk, &mut bench.poll, 1).remove(0).1.map(drop), expected);
         assert_eq!(bench.read(4096), expected.map(|()| vec![5; BLOCK]));
     }
+}
+
+#[test]
+fn h31_an_io_error_counts_as_a_failed_flush_even_if_writes_fail_too() {
+    let mut bench = Bench::new("ring-broken", Mode::Auto);
+    let DiskOp::Write { token, offset, data, .. } = bench.write_op(1, OUTSIDE, 5, true) else {
+        unreachable!()
+    };
+    let disk = bench.disk.as_mut().unwrap();
+    disk.hand_over(Some((Write { token, offset, data }, Err(io::Error::from_raw_os_error(libc::EIO)))));
+    assert_eq!(completions(disk, &mut bench.poll, 1).remove(0).1.map(drop), Err(DiskError::Fsync));
+}
+
+#[test]
+fn after_a_refused_write_the_threads_take_over() {
+    let mut bench = Bench::new("ring-refused", Mode::Auto);
+    let op = bench.write_op(1, 4096, 5, true);
+    let disk = bench.disk.as_mut().unwrap();
+    disk.commits.log.write_failed("write", 4096, &io::ErrorKind::StorageFull.into());
+    disk.submit(op);
+    disk.turn_ended();
+    assert!(!disk.ring.as_ref().is_some_and(Ring::is_busy));
+    assert!(matches!(completions(disk, &mut bench.poll, 1)[..], [(Token(1), Ok(None))]));
 }
 
 #[test]
