@@ -167,7 +167,7 @@ pub(super) fn readable(
     let Asker { user, is_admin, .. } = asker.unwrap_or_default();
     // A query without an asker is from a binary that knows no newer error.
     let known = |error| if asker.is_some() { error } else { ErrorCode::Forbidden };
-    let id = chat.rooms.find(&chat.forest, tenant, room).ok_or(ErrorCode::RoomUnknown);
+    let id = chat.rooms.find(&chat.forest, tenant, room).ok_or_else(|| chat.missing_room(tenant, room));
     let id = id.and_then(|id| chat.reader(id, user, is_admin).map(|_| id).map_err(known));
     id.inspect_err(|error| refuse(chat, *error, None, answer)).ok()
 }

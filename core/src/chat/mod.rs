@@ -248,7 +248,9 @@ impl Chat {
     }
 
     fn find(&self, turn: Turn, tenant: TenantId, room: &str) -> Result<RoomId, Outcome> {
-        self.rooms.find(&self.forest, tenant, room).ok_or_else(|| turn.refused(ErrorCode::RoomUnknown))
+        self.rooms
+            .find(&self.forest, tenant, room)
+            .ok_or_else(|| turn.refused(self.missing_room(tenant, room)))
     }
 }
 

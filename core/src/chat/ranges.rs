@@ -37,6 +37,12 @@ impl Chat {
             .filter(|tenant| *tenant != SYSTEM && self.range_of(*tenant).is_none())
     }
 
+    /// The error for a room that is not here. An edge that has missed the arrival of a directory asks shard 1 for
+    /// every room, and its clients must not conclude that the room does not exist.
+    pub(super) fn missing_room(&self, tenant: TenantId, room: &str) -> ErrorCode {
+        self.check_range(tenant, room).err().unwrap_or(ErrorCode::RoomUnknown)
+    }
+
     pub(super) fn check_range(&self, tenant: TenantId, room: &str) -> Result<(), ErrorCode> {
         let is_ours = || match self.range_of(tenant) {
             Some(range) => range.contains(&bucket_of(room)),

@@ -235,8 +235,8 @@ impl Reads {
 
 /// Whether a replica that is behind can give this error where the primary would not.
 fn is_negative(error: ErrorCode) -> bool {
-    use ErrorCode::{Banned, NotMember, ParentUnknown, PositionAhead, RoomUnknown};
-    matches!(error, RoomUnknown | PositionAhead | ParentUnknown | NotMember | Banned)
+    use ErrorCode::{Banned, NotMember, ParentUnknown, PositionAhead, RoomUnknown, WrongShard};
+    matches!(error, RoomUnknown | PositionAhead | ParentUnknown | NotMember | Banned | WrongShard)
 }
 
 impl Edge {

@@ -94,7 +94,7 @@ impl Chat {
             (Change::Create { kind, settings, members }, _) => {
                 self.create(turn, entry, id, (kind, &settings, members), feed)
             }
-            (_, None) => Err(ErrorCode::RoomUnknown.into()),
+            (_, None) => Err(self.missing_room(entry.tenant, entry.room).into()),
             (Change::Update(settings), Some(id)) => self.update(turn, entry, id, &settings, feed),
             (Change::Member { user, role, mute_s }, Some(id)) => {
                 self.set_member(turn, entry, id, (user, role, mute_s), feed)

@@ -37,3 +37,16 @@ fn h59_a_shard_creates_only_the_rooms_of_its_ranges_and_of_tenants_that_it_had()
     );
     assert_eq!(world.one(Command::RoomOpen { tenant: other, room: "r", user: "ann" }).error, refused);
 }
+
+#[test]
+fn h59_only_the_owner_of_a_room_says_that_it_does_not_exist() {
+    let (mut world, tenant) = (World::new(Limits::tiny()), TenantId(8));
+    world.chat.set_release(ROOMS_RELEASE);
+    assert_eq!(create(&mut world, SYSTEM, "buckets", None), None);
+    assert_eq!(create(&mut world, SYSTEM, "buckets.8", Some("254-1107")), None);
+    for (room, expected) in [("general", ErrorCode::RoomUnknown), ("abc", ErrorCode::WrongShard)] {
+        let written = world.one(publish(Publish { tenant, room, ..message(Key::opaque(room), b"hi") }));
+        let (read, _) = ask(&world.chat, Query::Presence { tenant, room }, 1000, &mut NoBlocks);
+        assert_eq!([written.error, read.error], [Some(expected); 2]);
+    }
+}
