@@ -154,6 +154,8 @@ impl Cursor {
                 self.doubted_epoch = epoch;
                 self.forget_position();
             }
+            // The room was replaced after its retention was reported, and before any epoch was known.
+            (Some(PositionAhead), _) if self.skip_to > 0 => self.skip_to = 0,
             (Some(RoomDeleted | RoomUnknown | EpochMismatch), _) if epoch.is_some() => {
                 return Err(self.on_deleted(cx));
             }

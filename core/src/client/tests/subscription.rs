@@ -88,6 +88,20 @@ fn retention_is_reported_once_with_its_whole_range() {
 }
 
 #[test]
+fn h53_the_retention_of_a_replaced_room_does_not_apply_to_its_successor() {
+    let mut client = Harness::connected(Config::default());
+    client.session.subscribe("a", Start::After(Position::default()).into()).unwrap();
+    let subscribe = client.command("subscribe");
+    client.refuse(&subscribe, ErrorCode::PositionGone, json!({"seq": "10"}));
+    let subscribe = client.retried("subscribe");
+    client.refuse(&subscribe, ErrorCode::PositionAhead, json!({"seq": "1"}));
+    let subscribe = client.retried("subscribe");
+    assert_eq!(subscribe["since"]["seq"], "0");
+    client.grant(&subscribe, 3, 1);
+    assert_eq!(client.updates(), ["from 1"]);
+}
+
+#[test]
 fn h53_a_position_beyond_the_head_means_a_deletion_or_a_restore() {
     for (epoch, expected) in [(4, ["Deleted", "Some(RoomDeleted)"]), (3, ["Restored", "from 2"])] {
         let (mut client, _) = following(SubscribeOptions::default());
