@@ -3,11 +3,16 @@
 //! Invariant: at rest, every buffer is in the pool or held for a reason that has a limit. Ending a process
 //! drops its tables, so a table that never releases its buffers can be detected only before that.
 
+use std::time::Duration;
+
 use tigerchat_core::pool::Pool;
 
 use crate::disk::Disk;
 use crate::world::World;
 use crate::world::process::Process;
+
+/// How long an edge's background reads, which hold a buffer each, may take to end.
+const READS_MAX: Duration = Duration::from_secs(1);
 
 impl World<'_> {
     /// Records a leak if the run has settled and a process holds more buffers than it may.
@@ -15,6 +20,13 @@ impl World<'_> {
         if !self.has_settled() {
             return;
         }
+        let is_reading = |process: &Process| {
+            let edge = process.node.as_ref().and_then(|node| node.edge());
+            edge.is_some_and(|edge| edge.questions() > 0) && kept_too_much(process).is_some()
+        };
+        self.run_while(self.now.after(READS_MAX), |world| {
+            world.processes.iter().any(is_reading) || !world.has_settled()
+        });
         let members = self.core_members();
         let at_rest = |(place, process): (usize, &Process)| {
             let counts = place >= self.replicas() || members.contains(&place);

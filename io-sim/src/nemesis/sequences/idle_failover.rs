@@ -29,7 +29,13 @@ pub(super) fn play(stage: &mut Stage<'_, '_>) -> Option<()> {
         |world: &World<'_>| backups.iter().any(|at| world.view_of(*at).is_some_and(|it| it.view > view));
     stage.wait(period * 4 + SETTLING, |world| is_idle(world) && !has_left(world))?;
     let rest = stage.random.duration(&(Duration::ZERO..=period * 4));
-    stage.wait_at_most(rest, has_left)?;
+    // A targeted fault can strike during the rest, and is a good reason for a view change.
+    let has_crashed =
+        |world: &World<'_>| backups.iter().chain([&primary]).any(|at| world.replica(*at).is_none());
+    stage.wait_at_most(rest, |world| has_left(world) || has_crashed(world))?;
+    if has_crashed(stage.world) {
+        return None;
+    }
     stage.world.observe_client(ClientEvent::Idled { changed_view: has_left(stage.world) });
 
     let everyone: Vec<Place> = (0..stage.world.processes.len()).collect();
