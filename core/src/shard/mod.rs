@@ -1,6 +1,7 @@
 //! The description of a shard that storage, replication and edges share: members, quorums and limits.
 
 pub mod limits;
+pub mod lineage;
 pub mod map;
 pub mod membership;
 pub mod quorum;
