@@ -89,6 +89,7 @@ registry! {
     UpgradePending = 12006, "upgrade_pending", true, "the shard does not run release 2 yet, or has no space for its tables", "retry after a pause; operators: upgrade all replicas, and check `tigerchat members`";
     WrongShard = 12007, "wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done", "retry after a pause; if it persists, the operator should check that the edge reaches the other nodes";
     TenantUnplaced = 12008, "tenant_unplaced", true, "the tenant has no shards yet", "retry after a pause; if it persists, the operator should run `tigerctl tenant create`";
+    ClockUncertain = 12009, "clock_uncertain", true, "the server's time is in doubt, or has just been corrected", "retry with the same key after a pause; operators: see `tigerctl status`";
     RoomUnknown = 13001, "room_unknown", false, "no room of that name exists", "open the room first";
     KeyConflict = 13002, "key_conflict", false, "the idempotency key was already used with different content; seq is the original message", "use a new key for a new message";
     KeyTooOld = 13003, "key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work", "check the history first; if the message is not there, send it with a new key";
