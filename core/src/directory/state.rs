@@ -248,6 +248,8 @@ pub enum Change {
     Configure {
         settings: Settings,
     },
+    /// Every node knows the kinds of change that follow this one in the list.
+    Extend,
 }
 fields!(TenantEntry: id, name, shards, is_dedicated, since, is_ready);
 variants!(Change:
@@ -262,9 +264,16 @@ variants!(Change:
     9 => Move { shard, replica, to },
     10 => Drop { shard, replica },
     11 => Configure { settings },
+    12 => Extend {},
 );
 
 impl Change {
+    /// Whether it may be written only after [`Self::Extend`].
+    #[must_use]
+    pub fn needs_extension(&self) -> bool {
+        self.encode()[0] > Self::Extend.encode()[0]
+    }
+
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.to_bytes()
@@ -291,6 +300,7 @@ pub struct Directory {
     /// See [`Change::Found`] and [`Change::Complete`].
     pub spreads: bool,
     pub is_complete: bool,
+    is_extended: bool,
 }
 
 fn require(holds: bool) -> Result<(), Malformed> {
@@ -301,6 +311,12 @@ impl Directory {
     #[must_use]
     pub fn exists(&self) -> bool {
         self.version > 0
+    }
+
+    /// Whether the log may have kinds of change that release 0.1.1 does not know.
+    #[must_use]
+    pub fn is_extended(&self) -> bool {
+        self.is_extended
     }
 
     /// The node of this name that has not been removed.
@@ -400,6 +416,7 @@ impl Directory {
                 shard.replicas.retain(|placed| placed.id != *replica);
             }
             Change::Configure { settings } => self.settings = settings.clone(),
+            Change::Extend => self.is_extended = true,
         }
         Ok(())
     }

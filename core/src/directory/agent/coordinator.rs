@@ -132,6 +132,9 @@ impl Agent {
         if self.is_proposing() || self.log.is_stuck() {
             return Err(unavailable("another change of the directory is in progress"));
         }
+        if change.needs_extension() {
+            self.require_extended()?;
+        }
         let (version, entry) = (self.directory().version + 1, change.encode());
         if entry.len() > BODY_MAX || (**self.directory()).clone().apply(change).is_err() {
             return Err(Refusal::new(
@@ -153,6 +156,9 @@ impl Agent {
                 self.note_problem(format!("cannot create the directory: {refusal}"));
             }
             return;
+        }
+        if let Some(step) = self.extend() {
+            return self.take(step);
         }
         let (directory, observed) = (self.directory().clone(), self.observed());
         if let Some(step) = balancer::finish(&directory, &observed).or_else(|| self.set_up(&observed)) {
@@ -185,7 +191,8 @@ impl Agent {
         let configured = self.config.tenants.iter().map(|(id, _)| id).filter(|_| !shards.is_empty());
         let Some(&id) = strays.iter().chain(configured).find(|id| directory.tenant(**id).is_none()) else {
             let is_done = strays.is_empty() && directory.tenants.iter().all(|tenant| tenant.is_ready);
-            return is_done.then(|| Step {
+            let may_extend = !directory.is_extended() && !self.has_heard_all();
+            return (is_done && !may_extend).then(|| Step {
                 action: Action::Change(Change::Complete),
                 reason: "the directory is set up".into(),
             });

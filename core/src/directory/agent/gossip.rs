@@ -5,6 +5,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -26,8 +27,14 @@ pub(super) enum Message {
     Heartbeat { log_end: u64, report: Option<NodeReport> },
     Log { offset: u64, bytes: Vec<u8> },
     Transfer { shard: ShardId, view: u64, to: ReplicaId },
+    Support { name: String, holds_release: bool },
 }
-variants!(Message: 1 => Heartbeat { log_end, report }, 2 => Log { offset, bytes }, 3 => Transfer { shard, view, to });
+variants!(Message:
+    1 => Heartbeat { log_end, report },
+    2 => Log { offset, bytes },
+    3 => Transfer { shard, view, to },
+    4 => Support { name, holds_release },
+);
 
 #[derive(Debug)]
 pub(super) struct Gossip {
@@ -85,6 +92,7 @@ impl Agent {
         let header = &frame.header;
         let is_ours = header.cluster.get() == self.config.cluster.0 && header.command() == Command::Signal;
         let Some(message) = Message::from_bytes(frame.body()).ok().filter(|_| is_ours) else { return };
+        self.track_process(from, header.incarnation.get(), &message);
         // A node that only has an edge may read the directory, and nothing else.
         match (message, NodeId::of(from)) {
             (Message::Heartbeat { log_end, report }, node) => {
@@ -154,9 +162,11 @@ impl Agent {
         let others: BTreeSet<NodeId> =
             all.filter(|node| is_listed(node) && Some(*node) != me && !keepers.contains(node)).collect();
         if let Some(other) = others.iter().nth(self.gossip.rounds % others.len().max(1)) {
+            self.send_support(other.address());
             self.send(other.address(), &Message::Heartbeat { log_end, report: None });
         }
         for keeper in keepers.iter().filter(|keeper| Some(**keeper) != me) {
+            self.send_support(keeper.address());
             self.send(keeper.address(), &Message::Heartbeat { log_end, report: report.clone() });
         }
         // Only keepers get reports, so the silence of others counts from when this node became one.

@@ -6,6 +6,7 @@
 //! Its driver passes in frames, notices and time, and carries out every [`Output`] after each [`Agent::tick`].
 
 mod coordinator;
+mod extension;
 mod gossip;
 mod hosting;
 
@@ -16,6 +17,8 @@ use alloc::vec::Vec;
 
 use self::coordinator::Coordinator;
 pub use self::coordinator::{Outcome, Proposal};
+use self::extension::Processes;
+pub use self::extension::Profile;
 use self::gossip::Gossip;
 use self::hosting::Hosted;
 use super::log::DirectoryLog;
@@ -73,6 +76,8 @@ pub enum Output {
 #[derive(Debug)]
 pub struct Agent {
     config: AgentConfig,
+    profile: Profile,
+    processes: Processes,
     pool: Pool,
     now: Instant,
     log: DirectoryLog,
@@ -95,6 +100,8 @@ impl Agent {
         let mut agent = Self {
             hosted: first.collect(),
             config,
+            profile: Profile::default(),
+            processes: Processes::default(),
             pool,
             now: now.mono,
             version: log.directory().version,

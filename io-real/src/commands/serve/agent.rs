@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use tigerchat_core::directory::agent::AgentConfig;
+use tigerchat_core::directory::agent::{AgentConfig, Profile};
 use tigerchat_core::directory::{DirectoryLog, NodeId};
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
@@ -28,6 +28,15 @@ impl Store for Config {
     fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {
         let is_needed = is_encrypted.unwrap_or_else(|| self.values.parsed("storage.encrypt"));
         Ok(is_needed.then(|| self.master_key()).transpose()?)
+    }
+
+    fn profile(&self) -> Profile {
+        let edges = self.nodes.iter().filter(|node| node.edge && node.replica.is_none());
+        let mut profile = Profile::default();
+        profile.name.clone_from(&self.node.name);
+        profile.holds_release = self.values.parsed("storage.hold_release");
+        profile.edges = edges.map(|node| node.name.clone()).collect();
+        profile
     }
 
     fn plan(&self) -> ReplicaPlan<'static> {

@@ -85,10 +85,12 @@ impl Hosting {
         outside.peers.set_agent(cluster, address, config.shards.is_some());
         let (started, main) = (outside.started, Arc::clone(&self.mailbox));
         self.ping = store.as_ref().map_or(self.ping, |store| store.plan().timeouts.ping);
+        let profile = store.as_ref().map(|store| store.profile()).unwrap_or_default();
         let files = store
             .map(|store| Files::start(Worker { store, cluster, needs_cache, started, main }))
             .transpose()?;
-        let agent = Agent::new(config, log, pool, outside.now);
+        let mut agent = Agent::new(config, log, pool, outside.now);
+        agent.set_profile(profile);
         self.loops_max = loops;
         self.driver = Some(Driver {
             agent,

@@ -11,6 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::FileId;
 use tigerchat_core::shard::membership::Members;
@@ -39,6 +40,9 @@ pub trait Store: Debug + Send {
     fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure>;
     /// The plan without its key.
     fn plan(&self) -> ReplicaPlan<'static>;
+    fn profile(&self) -> Profile {
+        Profile::default()
+    }
 }
 
 #[derive(Debug)]
