@@ -6,6 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | `state`, `log`, `codec` | the directory, its changes and their bytes |
+//! | `roster` | edges, operators, tenants' public keys, and former keys |
 //! | `observed` | what nodes report about their replicas |
 //! | `requests` | an operator's requests, as changes |
 //! | [`balancer`] | the next step from the wanted and the observed state |
@@ -20,6 +21,7 @@ mod codec;
 mod log;
 mod observed;
 mod requests;
+mod roster;
 mod state;
 mod steward;
 #[cfg(test)]
@@ -28,6 +30,7 @@ mod testing;
 pub use self::log::DirectoryLog;
 pub use self::observed::{Condition, NodeReport, Observed, ReplicaReport, Sighting};
 pub use self::requests::{Founding, Refusal, Request};
+pub use self::roster::{KnownKey, PeerEntry, Roster, TenantKeys};
 pub use self::state::{
     Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Placed, Settings, ShardEntry, Sizes,
     TenantEntry,

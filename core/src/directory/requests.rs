@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use super::balancer::place;
 use super::observed::{NodeReport, Observed, Sighting};
+use super::roster::{PeerEntry, TenantKeys};
 use super::state::{Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Settings, Sizes, TenantEntry};
 use crate::errors::ErrorCode;
 use crate::shard::map::{DIRECTORY, FIRST_SHARD, SYSTEM, TENANT_SHARDS_MAX};
@@ -42,6 +43,19 @@ pub enum Request {
     AddNode(NodeEntry),
     RetireNode(NodeId),
     Configure(Settings),
+    /// Adds or updates an edge-only node or an operator.
+    SetPeer(PeerEntry),
+    /// Removes one, and also withdraws the keys that configurations give it.
+    RemovePeer {
+        name: String,
+        keys: Vec<[u8; 32]>,
+    },
+    /// Sets the name and the keys of a tenant that has its shards.
+    SetTenant {
+        id: TenantId,
+        name: String,
+        keys: TenantKeys,
+    },
 }
 
 /// Why a request cannot be carried out.
@@ -65,11 +79,11 @@ impl fmt::Display for Refusal {
 
 impl core::error::Error for Refusal {}
 
-fn invalid<T>(cause: impl Into<String>) -> Result<T, Refusal> {
+pub(super) fn invalid<T>(cause: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::PlacementInvalid, cause))
 }
 
-fn check_texts<const N: usize>(texts: [&str; N]) -> Result<(), Refusal> {
+pub(super) fn check_texts<const N: usize>(texts: [&str; N]) -> Result<(), Refusal> {
     if texts.iter().all(|text| text.len() <= TEXT_MAX) {
         return Ok(());
     }
@@ -98,6 +112,9 @@ impl Request {
             }
             Self::AddNode(node) => add_node(directory, node),
             Self::RetireNode(node) => retire_node(directory, *node),
+            Self::SetPeer(peer) => directory.resolve_peer(peer),
+            Self::RemovePeer { name, keys } => directory.resolve_removal(name, keys),
+            Self::SetTenant { id, name, keys } => directory.resolve_tenant(*id, name, keys),
             Self::Configure(settings) => {
                 check_texts([&settings.preferred_zone])?;
                 if !(STEP_PAUSE_MIN..=WAIT_MAX).contains(&settings.step_pause) {
@@ -185,10 +202,6 @@ fn add_node(directory: &Directory, node: &NodeEntry) -> Result<Option<Change>, R
     let (node, known) =
         (NodeEntry { state: NodeState::Active, ..node.clone() }, directory.nodes.get(&node.id));
     check_texts([&node.name, &node.zone, &node.address])?;
-    let others =
-        directory.nodes.values().filter(|other| other.id != node.id && other.state != NodeState::Removed);
-    let clashes =
-        |other: &&NodeEntry| other.name == node.name || other.keys.iter().any(|key| node.keys.contains(key));
     if let Some(other) = known.filter(|known| known.name != node.name || known.state == NodeState::Removed) {
         let next = directory.nodes.keys().map(|id| u32::from(id.0) + 1).max().unwrap_or(0);
         return invalid(format!(
@@ -196,9 +209,7 @@ fn add_node(directory: &Directory, node: &NodeEntry) -> Result<Option<Change>, R
             node.id.0, other.name
         ));
     }
-    if let Some(other) = others.into_iter().find(clashes) {
-        return invalid(format!("node {} with id {} has the same name or key", other.name, other.id.0));
-    }
+    directory.check_identity(&node.name, Some(node.id), &node.keys)?;
     Ok((known != Some(&node)).then_some(Change::SetNode { node }))
 }
 
@@ -270,7 +281,12 @@ impl Founding {
             existing: replicas.last().map(|(id, _)| *id),
             replicas: replicas.clone(),
         }));
-        Ok(Change::Found { nodes: self.nodes.clone(), shards, spreads: true, restored: old.tenants.clone() })
+        let (nodes, restored, keys) = (self.nodes.clone(), old.tenants.clone(), old.restored_keys());
+        Ok(if keys.is_empty() {
+            Change::Found { nodes, shards, spreads: true, restored }
+        } else {
+            Change::Restore { nodes, shards, restored, keys }
+        })
     }
 
     fn hosts(&self) -> Vec<NodeId> {

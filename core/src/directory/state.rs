@@ -10,6 +10,7 @@ use core::ops::Range;
 use core::time::Duration;
 
 use super::codec::{Field, fields, variants};
+use super::roster::{PeerEntry, Roster, TenantKeys};
 use crate::shard::limits::{LIMITS, Limits};
 use crate::shard::map::{DIRECTORY, NODES, SYSTEM, ShardMap, TENANT_SHARDS_MAX, TenantShards, range_of};
 use crate::shard::membership::{MEMBERS_MAX, Members};
@@ -250,6 +251,32 @@ pub enum Change {
     },
     /// Every node knows the kinds of change that follow this one in the list.
     Extend,
+    /// Adds an edge-only node or an operator, or replaces what is known of it.
+    SetPeer {
+        peer: PeerEntry,
+    },
+    /// Withdraws its listed keys, and these.
+    RemovePeer {
+        name: String,
+        keys: Vec<[u8; 32]>,
+    },
+    /// Keeps the key of an edge or operator that only configurations list, for verification.
+    NoteKey {
+        name: String,
+        key: [u8; 32],
+    },
+    SetTenant {
+        id: TenantId,
+        name: String,
+        keys: TenantKeys,
+    },
+    /// The first entry of a cluster that is restored with its tenants' keys. It includes [`Self::Extend`].
+    Restore {
+        nodes: Vec<NodeEntry>,
+        shards: Vec<NewShard>,
+        restored: Vec<TenantEntry>,
+        keys: Vec<(TenantId, TenantKeys)>,
+    },
 }
 fields!(TenantEntry: id, name, shards, is_dedicated, since, is_ready);
 variants!(Change:
@@ -265,6 +292,11 @@ variants!(Change:
     10 => Drop { shard, replica },
     11 => Configure { settings },
     12 => Extend {},
+    13 => SetPeer { peer },
+    14 => RemovePeer { name, keys },
+    15 => NoteKey { name, key },
+    16 => SetTenant { id, name, keys },
+    17 => Restore { nodes, shards, restored, keys },
 );
 
 impl Change {
@@ -301,9 +333,10 @@ pub struct Directory {
     pub spreads: bool,
     pub is_complete: bool,
     is_extended: bool,
+    pub roster: Roster,
 }
 
-fn require(holds: bool) -> Result<(), Malformed> {
+pub(super) fn require(holds: bool) -> Result<(), Malformed> {
     if holds { Ok(()) } else { Err(Malformed) }
 }
 
@@ -370,17 +403,17 @@ impl Directory {
 
     /// Applies the next change. One that would break an invariant is an error, after which the state is unspecified.
     pub fn apply(&mut self, change: &Change) -> Result<(), Malformed> {
-        require(self.exists() != matches!(change, Change::Found { .. }))?;
+        require(self.exists() != matches!(change, Change::Found { .. } | Change::Restore { .. }))?;
         self.version += 1;
         match change {
             Change::Found { nodes, shards, spreads, restored } => {
                 self.spreads = *spreads;
-                nodes.iter().try_for_each(|node| self.set_node(node))?;
-                self.add_shards(shards)?;
-                for tenant in restored {
-                    self.add_tenant(TenantEntry { since: 1, is_ready: false, ..tenant.clone() })?;
-                }
-                require(self.shards.contains_key(&DIRECTORY))?;
+                self.found(nodes, shards, restored)?;
+            }
+            Change::Restore { nodes, shards, restored, keys } => {
+                (self.spreads, self.is_extended) = (true, true);
+                self.roster.tenants.extend(keys.iter().cloned());
+                self.found(nodes, shards, restored)?;
             }
             Change::Complete => self.is_complete = true,
             Change::SetNode { node } => self.set_node(node)?,
@@ -397,14 +430,8 @@ impl Directory {
             }
             Change::AddTenant { id, name, shards, is_dedicated } => {
                 let (id, name, shards, is_dedicated) = (*id, name.clone(), shards.clone(), *is_dedicated);
-                self.add_tenant(TenantEntry {
-                    id,
-                    name,
-                    shards,
-                    is_dedicated,
-                    since: self.version,
-                    is_ready: false,
-                })?;
+                let since = self.version;
+                self.add_tenant(TenantEntry { id, name, shards, is_dedicated, since, is_ready: false })?;
             }
             Change::TenantReady { id } => {
                 self.tenants.iter_mut().find(|tenant| tenant.id == *id).ok_or(Malformed)?.is_ready = true;
@@ -417,14 +444,33 @@ impl Directory {
             }
             Change::Configure { settings } => self.settings = settings.clone(),
             Change::Extend => self.is_extended = true,
+            Change::SetPeer { peer } => self.roster.set_peer(peer),
+            Change::RemovePeer { name, keys } => self.roster.remove_peer(name, keys),
+            Change::NoteKey { name, key } => self.roster.note(name, None, &[*key]),
+            Change::SetTenant { id, name, keys } => self.set_tenant(*id, name, keys)?,
         }
         Ok(())
+    }
+
+    fn found(
+        &mut self,
+        nodes: &[NodeEntry],
+        shards: &[NewShard],
+        restored: &[TenantEntry],
+    ) -> Result<(), Malformed> {
+        nodes.iter().try_for_each(|node| self.set_node(node))?;
+        self.add_shards(shards)?;
+        for tenant in restored {
+            self.add_tenant(TenantEntry { since: 1, is_ready: false, ..tenant.clone() })?;
+        }
+        require(self.shards.contains_key(&DIRECTORY))
     }
 
     fn set_node(&mut self, node: &NodeEntry) -> Result<(), Malformed> {
         require(self.nodes.get(&node.id).is_none_or(|old| old.state != NodeState::Removed))?;
         require(self.node_named(&node.name).is_none_or(|other| other.id == node.id))?;
         require(node.state != NodeState::Removed || self.replicas_on(node.id).next().is_none())?;
+        self.track_keys(node);
         self.nodes.insert(node.id, node.clone());
         Ok(())
     }

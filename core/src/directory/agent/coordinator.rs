@@ -157,7 +157,7 @@ impl Agent {
             }
             return;
         }
-        if let Some(step) = self.extend() {
+        if let Some(step) = self.extend().or_else(|| self.copy_configuration()) {
             return self.take(step);
         }
         let (directory, observed) = (self.directory().clone(), self.observed());

@@ -13,10 +13,11 @@ use super::gossip::Message;
 use crate::directory::balancer::{Action, Step};
 use crate::directory::observed::SILENT;
 use crate::directory::requests::Refusal;
+use crate::directory::roster::{KnownKey, TenantKeys};
 use crate::directory::state::{Change, NodeId, NodeState};
 use crate::errors::ErrorCode;
 use crate::shard::map::DIRECTORY;
-use crate::types::{Address, Instant};
+use crate::types::{Address, Instant, TenantId};
 
 /// The most processes that are tracked. An edge has a new address after each start.
 const PROCESSES_MAX: usize = 8192;
@@ -30,6 +31,10 @@ pub struct Profile {
     pub holds_release: bool,
     /// The names of the configured nodes that have only an edge.
     pub edges: Vec<String>,
+    /// The configured keys of edges and operators.
+    pub keys: Vec<KnownKey>,
+    /// The configured public keys of tenants. `None` on a node that does not use them.
+    pub tenants: Option<BTreeMap<TenantId, TenantKeys>>,
 }
 
 /// The processes that have sent a frame recently, until the directory is extended.

@@ -6,6 +6,7 @@
 //! Its driver passes in frames, notices and time, and carries out every [`Output`] after each [`Agent::tick`].
 
 mod coordinator;
+mod copies;
 mod extension;
 mod gossip;
 mod hosting;
