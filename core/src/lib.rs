@@ -18,6 +18,7 @@ pub mod client;
 pub mod directory;
 pub mod edge;
 pub mod errors;
+pub mod fork;
 pub mod io;
 pub mod link;
 pub mod machine;

@@ -14,6 +14,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::chat::forest_shape;
 use crate::shard::SUFFIX_MAX;
+use crate::shard::lineage::{HISTORY_RELEASE, HistoryId};
 use crate::store::forest::tail::{GetBlock, Made, with_tail};
 use crate::store::layout::SECTOR;
 use crate::store::sealing::{Envelope, Sealer};
@@ -173,6 +174,9 @@ impl Reborn {
         let head = headers.last().expect("never empty").op.get();
         (superblock.commit, superblock.witness) = (head, head);
         headers.reverse();
+        // All files from one backup get the same id. A log of an older release gets one with its upgrade.
+        let has_id = headers[0].release.get() >= HISTORY_RELEASE;
+        superblock.members.history = has_id.then(|| HistoryId::of(&headers[0].digest().0));
         superblock.suffix = headers;
         superblock
     }

@@ -10,6 +10,7 @@ use syn::{Attribute, ImplItemFn, Item, ItemMod, ItemUse, Macro, Path, UseTree};
 
 /// The top-level modules of core, highest layer first. Modules in one row do not use each other.
 const LAYERS: &[&[&str]] = &[
+    &["fork"],
     &["node", "offline", "restore"],
     &["edge", "client", "directory"],
     &["vsr", "chat"],

@@ -5,8 +5,106 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::num::NonZeroU32;
 
-use crate::types::{ClusterId, ShardId};
+use super::membership::MEMBERS_MAX;
+use crate::types::{ClusterId, ReplicaId, ShardId};
+use crate::wire::entry::Digest;
+
+/// The first release whose shards have a [`HistoryId`].
+pub(crate) const HISTORY_RELEASE: u32 = 3;
+/// The replica ids of a fork begin at a multiple of this, above any that the old group may still give out.
+const ID_STRIDE: u16 = 100;
+
+/// Distinguishes the logs of one shard's beginnings and forks. It has the 24 bits that a frame header can spare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HistoryId(NonZeroU32);
+
+impl HistoryId {
+    pub(crate) fn of(seed: &[u8]) -> Self {
+        let Digest([a, b, c, ..]) = Digest::of(seed);
+        Self::from_bits(u32::from_le_bytes([a, b, c, 0])).unwrap_or(Self(NonZeroU32::MIN))
+    }
+
+    pub(crate) fn from_bits(bits: u32) -> Option<Self> {
+        NonZeroU32::new(bits).filter(|_| bits < 1 << 24).map(Self)
+    }
+
+    pub(crate) fn bits(self) -> u32 {
+        self.0.get()
+    }
+}
+
+/// What a fork of one data file would keep.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Survivor {
+    pub replica: ReplicaId,
+    /// The highest replica id that it knows, which shows the forks that it has been through.
+    pub highest: ReplicaId,
+    /// The view, op and time in Unix nanoseconds of its last intact entry.
+    pub view: u64,
+    pub head: u64,
+    pub time: u64,
+    /// The last op that it knows to be committed. The shard may have replaced later ones.
+    pub committed: u64,
+}
+
+impl Survivor {
+    /// The better source has the higher rank. `earlier` are the shard's forks so far.
+    #[must_use]
+    pub fn rank(&self, earlier: &[ForkPlan]) -> impl Ord + use<> {
+        (
+            earlier.iter().filter(|plan| plan.first <= self.highest).count(),
+            self.view,
+            self.head,
+            self.committed,
+        )
+    }
+}
+
+/// A fork, and the group that it creates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ForkPlan {
+    pub fork: Fork,
+    /// The replica whose file is forked. `None` for a file that was made from a backup.
+    pub source: Option<ReplicaId>,
+    /// The id that this file gets. The other replicas have the following ids, and fetch the state from it.
+    pub first: ReplicaId,
+    pub replicas: u8,
+}
+
+impl ForkPlan {
+    /// Plans the fork of a survivor. `highest` is the highest replica id known to be used, and `earlier` are the shard's
+    /// forks so far. `None` if no ids are left.
+    #[must_use]
+    pub fn new(
+        (shard, id): (ShardId, ClusterId),
+        survivor: &Survivor,
+        highest: ReplicaId,
+        replicas: u8,
+        earlier: &[Self],
+    ) -> Option<Self> {
+        let missed = earlier.iter().filter(|plan| plan.first > survivor.highest);
+        let op = missed.map(|plan| plan.fork.op).fold(survivor.committed, u64::min);
+        let unused = highest.max(survivor.highest).0.checked_add(ID_STRIDE / 2)?;
+        let first = ReplicaId(unused.checked_next_multiple_of(ID_STRIDE)?);
+        let plan = Self { fork: Fork { shard, op, id }, source: Some(survivor.replica), first, replicas };
+        plan.is_valid().then_some(plan)
+    }
+
+    #[must_use]
+    pub fn is_valid(&self) -> bool {
+        (1..MEMBERS_MAX).contains(&self.replicas.into())
+            && self.first.0.checked_add(self.replicas.into()).is_some()
+    }
+
+    /// The ids of the new group.
+    pub fn ids(&self) -> impl Iterator<Item = ReplicaId> + use<> {
+        (self.first.0..=u16::MAX).take(self.replicas.into()).map(ReplicaId)
+    }
+}
 
 /// A point from which a shard's log continues in a new replication group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
 
+use super::lineage::HistoryId;
 use super::quorum::Quorums;
 use crate::errors::ErrorCode;
 use crate::types::ReplicaId;
@@ -78,6 +79,8 @@ pub struct Members {
     pub highest: ReplicaId,
     quorums: Quorums,
     list: Vec<Member>,
+    /// The log that these members share. Only a superblock stores it, apart from the encoded members.
+    pub(crate) history: Option<HistoryId>,
 }
 
 impl Members {
@@ -87,7 +90,16 @@ impl Members {
         let quorums = Quorums::of(replicas, replication_quorum)?;
         let voter = |id| Member { id: ReplicaId(id), role: Role::Voter, address: Vec::new(), disk: None };
         let list = (0..u16::from(replicas)).map(voter).collect();
-        Some(Self { number: 0, highest: ReplicaId(u16::from(replicas) - 1), quorums, list })
+        Some(Self { number: 0, highest: ReplicaId(u16::from(replicas) - 1), quorums, list, history: None })
+    }
+
+    /// The configuration after a fork: one voter, and successors with the following ids.
+    pub(crate) fn forked(first: ReplicaId, replicas: u8, number: u32) -> Self {
+        let role = |id| if id == first.0 { Role::Voter } else { Role::Successor };
+        let member = |id| Member { id: ReplicaId(id), role: role(id), address: Vec::new(), disk: None };
+        let highest = first.0 + u16::from(replicas) - 1;
+        let (quorums, list) = (Quorums::of(1, 1).expect("safe"), (first.0..=highest).map(member).collect());
+        Self { number, highest: ReplicaId(highest), quorums, list, history: None }
     }
 
     /// The empty configuration of a replica that was formatted to join a shard. It learns the real
@@ -95,7 +107,7 @@ impl Members {
     #[must_use]
     pub fn unknown() -> Self {
         let quorums = Quorums { replicas: 0, replication: 0, view_change: 0, nack: 0 };
-        Self { number: 0, highest: ReplicaId(0), quorums, list: Vec::new() }
+        Self { number: 0, highest: ReplicaId(0), quorums, list: Vec::new(), history: None }
     }
 
     /// Whether this is [`Self::unknown`].
@@ -285,7 +297,7 @@ impl Members {
         if twice || list.iter().any(|member| member.id > highest) {
             return Err(Malformed);
         }
-        Ok(Self { number, highest, quorums, list })
+        Ok(Self { number, highest, quorums, list, history: None })
     }
 }
 

@@ -32,6 +32,7 @@ use super::sector::{self, Found, Place, Stamp, Zone};
 use crate::errors::ErrorCode;
 use crate::shard::SUFFIX_MAX;
 use crate::shard::limits::Limits;
+use crate::shard::lineage::HistoryId;
 use crate::shard::membership::{DiskId, Members};
 use crate::shard::release::WrongRelease;
 use crate::types::{ClusterId, FIRST_RELEASE, ReplicaId, ShardId};
@@ -153,7 +154,7 @@ pub struct Superblock {
     pub log_view: u64,
     /// The newest configuration that this replica knows, and the one it acts on.
     pub members: Members,
-    /// Incremented by each restore from a backup.
+    /// Incremented by each restore from a backup, and by a fork of this file.
     pub lineage: u32,
     /// A lower bound of the commit number.
     pub commit: u64,
@@ -441,9 +442,12 @@ impl Superblock {
         let headers = u32::try_from(self.suffix.len()).expect("bounded above");
         out.extend_from_slice(&headers.to_le_bytes());
         self.suffix.iter().for_each(|header| out.extend_from_slice(header.as_bytes()));
-        // Absent trailing fields are omitted. A disk id needs a placeholder identity before it.
-        Home::encode(self.home.or(self.disk.and(Some(Home::NOWHERE))).as_ref(), &mut out);
-        out.extend(self.disk.iter().flat_map(|disk| disk.get().to_le_bytes()));
+        // Absent trailing fields are omitted. One that is present needs placeholders before it.
+        let history = self.members.history;
+        let disk = self.disk.map(DiskId::get).or(history.and(Some(0)));
+        Home::encode(self.home.or(disk.and(Some(Home::NOWHERE))).as_ref(), &mut out);
+        out.extend(disk.iter().flat_map(|disk| disk.to_le_bytes()));
+        out.extend(history.iter().flat_map(|id| id.bits().to_le_bytes()));
         assert!(out.len() <= COPY_PAYLOAD, "a superblock fits its copy");
         out
     }
@@ -468,7 +472,7 @@ impl Superblock {
         let checkpoint = CheckpointRef::decode(&mut reader, &config.layout)?;
         let [transferring, birth, 0, 0] = reader.array()? else { return Err(Malformed) };
         let birth = Birth::from_code(birth).ok_or(Malformed)?;
-        let members = Members::decode(&mut reader)?;
+        let mut members = Members::decode(&mut reader)?;
         let headers = reader.u32()? as usize;
         if !(1..=SUFFIX_MAX).contains(&headers) || transferring > 1 || log_view > view {
             return Err(Malformed);
@@ -480,6 +484,7 @@ impl Superblock {
             .collect::<Result<_, Malformed>>()?;
         let home = Home::decode(&mut reader)?;
         let disk = if reader.is_empty() { None } else { DiskId::new(reader.u64()?) };
+        members.history = if reader.is_empty() { None } else { HistoryId::from_bits(reader.u32()?) };
         let superblock = Self {
             config,
             envelope,

@@ -41,6 +41,12 @@ impl<M: Machine> Replica<M> {
         if self.reads_disk() {
             return self.ignore(Ignored::NotNow);
         }
+        if let Address::Replica { replica, .. } = from
+            && self.is_foreign(header)
+            && !self.is_bootstrapping()
+        {
+            return self.on_foreign_frame(replica, &frame, effects);
+        }
         let counts = self.counts(from, &frame);
         match from {
             Address::Edge(_) if !counts => self.ignore(Ignored::SaidAgain),
@@ -75,6 +81,7 @@ impl<M: Machine> Replica<M> {
                     return self.ignore(Ignored::NotNow);
                 }
                 self.peer_heard.set(replica, self.now.mono);
+                self.learn_history_id(&frame.header);
                 self.note_release(replica, &frame.header);
                 self.wake_for_frame(from, &frame.header);
                 self.on_peer_frame(replica, frame, effects);

@@ -24,6 +24,7 @@ use super::edges::Edges;
 use super::edges::feed::Feed;
 use super::edges::reads::Reads;
 use super::edges::sessions::Sessions;
+use super::lifecycle::history::Histories;
 use super::lifecycle::reconfigure::Reconfiguration;
 use super::lifecycle::recovery::Recovery;
 use super::lifecycle::rollback_check::Recall;
@@ -237,6 +238,7 @@ pub struct Replica<M> {
     pub(super) members: Members,
     pub(super) reconfiguration: Reconfiguration,
     pub(super) release: Release,
+    pub(super) histories: Histories,
     pub(super) timeouts: Timeouts,
     pub(super) protocol_timeouts: ProtocolTimeouts,
     pub(super) pool: Pool,
@@ -323,6 +325,7 @@ impl<M: Machine> Replica<M> {
             random: ChaCha8Rng::from_seed(seed),
             timers: Timers::default(),
             aligns_ticks: false,
+            histories: Histories::default(),
             status: Status::Recovering,
             view: superblock.durable().view,
             log_view: superblock.durable().log_view,
@@ -703,7 +706,7 @@ impl<M: Machine> Replica<M> {
         // During a view change, `commit_max` may belong to the newer view and must not be sent in the old
         // (H07).
         header.commit = if view == self.view { self.commit_max } else { 0 }.into();
-        header.release = self.advertised_release().into();
+        header.set_release(self.advertised_release(), self.history_id().map_or(0, |id| id.bits()));
         Frame { header, payload: None }
     }
 

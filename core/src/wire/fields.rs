@@ -56,6 +56,20 @@ macro_rules! integers {
 const PART_BITS: u32 = 20;
 
 impl FrameHeader {
+    /// The newest release that the sending replica runs. It shares its field with the history id.
+    pub(crate) fn newest_release(&self) -> u32 {
+        self.release.get() & 0xff
+    }
+
+    /// The sending replica's history id, or zero.
+    pub(crate) fn history_bits(&self) -> u32 {
+        self.release.get() >> 8
+    }
+
+    pub(crate) fn set_release(&mut self, newest: u32, history_bits: u32) {
+        self.release = (history_bits << 8 | newest.min(0xff)).into();
+    }
+
     integers! {
         /// The op of the sender's durable checkpoint.
         checkpoint_op, set_checkpoint_op: u64 = a of Ping | Pong | Commit, b of DoViewChange | StartView;

@@ -167,8 +167,9 @@ fn read_replica(
     let start =
         StartOptions { timeouts, binary, sealing, home, file_size, ..StartOptions::with_seed(entropy()) };
     let mut effects = Vec::new();
-    let replica =
+    let mut replica =
         Replica::open_with(&zone, machine, pool.clone(), start, plan.protocol, clock(), &mut effects)?;
+    replica.identify_history();
     Ok(Opened { data: file, path: path.into(), replica, effects, line, pool })
 }
 

@@ -1,6 +1,7 @@
 //! A replica's lifecycle: bootstrap, recovery, rollback checks, reconfiguration and upgrades.
 
 pub(crate) mod bootstrap;
+pub(crate) mod history;
 pub(crate) mod reconfigure;
 pub(crate) mod recovery;
 pub(crate) mod rollback_check;

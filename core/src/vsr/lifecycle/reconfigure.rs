@@ -291,7 +291,9 @@ impl<M: Machine> Replica<M> {
     /// Every membership in use comes from a committed entry, so it is final even if we lack that entry.
     fn learn_members(&mut self, members: &Members) {
         if members.number > self.superblock.wanted().members.number {
-            self.superblock.change(|superblock| superblock.members = members.clone());
+            let mut members = members.clone();
+            members.history = self.history_id();
+            self.superblock.change(|superblock| superblock.members = members);
         }
     }
 
@@ -449,6 +451,15 @@ impl<M: Machine> Replica<M> {
                 self.learn_members(&members);
             }
             _ => self.ignore(Ignored::Malformed),
+        }
+    }
+
+    /// Handles the membership of another history, which is never adopted.
+    pub(in crate::vsr) fn on_foreign_members(&mut self, frame: &Frame, effects: &mut Effects) {
+        let members = Members::decode(&mut Reader::new(frame.body())).ok();
+        let members = members.filter(|members| members.get(self.me).is_some());
+        if let Some(members) = members.filter(|_| self.is_sole_voter_in_newest_membership()) {
+            self.on_members_as_sole_voter(&members, effects);
         }
     }
 

@@ -100,7 +100,7 @@ impl<M: Machine> Replica<M> {
     /// [`Windows`](crate::replay::Windows) accepts counts, since a reformatted disk restarts with low
     /// incarnations. Without replay protection, the higher incarnation counts.
     pub(in crate::vsr) fn note_release(&mut self, from: ReplicaId, header: &FrameHeader) {
-        let (incarnation, newest, at) = (header.incarnation.get(), header.release.get(), self.now.mono);
+        let (incarnation, newest, at) = (header.incarnation.get(), header.newest_release(), self.now.mono);
         let one_counts = self.windows.holds().1 > 0;
         let counts = |known: &&mut Said| one_counts || incarnation >= known.incarnation;
         let Some(known) = self.release.said.get_mut(from).filter(counts) else { return };

@@ -145,7 +145,10 @@ impl<M: Machine> Replica<M> {
                 Some(RequestKind::Expire) => self.execute_expire(&mut at, client, session, effects),
                 Some(RequestKind::Reconfigure) if commands.is_empty() => self.execute_noop(at),
                 Some(RequestKind::Reconfigure) => self.execute_reconfigure(commands),
-                Some(RequestKind::Upgrade) => self.mark(Mark::UpgradeExecuted),
+                Some(RequestKind::Upgrade) => {
+                    self.mark(Mark::UpgradeExecuted);
+                    self.derive_history_id(&header);
+                }
                 None => {}
             }
         }

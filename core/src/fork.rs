@@ -1,0 +1,117 @@
+//! The fork of a data file: it becomes the only voter of a new replication group, which continues its log.
+//!
+//! Invariant: a fork changes only the superblock and the slots beyond the log's end, and a crash leaves either the old
+//! replica or the new one. The new group has its own replica ids and history id, so the old one has no effect on it.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::fmt;
+
+use crate::offline::{ReadError, Stopped};
+use crate::shard::SUFFIX_MAX;
+use crate::shard::lineage::{ForkPlan, HistoryId, Survivor};
+use crate::shard::membership::Members;
+use crate::store::layout::SECTOR;
+use crate::store::rotation::{self, DataFile, Failed};
+use crate::store::sealing::Sealer;
+use crate::store::superblock::{Birth, Superblock};
+use crate::wire::entry::EntryHeader;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ForkError {
+    Read(ReadError),
+    /// The file has never had its shard's log.
+    Empty,
+    /// The checkpoint is damaged, or a state transfer was overwriting it.
+    NoState,
+    /// The file no longer has the ops that the plan counts on.
+    TooShort {
+        expected: u64,
+        found: u64,
+    },
+    Write,
+}
+
+impl fmt::Display for ForkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Read(error) => error.fmt(f),
+            Self::Empty => write!(f, "the file never joined its shard"),
+            Self::NoState => write!(f, "the checkpoint is damaged, or a state transfer is unfinished"),
+            Self::TooShort { expected, found } => {
+                write!(f, "expected an intact log up to op {expected}, found one up to op {found}")
+            }
+            Self::Write => write!(f, "the file cannot be written"),
+        }
+    }
+}
+
+impl core::error::Error for ForkError {}
+
+fn read(file: &mut dyn DataFile, sealing: Sealer) -> Result<Stopped, ForkError> {
+    let stopped = Stopped::read_sealed(sealing, &mut |offset, into| file.read(offset, into).is_ok());
+    match stopped.map_err(ForkError::Read)? {
+        stopped if stopped.is_state_lost() => Err(ForkError::NoState),
+        stopped if stopped.superblock.members.is_unknown() || stopped.executed() == 0 => {
+            Err(ForkError::Empty)
+        }
+        stopped => Ok(stopped),
+    }
+}
+
+/// The newest headers of the intact log, in descending order.
+fn suffix(stopped: &Stopped) -> Vec<EntryHeader> {
+    let log = stopped.log().map(|(header, ..)| header).filter(|header| header.op.get() <= stopped.executed());
+    let ascending: Vec<EntryHeader> = [stopped.superblock.checkpoint.header].into_iter().chain(log).collect();
+    ascending.into_iter().rev().take(SUFFIX_MAX).collect()
+}
+
+/// What a fork of this file would keep. It only reads, and the replica may be running.
+pub fn assess(file: &mut dyn DataFile, sealing: Sealer) -> Result<Survivor, ForkError> {
+    let stopped = read(file, sealing)?;
+    let (last, Superblock { config, members, .. }) = (suffix(&stopped)[0], &stopped.superblock);
+    Ok(Survivor {
+        replica: config.replica,
+        highest: members.highest,
+        view: last.view.get(),
+        head: last.op.get(),
+        committed: stopped.proven.min(last.op.get()),
+        time: last.timestamp.get(),
+    })
+}
+
+/// Forks the file of a stopped replica, unless that is done. All of its intact log counts as committed.
+pub fn apply(file: &mut dyn DataFile, sealing: Sealer, plan: &ForkPlan) -> Result<(), ForkError> {
+    let stopped = read(file, sealing)?;
+    let (old, head) = (&stopped.superblock, stopped.executed());
+    if old.config.replica == plan.first {
+        return Ok(());
+    }
+    if head < plan.fork.op {
+        return Err(ForkError::TooShort { expected: plan.fork.op, found: head });
+    }
+    // A sole voter cannot start while a damaged slot may hold the next op.
+    let layout = old.config.layout;
+    let (slots, blank) = (u64::from(layout.wal_slots), vec![0; layout.slot_sectors as usize * SECTOR]);
+    let end = stopped.view().op + u64::from(stopped.head_uncertain);
+    for op in head + 1..=end.min(old.checkpoint.op() + slots) {
+        file.write(layout.slot_offset((op % slots) as u32), &blank).map_err(|_| ForkError::Write)?;
+    }
+    // The last entry could be a change of the members that the superblock does not show yet.
+    let suffix = suffix(&stopped);
+    let number = old.members.number.max(suffix[0].config.get() + 1) + 1;
+    let mut members = Members::forked(plan.first, plan.replicas, number);
+    members.history = Some(HistoryId::of(&plan.fork.id.0.to_le_bytes()));
+    let changed = rotation::change(file, |new| {
+        let view = new.view.max(suffix[0].view.get()) + 1;
+        (new.config.replica, new.members, new.birth, new.disk) = (plan.first, members, Birth::Born, None);
+        (new.view, new.log_view, new.commit, new.witness, new.suffix) = (view, view, head, head, suffix);
+        // A copy of a file is as good a source as its original, because the loss of later entries is accepted.
+        (new.lineage, new.home) = (new.lineage.saturating_add(1), None);
+    });
+    changed.map(drop).map_err(|error| match error {
+        Failed::Open(error) => ForkError::Read(ReadError::Open(error)),
+        Failed::Disk(_) | Failed::NotKept => ForkError::Write,
+    })
+}

@@ -1,0 +1,85 @@
+//! The history id, which distinguishes two logs that claim the same cluster and shard.
+//!
+//! Invariant: a replica takes no entry, vote or membership from a replica with another history id.
+//!
+//! A shard gets a second log if all of its voters start without their files, or if it is [forked](crate::fork). The id
+//! comes from the digest of the entry that starts release 3, so replicas agree on it without a further op, and no older
+//! binary is a member by then. A replica that has none yet adopts that of its peers.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::io::Effects;
+use crate::machine::Machine;
+use crate::shard::lineage::{HISTORY_RELEASE, HistoryId};
+use crate::shard::membership::MEMBERS_MAX;
+use crate::types::{Instant, ReplicaId};
+use crate::vsr::replica::{Ignored, Replica};
+use crate::wire::entry::EntryHeader;
+use crate::wire::frame::{Command, Frame, FrameHeader};
+
+/// A peer of another history is reported for this long after its last frame.
+const REPORTED: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(in crate::vsr) struct Histories {
+    identifies: bool,
+    /// The peers of another history, and when each last sent a frame.
+    foreign: Vec<(ReplicaId, Instant)>,
+}
+
+impl<M: Machine> Replica<M> {
+    /// Lets this replica give its shard a history id. Call it before the first event.
+    pub fn identify_history(&mut self) {
+        self.histories.identifies = true;
+    }
+
+    /// The members that run on a data file of another history, and are therefore ignored.
+    pub fn foreign_members(&self) -> impl Iterator<Item = ReplicaId> + '_ {
+        let recent = self.histories.foreign.iter().filter(|(_, at)| self.now.mono.since(*at) < REPORTED);
+        recent.map(|(id, _)| *id)
+    }
+
+    pub(in crate::vsr) fn history_id(&self) -> Option<HistoryId> {
+        self.superblock.wanted().members.history
+    }
+
+    pub(in crate::vsr) fn derive_history_id(&mut self, upgrade: &EntryHeader) {
+        if self.histories.identifies && upgrade.release.get() == HISTORY_RELEASE {
+            self.adopt_history_id(HistoryId::of(&upgrade.digest().0));
+        }
+    }
+
+    fn adopt_history_id(&mut self, id: HistoryId) {
+        if self.history_id().is_none() {
+            self.superblock.change(|superblock| superblock.members.history = Some(id));
+        }
+    }
+
+    /// Adopts the id of a member's frame, if this replica has none.
+    pub(in crate::vsr) fn learn_history_id(&mut self, header: &FrameHeader) {
+        if let Some(id) = HistoryId::from_bits(header.history_bits()) {
+            self.adopt_history_id(id);
+        }
+    }
+
+    pub(in crate::vsr) fn is_foreign(&self, header: &FrameHeader) -> bool {
+        let ids = self.history_id().zip(HistoryId::from_bits(header.history_bits()));
+        ids.is_some_and(|(ours, theirs)| ours != theirs)
+    }
+
+    pub(in crate::vsr) fn on_foreign_frame(&mut self, from: ReplicaId, frame: &Frame, effects: &mut Effects) {
+        let tells = frame.header.command() == Command::Members && frame.payload.is_some();
+        // A sole voter begins without asking anyone. It must still find out that its shard has grown (H23).
+        self.compare_members(from, frame.header.config.get(), tells, effects);
+        if tells {
+            self.on_foreign_members(frame, effects);
+        }
+        let (now, foreign) = (self.now.mono, &mut self.histories.foreign);
+        foreign.retain(|(id, at)| *id != from && now.since(*at) < REPORTED);
+        if self.members.get(from).is_some() && foreign.len() < MEMBERS_MAX {
+            foreign.push((from, now));
+        }
+        self.ignore(Ignored::Stranger);
+    }
+}
