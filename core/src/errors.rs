@@ -166,6 +166,9 @@ registry! {
     LogLost = 17016, "log_lost", false, "a log entry that may have been acknowledged is damaged, and the shard has no other replica to repair it from", "salvage the intact data: `inspect` lists the damaged entries, `export` and `backup --without-damaged` read the rest, and `restore` turns that backup into a replica";
     CutShort = 17017, "cut_short", false, "the data file is truncated: part of its fixed-size region is missing, which other replicas cannot repair", "leave it stopped, and replace the replica (`replace-replica`); if the shard has no other replica, `restore` a backup";
     StateDiffers = 17018, "state_differs", false, "this replica's state has diverged from the majority: its memory, processor or software is faulty", "leave it stopped, test the machine's memory, and replace the replica (`replace-replica`)";
+    DataMissing = 17030, "data_missing", false, "the cluster has begun, but a data file of this node is missing", "mount the volume; if it is gone, see `tigerctl status`";
+    QuorumAnswers = 17031, "quorum_answers", false, "a quorum of the shard answers, so it needs no recovery", "see `tigerctl status`";
+    RecoveryImpossible = 17032, "recovery_impossible", false, "a shard cannot be recovered from the nodes that answer", "correct the cause that is named, and repeat the command";
     AuditAltered = 17040, "audit_altered", false, "a line of an audit log was edited, removed, moved or signed by an unknown key", "keep the files as evidence, and compare them with an archived copy";
     AuditTruncated = 17041, "audit_truncated", false, "an audit log lacks lines that another node has witnessed", "keep the files as evidence; if they are a copy, take a newer one";
     ConfigUnreadable = 18001, "config_unreadable", false, "the configuration file cannot be read, or is not TOML", "correct the path or the line that is named; `tigerchat init` writes a configuration";

@@ -7,13 +7,13 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::offline::{ReadError, Stopped};
+use crate::offline::{ReadAt, ReadError, Stopped};
 use crate::shard::SUFFIX_MAX;
 use crate::shard::lineage::{ForkPlan, HistoryId, Survivor};
 use crate::shard::membership::Members;
 use crate::store::layout::SECTOR;
 use crate::store::rotation::{self, DataFile, Failed};
-use crate::store::sealing::Sealer;
+use crate::store::sealing::{Envelope, Sealer};
 use crate::store::superblock::{Birth, Superblock};
 use crate::wire::entry::EntryHeader;
 
@@ -49,9 +49,8 @@ impl fmt::Display for ForkError {
 
 impl core::error::Error for ForkError {}
 
-fn read(file: &mut dyn DataFile, sealing: Sealer) -> Result<Stopped, ForkError> {
-    let stopped = Stopped::read_sealed(sealing, &mut |offset, into| file.read(offset, into).is_ok());
-    match stopped.map_err(ForkError::Read)? {
+fn load(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Stopped, ForkError> {
+    match Stopped::read_sealed(sealing, read).map_err(ForkError::Read)? {
         stopped if stopped.is_state_lost() => Err(ForkError::NoState),
         stopped if stopped.superblock.members.is_unknown() || stopped.executed() == 0 => {
             Err(ForkError::Empty)
@@ -68,8 +67,8 @@ fn suffix(stopped: &Stopped) -> Vec<EntryHeader> {
 }
 
 /// What a fork of this file would keep. It only reads, and the replica may be running.
-pub fn assess(file: &mut dyn DataFile, sealing: Sealer) -> Result<Survivor, ForkError> {
-    let stopped = read(file, sealing)?;
+pub fn assess(sealing: Sealer, read: &mut ReadAt<'_>) -> Result<Survivor, ForkError> {
+    let stopped = load(sealing, read)?;
     let (last, Superblock { config, members, .. }) = (suffix(&stopped)[0], &stopped.superblock);
     Ok(Survivor {
         replica: config.replica,
@@ -82,8 +81,14 @@ pub fn assess(file: &mut dyn DataFile, sealing: Sealer) -> Result<Survivor, Fork
 }
 
 /// Forks the file of a stopped replica, unless that is done. All of its intact log counts as committed.
-pub fn apply(file: &mut dyn DataFile, sealing: Sealer, plan: &ForkPlan) -> Result<(), ForkError> {
-    let stopped = read(file, sealing)?;
+/// `envelope` has the keys of an encrypted file, wrapped for its new replica id.
+pub fn apply(
+    file: &mut dyn DataFile,
+    sealing: Sealer,
+    envelope: Option<Envelope>,
+    plan: &ForkPlan,
+) -> Result<(), ForkError> {
+    let stopped = load(sealing, &mut |offset, into| file.read(offset, into).is_ok())?;
     let (old, head) = (&stopped.superblock, stopped.executed());
     if old.config.replica == plan.first {
         return Ok(());
@@ -107,6 +112,7 @@ pub fn apply(file: &mut dyn DataFile, sealing: Sealer, plan: &ForkPlan) -> Resul
         let view = new.view.max(suffix[0].view.get()) + 1;
         (new.config.replica, new.members, new.birth, new.disk) = (plan.first, members, Birth::Born, None);
         (new.view, new.log_view, new.commit, new.witness, new.suffix) = (view, view, head, head, suffix);
+        new.envelope = envelope;
         // A copy of a file is as good a source as its original, because the loss of later entries is accepted.
         (new.lineage, new.home) = (new.lineage.saturating_add(1), None);
     });

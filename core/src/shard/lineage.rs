@@ -14,7 +14,7 @@ use crate::wire::entry::Digest;
 /// The first release whose shards have a [`HistoryId`].
 pub(crate) const HISTORY_RELEASE: u32 = 3;
 /// The replica ids of a fork begin at a multiple of this, above any that the old group may still give out.
-const ID_STRIDE: u16 = 100;
+pub const ID_STRIDE: u16 = 100;
 
 /// Distinguishes the logs of one shard's beginnings and forks. It has the 24 bits that a frame header can spare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,12 +90,21 @@ impl ForkPlan {
         let op = missed.map(|plan| plan.fork.op).fold(survivor.committed, u64::min);
         let unused = highest.max(survivor.highest).0.checked_add(ID_STRIDE / 2)?;
         let first = ReplicaId(unused.checked_next_multiple_of(ID_STRIDE)?);
-        let plan = Self { fork: Fork { shard, op, id }, source: Some(survivor.replica), first, replicas };
-        plan.is_valid().then_some(plan)
+        Self::from_parts(Fork { shard, op, id }, Some(survivor.replica), first, replicas.into())
     }
 
+    /// `None` if no group can have these ids.
     #[must_use]
-    pub fn is_valid(&self) -> bool {
+    pub fn from_parts(
+        fork: Fork,
+        source: Option<ReplicaId>,
+        first: ReplicaId,
+        replicas: usize,
+    ) -> Option<Self> {
+        Some(Self { fork, source, first, replicas: replicas.try_into().ok()? }).filter(Self::is_valid)
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
         (1..MEMBERS_MAX).contains(&self.replicas.into())
             && self.first.0.checked_add(self.replicas.into()).is_some()
     }

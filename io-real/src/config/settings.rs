@@ -73,6 +73,7 @@ const fn setting(key: &'static str, kind: Kind, default: Unset, help: &'static s
 const GENERAL: &[Setting] = &[
     setting("cluster.id", Kind::ClusterId, Required, "The same on every node."),
     setting("cluster.shards", Kind::Integer(1, SHARDS_MAX), Derived("one shard and no directory"), "The number of [shards](../operating/shards.md) that a new cluster creates at its first start. Later, use `tigerctl shard add`."),
+    setting("cluster.bootstrap", BOOLEAN, Value("true"), "Whether a node without data may begin the cluster. If its configuration is read-only, [set it to false](../operating/recovery.md#prevent-a-second-beginning) after the first start."),
     setting("node.name", Kind::NodeName, Required, "Which entry of `[nodes]` this node is."),
     setting("node.key_file", Kind::Path, Value("node.key"), "The node's private key, as `tigerchat key make-signing` writes it."),
     setting("node.loops", Kind::Integer(1, 256), Derived("the number of cores"), "Event loops that share the node's replicas. The first also runs the links and the edge."),
