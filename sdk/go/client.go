@@ -33,7 +33,8 @@ type Config struct {
 	// Edges are URLs such as "wss://chat.example.com". The client starts at a random one and tries them in turn.
 	Edges []string
 	Token TokenFunc
-	// As is the user to connect as, for a server token.
+	// As is the user to connect as, for a server token. Empty means the token's own rights, so check a name that may
+	// be missing. [Admin.As] has no such case: the server refuses an empty name.
 	As string
 	// Store keeps unacknowledged messages. By default they are in memory only.
 	Store Store

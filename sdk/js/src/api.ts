@@ -1,3 +1,4 @@
+import { ClientError } from "./errors.js";
 import type {
   Committed, HistoryOptions, HistoryPage, MemberChange, Method, NewRoom, PageOptions, Params, ReadOptions, Result, RoomSettings, U64Like,
 } from "./protocol.js";
@@ -5,8 +6,14 @@ import type {
 export interface CallOptions {
   /** Stops waiting. The command may still be executed. */
   signal?: AbortSignal;
-  /** With a server token: the user to act as. */
+  /** With a server token: the user to act as. `undefined` means the token itself, so prefer `Admin.as` for a name that may be missing. */
   as?: string;
+}
+
+/** The user that options name. On the wire, `null` would leave a server token its own rights. */
+export function actingUser({ as }: { as?: unknown }): string | undefined {
+  if (as === undefined || (typeof as === "string" && as)) return as;
+  throw new ClientError("invalid_argument", "as must be a user's name");
 }
 
 /** The methods that a WebSocket client and a backend have in common. */

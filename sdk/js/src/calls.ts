@@ -1,5 +1,5 @@
 // Calls that are not in the outbox: each waits for a connection, and is retried until its deadline.
-import type { CallOptions } from "./api.js";
+import { actingUser, type CallOptions } from "./api.js";
 import type { Connection } from "./connection.js";
 import { ClientError, TigerChatError } from "./errors.js";
 import { withKey } from "./keys.js";
@@ -46,8 +46,10 @@ export class Calls {
     });
   }
 
-  call<T>(method: string, params: object, { signal, as }: CallOptions = {}): Promise<T> {
+  call<T>(method: string, params: object, options: CallOptions = {}): Promise<T> {
     return new Promise((resolve, reject) => {
+      const { signal } = options;
+      const as = actingUser(options);
       const { state } = this.#connection;
       signal?.throwIfAborted();
       if (state.status === "closed") throw closedError(state.error);

@@ -1,4 +1,4 @@
-import { Api, type CallOptions } from "./api.js";
+import { actingUser, Api, type CallOptions } from "./api.js";
 import { Calls, closedError, snapshot, timeoutError } from "./calls.js";
 import { verifyEvent } from "./chain.js";
 import { Connection, type ConnectionOptions, type ConnectionState } from "./connection.js";
@@ -57,6 +57,7 @@ export class Client extends Api {
     }
     if (!options.token) throw new ClientError("invalid_argument", "token must be a string or a function");
     if (verify && !crypto.subtle) throw new ClientError("invalid_argument", "verify needs a page on HTTPS or localhost");
+    actingUser(options);
     this.#deadline = deadlineMs;
     this.#connection = new Connection(options);
     this.#calls = new Calls(this.#connection, deadlineMs);

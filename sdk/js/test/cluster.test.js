@@ -103,3 +103,16 @@ test("a refused token and a wrong address are named", async (t) => {
   const { error } = await new Promise((resolve) => lost.on("state", resolve));
   assert.match(error.message, /\/prefix\/v1\/ws failed: .* status 404/);
 });
+
+test("a server token acts as nothing but a name", async (t) => {
+  const token = "demo-server:backend";
+  const refusal = { reason: "invalid_argument", message: /as must be/ };
+  const admin = new Admin({ url: dev.url, token });
+  const client = user(t, "", { token });
+  assert.throws(() => admin.as(undefined), refusal);
+  for (const as of [null, "", 7, () => "ada"]) {
+    assert.throws(() => admin.as(as), refusal);
+    assert.throws(() => user(t, "", { token, as }), refusal);
+    for (const api of [admin, admin.as("ada"), client]) await assert.rejects(api.call("whoami", {}, { as }), refusal);
+  }
+});

@@ -135,6 +135,7 @@ struct RawClaims<'a> {
     nbf: Option<&'a RawValue>,
     cap: Option<&'a RawValue>,
     server: Option<&'a RawValue>,
+    events: Option<&'a RawValue>,
 }
 
 impl Claims {
@@ -146,6 +147,10 @@ impl Claims {
     fn parse_object(json: &[u8]) -> Result<Self, &'static str> {
         let raw = serde_json::from_slice(json).ok().filter(|_| json.trim_ascii_start().starts_with(b"{"));
         let raw: RawClaims<'_> = raw.ok_or("the token's payload is not a JSON object with unique claims")?;
+        // An identity provider signs these (RFC 8417) with the key and audience of its ID tokens.
+        if raw.events.is_some_and(|events| events.get().starts_with('{')) {
+            return Err("the token has `events`: it reports an event, such as a logout, and is no login");
+        }
         let audiences = typed(raw.aud, "").map(|one| one.map(|one| alloc::vec![one]));
         let audiences =
             audiences.or_else(|_| typed(raw.aud, "`aud` must be a string or a list of strings"))?;

@@ -45,6 +45,12 @@ pub(super) struct Auth {
     revocations: Revocations,
 }
 
+impl Auth {
+    pub(super) fn takes_signed_tokens(&self) -> bool {
+        self.verifier.is_some()
+    }
+}
+
 /// An authenticated user. Cloning does not allocate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct User {
@@ -104,6 +110,12 @@ impl User {
     pub(super) fn may(&self, room: &str, right: Right) -> bool {
         let cap = self.grant.as_ref().and_then(|grant| grant.cap.as_ref());
         cap.is_none_or(|cap| cap.allows(room, right))
+    }
+
+    /// Whether the token has a right in every room, which a command for the whole tenant needs.
+    pub(super) fn may_everywhere(&self, right: Right) -> bool {
+        // Only the pattern `*` matches the empty name.
+        self.may("", right)
     }
 
     /// The user that a server token names with `as`. The token's `cap` and expiry still apply.

@@ -36,6 +36,8 @@ fn edge() -> Edge {
         hears_once: false,
     };
     let mut edge = Edge::new(config, Pool::lazy(&limits.pool_classes(4)), [0; 32], NOW);
+    // There is no shard to load revocations from.
+    edge.use_first_release();
     edge.set_token_verifier(Some(Arc::new(Unsigned)));
     edge
 }

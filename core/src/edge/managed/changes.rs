@@ -82,6 +82,10 @@ impl Edge {
                 "`revoke` needs a server token that acts as itself",
             ));
         }
+        if !user.may_everywhere(Right::Manage) {
+            let cause = "`revoke` needs the right `manage` for the pattern `*`";
+            return Err(Refusal::because(ErrorCode::Forbidden, cause));
+        }
         let subject = Subject { tenant: user.tenant, room: "", user: subject.unwrap_or_default() };
         let keep_s = TOKEN_LIFETIME_MAX.as_secs() as u32 + REVOCATION_MARGIN_S;
         Ok(self.submit(connection, id, Waiting::Revoke, user, Action::Revoke(subject, keep_s))?)

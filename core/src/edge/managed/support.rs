@@ -94,7 +94,9 @@ impl Edge {
         }
         let Some((from, _)) = support.wanted.take_if(|(_, at)| *at <= now) else { return };
         let question = Question::Rooms(RoomQuery::Revocations { from });
-        if self.ask(None, Purpose::Revocations { from }, question.into(), (cursor, false), effects).is_err() {
+        // The followed replica may have been down with this edge, and lack the revocations of that time.
+        let reading = (cursor, !self.knows_shard() && self.auth.takes_signed_tokens());
+        if self.ask(None, Purpose::Revocations { from }, question.into(), reading, effects).is_err() {
             self.retry_revocations(from);
         }
     }

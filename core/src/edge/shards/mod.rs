@@ -309,7 +309,7 @@ impl Edge {
     /// Checks that a tenant has shards and, for a signed token, that its revocations are loaded.
     pub(super) fn check_tenant(&mut self, tenant: TenantId, is_signed: bool) -> Result<(), Refusal> {
         let home = self.home(tenant)?;
-        if !is_signed || self.shards.map.is_none() {
+        if !is_signed {
             return Ok(());
         }
         self.shards.served.insert(tenant);

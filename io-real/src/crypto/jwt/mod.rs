@@ -114,13 +114,16 @@ impl<'a> Token<'a> {
             alg: String,
             kid: Option<String>,
             crit: Option<IgnoredAny>,
+            #[serde(default)]
+            typ: serde_json::Value,
         }
         let malformed =
             TokenError::Invalid("the token is not a signed JWT: three base64url parts, joined by dots");
         let decode = |part: &str| BASE64URL_NOPAD.decode(part.as_bytes()).map_err(|_| malformed);
         let (message, signature) = token.rsplit_once('.').ok_or(malformed)?;
         let (header, payload) = message.split_once('.').ok_or(malformed)?;
-        let Fields { alg, kid, crit } = serde_json::from_slice(&decode(header)?).map_err(|_| malformed)?;
+        let Fields { alg, kid, crit, typ } =
+            serde_json::from_slice(&decode(header)?).map_err(|_| malformed)?;
         // RFC 9864 gives EdDSA with this curve a name of its own.
         let name = if alg == "Ed25519" { "EdDSA" } else { &alg };
         let Some(&(_, algorithm)) = ALGORITHMS.iter().find(|(known, _)| *known == name) else {
@@ -128,6 +131,10 @@ impl<'a> Token<'a> {
         };
         if crit.is_some() {
             return Err(TokenError::Invalid("the token's header has `crit`, and no extension is supported"));
+        }
+        let media_type = typ.as_str().unwrap_or_default().to_ascii_lowercase();
+        if matches!(media_type.trim_start_matches("application/"), "logout+jwt" | "secevent+jwt") {
+            return Err(TokenError::Invalid("the token's `typ` is that of an event, such as a logout"));
         }
         Ok(Self { algorithm, kid, claims: Claims::parse(&decode(payload)?)?, message, signature })
     }

@@ -1,6 +1,6 @@
 //! Commands that the HTTP thread sends to the edge for a request, and their replies.
 
-use axum::http::{HeaderMap, HeaderName};
+use axum::http::{HeaderMap, HeaderName, Uri};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::CloseCode;
 use tokio::sync::oneshot;
@@ -64,6 +64,13 @@ pub(super) fn single_header<'a>(
             format_args!("header {name}: expected one value in UTF-8"),
         )),
     }
+}
+
+/// Whether the header or the query names a user. A route that cannot act as that user must refuse the request, which
+/// would otherwise have the server token's own rights.
+pub(super) fn names_user(headers: &HeaderMap, uri: &Uri) -> bool {
+    let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    headers.contains_key(ACTING) || parameters.any(|(name, _)| name == "as")
 }
 
 pub(super) fn acting_user(headers: &HeaderMap) -> Result<Option<String>, ApiError> {

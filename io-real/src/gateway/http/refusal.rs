@@ -29,8 +29,8 @@ pub(super) enum Refusal {
     Plaintext,
     #[error("query parameter {name}: expected {expected}")]
     Parameter { name: String, expected: &'static str },
-    #[error("this route takes the user in `as`, not in the header TigerChat-As")]
-    Acting,
+    #[error("this route takes the user in `as` of {0}, and not in the header TigerChat-As or elsewhere")]
+    Acting(&'static str),
     #[error("the request body is incomplete, or its chunks are malformed")]
     Body,
     #[error("the request body did not arrive in time")]
@@ -66,7 +66,7 @@ impl Refusal {
             | Self::NoHost
             | Self::Plaintext
             | Self::Parameter { .. }
-            | Self::Acting
+            | Self::Acting(_)
             | Self::Body => (StatusCode::BAD_REQUEST, ErrorCode::RequestInvalid),
             Self::Timeout => (StatusCode::REQUEST_TIMEOUT, ErrorCode::RequestTimeout),
             Self::HeadTooLarge => (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, ErrorCode::RequestInvalid),

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, RawQuery, Request};
 use axum::http::header::{
@@ -21,7 +21,7 @@ use tigerchat_core::io::CloseCode;
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 use tower_service::Service as _;
 
-use super::call::ACTING;
+use super::call::{ACTING, names_user};
 use super::connection::Client;
 use super::refusal::Refusal;
 use super::{Server, Shared, forwarded, grpc, rest, upgrade};
@@ -43,8 +43,6 @@ pub(super) struct Caller {
     pub(super) settings: Arc<Settings>,
     pub(super) address: IpAddr,
     pub(super) token: Option<Vec<u8>>,
-    /// The request has the header `TigerChat-As`.
-    names_user: bool,
 }
 
 pub(super) fn router(shared: &Arc<Shared>) -> Router {
@@ -89,14 +87,7 @@ pub(super) async fn respond(
             }
             let (peer, headers) = (client.activity.peer, request.headers());
             let address = forwarded::client_address(peer, headers, |hop| settings.trusts(hop));
-            let caller = Caller {
-                shared,
-                client,
-                settings,
-                address,
-                token: bearer(headers),
-                names_user: headers.contains_key(ACTING),
-            };
+            let caller = Caller { shared, client, settings, address, token: bearer(headers) };
             request.extensions_mut().insert(caller);
             server.router.clone().call(request).await?
         }
@@ -148,8 +139,11 @@ fn bearer(headers: &HeaderMap) -> Option<Vec<u8>> {
     scheme.eq_ignore_ascii_case(b"bearer ").then(|| token.trim_ascii().to_vec())
 }
 
-async fn rpc(Extension(caller): Extension<Caller>, body: Body) -> Result<Response, Refusal> {
-    let command = caller.read_body(body, caller.settings.frame_max).await?.bytes;
+async fn rpc(Extension(caller): Extension<Caller>, request: Request) -> Result<Response, Refusal> {
+    if names_user(request.headers(), request.uri()) {
+        return Err(Refusal::Acting("the command"));
+    }
+    let command = caller.read_body(request.into_body(), caller.settings.frame_max).await?.bytes;
     ask_edge(&caller, command).await
 }
 
@@ -157,7 +151,11 @@ async fn room_history(
     Extension(caller): Extension<Caller>,
     room: Result<Path<String>, PathRejection>,
     RawQuery(query): RawQuery,
+    headers: HeaderMap,
 ) -> Result<Response, Refusal> {
+    if headers.contains_key(ACTING) {
+        return Err(Refusal::Acting("the query"));
+    }
     let command = history::command(&room.map_err(|_| Refusal::Room)?, &query.unwrap_or_default());
     let command = command.map_err(|invalid| match invalid {
         history::Invalid::Room => Refusal::Room,
@@ -168,10 +166,6 @@ async fn room_history(
 
 /// Responds with the whole envelope. Only a failure of the request itself has another status than 200.
 async fn ask_edge(caller: &Caller, command: Vec<u8>) -> Result<Response, Refusal> {
-    // Ignoring it would run the command with the server token's own rights.
-    if caller.names_user {
-        return Err(Refusal::Acting);
-    }
     let (body, why) = caller.exchange(vec![command]).await?;
     let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
     let status = match why {

@@ -13,6 +13,7 @@ use tigerchat_core::edge::Encoding;
 use tungstenite::error::{Error, ProtocolError};
 use tungstenite::handshake::server::create_response_with_body;
 
+use super::call::names_user;
 use super::refusal::Refusal;
 use super::routes::Caller;
 
@@ -34,6 +35,9 @@ pub(super) async fn handshake(
     mut request: Request,
 ) -> Result<Response, Refusal> {
     let headers = request.headers();
+    if names_user(headers, request.uri()) {
+        return Err(Refusal::Acting("`connect`"));
+    }
     // The client's first choice among those that are known.
     let offer = items(headers, SEC_WEBSOCKET_PROTOCOL)
         .find_map(|item| SUBPROTOCOLS.into_iter().find(|(name, _)| name.as_bytes() == item));

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { Api, type CallOptions } from "../api.js";
+import { actingUser, Api, type CallOptions } from "../api.js";
 import { snapshot } from "../calls.js";
 import { endpoints } from "../environment.js";
 import { ErrorCode } from "../error-codes.js";
@@ -37,11 +37,11 @@ export class Admin extends Api {
     this.#urls = endpoints(options.url, "rpc");
   }
 
-  /** The same access, acting as one user. */
+  /** The same access, acting as one user. Throws for anything but a name. */
   as(user: string): Admin {
     const admin = new Admin(this.#options);
     admin.#shared = this.#shared;
-    admin.#user = user;
+    admin.#user = actingUser({ as: user ?? null });
     return admin;
   }
 
@@ -50,7 +50,9 @@ export class Admin extends Api {
     return this.call("publish", { ...options, room, body });
   }
 
-  async call<M extends Method>(method: M, params: Params<M>, { signal, as = this.#user }: CallOptions = {}): Promise<Result<M>> {
+  async call<M extends Method>(method: M, params: Params<M>, options: CallOptions = {}): Promise<Result<M>> {
+    const { signal } = options;
+    const as = actingUser(options) ?? this.#user;
     const { floors } = this.#shared;
     const full = { ...(READS.has(method) && !("floor" in params) && { floors }), ...withKey(method, params, Date.now()) };
     const envelope = JSON.stringify(snapshot({ id: 1, as, [method]: full }));

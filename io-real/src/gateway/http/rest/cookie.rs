@@ -11,10 +11,12 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use data_encoding::HEXLOWER;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
+use serde_json::Value;
 use tigerchat_core::wire::entry::Digest;
 
-use super::command::invalid;
+use super::command::{invalid, object};
 use crate::gateway::http::api_error::ApiError;
+use crate::gateway::http::call::names_user;
 use crate::gateway::http::origin::is_secure_context;
 use crate::gateway::http::routes::Caller;
 
@@ -28,7 +30,14 @@ pub(super) async fn set(
     Extension(caller): Extension<Caller>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let head = request.into_parts().0;
+    let (head, body) = request.into_parts();
+    let body = caller.read_body(body, caller.settings.frame_max).await?;
+    let members = object(&body.bytes).ok().flatten().and_then(|json| json.parse::<Value>().ok());
+    if names_user(&head.headers, &head.uri) || members.is_some_and(|members| members.get("as").is_some()) {
+        return Err(invalid(
+            "the cookie holds the token itself and cannot act as a user: send that user's own token",
+        ));
+    }
     caller.call(br#"{"id":1,"whoami":{}}"#.into()).await?;
     let value =
         percent_encoding::percent_encode(caller.token.as_deref().unwrap_or_default(), ESCAPED).to_string();
@@ -51,9 +60,11 @@ fn respond(caller: &Caller, request: &Parts, value: &str) -> Result<Response, Ap
         return Err(invalid("a page without an origin of its own cannot have a cookie"));
     }
     let is_secure = origin.map_or(caller.client.is_tls, is_secure_context);
+    // Behind a proxy that ends TLS, only the origin shows that the browser uses it.
+    let is_https = caller.client.is_tls || origin.is_some_and(|origin| origin.starts_with("https://"));
     let attributes = match (foreign_origin(request), is_secure) {
         (Some(_), true) => "SameSite=None; Secure; Partitioned",
-        (None, true) if caller.client.is_tls => "SameSite=Strict; Secure",
+        (None, true) if is_https => "SameSite=Strict; Secure",
         _ => "SameSite=Strict",
     };
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, format!("{}={value}; HttpOnly; {attributes}", name(request)))])
