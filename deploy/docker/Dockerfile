@@ -3,8 +3,7 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN triple="$(rustc --print host-tuple)" \
-    && RUSTFLAGS="-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs" \
-       cargo build --locked --release --package io-real --target "$triple" \
+    && cargo build --locked --release --config .cargo/static.toml --package io-real --target "$triple" \
     && install -D "target/$triple/release/tigerchat" /image/usr/local/bin/tigerchat \
     && ln -s tigerchat /image/usr/local/bin/tigerctl
 

@@ -51,8 +51,8 @@ pub(crate) fn run(arguments: &[String]) -> Outcome<bool> {
 fn build(target: &Path, triple: &str) -> Outcome<PathBuf> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["build", "--locked", "--release", "--package", "io-real", "--target", triple]);
-    // Packed relocations save 0.7 MB, and need glibc 2.36 on the machine that builds.
-    cargo.env("RUSTFLAGS", "-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs");
+    // The variable would replace the file's flags.
+    cargo.args(["--config", ".cargo/static.toml"]).env_remove("RUSTFLAGS");
     cargo.env("CARGO_TARGET_DIR", target);
     output(cargo.current_dir(root()))?;
     Ok(target.join(triple).join("release/tigerchat"))
