@@ -256,7 +256,7 @@ impl Node {
             seat.on_event(now, Event::Elapsed, &mut self.effects);
         }
         if let Some(directory) = &self.directory {
-            self.notices.extend(seat.steward.tick(now, directory, &mut seat.replica, &mut self.effects));
+            seat.steward.tick(now, directory, &mut seat.replica, &mut self.effects, &mut self.notices);
         }
         if seat.replicate(now, &mut self.effects) {
             // Execution takes long, and meanwhile the disk and the peers can work on the next entries.

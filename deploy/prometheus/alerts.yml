@@ -1,8 +1,38 @@
-# Alerts for clusters that are scraped as in prometheus.yml, each as one job whose name begins with tigerchat.
+# Alerts for clusters that are scraped as in prometheus.yml or kubernetes.yml, each as one job whose name begins with tigerchat.
 # `runbook_url` is relative to the release archive or the repository: put the address of your copy in front of it.
 groups:
   - name: tigerchat
     rules:
+      # A node that is cut off finds the cluster unavailable, so the critical alert needs the verdict of all nodes.
+      - alert: TigerChatUnavailable
+        expr: min by (job) (tigerchat_cluster_state{state="unavailable"}) == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes to {{ $labels.job }} fail. `tigerctl status` and every console give the cause and the remedy."
+          runbook_url: docs/operating/troubleshooting.md#the-cluster-is-degraded-or-unavailable
+      - alert: TigerChatDegraded
+        expr: min by (job) (tigerchat_cluster_state{state="healthy"}) + min by (job) (tigerchat_cluster_state{state="unavailable"}) == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} is degraded. `tigerctl status` and every console give the cause and the remedy."
+          runbook_url: docs/operating/troubleshooting.md#the-cluster-is-degraded-or-unavailable
+      # A failed scrape drops a node's series, and service discovery may drop its `up` too.
+      - alert: TigerChatClusterSilent
+        expr: (count by (job) (tigerchat_info) or 0 * count by (job) (up{job=~"tigerchat.*"} or last_over_time(tigerchat_info[1d]))) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No node of {{ $labels.job }} reports."
+          runbook_url: docs/operating/troubleshooting.md#there-is-no-quorum
+      - alert: TigerChatShardSilent
+        expr: (count by (job, shard) (tigerchat_replica_id) or 0 * count by (job, shard) (tigerchat_shard_exists)) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "No replica of shard {{ $labels.shard }} reports."
+          runbook_url: docs/operating/troubleshooting.md#there-is-no-quorum
       - alert: TigerChatNodeDown
         expr: up{job=~"tigerchat.*"} == 0
         for: 2m

@@ -10,6 +10,7 @@
 //! | `observed` | what nodes report about their replicas |
 //! | `requests` | an operator's requests, as changes |
 //! | [`balancer`] | the next step from the wanted and the observed state |
+//! | [`health`] | the verdict on the cluster, also on one without a directory |
 //! | `steward` | beside each replica: membership, bucket ranges and the directory's log |
 //! | [`agent`] | in each process: heartbeats, the cached log, hosting, and the coordinator |
 //!
@@ -18,6 +19,7 @@
 pub mod agent;
 pub mod balancer;
 mod codec;
+pub mod health;
 mod log;
 mod observed;
 mod requests;

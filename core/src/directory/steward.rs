@@ -14,6 +14,7 @@ use core::time::Duration;
 
 use zerocopy::IntoBytes as _;
 
+use super::health::{Fact, ReplicaView, Watch};
 use super::observed::{Condition, ReplicaReport};
 use super::state::{Directory, ShardEntry};
 use crate::chat::Chat;
@@ -64,6 +65,8 @@ pub enum Order {
 #[non_exhaustive]
 pub enum Notice {
     Report(ReplicaReport),
+    /// What the verdict needs of the same replica.
+    Health(ReplicaView, Vec<Fact>),
     /// The committed change that makes this version of the directory.
     Entry {
         version: u64,
@@ -87,6 +90,7 @@ pub(crate) struct Steward {
     commands: u64,
     counted: Instant,
     load: u64,
+    watch: Watch,
 }
 
 impl Steward {
@@ -124,9 +128,10 @@ impl Steward {
         directory: &Directory,
         replica: &mut Replica<Chat>,
         effects: &mut Effects,
-    ) -> Option<Notice> {
+        notices: &mut Vec<Notice>,
+    ) {
         if now.mono < self.due {
-            return None;
+            return;
         }
         let (shard, is_primary) = (replica.config().shard, replica.observe().is_primary);
         replica.aligns_ticks = directory.exists();
@@ -156,7 +161,9 @@ impl Steward {
             _ => STUCK,
         };
         self.due = now.mono.after(pause);
-        Some(Notice::Report(self.report(now.mono, directory, replica)))
+        let (view, facts) = self.watch.look(now.mono, replica);
+        notices.push(Notice::Health(view, facts));
+        notices.push(Notice::Report(self.report(now.mono, directory, replica)));
     }
 
     /// Takes a frame that the replica has sent to [`Self::address`].

@@ -1,8 +1,9 @@
-//! The admin port: `/livez`, `/readyz`, `/metrics`, `/placement` and the console.
+//! The admin port: `/livez`, `/readyz`, `/health`, `/metrics`, `/placement` and the console.
 //!
 //! It runs on a side thread and answers from a report that the event loop publishes, so probes neither wait for the loop nor
 //! compete with clients for connections.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::TcpListener;
@@ -15,9 +16,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tigerchat_core::directory::health::{Fact, Verdict};
 use tokio::task::JoinHandle;
 
 use super::console;
+use super::health::{self, Own, Survey};
 use super::metrics::{self, Host, Placement, Snapshot};
 
 /// The loop reports twice a second. After this long without a report it counts as stuck.
@@ -37,7 +40,7 @@ pub const METRICS_TYPE: &str = "text/plain; version=0.0.4";
 pub struct Report {
     /// When the loop wrote it. `None` until the loop runs, which may take a while if it formats a data file.
     pub at: Option<Instant>,
-    pub not_ready: Option<&'static str>,
+    pub not_ready: Option<String>,
     /// The same for the edge alone, which is what the client port reports.
     pub edge_not_ready: Option<&'static str>,
     /// `None` until the loop runs.
@@ -45,11 +48,21 @@ pub struct Report {
     /// `None` for a loop without an agent.
     pub placement: Option<Arc<Placement>>,
     pub host: Host,
+    /// What other threads add to this node's view, by source. Each replaces its own entry.
+    pub facts: BTreeMap<&'static str, Vec<Fact>>,
+    /// `None` until the loop runs.
+    pub own: Option<Arc<Own>>,
+    pub survey: Survey,
 }
 
 impl Report {
     pub fn stuck(&self) -> Option<&'static str> {
         self.at.filter(|at| at.elapsed() > STUCK).map(|_| "the event loop is stuck")
+    }
+
+    /// Why the admin port's `/readyz` fails.
+    pub fn problem(&self) -> Option<String> {
+        self.stuck().map(String::from).or_else(|| self.not_ready.clone())
     }
 }
 
@@ -58,11 +71,14 @@ impl Default for Report {
         let starting = Some(STARTING);
         Self {
             at: None,
-            not_ready: starting,
+            not_ready: starting.map(String::from),
             edge_not_ready: starting,
             metrics: None,
             placement: None,
             host: Host::default(),
+            facts: BTreeMap::new(),
+            own: None,
+            survey: Survey::default(),
         }
     }
 }
@@ -110,15 +126,16 @@ async fn respond(request: Request<Incoming>, report: &SharedReport) -> Response<
     }
     let (stuck, not_ready) = {
         let report = report.lock().expect("nothing panics with the lock");
-        (report.stuck(), report.not_ready)
+        (report.stuck(), report.problem())
     };
     match request.uri().path() {
         "/livez" => probe(stuck),
-        "/readyz" => probe(stuck.or(not_ready)),
+        "/readyz" => probe(not_ready.as_deref()),
+        "/health" => verdict(health::verdict(report).await.as_deref()),
         "/metrics" => metrics(report).await,
         "/placement" => placement(placement_of(report).as_deref()),
         path => (path.strip_prefix('/').and_then(console::file)).unwrap_or_else(|| {
-            text(StatusCode::NOT_FOUND, "expected /livez, /readyz, /metrics, /placement or /console")
+            text(StatusCode::NOT_FOUND, "expected /livez, /readyz, /health, /metrics, /placement or /console")
         }),
     }
 }
@@ -149,17 +166,25 @@ pub fn placement_of(report: &SharedReport) -> Option<Arc<Placement>> {
 
 /// The answer to `/placement`, which the console draws.
 pub fn placement(placement: Option<&Placement>) -> Response<String> {
-    let body = serde_json::json!({"placement": placement.map(Placement::to_json)}).to_string();
+    json(&serde_json::json!({"placement": placement.map(Placement::to_json)}))
+}
+
+/// The answer to `/health`. Its status is 200 in every state, because it is not about this node.
+pub fn verdict(verdict: Option<&Verdict>) -> Response<String> {
+    verdict.map_or_else(|| probe(Some(STARTING)), |verdict| json(&health::to_json(verdict)))
+}
+
+fn json(body: &serde_json::Value) -> Response<String> {
     let response =
         Response::builder().header(CACHE_CONTROL, "no-store").header(CONTENT_TYPE, "application/json");
-    response.body(body).expect("the headers are valid")
+    response.body(body.to_string()).expect("the headers are valid")
 }
 
 /// All metrics, or `None` if the loop does not start in time.
 pub async fn snapshot(report: &SharedReport) -> Option<Snapshot> {
     let latest = || {
         let report = report.lock().expect("nothing panics with the lock");
-        Some((report.metrics.clone()?, report.host.clone(), report.stuck().or(report.not_ready)))
+        Some((report.metrics.clone()?, report.host.clone(), report.problem()))
     };
     let began = Instant::now();
     loop {
@@ -167,7 +192,10 @@ pub async fn snapshot(report: &SharedReport) -> Option<Snapshot> {
             let mut snapshot = Arc::unwrap_or_clone(snapshot);
             snapshot.merge_loops();
             placement_of(report).into_iter().for_each(|placement| placement.collect(&mut snapshot));
-            host.complete(&mut snapshot, not_ready);
+            host.complete(&mut snapshot, not_ready.as_deref());
+            if let Some(verdict) = health::verdict(report).await {
+                metrics::collect_verdict(&mut snapshot, &verdict);
+            }
             return Some(snapshot);
         }
         if began.elapsed() > FIRST_REPORT {

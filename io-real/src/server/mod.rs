@@ -8,6 +8,7 @@ pub mod console;
 pub mod control;
 pub mod data_file;
 pub mod edge_options;
+pub mod health;
 pub mod hosting;
 pub mod logging;
 pub mod metrics;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant as StdInstant};
 
 use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::directory::NodeEntry;
+use tigerchat_core::directory::health::NodeView;
 use tigerchat_core::edge::{Bus, Edge, TokenEntry};
 use tigerchat_core::io::{EdgeEffect, Fatal, Io as _};
 use tigerchat_core::node::{Node, NodeEvent};
@@ -19,6 +20,7 @@ use super::admin::SharedReport;
 use super::control::Control;
 use super::control::on_loop::{Job, OnLoop};
 use super::edge_options::EdgeOptions;
+use super::health::Observer;
 use super::hosting::seats::{self, Seats};
 use super::hosting::{AgentPlan, Hosting};
 use super::metrics;
@@ -127,8 +129,9 @@ pub struct Reactor {
     drain: Duration,
     monitor: metrics::Monitor,
     report: SharedReport,
-    /// When the report was written, and the readiness of the node and of its edge in it.
-    reported: Option<(StdInstant, [Option<&'static str>; 2])>,
+    observer: Observer,
+    /// When the metrics were written, unless the node's readiness has changed since.
+    reported: Option<StdInstant>,
 }
 
 impl Reactor {
@@ -155,6 +158,7 @@ impl Reactor {
             drain: Duration::ZERO,
             monitor: metrics::Monitor::default(),
             report,
+            observer: Observer::default(),
             reported: None,
         })
     }
@@ -218,6 +222,7 @@ impl Reactor {
     }
 
     pub fn set_control(&mut self, control: Arc<Control>, on_loop: OnLoop) {
+        self.report.lock().expect("nothing panics with the lock").survey.control = Arc::downgrade(&control);
         self.outside.peers.set_supervisor(control);
         self.hosting.recorder = Some(on_loop.recorder.clone());
         self.control = Some(on_loop);
@@ -382,6 +387,9 @@ impl Reactor {
     }
 
     fn run_jobs(&mut self, jobs: Vec<Job>, is_stopping: bool) {
+        if !jobs.is_empty() {
+            self.update_health(is_stopping, true);
+        }
         let Some(control) = &mut self.control else { return };
         control.is_stopping = is_stopping;
         for effect in
@@ -395,28 +403,31 @@ impl Reactor {
         }
     }
 
+    /// Publishes this node's view if that is due, or if a job may ask for it.
+    fn update_health(&mut self, is_stopping: bool, is_asked: bool) {
+        let (now, agent, mut view) = (self.outside.now.mono, self.hosting.agent(), NodeView::default());
+        (view.is_stopping, view.is_retired) = (is_stopping, self.is_retired);
+        view.is_draining = self.control.as_ref().is_some_and(OnLoop::is_draining);
+        view.awaits_directory = self.outside.peers.is_sharded() && !self.node.has_directory();
+        view.edge = self.observer.edge(&self.node, now);
+        if is_asked || self.observer.is_due(&view, now) {
+            let mut report = self.report.lock().expect("nothing panics with the lock");
+            let was_ready = report.not_ready.is_none();
+            self.observer.publish(view, &self.node, agent.as_deref(), now, &mut report);
+            self.reported.take_if(|_| was_ready != report.not_ready.is_none());
+        }
+    }
+
     fn update_report(&mut self, is_stopping: bool) {
-        let (node, now, ping) = (&self.node, self.outside.now.mono, self.hosting.ping);
-        self.monitor.record_turn(now, self.outside.started.elapsed());
-        let of_edge = self.monitor.edge.not_ready(node, now);
-        let of_node = if self.outside.peers.is_sharded() {
-            self.hosting.not_ready().or(of_edge)
-        } else {
-            metrics::not_ready(node, ping).or(of_edge).or(self.monitor.behind(node, now))
-        };
-        let problems =
-            if self.is_retired { [Some("the node is being removed"); 2] } else { [of_node, of_edge] };
-        let is_draining = self.control.as_ref().is_some_and(OnLoop::is_draining);
-        let problems = if is_draining { [Some("the node is drained"); 2] } else { problems };
-        let problems = if is_stopping { [Some("the node is stopping"); 2] } else { problems };
-        if self.reported.is_some_and(|(at, before)| before == problems && at.elapsed() < REPORT_AFTER) {
+        self.monitor.record_turn(self.outside.now.mono, self.outside.started.elapsed());
+        self.update_health(is_stopping, false);
+        if self.reported.is_some_and(|at| at.elapsed() < REPORT_AFTER) {
             return;
         }
         let metrics = Arc::new(self.monitor.collect(&self.node, &self.outside, &self.hosting));
         let (now, placement) = (StdInstant::now(), self.hosting.placement().map(Arc::new));
         let mut report = self.report.lock().expect("nothing panics with the lock");
-        self.reported = Some((now, problems));
-        (report.at, [report.not_ready, report.edge_not_ready]) = (Some(now), problems);
+        (self.reported, report.at) = (Some(now), Some(now));
         (report.metrics, report.placement) = (Some(metrics), placement);
     }
 

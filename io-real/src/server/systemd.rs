@@ -35,7 +35,8 @@ impl Notifier {
             return;
         }
         self.sent = Some(Instant::now());
-        let not_ready = self.report.lock().expect("nothing panics with the lock").not_ready;
+        let not_ready = self.report.lock().expect("nothing panics with the lock").not_ready.clone();
+        let not_ready = not_ready.as_deref();
         let mut states = vec![NotifyState::Watchdog, NotifyState::Status(not_ready.unwrap_or("ready"))];
         if !self.has_been_ready {
             states.push(

@@ -46,6 +46,8 @@ pub(super) struct Gossip {
     rounds: usize,
     heard: BTreeMap<NodeId, Heard>,
     has_noted_stuck: bool,
+    /// Its log has been as long as that of another node, at some time since this process started.
+    pub(super) has_been_level: bool,
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +71,7 @@ impl Gossip {
             rounds: 0,
             heard: BTreeMap::new(),
             has_noted_stuck: false,
+            has_been_level: false,
         }
     }
 
@@ -113,6 +116,7 @@ impl Agent {
     }
 
     fn compare_logs(&mut self, with: Address, log_end: u64) {
+        self.gossip.has_been_level |= log_end > 0 && log_end == self.log.end();
         let rest = usize::try_from(log_end).ok().and_then(|offset| self.log.bytes().get(offset..));
         match rest {
             Some(rest @ [_, ..]) if self.node().is_some() => {

@@ -3,10 +3,12 @@
 //! Invariant: a data file is deleted only after the directory has dropped its replica, which it does only after the shard
 //! has removed that member (I61).
 
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Agent, Output};
+use crate::directory::health::{Fact, NodeView, ReplicaState, ReplicaView};
 use crate::directory::observed::{Condition, NodeReport, ReplicaReport};
 use crate::directory::steward::Order;
 use crate::io::Fatal;
@@ -24,6 +26,8 @@ pub(super) struct Hosted {
     state: State,
     /// The last report of this run, and when it came.
     report: Option<(ReplicaReport, Instant)>,
+    /// The same for the verdict, or else why the last run ended.
+    health: Result<(ReplicaView, Vec<Fact>), String>,
     failing_since: Option<Instant>,
     restarts: u32,
     /// Transfers that a drain has ordered, which try the other replicas in turn.
@@ -39,7 +43,14 @@ enum State {
 
 impl Hosted {
     pub(super) fn started(since: Instant) -> Self {
-        Self { state: State::Running { since }, report: None, failing_since: None, restarts: 0, transfers: 0 }
+        Self {
+            state: State::Running { since },
+            report: None,
+            health: Err(String::new()),
+            failing_since: None,
+            restarts: 0,
+            transfers: 0,
+        }
     }
 }
 
@@ -57,8 +68,59 @@ impl Agent {
         let until = self.now.after(RESTART.0.saturating_mul(1 << hosted.restarts.min(8)).min(RESTART.1));
         hosted.state = if why.is_some_and(is_permanent) { State::Lost } else { State::Waiting { until } };
         (hosted.report, hosted.restarts) = (None, hosted.restarts.saturating_add(1));
+        hosted.health =
+            Err(why.filter(|why| !is_permanent(*why)).map(|why| why.to_string()).unwrap_or_default());
         hosted.failing_since.get_or_insert(self.now);
         self.gossip.hurry();
+    }
+
+    /// Records why a replica could not be started. Call it after [`Self::replica_stopped`].
+    pub fn explain_failure(&mut self, shard: ShardId, replica: ReplicaId, cause: String) {
+        if let Some(hosted) = self.hosted.get_mut(&(shard, replica)) {
+            hosted.health = Err(cause);
+        }
+    }
+
+    pub(super) fn on_health(&mut self, view: ReplicaView, facts: Vec<Fact>) {
+        let hosted = self.hosted.get_mut(&(view.shard, view.id));
+        if let Some(hosted) = hosted.filter(|it| matches!(it.state, State::Running { .. })) {
+            hosted.health = Ok((view, facts));
+        }
+    }
+
+    /// Adds what the agent knows to this node's view for the verdict.
+    pub fn describe(&self, node: &mut NodeView) {
+        let directory = self.directory();
+        for (report, hosted) in self.report().replicas.into_iter().zip(self.hosted.values()) {
+            let mut view = ReplicaView::from(report);
+            match &hosted.health {
+                _ if view.state == ReplicaState::Lost => {}
+                Ok(_) if view.state == ReplicaState::Failed => view.detail = "it does not respond".into(),
+                Ok((own, facts)) => {
+                    view = own.clone();
+                    node.facts.extend_from_slice(facts);
+                }
+                // It has failed until a new attempt succeeds.
+                Err(cause) if hosted.restarts > 0 => {
+                    (view.state, view.detail) = (ReplicaState::Failed, cause.clone());
+                }
+                Err(_) => view.state = ReplicaState::Starting,
+            }
+            node.replicas.push(view);
+        }
+        // A node that has lost its copy of the log passes through the versions in which it had no replicas.
+        let may_lack_replicas =
+            self.node().is_some() && self.hosted.is_empty() && !self.gossip.has_been_level;
+        node.awaits_directory |=
+            if directory.exists() { may_lack_replicas } else { self.config.shards.is_some() };
+        node.is_draining |= self.is_draining;
+        node.is_retired = self.is_retired();
+        let unplaced = self
+            .config
+            .tenants
+            .iter()
+            .filter(|(id, _)| directory.is_complete && directory.tenant(*id).is_none());
+        node.facts.extend(unplaced.map(|(_, name)| Fact::TenantUnplaced { name: name.clone() }));
     }
 
     /// What this node tells the coordinator.

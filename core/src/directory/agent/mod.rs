@@ -168,6 +168,7 @@ impl Agent {
         self.advance(now.mono);
         match notice {
             Notice::Report(report) => self.on_report(report),
+            Notice::Health(view, facts) => self.on_health(view, facts),
             Notice::Entry { version, entry } => self.log.append(version, &entry),
         }
     }

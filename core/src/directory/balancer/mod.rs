@@ -195,6 +195,6 @@ fn name(directory: &Directory, node: NodeId) -> &str {
     &directory.nodes[&node].name
 }
 
-fn title(shard: ShardId) -> String {
+pub(super) fn title(shard: ShardId) -> String {
     if shard == DIRECTORY { "the directory".into() } else { format!("shard {}", shard.0) }
 }

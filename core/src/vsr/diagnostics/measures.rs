@@ -33,6 +33,10 @@ impl<M: Machine> Replica<M> {
         self.is_own_disk_full()
     }
 
+    pub(crate) fn ping_interval(&self) -> Duration {
+        self.timeouts.ping
+    }
+
     /// The op that this replica must execute to be level with the primary, or `None` while it cannot know.
     #[must_use]
     pub fn catch_up_target(&self) -> Option<u64> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tigerchat_core::directory::health::Presence;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeReport, Observed};
 use tigerchat_core::errors::ErrorCode;
 
@@ -24,6 +25,7 @@ use crate::net::tls::Credentials;
 use crate::server::audit::statement::Action;
 use crate::server::control::client::{Remote, adopt_directory, each, learn_directory, learn_replica_ids};
 use crate::server::control::protocol::{NodeStatus, ReplicaStatus, Request};
+use crate::server::health::presence;
 
 /// The time between two looks at the nodes while a command waits.
 const POLL: Duration = Duration::from_millis(100);
@@ -67,9 +69,9 @@ pub struct Seen {
     pub status: Option<NodeStatus>,
     /// Why it gave no status.
     pub error: Option<String>,
-    /// It answered, but one side does not accept the other's key or cluster.
+    /// Its answer, for the verdict.
     #[serde(skip)]
-    pub is_rejected: bool,
+    pub presence: Option<Presence>,
     #[serde(skip)]
     pub report: Option<NodeReport>,
 }
@@ -152,9 +154,9 @@ impl Fleet {
             address: remote.address.to_string(),
             replica_id: self.node(&remote.name).ok().and_then(|node| Some(node.replica?.0)),
             error: answer.as_ref().err().map(ToString::to_string),
-            is_rejected: answer.as_ref().is_err_and(|error| error.rejection().is_some()),
+            presence: Some(presence(self.directory(), &answer)),
             report: answer.as_ref().ok().and_then(NodeStatus::decode_report),
-            status: answer.ok().map(|status| NodeStatus { report: None, ..status }),
+            status: answer.ok().map(|status| NodeStatus { report: None, health: None, ..status }),
         };
         self.remotes.iter().zip(answers).map(seen).collect()
     }

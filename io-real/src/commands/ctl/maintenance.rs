@@ -1,11 +1,13 @@
 //! `tigerctl drain`, `undrain` and `wait`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tigerchat_core::directory::health::State;
+use tigerchat_core::directory::{Condition, Directory, Placed};
+
 use super::fleet::{Fleet, FleetError, Seen, primary};
-use super::health::{State, not_caught_up, of_cluster};
-use super::shard_health;
+use super::health::{not_caught_up, of_cluster};
+use super::shards::reported;
 use crate::cli::ctl;
 use crate::server::audit::statement::Action;
 
@@ -24,11 +26,8 @@ pub fn drain(fleet: &mut Fleet, args: &ctl::Drain) -> Result<(), FleetError> {
         };
         let clients = status.edge.as_ref().map_or(0, |edge| edge.connections);
         let is_moving;
-        (is_moving, still_leads) = if directory.exists() {
-            shard_health::leaderships(directory, name, &nodes)
-        } else {
-            leadership(name, &nodes)
-        };
+        (is_moving, still_leads) =
+            if directory.exists() { leaderships(directory, name, &nodes) } else { leadership(name, &nodes) };
         Ok(if clients > 0 {
             Some(format!("node {name} has {clients} clients left"))
         } else {
@@ -38,6 +37,25 @@ pub fn drain(fleet: &mut Fleet, args: &ctl::Drain) -> Result<(), FleetError> {
     let leads = if still_leads { "still leads, because no other voter can" } else { "does not lead" };
     println!("node {name} is drained after {:.1} s: it has no clients, and {leads}", took.as_secs_f64());
     Ok(())
+}
+
+/// For a draining node: whether a leadership is still to move off it, and whether it leads any shard.
+fn leaderships(directory: &Directory, name: &str, nodes: &[Seen]) -> (bool, bool) {
+    let Some(me) = directory.node_named(name).map(|entry| entry.id) else { return (false, false) };
+    let (observed, mut is_moving, mut leads) = (reported(directory, nodes), false, false);
+    for (shard, _) in directory.replicas_on(me) {
+        let leader = observed.leader(shard);
+        let stays = |placed: &&Placed| {
+            observed.live(placed.node).is_some_and(|it| !it.report.is_draining)
+                && observed.replica(shard.id, placed).is_some_and(|it| it.condition == Condition::Serving)
+        };
+        // A forced drain may have no voter to transfer to.
+        let can_move =
+            shard.staying().filter(stays).any(|it| leader.is_none_or(|(_, led)| led.voters.contains(&it.id)));
+        is_moving |= can_move && leader.is_none_or(|(node, _)| node == me);
+        leads |= leader.is_some_and(|(node, _)| node == me);
+    }
+    (is_moving, leads)
 }
 
 /// Whether the leadership of a single shard is still to move off a draining node, and whether that node leads.
@@ -70,14 +88,9 @@ pub fn wait(fleet: &mut Fleet, node: Option<&str>, timeout: Duration) -> Result<
         return Ok(());
     };
     fleet.node(name)?;
-    let (mut target, mut targets) = (None, BTreeMap::new());
     let took = fleet.poll(timeout, &mut |fleet| {
-        let (nodes, directory) = (fleet.survey(), fleet.directory());
-        Ok(if directory.exists() {
-            shard_health::not_caught_up(directory, name, &nodes, &mut targets)
-        } else {
-            not_caught_up(name, &nodes, &mut target)
-        })
+        let nodes = fleet.survey();
+        Ok(not_caught_up(fleet.directory(), name, &nodes))
     })?;
     println!("node {name} has caught up after {:.1} s", took.as_secs_f64());
     Ok(())

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use tigerchat_core::directory::Directory;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ReplicaId;
 
@@ -72,11 +73,10 @@ pub fn run(fleet: &mut Fleet, shard_args: &cli::Shard, args: &ctl::ReplaceNode) 
         println!("start node {name}: `tigerctl wait {name}` returns when it votes");
         return Ok(());
     }
-    let mut target = None;
     fleet.wait_until(*args.timeout, |nodes| {
         let is_stale = |node: &Seen| node.name == *name && node.replica().is_some_and(|it| it.id != new);
         let restart = nodes.iter().any(is_stale).then(|| format!("waiting for node {name} to be restarted"));
-        restart.or_else(|| not_caught_up(name, nodes, &mut target))
+        restart.or_else(|| not_caught_up(&Directory::default(), name, nodes))
     })?;
     println!("node {name} has caught up as replica {new}");
     Ok(())

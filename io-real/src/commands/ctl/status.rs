@@ -5,16 +5,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::json;
-use tigerchat_core::directory::{Condition, Directory};
+use tigerchat_core::directory::Directory;
+use tigerchat_core::directory::health::{State, Verdict};
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 
 use super::fleet::{Fleet, Seen, primary};
-use super::health::{Health, State, of_cluster};
+use super::health::of_cluster;
 use super::shards::reported;
 use super::terminal::table;
 use crate::cli::ctl;
 use crate::cli::stdout::printable;
 use crate::server::control::protocol::{LOOK_EVERY, LOOKS};
+use crate::server::health::to_json;
 
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
@@ -23,17 +25,17 @@ pub fn run(fleet: &mut Fleet, args: &ctl::Status) -> ExitCode {
         let nodes = steady_survey(fleet);
         let (directory, health) = (fleet.directory(), of_cluster(fleet.directory(), &nodes));
         if args.json {
-            let (Health { state, summary, problems }, cluster) = (&health, fleet.config.cluster.to_string());
             let primary = match directory.shards.get(&FIRST_SHARD) {
                 Some(first) => {
                     reported(directory, &nodes).leader(first).map(|(node, _)| &directory.nodes[&node].name)
                 }
                 None => primary(&nodes).map(|(node, _)| &node.name),
             };
-            let value = json!({
-                "state": state, "summary": summary, "problems": problems, "cluster": cluster, "primary": primary,
-                "nodes": nodes, "shards": directory.exists().then(|| directory.data_shards().count()),
-            });
+            let mut value = to_json(&health);
+            value["cluster"] = json!(fleet.config.cluster.to_string());
+            value["primary"] = json!(primary);
+            value["nodes"] = json!(nodes);
+            value["shards"] = json!(directory.exists().then(|| directory.data_shards().count()));
             println!("{value}");
         } else {
             let clear = if args.watch && std::io::stdout().is_terminal() { "\x1b[H\x1b[2J" } else { "" };
@@ -46,13 +48,12 @@ pub fn run(fleet: &mut Fleet, args: &ctl::Status) -> ExitCode {
     }
 }
 
-/// Looks again at a cluster whose nodes all answer, but whose replicas seem to be behind.
+/// Looks again at a cluster whose nodes all answer, because their reports may be from before and after a change.
 fn steady_survey(fleet: &mut Fleet) -> Vec<Seen> {
     let mut nodes = fleet.survey();
     for _ in 1..LOOKS {
-        let is_degraded =
-            fleet.directory().exists() && of_cluster(fleet.directory(), &nodes).state == State::Degraded;
-        if !is_degraded || nodes.iter().any(|node| node.status.is_none()) {
+        let is_healthy = of_cluster(fleet.directory(), &nodes).state == State::Healthy;
+        if is_healthy || nodes.iter().any(|node| node.status.is_none()) {
             break;
         }
         std::thread::sleep(LOOK_EVERY);
@@ -61,16 +62,17 @@ fn steady_survey(fleet: &mut Fleet) -> Vec<Seen> {
     nodes
 }
 
-fn text(health: &Health, directory: &Directory, nodes: &[Seen]) -> Vec<String> {
+fn text(health: &Verdict, directory: &Directory, nodes: &[Seen]) -> Vec<String> {
     let mut lines = vec![health.summary.clone()];
     lines.extend(health.problems.iter().skip(1).map(|problem| format!("also: {problem}")));
+    lines.extend(health.advice.iter().map(|advice| format!("advice: {advice}")));
     lines.push(String::new());
     lines.extend(if directory.exists() {
         let heading = ["node", "state", "zone", "replicas", "leaders", "clients", "version", "address"];
-        table(&heading, nodes.iter().map(|node| row_with_shards(directory, node)).collect())
+        table(&heading, nodes.iter().map(|node| row_with_shards(health, directory, node)).collect())
     } else {
         let heading = ["node", "state", "replica", "role", "view", "commit", "clients", "version", "address"];
-        table(&heading, nodes.iter().map(|node| row(node).into()).collect())
+        table(&heading, nodes.iter().map(|node| row(health, node).into()).collect())
     });
     lines.iter().map(|line| printable(line)).collect()
 }
@@ -80,24 +82,22 @@ fn cell(value: Option<impl ToString>) -> String {
 }
 
 /// The counts leave out the directory's own group.
-fn row_with_shards(directory: &Directory, node: &Seen) -> Vec<String> {
-    let [name, state, .., clients, version, address] = row(node);
+fn row_with_shards(health: &Verdict, directory: &Directory, node: &Seen) -> Vec<String> {
+    let [name, state, .., clients, version, address] = row(health, node);
     let hosted = node.report.as_ref().map(|report| report.replicas.iter().filter(|it| it.shard != DIRECTORY));
-    let is_behind = hosted.clone().is_some_and(|mut all| all.any(|it| it.condition != Condition::Serving));
-    let state = if is_behind && state == "ready" { "not ready".into() } else { state };
     let zone = directory.node_named(&node.name).map(|entry| &entry.zone).filter(|zone| !zone.is_empty());
     let leaders = hosted.clone().map(|all| all.filter(|it| it.leads_for.is_some()).count());
     vec![name, state, cell(zone), cell(hosted.map(Iterator::count)), cell(leaders), clients, version, address]
 }
 
-fn row(node: &Seen) -> [String; 9] {
+fn row(health: &Verdict, node: &Seen) -> [String; 9] {
     let (status, replica) = (node.status.as_ref(), node.replica());
     let edge = status.and_then(|status| status.edge.as_ref());
     let state = match status {
         None => "down",
         Some(status) if status.stopping => "stopping",
         Some(status) if status.draining => "drained",
-        _ if replica.is_some_and(|it| !it.is_caught_up()) || edge.is_some_and(|it| !it.ready) => "not ready",
+        _ if health.unready.contains_key(&node.name) => "not ready",
         _ => "ready",
     };
     let role = status.map(|_| match replica {

@@ -8,6 +8,8 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use tigerchat_core::directory::NodeId;
+use tigerchat_core::directory::health::{Presence, Surveyed, Verdict, assess};
 use tigerchat_core::errors::ErrorCode;
 
 use super::REPLICAS;
@@ -29,13 +31,29 @@ async fn by_name(State((replicas, edge)): Sources, Path(name): Path<String>) -> 
     match &*name {
         "metrics" => with_primary(&replicas, &edge).await,
         "placement" => admin::placement(replicas.placement().as_deref()).into_response(),
+        "health" => admin::verdict(verdict(&replicas, &edge).as_ref()).into_response(),
         "readyz" => {
-            let not_ready = edge.lock().expect("nothing panics with the lock").not_ready;
-            admin::probe(not_ready).into_response()
+            let not_ready = edge.lock().expect("nothing panics with the lock").problem();
+            admin::probe(not_ready.as_deref()).into_response()
         }
         name => console::file(name)
             .map_or_else(|| not_found("expected /dev/console"), |file| file.into_response()),
     }
+}
+
+fn verdict(replicas: &Replicas, edge: &SharedReport) -> Option<Verdict> {
+    let own = |report: &SharedReport| report.lock().expect("nothing panics with the lock").own.clone();
+    let edge = own(edge)?;
+    let mut nodes = vec![Surveyed::new("edge", None, edge.node.presence.clone())];
+    for (id, seen) in (0..).zip(replicas.seen()) {
+        let running = own(replicas.report(id)).filter(|_| seen.is_running);
+        let presence = running.map_or(Presence::Down, |own| own.node.presence.clone());
+        nodes.push(Surveyed::new(&format!("node-{id}"), Some(NodeId(id)), presence));
+    }
+    let mut verdict = assess(&edge.directory, &nodes);
+    // The console lists nodes, and this edge is none.
+    verdict.ready.retain(|name| name != "edge");
+    Some(verdict)
 }
 
 /// The metrics of the edge and of one replica, as if they were one node. That is the primary, if there is one.

@@ -14,6 +14,17 @@ import { count, element, perSecond } from "./console-plot.js";
  * @property {{ name: string, shards: number[], dedicated: boolean }[]} tenants
  * @property {{ next: string | null, waits: string[] } | null} plan
  */
+/** @typedef {"healthy" | "degraded" | "unavailable"} State */
+/**
+ * The answer to `health`, which every node can give.
+ * @typedef {object} Health
+ * @property {State} state
+ * @property {string[]} problems
+ * @property {{ state: State }[]} findings
+ * @property {string[]} advice
+ * @property {Record<string, string>} readiness By node: "ready", or the cause.
+ * @property {Record<string, string | null>} leaders By shard.
+ */
 
 const DIRECTORY = 0;
 const TENANTS_SHOWN = 3;
@@ -37,14 +48,16 @@ function tenantsOf(placement, shard) {
   return names.join(", ") + (more ? ` and ${count(more)} more` : "") || "–";
 }
 
-/** @param {Placement} placement @returns {[string[], Row[]]} */
-export function placedShards(placement) {
+/** @param {Placement} placement @param {Health} [health] @returns {[string[], Row[]]} */
+export function placedShards(placement, health) {
   const rows = placement.shards.map((shard) => {
-    const noLeader = placement.observes ? element("span", "bad", "none") : "–";
+    const surveyed = placement.observes ? null : health?.leaders[shard.id];
+    const leader = shard.leader === null ? surveyed : nameOf(placement, shard.leader);
+    const noLeader = leader === null ? element("span", "bad", "none") : "–";
     const replicas = shard.replicas.flatMap((replica) => [", ", replicaCell(placement, replica)]).slice(1);
     return [
       shard.id === DIRECTORY ? "directory" : String(shard.id),
-      shard.leader === null ? noLeader : element("span", "good", nameOf(placement, shard.leader)),
+      leader ? element("span", "good", leader) : noLeader,
       element("span", "", ...replicas),
       perSecond(shard.load ?? NaN),
       tenantsOf(placement, shard),
@@ -53,30 +66,35 @@ export function placedShards(placement) {
   return [["shard", "leader", "replicas", "load", "tenants"], rows];
 }
 
-/** @param {Host} node */
-function stateOf({ state, up, draining }) {
-  if (up === false) return element("span", "bad", "down");
+/** @param {Pick<Host, "state" | "up" | "draining">} node @param {string} [readiness] */
+function stateOf({ state, up, draining }, readiness) {
+  if (up === false || (up === null && readiness === "node_down")) return element("span", "bad", "down");
   if (state !== "active" || draining) return element("span", "warn", state === "active" ? "draining" : state);
-  return up ? element("span", "good", "up") : "–";
+  if (readiness && readiness !== "ready") return element("span", "warn", "not ready");
+  return up || readiness ? element("span", "good", "up") : "–";
 }
 
-/** @param {Placement} placement @returns {[string[], Row[]]} */
-export function placedNodes(placement) {
+/** @param {Placement} placement @param {Health} [health] @returns {[string[], Row[]]} */
+export function placedNodes(placement, health) {
   const shards = placement.shards.filter(({ id }) => id !== DIRECTORY);
   const rows = placement.nodes.map((node) => [
     node.name,
     node.zone || "–",
-    stateOf(node),
+    stateOf(node, health?.readiness[node.name]),
     count(shards.filter(({ replicas }) => replicas.some((replica) => replica.node === node.id)).length),
     count(placement.observes ? shards.filter(({ leader }) => leader === node.id).length : NaN),
     count(node.clients ?? NaN),
   ]);
+  for (const [name, readiness] of Object.entries(health?.readiness ?? {})) {
+    if (placement.nodes.some((node) => node.name === name)) continue;
+    rows.push([name, "–", stateOf({ state: "active", up: null, draining: null }, readiness), "–", "–", "–"]);
+  }
   return [["node", "zone", "state", "replicas", "leaders", "clients"], rows];
 }
 
 /** @param {Placement} placement */
 export function balancerState({ plan }) {
-  if (!plan) return "Only the nodes that host the directory know the state of the others, and the balancer's plan.";
+  if (!plan) return "Only the nodes that host the directory know the balancer's plan.";
   const lines = [...(plan.next ? [`next: ${plan.next}`] : []), ...plan.waits];
   return `Balancer: ${lines.join("; ") || "nothing to do"}`;
 }

@@ -1,4 +1,4 @@
-// The console: it reads this node's metrics and placement once a second, and shows them.
+// The console: it reads this node's verdict, metrics and placement once a second, and shows them.
 
 import { Interval, Scrape } from "./console-metrics.js";
 import { balancerState, placedNodes, placedShards } from "./console-placement.js";
@@ -6,9 +6,12 @@ import { Plot, bytes, count, duration, element, perSecond } from "./console-plot
 
 /** @typedef {import("./console-placement.js").Row} Row */
 /** @typedef {import("./console-placement.js").Placement} Placement */
+/** @typedef {import("./console-placement.js").Health} Health */
 
 const POLL_MS = 1000;
 const TIMEOUT_MS = 4000;
+const PROBLEMS_SHOWN = 8;
+const COLORS = { healthy: "good", degraded: "warn", unavailable: "bad" };
 const REQUESTS = "edge_request_duration_seconds";
 const STAGES = "replica_stage_duration_seconds";
 
@@ -147,16 +150,16 @@ function events(now) {
   ];
 }
 
-/** @param {Scrape} now @param {Placement | null} placement */
-function show(now, placement) {
+/** @param {Scrape} now @param {Placement | null} placement @param {Health} [health] */
+function show(now, placement, health) {
   const { node, cluster_id: cluster, version } = now.all("info")[0]?.labels ?? {};
   const about = [cluster && `cluster ${cluster}`, `version ${version}`, `up ${duration(Math.round(now.sum("uptime_seconds")))}`];
   document.title = `${node || "dev"} · TigerChat console`;
   update(find("#node"), new Text(node || "dev"));
   update(find("#about"), ...about.filter(Boolean).map((part, at) => new Text(at ? ` · ${part}` : part)));
   if (placement) {
-    table("#shards", ...placedShards(placement));
-    table("#nodes", ...placedNodes(placement));
+    table("#shards", ...placedShards(placement, health));
+    table("#nodes", ...placedNodes(placement, health));
     update(find("#balancer"), new Text(balancerState(placement)));
   } else {
     table("#shards", ["shard", "leader", "view", "voters", "executed op", "key horizon"], shards(now));
@@ -166,7 +169,17 @@ function show(now, placement) {
   table("#events", ["event", "count"], events(now));
 }
 
-/** @param {"good" | "warn" | "bad"} kind @param {string} text */
+/** @param {Health} [health] */
+function showVerdict(health) {
+  const { problems = [], findings = [], advice = [] } = health ?? {};
+  find("#verdict").className = `badge ${health ? COLORS[health.state] : "note"}`;
+  update(find("#verdict"), new Text(health?.state ?? "unknown"));
+  const shown = findings.slice(0, PROBLEMS_SHOWN).map(({ state }, at) => element("li", COLORS[state], problems[at] ?? ""));
+  const more = problems.length > shown.length ? [`${problems.length - shown.length} more: see \`tigerctl status\``] : [];
+  update(find("#problems"), ...shown, ...[...more, ...advice].map((line) => element("li", "note", line)));
+}
+
+/** @param {"note" | "warn" | "bad"} kind @param {string} text */
 function showState(kind, text) {
   find("#state").className = `badge ${kind}`;
   update(find("#state"), new Text(text));
@@ -181,15 +194,19 @@ async function get(path) {
 
 /** @param {Scrape} [before] */
 async function poll(before) {
-  const [metrics, ready, placed] = await Promise.all([get("metrics"), get("readyz"), get("placement")]).catch(() => []);
+  const [metrics, ready, placed, judged] = await Promise.all(["metrics", "readyz", "placement", "health"].map(get)).catch(() => []);
   const now = metrics?.ok ? new Scrape(metrics.text) : undefined;
   setTimeout(() => void poll(now), POLL_MS);
   plots.forEach((plot) => plot.add(before && now && new Interval(before, now)));
+  /** @type {unknown} */
+  const parsed = judged?.ok ? JSON.parse(judged.text) : undefined;
+  const health = /** @type {Health | undefined} */ (parsed);
+  showVerdict(health);
   if (!now) return showState("bad", metrics?.text ?? "this node does not answer: the figures are old");
-  showState(ready?.ok ? "good" : "warn", ready?.ok ? "ready" : `not ready: ${ready?.text}`);
+  showState(ready?.ok ? "note" : "warn", ready?.ok ? "ready" : `not ready: ${ready?.text}`);
   /** @type {unknown} */
   const answer = placed?.ok ? JSON.parse(placed.text) : { placement: null };
-  show(now, /** @type {{ placement: Placement | null }} */ (answer).placement);
+  show(now, /** @type {{ placement: Placement | null }} */ (answer).placement, health);
 }
 
 find("#plots").append(...plots.map((plot) => plot.figure));

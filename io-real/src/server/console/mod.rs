@@ -1,4 +1,4 @@
-//! The files of the read-only web console. Its script reads `metrics`, `placement` and `readyz`, relative to the page.
+//! The files of the read-only web console. Its script reads `metrics`, `placement`, `health` and `readyz`, relative to the page.
 
 use hyper::Response;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};

@@ -10,6 +10,7 @@
 //! | `directory`, `changes` | reading the directory and the coordinator's view, and the actions that change it |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
+//! | `survey` | asking all nodes for their status |
 //! | `recorder` | the replicas' views, members and commit heads, for the audit log |
 //! | `witness` | sending the audit head to the other nodes |
 
@@ -25,6 +26,7 @@ pub mod permits;
 pub mod protocol;
 pub mod recorder;
 mod service;
+mod survey;
 mod witness;
 
 use std::collections::BTreeMap;

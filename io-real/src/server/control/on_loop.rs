@@ -18,13 +18,12 @@ use tigerchat_core::vsr::replica::{Replica, Status};
 use super::protocol::{Connection, EdgeStatus, NodeStatus, ReplicaStatus};
 use super::recorder::Recorder;
 use crate::net::peers::Peers;
+use crate::server::metrics::quorum_contact;
 
 /// Connections that one job visits.
 const PAGE: usize = 1024;
 /// The pause between the attempts of a drained primary to transfer leadership.
 const TRANSFER_RETRY: Duration = Duration::from_millis(250);
-/// A voter that has sent nothing for this long does not count toward a quorum, unless pings are rarer than that.
-const SILENT: Duration = Duration::from_secs(2);
 
 pub struct Job(pub Box<dyn FnOnce(&mut Turn<'_>) + Send>);
 
@@ -115,7 +114,7 @@ pub(super) fn voters_and_standbys(replica: &Replica<Chat>) -> (Vec<u16>, Vec<u16
 fn replica_status(replica: &Replica<Chat>, ping: Duration) -> ReplicaStatus {
     let (state, members) = (replica.observe(), replica.members());
     let ((voters, standbys), quorums) = (voters_and_standbys(replica), members.quorums());
-    let (reached, needed) = replica.quorum_heard(SILENT.max(ping * 4));
+    let (reached, needed) = quorum_contact(replica, ping);
     ReplicaStatus {
         id: replica.config().replica.0,
         in_service: state.status == Status::Normal

@@ -81,6 +81,9 @@ pub struct NodeStatus {
     /// Its `NodeReport` in Base64. A release that knows no directory sends none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<String>,
+    /// Its `NodeView` in Base64, from release 0.1.2 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<String>,
     /// It takes requests that change the directory, or that create it.
     #[serde(default)]
     pub coordinates: bool,

@@ -137,7 +137,9 @@ impl Control {
         let (status, agent) = self.on_loop(|turn| {
             (turn.status(), turn.agent().map(|agent| (agent.report().encode(), agent.coordinates())))
         })?;
+        let own = locked(&self.report).own.clone();
         Ok(NodeStatus {
+            health: own.and_then(|own| Some(BASE64.encode(&own.node.view()?.encode()))),
             draining: status.draining || intends_drain,
             audit_problem: self.audit.state().problem.map(|problem| problem.to_string()),
             replica_ids: self.current().config.assigned.clone(),

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use tigerchat_core::directory::agent::{Agent, AgentConfig, Output};
-use tigerchat_core::directory::{Condition, Directory, DirectoryLog, NodeId, Notice};
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, Notice};
 use tigerchat_core::io::{Fatal, FileId};
 use tigerchat_core::node::Node;
 use tigerchat_core::pool::{Class, Pool};
@@ -53,8 +53,6 @@ pub(super) struct Driver {
     on_change: Option<OnChange>,
     /// The agent has had input since its last tick that cannot wait for its deadline.
     has_news: bool,
-    /// The replicas that the directory had at this process's start have all been opened, or have failed to.
-    has_opened: bool,
     is_retired: bool,
     steps: u64,
 }
@@ -92,15 +90,7 @@ impl Hosting {
         let mut agent = Agent::new(config, log, pool, outside.now);
         agent.set_profile(profile);
         self.loops_max = loops;
-        self.driver = Some(Driver {
-            agent,
-            files,
-            on_change,
-            has_news: true,
-            has_opened: false,
-            is_retired: false,
-            steps: 0,
-        });
+        self.driver = Some(Driver { agent, files, on_change, has_news: true, is_retired: false, steps: 0 });
         // The links need the cached directory before the first frame arrives.
         self.tick(false, node, outside);
         Ok(())
@@ -183,8 +173,6 @@ impl Hosting {
             self.carry_out(output, node, outside);
         }
         let Some(driver) = &mut self.driver else { return };
-        driver.has_opened = driver.has_opened
-            || (driver.agent.directory().exists() && self.replicas.values().all(|seat| seat.on.is_some()));
         driver.is_retired = driver.agent.is_retired();
     }
 
@@ -234,24 +222,6 @@ impl Hosting {
     fn push(&self, task: Task) {
         let files = self.driver.as_ref().and_then(|driver| driver.files.as_ref());
         files.expect("a node that can host replicas has a store").push(task);
-    }
-
-    /// Why a node of a cluster with a directory should get no traffic, apart from its edge. One shard is no reason.
-    pub fn not_ready(&self) -> Option<&'static str> {
-        let Driver { agent, has_opened, .. } = self.driver.as_ref()?;
-        let has_failed = || {
-            let replicas = agent.report().replicas;
-            !replicas.is_empty()
-                && replicas.iter().all(|it| matches!(it.condition, Condition::Failed | Condition::Lost))
-        };
-        if !agent.directory().exists() {
-            Some("the node waits for the directory")
-        } else if !has_opened {
-            Some("the node is opening its data files")
-        } else {
-            (self.replicas.values().all(|seat| seat.on.is_none()) && has_failed())
-                .then_some("all replicas of the node have failed")
-        }
     }
 
     pub fn placement(&self) -> Option<Placement> {

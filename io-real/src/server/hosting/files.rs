@@ -159,7 +159,8 @@ impl Worker {
             Ok(opened) => info!(shard, "{}", opened.line),
             Err(error) => error!(shard, replica, "cannot start a replica, the others continue: {error}"),
         }
-        self.main.post(&mut vec![Message::Opened(file, opened.ok().map(Box::new))]);
+        self.main
+            .post(&mut vec![Message::Opened(file, opened.map(Box::new).map_err(|error| error.to_string()))]);
     }
 
     fn open(&self, config: &ShardConfig, members: Members) -> Result<Opened, Failure> {

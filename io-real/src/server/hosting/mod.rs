@@ -57,8 +57,8 @@ enum Message {
     },
     Notice(Notice),
     Metrics(usize, Arc<Snapshot>),
-    /// `None` if the replica could not be started.
-    Opened(FileId, Option<Box<Opened>>),
+    /// The replica, or why it could not be started.
+    Opened(FileId, Result<Box<Opened>, String>),
     Stopped(FileId, Option<Fatal>),
     /// A loop has no leader transfer in progress any more.
     Left,
@@ -215,13 +215,19 @@ impl Hosting {
                 Message::Frame { from, to, frame } => outside.peers.send(from, to, frame),
                 Message::Notice(notice) => self.on_notice(outside.now, notice),
                 Message::Metrics(number, metrics) => drop(self.metrics.insert(number, metrics)),
-                Message::Opened(file, Some(opened)) => {
+                Message::Opened(file, Ok(opened)) => {
                     if let Some(key) = self.key_of(file) {
                         let number = self.choose_loop(key.0, outside);
                         self.run_on(number, (key, file), opened, node, outside);
                     }
                 }
-                Message::Opened(file, None) => self.on_stopped(file, None, node, outside)?,
+                Message::Opened(file, Err(cause)) => {
+                    let key = self.key_of(file);
+                    self.on_stopped(file, None, node, outside)?;
+                    if let Some(((shard, replica), agent)) = key.zip(self.agent()) {
+                        agent.explain_failure(shard, replica, cause);
+                    }
+                }
                 Message::Stopped(file, why) => self.on_stopped(file, why, node, outside)?,
                 Message::Left => self.leaving = self.leaving.saturating_sub(1),
                 Message::Failed(error) => return Err(LoopError::Poll(error)),

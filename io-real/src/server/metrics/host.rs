@@ -9,9 +9,9 @@ use crate::config::nodes::Node;
 #[derive(Clone, Debug, Default)]
 pub struct Host {
     /// Empty for a process without a configuration file, like `cluster`.
-    name: String,
+    pub name: String,
     cluster: String,
-    nodes: Vec<Node>,
+    pub nodes: Vec<Node>,
 }
 
 impl Host {

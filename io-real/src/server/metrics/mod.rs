@@ -1,4 +1,4 @@
-//! What a loop reports about itself: readiness and metrics.
+//! What a loop reports about itself as metrics.
 //!
 //! Invariant: the loop only copies numbers into a [`Snapshot`]. The thread that answers a request encodes it, and makes the system
 //! calls that could block.
@@ -6,9 +6,9 @@
 mod edge;
 mod host;
 mod placement;
-mod readiness;
 mod replica;
 mod snapshot;
+mod verdict;
 
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ use tigerchat_core::types::Instant;
 pub use self::edge::count_http_refusal;
 pub use self::host::Host;
 pub use self::placement::Placement;
-use self::readiness::CatchUp;
-pub use self::readiness::{EdgeReadiness, not_ready, quorum_contact};
+pub use self::replica::quorum_contact;
 pub use self::snapshot::{Snapshot, encode};
+pub use self::verdict::collect_verdict;
 use super::hosting::Hosting;
 use super::hosting::seats::Seats;
 use super::outside::Outside;
@@ -32,8 +32,6 @@ use crate::net::peers::Peers;
 /// What a loop measures about itself between two reports.
 #[derive(Debug, Default)]
 pub struct Monitor {
-    pub edge: EdgeReadiness,
-    catch_up: CatchUp,
     turns: Histogram,
     uptime: Duration,
 }
@@ -43,11 +41,6 @@ impl Monitor {
     pub fn record_turn(&mut self, began: Instant, ended: Duration) {
         self.turns.record(ended.saturating_sub(Duration::from_nanos(began.0)));
         self.uptime = ended;
-    }
-
-    /// A reason for `/readyz` if a replica is behind. Call it after each turn.
-    pub fn behind(&mut self, node: &Node, now: Instant) -> Option<&'static str> {
-        self.catch_up.not_ready(node, now)
     }
 
     /// The current metrics of a loop that has only replicas. `ping` is how often they ping their peers.

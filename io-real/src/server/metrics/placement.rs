@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tigerchat_core::directory::{
     Condition, Directory, NodeEntry, NodeId, NodeReport, NodeState, Observed, Placed, ShardEntry, balancer,
 };
-use tigerchat_core::shard::map::DIRECTORY;
+use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 
 use super::snapshot::Snapshot;
 
@@ -57,6 +57,9 @@ impl Placement {
         );
         out.add("directory_is_coordinator", "1 if this node runs the balancer.", &[], self.coordinates);
         out.add("balancer_steps_total", "Steps that this node took as the coordinator.", &[], self.steps);
+        for shard in directory.shards.keys().chain((!directory.exists()).then_some(&FIRST_SHARD)) {
+            out.add("shard_exists", "1 for each shard of the cluster.", &[("shard", &shard.0)], true);
+        }
     }
 
     /// Whether this node gets the reports of all nodes.

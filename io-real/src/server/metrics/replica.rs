@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tigerchat_core::chat::Chat;
+use tigerchat_core::directory::health::silence_max;
 use tigerchat_core::machine::Machine as _;
 use tigerchat_core::shard::membership::Role;
 use tigerchat_core::store::forest::Admits;
@@ -11,7 +12,6 @@ use tigerchat_core::vsr::replica::{Replica, Status};
 use tigerchat_core::vsr::view::abdication::Abdication;
 use tigerchat_core::wire::rooms::Capacity;
 
-use super::readiness::{quorum_contact, silence_max};
 use super::snapshot::{Label, Snapshot};
 
 /// Label values in the order of [`Replica::loads`].
@@ -69,6 +69,11 @@ fn position(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>) {
         "1 while the disk refuses writes for lack of space.",
         replica.lacks_disk_space().into(),
     );
+}
+
+/// How many voters a replica is in contact with, itself included, and how many a commit needs.
+pub fn quorum_contact(replica: &Replica<Chat>, ping: Duration) -> (usize, usize) {
+    replica.quorum_heard(silence_max(ping))
 }
 
 fn members(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>, ping: Duration) {

@@ -19,7 +19,7 @@ pub(super) type Label<'a> = (&'static str, &'a dyn Display);
 pub struct Snapshot {
     families: BTreeMap<&'static str, Family>,
     /// The names of the nodes that this one has a link with.
-    pub(super) linked: Vec<String>,
+    pub linked: Vec<String>,
     /// The data file of each replica.
     pub(super) files: Vec<(ShardId, PathBuf)>,
     /// The snapshots of other loops, until [`Self::merge_loops`].

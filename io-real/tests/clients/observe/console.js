@@ -18,6 +18,8 @@ function read() {
   return {
     ...Object.fromEntries(all("table").map((table) => [table.id, rows(table)])),
     state: document.querySelector("#state").textContent,
+    verdict: document.querySelector("#verdict").textContent,
+    red: all("#problems .bad").map((item) => item.textContent),
     balancer: document.querySelector("#balancer").textContent,
     legends: all("figcaption span").map((span) => span.textContent),
     plots: Object.fromEntries(all("figure:has(h2)").map(plot)),

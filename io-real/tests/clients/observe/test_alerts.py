@@ -1,0 +1,54 @@
+"""The critical alerts for outages, on series that promtool replays."""
+
+import subprocess
+
+import yaml
+
+from monitoring import DEPLOY
+
+# One sample a minute: always, and for the first three minutes.
+STAYS, ENDS = "1x9", "1 1 1 stale"
+
+
+def case(series, critical):
+    """`critical` has the names of the alerts that fire in the end. None fires at first."""
+    query = 'count by (alertname) (ALERTS{alertstate="firing",severity="critical"})'
+    firing = [{"labels": f'{{alertname="TigerChat{name}"}}', "value": 1} for name in critical]
+    return {
+        "interval": "1m",
+        "input_series": [{"series": name, "values": values} for name, values in series.items()],
+        "promql_expr_test": [
+            {"expr": query, "eval_time": "2m", "exp_samples": []},
+            {"expr": query, "eval_time": "8m", "exp_samples": firing},
+        ],
+    }
+
+
+def test_an_outage_is_critical_also_if_nothing_reports_it(tmp_path):
+    a, b = 'job="tigerchat",instance="a"', 'job="tigerchat",instance="b"'
+    shard = {f'tigerchat_shard_exists{{{a},shard="2"}}': STAYS, f'tigerchat_replica_id{{{b},shard="2"}}': ENDS}
+    seen_by_a, seen_by_b = (f'tigerchat_cluster_state{{{node},state="unavailable"}}' for node in (a, b))
+    cases = [
+        case({f"up{{{a}}}": "1 1 1 0x6", f"tigerchat_info{{{a}}}": ENDS}, ["ClusterSilent"]),
+        case({'tigerchat_info{job="kubernetes-pods"}': ENDS}, ["ClusterSilent"]),
+        case({f"tigerchat_info{{{a}}}": ENDS, f"tigerchat_info{{{b}}}": STAYS}, []),
+        case(shard, ["ShardSilent"]),
+        case({**shard, f'tigerchat_replica_id{{{a},shard="2"}}': "0x9"}, []),
+        case({seen_by_a: "0 0 0 1x6", seen_by_b: "0 0 0 1x6"}, ["Unavailable"]),
+        case({seen_by_a: "0 0 0 1x6", seen_by_b: "0x9"}, []),
+    ]
+    tests = tmp_path / "tests.yml"
+    tests.write_text(yaml.dump({"rule_files": [str(DEPLOY / "prometheus/alerts.yml")], "tests": cases}))
+    subprocess.run(["promtool", "test", "rules", tests], check=True)
+
+
+def test_the_job_for_kubernetes_selects_the_admin_port_of_every_pod():
+    path = DEPLOY / "prometheus/kubernetes.yml"
+    subprocess.run(["promtool", "check", "config", path], check=True)
+    (job,) = yaml.safe_load(path.read_text())["scrape_configs"]
+    label, value = job["kubernetes_sd_configs"][0]["selectors"][0]["label"].split("=")
+    for name in ("replicas", "edges"):
+        manifests = yaml.safe_load_all((DEPLOY / f"kubernetes/{name}.yaml").read_text())
+        (pod,) = [it["spec"]["template"] for it in manifests if "template" in it["spec"]]
+        assert pod["metadata"]["labels"][label] == value
+        assert job["relabel_configs"][0]["regex"] in [port["name"] for port in pod["spec"]["containers"][0]["ports"]]
