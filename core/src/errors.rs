@@ -113,8 +113,10 @@ registry! {
     AlreadySubscribed = 14005, "already_subscribed", false, "this connection is already subscribed to the room", "unsubscribe first";
     PositionConflict = 14006, "position_conflict", false, "more than one of from, before, around and a time range was given", "give only one of them";
     RangeEmpty = 14007, "range_empty", false, "since_time is not before until_time", "swap them or widen the range";
-    ClusterReplaced = 14008, "cluster_replaced", false, "the client's positions belong to a different cluster; this one may have been restored from a backup", "discard the stored epoch, seq and op, and connect without cluster and floor";
+    ClusterReplaced = 14008, "cluster_replaced", false, "the client's positions belong to a different cluster; this one may have been restored from a backup, or recovered", "discard the stored epoch, seq and op, and connect without cluster and floor";
     RoomDeleted = 14009, "room_deleted", false, "the room was deleted", "drop the local copy";
+    PositionRetracted = 14010, "position_retracted", false, "a recovery of the room's shard has retracted the entries from seq on", "drop those entries, and resubscribe after the one before seq";
+    PositionDiverged = 14011, "position_diverged", false, "the room's history does not match this position, or can no longer be compared with it", "drop the local copy and resubscribe";
     KeyInvalid = 15001, "key_invalid", false, "an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters)", "generate a valid key";
     BodyMissing = 15002, "body_missing", false, "the command needs a body", "add a body";
     ParentUnknown = 15003, "parent_unknown", false, "the parent message does not exist, or retention removed it", "check the thread's parent";
