@@ -15,7 +15,7 @@ use core::time::Duration;
 use rand_chacha::rand_core::Rng;
 
 use super::auth::User;
-use super::connection::GATHER;
+use super::connection::{GATHER, SubscriptionState};
 use super::managed::Held;
 use super::{Edge, webhooks};
 use crate::errors::ErrorCode;
@@ -515,6 +515,8 @@ impl Edge {
         let filtered = self.interest_floor(purpose, &query, reader.clone());
         let floor = floor.max(filtered.unwrap_or(0));
         let is_early = filtered.is_none() || self.shard.reads.is_overtaking(&self.shard.reads.list[at]);
+        let is_denial =
+            head.error.is_some_and(is_negative) || head.epoch < self.expected_epoch(connection, purpose);
         let read = &mut self.shard.reads.list[at];
         read.floor = read.floor.max(floor);
         let is_behind = head.error == Some(ErrorCode::Behind) || commit < read.floor;
@@ -524,13 +526,24 @@ impl Edge {
             self.shard.reads.due = self.shard.reads.due.min(soon);
             return;
         }
-        if read.confirmation == Confirmation::Missing && head.error.is_some_and(is_negative) {
+        if read.confirmation == Confirmation::Missing && is_denial {
             (read.confirmation, read.again) = (Confirmation::Wanted, read.since.after(self.timeouts.read));
             self.shard.reads.wants_barrier = true;
             return;
         }
         let read = self.end_read(at);
         self.use_answer(read, &head, commit, reader, effects);
+    }
+
+    /// The epoch that a resuming subscriber has named, or zero. A replica that is behind may still have an earlier room
+    /// of the same name.
+    fn expected_epoch(&mut self, connection: Option<ConnectionId>, purpose: Purpose) -> u64 {
+        let (Some(connection), Purpose::Subscription { room }) = (connection, purpose) else { return 0 };
+        match self.connections.get_mut(&connection).and_then(|client| Some(client.subscription(room)?.state))
+        {
+            Some(SubscriptionState::Opening { epoch, .. }) => epoch,
+            _ => 0,
+        }
     }
 
     /// Repeats a query without its user, for a replica of release 0.1.0, which has no private rooms. Returns false

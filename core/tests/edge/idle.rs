@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tigerchat_core::types::ConnectionId;
 use tigerchat_core::vsr::replica::ProtocolTimeouts;
 use tigerchat_core::wire::frame::Command;
 
@@ -24,6 +25,14 @@ fn until(world: &mut World, most: u64, mut holds: impl FnMut(&mut World) -> bool
         world.pass(1);
         holds(world)
     })
+}
+
+/// Silences the primary of an idle shard, and returns whether a publish is then answered within 300 ms.
+fn fails_over_in_time(world: &mut World, client: ConnectionId) -> bool {
+    assert_eq!(idle(world), [true; 3]);
+    world.cluster.crash(0);
+    world.publish(0, client, 10, &world.key(1), "x");
+    until(world, 300, |world| world.frames(client).concat().contains(r#"{"id":10,"publish""#)).is_some()
 }
 
 #[test]
@@ -65,12 +74,38 @@ fn h18_a_message_waits_no_longer_for_the_failover_of_an_idle_shard() {
         let mut world = world();
         let ada = world.client(0, 1, "ada");
         world.pass(2_000 + phase);
-        assert_eq!(idle(&world), [true; 3]);
-        world.cluster.crash(0);
-        let key = world.key(1);
-        world.publish(0, ada, 10, &key, "x");
-        let is_answered = |world: &mut World| world.frames(ada).concat().contains(r#"{"id":10,"publish""#);
-        assert!(until(&mut world, 300, is_answered).is_some(), "{phase} ms into the period");
+        assert!(fails_over_in_time(&mut world, ada), "{phase} ms into the period");
+    }
+}
+
+#[test]
+fn h18_late_heartbeats_just_before_idle_mode_do_not_delay_a_later_failover() {
+    let mut world = world();
+    let ada = world.client(0, 1, "ada");
+    while idle(&world) != [true; 3] {
+        world.cluster.lost = vec![Command::Commit];
+        world.pass(60);
+        world.cluster.lost.clear();
+        world.pass(20);
+    }
+    world.pass(2_000);
+    assert_eq!(world.cluster.primary(), Some(0));
+    assert!(fails_over_in_time(&mut world, ada));
+}
+
+#[test]
+fn h18_a_late_first_heartbeat_does_not_lengthen_the_primary_timeout() {
+    for (punctual, lost) in [(0, 130), (25, 40)] {
+        let mut cluster = Cluster::new(3);
+        cluster.pass(Duration::from_millis(punctual));
+        cluster.lost = vec![Command::Commit];
+        cluster.pass(Duration::from_millis(lost));
+        cluster.lost.clear();
+        cluster.pass(Duration::from_millis(100));
+        assert_eq!(cluster.primary(), Some(0));
+        cluster.crash(0);
+        cluster.pass(Duration::from_millis(300));
+        assert!(cluster.primary().is_some(), "after {lost} ms without heartbeats");
     }
 }
 

@@ -1,7 +1,8 @@
 //! Tests of reads that a replica answers with "no such room" or "no such position".
 
-use crate::support::cluster::replica;
+use crate::support::cluster::{Cluster, replica};
 use crate::support::gateway::World;
+use serde_json::json;
 use tigerchat_core::io::Transport;
 use tigerchat_core::types::ConnectionId;
 
@@ -42,6 +43,30 @@ fn h48_a_lagging_replica_does_not_deny_a_room_or_a_position_that_exists() {
         let frames = world.frames(*client);
         assert!(frames[0].starts_with(&format!(r#"{{"id":2,"{method}":"#)), "{frames:?}");
     }
+}
+
+#[test]
+fn h48_a_replica_that_still_has_an_earlier_room_of_the_name_does_not_end_a_resume() {
+    let mut world = World::on(Cluster::new(3).upgraded());
+    let (mut server, room) = (world.user(0, "server"), json!({"room": "again"}));
+    server.ok(&mut world, "room_open", room.clone());
+    let edge = world.edges[1].0;
+    world.cluster.cut.extend([(edge, replica(0)), (replica(0), edge)]);
+    world.pass(2_500);
+    let mut bob = world.user(1, "bob");
+    world.cluster.cut = vec![(replica(0), replica(1))];
+    server.ok(&mut world, "room_delete", room.clone());
+    let epoch = server.ok(&mut world, "room_open", room.clone())["epoch"].take();
+    assert_ne!(bob.ok(&mut world, "history", room.clone())["epoch"], epoch, "its replica is behind");
+
+    let resume = |epoch| json!({"room": "again", "since": {"seq": 0, "epoch": epoch}});
+    world.say(1, bob.connection, &json!({"id": 2, "subscribe": resume(epoch)}).to_string());
+    world.cluster.cut.clear();
+    world.pass(400);
+    let frames = world.frames(bob.connection);
+    assert!(frames[0].starts_with(r#"{"id":2,"subscribe":"#), "{frames:?}");
+    bob.ok(&mut world, "unsubscribe", room);
+    assert_eq!(bob.error(&mut world, "subscribe", resume(json!(9_999))), "epoch_mismatch");
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod capacity;
 mod exactly_once;
 mod inbox;
 mod lifecycle;
+mod receipts;
 
 use serde_json::json;
 

@@ -15,17 +15,22 @@ use crate::edge::refusal::Refusal;
 use crate::edge::text::{self, big, member, number};
 use crate::errors::ErrorCode;
 use crate::io::EdgeEffects;
-use crate::types::{ConnectionId, ReplicaId};
+use crate::types::{ConnectionId, Instant, ReplicaId};
 use crate::wire::chat::AnswerHead;
 use crate::wire::codec::Reader;
 use crate::wire::receipt::Attestation;
 use crate::wire::rooms::RoomQuery;
+
+/// How often each replica can be asked before the edge gives up.
+const ROUNDS: usize = 2;
 
 #[derive(Debug, Default)]
 pub(in crate::edge) struct Collection {
     epoch: u64,
     signatures: Vec<Attestation>,
     answers: usize,
+    /// When the first answer arrived.
+    since: Option<Instant>,
 }
 
 impl Edge {
@@ -63,7 +68,7 @@ impl Edge {
             return Err(ErrorCode::EpochMismatch.into());
         }
         (collection.epoch, collection.answers) = (head.epoch, collection.answers + 1);
-        let Collection { signatures, answers, .. } = &mut collection;
+        let Collection { signatures, answers, since, .. } = &mut collection;
         let is_new = signatures
             .iter()
             .all(|old| old.replica != new.replica && (old.seq, old.chain) == (new.seq, new.chain));
@@ -79,7 +84,10 @@ impl Edge {
                 .skip(1);
         let has_signed = |replica: &ReplicaId| signatures.iter().any(|it| it.replica == *replica);
         let next = others.take(self.shard.session.replicas.len()).find(|replica| !has_signed(replica));
-        if next.is_none() || *answers >= 2 * self.shard.session.replicas.len() {
+        // An unanswered read moves on by itself, so one answer can stand for a whole round of attempts.
+        let (attempts, now) = (ROUNDS * self.shard.session.replicas.len(), self.now.mono);
+        let is_overdue = now.since(*since.get_or_insert(now)) >= self.timeouts.read_retry * attempts as u32;
+        if next.is_none() || *answers >= attempts || (is_overdue && !is_new) {
             return Err(Refusal::because(
                 ErrorCode::Behind,
                 "too few replicas are reachable to sign a receipt",

@@ -22,6 +22,8 @@ use crate::wire::frame::{Command, FrameHeader};
 
 /// Pings for which the peers of a woken replica may still have been silent for a period.
 const WAKING_PINGS: u32 = 3;
+/// The most samples that one idle heartbeat stands for. The estimate has forgotten all others by then.
+const SAMPLES_MAX: u128 = 64;
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Idle {
@@ -129,10 +131,21 @@ impl<M: Machine> Replica<M> {
     /// Backup: handles a heartbeat with these flags, which are not zero. One later heartbeat may be lost.
     pub(in crate::vsr) fn follow_idle_primary(&mut self, flags: u16) {
         let period = Duration::from_millis(flags.into());
+        self.sample_idle_heartbeat(period);
         (self.idle.period, self.idle.is_gap_announced) = (Some(period), true);
         self.view_change.withdraw();
         let silence = period * 2 + self.detector.with_jitter(self.primary_timeout());
         self.timers.set(Timer::PrimarySilent, self.deadline_in(silence));
+    }
+
+    /// Counts a punctual heartbeat for all those that it replaces. Otherwise a delay just before idle mode would keep the
+    /// primary timeout long for as long as the shard idles.
+    fn sample_idle_heartbeat(&mut self, period: Duration) {
+        let (gap, interval) = (self.detector.on_primary_heard(self.now.mono), self.timeouts.heartbeat);
+        if gap <= period + interval {
+            let replaced = gap.as_nanos() / interval.as_nanos().max(1);
+            (0..replaced.min(SAMPLES_MAX)).for_each(|_| self.detector.note_heartbeat(interval));
+        }
     }
 
     /// Backup: the primary is awake. Returns whether it had announced the pause before this.

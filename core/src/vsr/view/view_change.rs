@@ -658,6 +658,7 @@ impl<M: Machine> Replica<M> {
         self.view_change.asked = 0;
         self.acks.begin_view();
         self.detector.begin_view_as_backup(self.random.next_u32() % 512, self.now.mono);
+        self.detector.expect_heartbeats(self.timeouts.heartbeat);
         self.heard_primary();
     }
 

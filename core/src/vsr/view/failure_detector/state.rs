@@ -47,6 +47,8 @@ impl Estimate {
 pub(in crate::vsr) struct Detector {
     /// Backup: when the primary of this view was last heard.
     primary_heard: Instant,
+    /// Backup: when it began to follow this view.
+    view_began: Instant,
     /// Backup: the jitter added to the primary timeout in this view, in units of 1/1024.
     jitter: u32,
     /// Backup: from one heartbeat of the primary to the next.
@@ -66,6 +68,7 @@ impl Detector {
         let none = Estimate::default();
         Self {
             primary_heard: Instant::default(),
+            view_began: Instant::default(),
             jitter: 0,
             heartbeats: none,
             trips: ByMember::new(members.ids(), &none),
@@ -90,12 +93,22 @@ impl Detector {
     /// Starts a view as a backup. `jitter`, in units of 1/1024, is sampled for each view, so that two backups
     /// do not time out together (H17).
     pub(in crate::vsr) fn begin_view_as_backup(&mut self, jitter: u32, now: Instant) {
-        (self.jitter, self.primary_heard) = (jitter, now);
+        (self.jitter, self.primary_heard, self.view_began) = (jitter, now, now);
     }
 
-    /// Records a sign of life from the primary, and returns the time since the previous one.
+    /// Starts the estimate of heartbeat gaps at their configured interval. A first sample has eight times the weight
+    /// of any other, so it must not be a late heartbeat.
+    pub(in crate::vsr) fn expect_heartbeats(&mut self, interval: Duration) {
+        if self.heartbeats.samples == 0 {
+            self.heartbeats.note(interval);
+        }
+    }
+
+    /// Records a sign of life from the primary, and returns the time since the previous one. That is zero for the
+    /// first of a view: the primary may have started later than this backup.
     pub(in crate::vsr) fn on_primary_heard(&mut self, now: Instant) -> Duration {
-        now.since(core::mem::replace(&mut self.primary_heard, now))
+        let previous = core::mem::replace(&mut self.primary_heard, now);
+        if previous == self.view_began { Duration::ZERO } else { now.since(previous) }
     }
 
     /// The primary timeout with this view's jitter added.

@@ -1,0 +1,18 @@
+//! The runs that once failed: each recipe in `regressions/`, and the seed that it was shrunk from.
+
+use std::fs;
+
+use io_sim::Recipe;
+use vopr::shrink::judge;
+
+#[test]
+fn runs_that_once_failed_pass() {
+    let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/regressions")).unwrap();
+    let paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    assert!(!paths.is_empty());
+    for path in paths {
+        let shrunk = Recipe::parse(&fs::read_to_string(&path).unwrap()).unwrap();
+        assert_eq!(judge(&shrunk), None, "{}", path.display());
+        assert_eq!(judge(&Recipe::of(&shrunk.plan, shrunk.seed)), None, "seed {}", shrunk.seed);
+    }
+}
