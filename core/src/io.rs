@@ -7,6 +7,7 @@
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::clock::ClockState;
 use crate::errors::ErrorCode;
 use crate::pool::{Draft, SharedBuffer};
 use crate::shard::membership::Members;
@@ -203,6 +204,10 @@ pub type EdgeEffects = Vec<EdgeEffect>;
 /// The source of monotonic and wall-clock time.
 pub trait Clock {
     fn now(&self) -> Now;
+    /// What is known about [`Self::now`], if its time comes from a [`NodeClock`](crate::clock::NodeClock).
+    fn clock_state(&self) -> Option<ClockState> {
+        None
+    }
 }
 
 /// Sends frames between replicas and edges. It is bounded, never blocks and may drop frames.

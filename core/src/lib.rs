@@ -15,6 +15,7 @@ extern crate alloc;
 
 pub mod chat;
 pub mod client;
+pub mod clock;
 pub mod directory;
 pub mod edge;
 pub mod errors;

@@ -26,6 +26,13 @@ pub trait Machine {
     /// of the state.
     fn set_release(&mut self, release: u32);
 
+    /// Announces an entry's timestamp and, while that is ahead after a reset, the time by which rules
+    /// apply instead. It is called before each entry. Times are Unix nanoseconds.
+    fn set_time(&mut self, _timestamp: u64, _reset_time: Option<u64>) {}
+
+    /// Follows [`Self::set_time`] for the entry that resets the time.
+    fn time_went_back(&mut self, _from: u64, _to: u64, _feed: &mut Vec<u8>) {}
+
     /// Applies the commands of one request from `session`, and returns their number. Appends one
     /// [`crate::wire::chat::Outcome`] per command to `reply`, and events for subscribers to `feed`.
     ///

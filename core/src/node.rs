@@ -171,6 +171,9 @@ impl Node {
     /// Runs one turn. It also handles expired deadlines, so the caller need not send `Elapsed`.
     pub fn turn<'a>(&mut self, io: &mut impl Io, events: impl Iterator<Item = NodeEvent<'a>>) {
         let now = io.now();
+        if let Some((edge, state)) = self.edge.as_mut().zip(io.clock_state()) {
+            edge.set_clock(now, state, &mut self.edge_effects);
+        }
         for event in events {
             match event {
                 NodeEvent::Replica(file, event) => {
@@ -252,6 +255,9 @@ impl Node {
             return;
         }
         self.running = Some(seat.file);
+        if let Some(state) = io.clock_state() {
+            seat.replica.set_clock(now, state);
+        }
         if seat.replica.deadline().is_some_and(|(deadline, _)| deadline <= now.mono) {
             seat.on_event(now, Event::Elapsed, &mut self.effects);
         }

@@ -19,7 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["io"],
     &["link"],
     &["shard"],
-    &["replay"],
+    &["clock", "replay"],
     &["wire"],
     &["types", "errors", "pool", "sha256", "prefetch", "metrics"],
 ];

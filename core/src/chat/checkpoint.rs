@@ -26,6 +26,7 @@ pub(super) fn restore(chat: &mut Chat) -> Result<(), Malformed> {
 pub(super) fn reindex(chat: &mut Chat) -> Result<(), Malformed> {
     let counters = tables::counters(&chat.forest)?;
     chat.forest.hurry_until(counters.hurry);
+    chat.date_keys();
     chat.release = counters.release;
     chat.dedup.restore_horizon(counters.horizon);
     (chat.retention.clock, chat.retention.hand) = (counters.clock, counters.hand);

@@ -10,6 +10,9 @@
 //! ordered by their oldest key, finds the oldest key overall. Both heaps are O(log n) in the worst case,
 //! whatever keys clients choose. Their shapes differ between replicas, but the eviction order does not.
 //!
+//! Keys with [frozen timestamps](super::time_reset) are evicted in order of use. One that is dated by the wrong time
+//! moves no horizon, which would refuse all correct keys, so like a key without a time it counts only while remembered.
+//!
 //! Keys, authors and the horizon are written through to the forest ([`super::tables`]). Heaps and indexes are
 //! rebuilt on restore.
 
@@ -82,7 +85,7 @@ const NONE: u32 = u32::MAX;
 /// timestamp so that a heap walk touches one cache line per node.
 #[derive(Clone, Copy)]
 struct Links {
-    /// The key's timestamp, in Unix milliseconds.
+    /// See [`Dedup::eviction_time`].
     unix_ms: u64,
     left: u32,
     right: u32,
@@ -92,8 +95,8 @@ struct Links {
 }
 
 impl Links {
-    fn alone(used: &Used) -> Self {
-        Self { unix_ms: used.unix_ms(), left: NONE, right: NONE, left_rank: 0, right_rank: 0 }
+    fn alone(unix_ms: u64) -> Self {
+        Self { unix_ms, left: NONE, right: NONE, left_rank: 0, right_rank: 0 }
     }
 
     /// Length of this node's right spine.
@@ -130,6 +133,9 @@ pub(super) struct Dedup {
     by_age: Vec<u32>,
     /// Keys of any author older than this are rejected. Unix milliseconds.
     horizon: u64,
+    /// The bound on frozen timestamps in Unix nanoseconds, and the latest credible date of a key in milliseconds.
+    frozen_until: u64,
+    latest: u64,
     limit: u32,
     share: u32,
     seed: u64,
@@ -147,6 +153,8 @@ impl Dedup {
             author_index: Index::new(limits.keys),
             by_age: Vec::with_capacity(entries),
             horizon: 0,
+            frozen_until: 0,
+            latest: u64::MAX,
             limit: limits.keys,
             share: limits.keys_per_author(),
             seed,
@@ -160,6 +168,35 @@ impl Dedup {
     /// Keys of any author older than this are rejected. Unix milliseconds.
     pub(super) fn horizon(&self) -> u64 {
         self.horizon
+    }
+
+    pub(super) fn set_frozen(&mut self, until: u64, latest: u64) {
+        (self.frozen_until, self.latest) = (until, latest);
+    }
+
+    /// A key's date, or zero if it comes from the time before a reset.
+    fn credible(&self, unix_ms: u64) -> u64 {
+        if unix_ms > self.latest { 0 } else { unix_ms }
+    }
+
+    /// What keys are evicted by, before their order of use.
+    fn eviction_time(&self, used: &Used) -> u64 {
+        if used.time.get() < self.frozen_until { 0 } else { used.unix_ms() }
+    }
+
+    /// Admits keys from `now` on again. Earlier ones that were refused stay refused, because their clients may have
+    /// sent them again under a new key. Times are Unix milliseconds.
+    pub(super) fn set_horizons_back(&mut self, forest: &mut Forest, refused_before: u64, now: u64) {
+        let latest = self.latest;
+        let horizon = self.horizon.max(refused_before);
+        self.horizon = if horizon > latest { now } else { horizon };
+        tables::put_horizon(forest, self.horizon);
+        for slot in self.author_slots.iter() {
+            if self.authors[slot as usize].horizon > latest {
+                self.authors[slot as usize].horizon = now;
+                self.write_author(forest, slot);
+            }
+        }
     }
 
     /// Checks whether this author may use a new key with timestamp `made`. Times are Unix milliseconds.
@@ -185,9 +222,10 @@ impl Dedup {
 
     fn has_space(&self, author: Option<u32>, made: u64, now: u64) -> Result<(), ErrorCode> {
         let has_share = author.is_some_and(|author| self.authors[author as usize].keys >= self.share);
-        let leaves = || self.links[self.oldest(self.by_age[0]) as usize].unix_ms;
+        let leaves = || self.credible(self.used[self.oldest(self.by_age[0]) as usize].unix_ms());
         let is_full = self.len() == self.limit;
-        let must_wait = is_full && if has_share { made > now + AHEAD } else { leaves() >= now };
+        let must_wait =
+            is_full && if has_share { self.credible(made) > now + AHEAD } else { leaves() >= now };
         if must_wait { Err(ErrorCode::Overloaded) } else { Ok(()) }
     }
 
@@ -248,7 +286,7 @@ impl Dedup {
             slot
         } else {
             self.used.push(used);
-            self.links.push(Links::alone(&used));
+            self.links.push(Links::alone(self.eviction_time(&used)));
             self.len() - 1
         };
         // The eviction may have removed the author.
@@ -262,7 +300,7 @@ impl Dedup {
         used.author = author.into();
         self.used[slot as usize] = used;
         tables::put_used(forest, slot, &used);
-        self.links[slot as usize] = Links::alone(&used);
+        self.links[slot as usize] = Links::alone(self.eviction_time(&used));
         self.attach(slot);
         self.prefetch_leaving(author);
     }
@@ -321,7 +359,7 @@ impl Dedup {
             && (used.seq.get() <= base || self.find_slot((room, base), author, Key(used.key)).is_none());
         if possible {
             self.used.push(used);
-            self.links.push(Links::alone(&used));
+            self.links.push(Links::alone(self.eviction_time(&used)));
             self.index.insert(self.hash(room, author, &used.key), self.len() - 1);
             self.authors[author as usize].keys += 1;
         }
@@ -332,8 +370,9 @@ impl Dedup {
     /// evicted.
     pub(super) fn finish_restore(&mut self) -> bool {
         let slots = (0..).zip(&self.used);
-        let mut ages: Vec<(u32, u64, (u64, u32), u32)> =
-            slots.map(|(slot, used)| (used.author.get(), used.unix_ms(), used.order(), slot)).collect();
+        let mut ages: Vec<(u32, u64, (u64, u32), u32)> = slots
+            .map(|(slot, used)| (used.author.get(), self.eviction_time(used), used.order(), slot))
+            .collect();
         ages.sort_unstable();
         for of_author in ages.chunk_by(|a, b| a.0 == b.0) {
             let (author, .., first) = of_author[0];
@@ -426,7 +465,7 @@ impl Dedup {
         } else {
             self.remove_from_author_heap(author);
         }
-        (slot, links.unix_ms)
+        (slot, self.credible(used.unix_ms()))
     }
 
     /// Removes an author who has no keys. The shard's horizon advances to the author's, so that their old keys

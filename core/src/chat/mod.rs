@@ -30,6 +30,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod time_reset;
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -75,6 +76,8 @@ pub struct Chat {
     seed: u64,
     /// The release of the last executed op.
     release: u32,
+    /// The shard's time during the current op, if a reset has left it behind the op's timestamp.
+    reset_time: Option<u64>,
     rooms: Rooms,
     dedup: Dedup,
     presence: Presence,
@@ -92,8 +95,9 @@ pub struct Chat {
 struct Turn {
     op: u64,
     index: u32,
-    /// Unix nanoseconds.
+    /// The timestamp to store, and the time by which rules apply, in Unix nanoseconds. They differ after a reset.
     time: u64,
+    now: u64,
     session: u64,
     release: u32,
     context: Context,
@@ -129,6 +133,7 @@ impl Chat {
             limits,
             seed,
             release: FIRST_RELEASE,
+            reset_time: None,
             rooms: Rooms::new(limits.rooms, seed),
             dedup: Dedup::new(&limits, seed),
             presence: Presence::new(&limits, seed),
@@ -189,7 +194,7 @@ impl Chat {
             Action::Grow(sizes) => self.grow(turn, sizes),
         };
         if done.is_ok_and(|outcome| !outcome.duplicate) {
-            self.passed(turn.time);
+            self.passed(turn.now);
         }
         done.unwrap_or_else(|refused| refused)
     }
@@ -277,7 +282,7 @@ impl Turn {
     }
 
     fn refused(&self, error: ErrorCode) -> Outcome {
-        Outcome { error: Some(error), ..self.outcome() }
+        Outcome { error: Some(error), time: self.now, ..self.outcome() }
     }
 }
 
@@ -302,6 +307,14 @@ impl Machine for Chat {
         }
     }
 
+    fn set_time(&mut self, timestamp: u64, reset_time: Option<u64>) {
+        self.begin_entry(timestamp, reset_time);
+    }
+
+    fn time_went_back(&mut self, from: u64, to: u64, feed: &mut Vec<u8>) {
+        self.set_back(from, to, feed);
+    }
+
     fn apply(
         &mut self,
         at: At,
@@ -312,7 +325,7 @@ impl Machine for Chat {
     ) -> u32 {
         if self.forest.is_full() {
             // Advance retention so that expired messages free space even if every command is rejected (H35).
-            self.passed(at.time);
+            self.passed(self.reset_time.unwrap_or(at.time));
         }
         let mut reader = Reader::new(commands);
         let release = self.release;
@@ -326,7 +339,8 @@ impl Machine for Chat {
             for command in next.iter().flatten() {
                 let index = at.index.saturating_add(count);
                 let time = at.time.saturating_add(u64::from(index));
-                let turn = Turn { op: at.op, index, time, session, release, context: command.context };
+                let now = self.reset_time.unwrap_or(time);
+                let turn = Turn { op: at.op, index, time, now, session, release, context: command.context };
                 self.execute(turn, &command.action, feed).encode(reply).expect(NEVER_FULL);
                 count += 1;
             }

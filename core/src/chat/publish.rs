@@ -97,7 +97,7 @@ impl Chat {
         RoomEvent::Message(message).encode(feed).expect(NEVER_FULL);
         let place = (number(&self.forest, id), position);
         self.forest.append(&self.scratch.record(place, &message, others));
-        self.mark(id, position, turn.time);
+        self.mark(id, position, turn.now);
         self.cut_off(id);
         self.tidy_threads();
 
@@ -119,14 +119,15 @@ impl Chat {
 
     /// Checks whether a key that is not in the deduplication table may be used.
     pub(super) fn check_key(&self, turn: Turn, publish: &Publish<'_>) -> Result<(), ErrorCode> {
-        let (now, made) = (turn.time / 1_000_000, publish.key.unix_ms());
+        let (now, made) = (turn.now / 1_000_000, publish.key.unix_ms());
         if publish.key.is_opaque() && turn.release >= ROOMS_RELEASE {
             return self.dedup.admit_opaque(publish.tenant, publish.user, now);
         }
         if made < now.saturating_sub(self.limits.key_horizon_ms) {
             return Err(ErrorCode::KeyTooOld);
         }
-        if made > now.saturating_add(KEY_AHEAD_MS) {
+        // Clients date keys no earlier than the last timestamp that they have seen, even a frozen one.
+        if made > (turn.time / 1_000_000).saturating_add(KEY_AHEAD_MS) {
             return Err(ErrorCode::KeyFromFuture);
         }
         self.dedup.admit(publish.tenant, publish.user, made, now)

@@ -119,7 +119,8 @@ impl Chat {
     pub(super) fn latest_time(&self, id: RoomId) -> u64 {
         let newest =
             (self.retention.marks > 0).then(|| tables::marks(&self.forest, id).first().copied()).flatten();
-        newest.map(|mark| u64::from(mark.until.get()) * SECOND).filter(|until| *until > 0).unwrap_or(u64::MAX)
+        let until = newest.map(|mark| u64::from(mark.until.get()) * SECOND).filter(|until| *until > 0);
+        until.unwrap_or(u64::MAX).max(self.frozen_until())
     }
 
     /// Whether any room would have messages to cut once the shard clock reaches `time` (Unix nanoseconds).
@@ -198,6 +199,23 @@ impl Chat {
             self.retention.hand = (id + 1) % self.rooms.len();
         }
         self.retention.clock = self.retention.clock.max(seconds(time));
+        tables::put_clock(&mut self.forest, self.retention.clock, self.retention.hand);
+    }
+
+    /// Sets the clock back. Messages with later times count as published now, and expired ones stay removed.
+    pub(super) fn set_retention_back(&mut self, time: u64) {
+        let now = seconds(time);
+        for id in 0..if self.retention.marks > 0 { self.rooms.len() } else { 0 } {
+            self.cut_off(id);
+            let later = tables::marks(&self.forest, id).iter().take_while(|it| it.until.get() > now).count();
+            if let Some(merged) = later.checked_sub(1) {
+                let marks = tables::marks_mut(&mut self.forest, id);
+                marks[..merged].fill(Mark { until: 0.into(), from: 0.into() });
+                marks.rotate_left(merged);
+                marks[0].until = now.saturating_add(1).into();
+            }
+        }
+        self.retention.clock = self.retention.clock.min(now);
         tables::put_clock(&mut self.forest, self.retention.clock, self.retention.hand);
     }
 

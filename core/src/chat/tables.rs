@@ -24,7 +24,7 @@ use crate::store::sector::is_zero;
 use crate::types::{FIRST_RELEASE, TenantId};
 use crate::wire::chat::{ROOM_NAME_MAX, USER_NAME_MAX};
 use crate::wire::codec::{Malformed, Reader};
-use crate::wire::entry::Digest;
+use crate::wire::entry::{Digest, RESET_RELEASE};
 use crate::wire::retention::Policy;
 
 pub(super) const ROOMS: usize = 0;
@@ -32,8 +32,9 @@ pub(super) const KEYS: usize = 1;
 pub(super) const AUTHORS: usize = 2;
 pub(super) const PEOPLE: usize = 3;
 pub(super) const STAYS: usize = 4;
-/// A single row: the release of the last executed op minus [`FIRST_RELEASE`], the shard's key horizon, the last
-/// checkpoint whose wipe is expedited, and retention's clock and hand. All zeros encodes the empty state.
+/// A single row: the release of the last executed op minus [`FIRST_RELEASE`], the bound on frozen timestamps, the
+/// shard's key horizon, the last checkpoint whose wipe is expedited, and retention's clock and hand. All zeros
+/// encodes the empty state.
 pub(super) const COUNTERS: usize = 5;
 /// One row per thread slot, plus a last row that holds the next slot to sweep.
 pub(super) const THREADS: usize = 6;
@@ -53,7 +54,8 @@ const ROOM_WITH_NAME: usize = ROOM_HEAD + 1 + ROOM_NAME_MAX;
 const AUTHOR: usize = 4 + 8 + 1 + USER_NAME_MAX;
 const PERSON: usize = 4 + 1 + USER_NAME_MAX;
 const STAY: usize = 4 + 8;
-const COUNTER: usize = 4 + 8 + 8 + 4 + 4;
+const COUNTER: usize = 1 + 3 + 8 + 8 + 4 + 4;
+const HOUR: u64 = 3_600_000_000_000;
 /// Bytes of a room's rules, which precede its marks.
 const RULES: usize = 4 + 4;
 const TENANT: usize = 4 + RULES;
@@ -257,7 +259,18 @@ pub(super) fn put_stay(forest: &mut Forest, slot: u32, person: u32, session: u64
 }
 
 pub(super) fn put_release(forest: &mut Forest, release: u32) {
-    row(forest, COUNTERS, 0).put(&release.saturating_sub(FIRST_RELEASE).to_le_bytes());
+    row(forest, COUNTERS, 0).put(&[u8::try_from(release.saturating_sub(FIRST_RELEASE)).unwrap_or(u8::MAX)]);
+}
+
+/// Writes the bound on frozen timestamps, rounded up to an hour.
+pub(super) fn put_frozen_until(forest: &mut Forest, time: u64) {
+    forest.slot_mut(COUNTERS, 0)[1..4].copy_from_slice(&time.div_ceil(HOUR).to_le_bytes()[..3]);
+}
+
+pub(super) fn frozen_until(forest: &Forest) -> u64 {
+    let mut hours = [0; 8];
+    hours[..3].copy_from_slice(&forest.slot(COUNTERS, 0)[1..4]);
+    u64::from_le_bytes(hours).saturating_mul(HOUR)
 }
 
 pub(super) fn put_horizon(forest: &mut Forest, horizon: u64) {
@@ -402,7 +415,8 @@ pub(super) struct Counters {
 
 pub(super) fn counters(forest: &Forest) -> Result<Counters, Malformed> {
     let mut row = Reader::new(forest.slot(COUNTERS, 0));
-    let release = row.u32()?.checked_add(FIRST_RELEASE).ok_or(Malformed)?;
+    let release = u32::from(row.u8()?) + FIRST_RELEASE;
+    require(is_zero(row.take(3)?) || release >= RESET_RELEASE)?;
     let (horizon, hurry) = (row.u64()?, row.u64()?);
     Ok(Counters { release, horizon, hurry, clock: row.u32()?, hand: row.u32()? })
 }

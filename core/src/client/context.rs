@@ -12,6 +12,7 @@ use super::config::{Backoff, Config};
 use super::failure::ServerError;
 use super::frames::Limits;
 use super::output::{Output, Ticket};
+use crate::chat::KEY_AHEAD_MS;
 use crate::types::Instant;
 use crate::wire::chat::Key;
 
@@ -114,12 +115,15 @@ impl Context {
         unix_ms.saturating_add(self.now.0.saturating_sub(at.0) / 1_000_000)
     }
 
-    /// A UUIDv7. Commit times bound it from below, in case the edge's clock is behind the shard's.
-    pub(super) fn new_key(&mut self) -> Key {
+    /// A UUIDv7. Commit times bound it from below, in case the edge's clock is behind the shard's. One that is far
+    /// ahead may be a frozen timestamp, which other shards would refuse, so it counts only for a replaced key.
+    pub(super) fn new_key(&mut self, replaces_one: bool) -> Key {
+        let is_near = self.commit_ms <= self.edge_ms().saturating_add(KEY_AHEAD_MS);
+        let earliest = if is_near || replaces_one { self.commit_ms } else { 0 };
         let mut random = [0; 10];
         self.random.fill_bytes(&mut random);
         (random[0], random[2]) = (0x70 | random[0] & 0x0f, 0x80 | random[2] & 0x3f);
-        Key::new(self.edge_ms().saturating_sub(self.edge_lead_ms).max(self.commit_ms), random)
+        Key::new(self.edge_ms().saturating_sub(self.edge_lead_ms).max(earliest), random)
     }
 
     /// A random number from zero to `most`.

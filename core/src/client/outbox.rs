@@ -63,7 +63,7 @@ impl Item {
         if let Some(search) = &self.search {
             return cx.send(purpose, "history", search.params(room));
         }
-        let key = self.write.key.unwrap_or_else(|| cx.new_key().0);
+        let key = self.write.key.unwrap_or_else(|| cx.new_key(self.keys > 0).0);
         if self.write.key.replace(key).is_none() {
             self.keys += 1;
             cx.emit(Output::Save(self.write.clone()));

@@ -25,6 +25,7 @@
 mod admission;
 mod auth;
 mod bursts;
+mod clock;
 mod command;
 mod connection;
 mod connection_map;
@@ -84,6 +85,7 @@ pub use self::timeouts::EdgeTimeouts;
 use self::timers::Timers;
 use self::webhooks::Webhooks;
 pub use self::webhooks::{Delivery, DeliveryOutcome, WEBHOOK_EVENTS, Webhook, WebhookStatus};
+use crate::clock::ClockState;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
 use crate::pool::Pool;
 use crate::shard::membership::Members;
@@ -165,6 +167,8 @@ pub struct Edge {
     pool: Pool,
     random: ChaCha8Rng,
     now: Now,
+    /// What the node knows about `now`.
+    clock: Option<ClockState>,
     connections: ConnectionMap<Connection>,
     rooms: Rooms,
     /// The shard that is being worked on. See [`shards`].
@@ -231,6 +235,7 @@ impl Edge {
             pool,
             random: ChaCha8Rng::from_seed(seed),
             now,
+            clock: None,
             connections: ConnectionMap::default(),
             rooms: Rooms::default(),
             sweep_at: now.mono,
@@ -393,7 +398,7 @@ impl Edge {
             Some(map) => self.serves_some_shard(map),
             None => self.shard.session.hears_primary(self.now.mono) && self.knows_shard(),
         };
-        serves && self.drain.is_none()
+        serves && self.drain.is_none() && !self.awaits_clock_check()
     }
 
     /// Whether a shard refused this edge because it has reached its edge limit.

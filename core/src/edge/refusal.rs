@@ -57,6 +57,10 @@ impl Refusal {
         if self.is_not_committed { "send it with a new key" } else { usual }
     }
 
+    pub(super) fn clock_uncertain() -> Self {
+        Self::after(ErrorCode::ClockUncertain, Duration::from_secs(1))
+    }
+
     pub(super) fn rate_limited(wait: Duration) -> Self {
         Self::after(ErrorCode::RateLimited, wait)
     }
@@ -71,7 +75,7 @@ impl Refusal {
             ErrorCode::Unauthenticated | ErrorCode::TokenExpired | ErrorCode::TokenRevoked => {
                 CloseCode::UNAUTHENTICATED
             }
-            ErrorCode::SigningKeyPending => CloseCode::KEY_PENDING,
+            ErrorCode::SigningKeyPending | ErrorCode::ClockUncertain => CloseCode::KEY_PENDING,
             ErrorCode::RateLimited => CloseCode::RATE_LIMITED,
             _ => CloseCode::DONE,
         }

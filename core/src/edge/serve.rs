@@ -547,6 +547,7 @@ impl Edge {
         let may_search = client.transport != Transport::Line || client.in_flight == 0;
         if let Some(error) = outcome.error.filter(|_| what != Waiting::Enter) {
             let refused = match (error, action()) {
+                (_, action) if self.doubts_refusal(outcome, &action) => Err(Refusal::clock_uncertain()),
                 (ErrorCode::KeyTooOld, Action::Plain(ChatCommand::Publish(publish))) if may_search => {
                     self.begin_key_search((connection, id), &publish, effects)
                 }

@@ -88,6 +88,7 @@ pub struct EntryHeader {
     /// (I26).
     pub release: U32,
     pub version: u8,
+    /// Zero, except for [`Self::reset_time`].
     pub reserved: [u8; 7],
 }
 
@@ -99,6 +100,9 @@ const _: () = assert!(size_of::<EntryHeader>() == ENTRY_HEADER);
 /// entry's timestamp must not overflow.
 const TIME_MAX: u64 = i64::MAX as u64;
 
+/// The first release that can set a shard's time back.
+pub const RESET_RELEASE: u32 = 3;
+
 /// The format version of entries.
 pub const ENTRY_VERSION: u8 = 1;
 
@@ -107,6 +111,24 @@ impl EntryHeader {
     #[must_use]
     pub fn digest(&self) -> Digest {
         Digest::of(self.as_bytes())
+    }
+
+    /// The shard's time in Unix nanoseconds, if a reset has left it behind the timestamp.
+    #[must_use]
+    pub fn reset_time(&self) -> Option<u64> {
+        let mut millis = [0; 8];
+        millis[..7].copy_from_slice(&self.reserved);
+        Some(u64::from_le_bytes(millis).saturating_mul(1_000_000)).filter(|time| *time > 0)
+    }
+
+    pub(crate) fn set_reset_time(&mut self, time: Option<u64>) {
+        self.reserved.copy_from_slice(&(time.unwrap_or(0) / 1_000_000).to_le_bytes()[..7]);
+    }
+
+    /// The time by which the entry's commands are checked, in Unix nanoseconds.
+    #[must_use]
+    pub fn shard_time(&self) -> u64 {
+        self.reset_time().unwrap_or(self.timestamp.get())
     }
 
     /// Decodes a header that a peer sent without its body. `None` if its view, op or timestamp is
@@ -130,7 +152,9 @@ impl EntryHeader {
     pub fn split(entry: &[u8]) -> Option<(Self, &[u8])> {
         let (header, body) = Self::read_from_prefix(entry).ok()?;
         let whole = header.version == ENTRY_VERSION
-            && header.reserved == [0; 7]
+            && header
+                .reset_time()
+                .is_none_or(|time| header.release.get() >= RESET_RELEASE && time < header.timestamp.get())
             && header.size.get() as usize == entry.len()
             && Digest::of(body) == header.body;
         whole.then_some((header, body))

@@ -39,7 +39,7 @@ impl Chat {
             let details = Details::at_mut(&mut self.forest, id);
             (details.last_message, details.last_time) = (position.into(), entry.time.into());
             if let Some(slot) = author {
-                self.count_own(id, slot, position, entry.time);
+                self.count_own(id, slot, position, self.reset_time.unwrap_or(entry.time));
             }
         }
         if before.has(rows::BY_BYTES) {

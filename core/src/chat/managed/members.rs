@@ -126,6 +126,22 @@ impl Chat {
         ShardEvent::Member { tenant, room, user, state, may_read }.encode(feed).expect(NEVER_FULL);
     }
 
+    /// Moves mutes and the pauses of slow mode back with the shard's time, so that each keeps what was left of it.
+    pub(in crate::chat) fn set_members_back(&mut self, from: u64, to: u64, feed: &mut Vec<u8>) {
+        for &(id, slot) in &self.managed.members.by_room {
+            let Member { muted_until, last_time, user, .. } = *Member::at(&self.forest, slot);
+            if last_time.get() > to {
+                Member::at_mut(&mut self.forest, slot).last_time =
+                    last_time.get().saturating_sub(from - to).into();
+            }
+            if (to..u64::MAX).contains(&muted_until.get()) {
+                let left = muted_until.get().saturating_sub(from);
+                Member::at_mut(&mut self.forest, slot).muted_until = (to + left).into();
+                self.announce_member(id, user.get(), feed);
+            }
+        }
+    }
+
     /// Checks that `creator`'s rooms can have `count` more rows.
     pub(super) fn check_members_of(
         &self,
@@ -178,7 +194,7 @@ impl Chat {
         let row = Member::at(&self.forest, slot);
         let pause = u64::from(rows::details(&self.forest, id).slow_s.get()) * SECOND;
         row.role() == Role::None
-            && row.muted_until.get().max(row.last_time.get().saturating_add(pause)) <= turn.time
+            && row.muted_until.get().max(row.last_time.get().saturating_add(pause)) <= turn.now
     }
 
     /// Removes the expired ones among a few rows of a room. The time picks where to start.
@@ -222,9 +238,9 @@ impl Chat {
         let mute = mute_s.map(|seconds| match seconds {
             0 => 0,
             u32::MAX => u64::MAX,
-            _ => turn.time.saturating_add(u64::from(seconds) * SECOND),
+            _ => turn.now.saturating_add(u64::from(seconds) * SECOND),
         });
-        if new == old && mute.is_none_or(|until| until == 0 && muted_until <= turn.time) {
+        if new == old && mute.is_none_or(|until| until == 0 && muted_until <= turn.now) {
             return Ok(self.unchanged(turn, id));
         }
         self.check_entry(turn, entry)?;

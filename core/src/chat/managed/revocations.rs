@@ -11,6 +11,7 @@ use crate::chat::index::Slots;
 use crate::chat::{Chat, Done, NEVER_FULL, Turn, is_user_name};
 use crate::errors::ErrorCode;
 use crate::types::TenantId;
+use crate::wire::chat::Outcome;
 use crate::wire::rooms::{ShardEvent, Subject};
 
 pub(super) struct Revocations {
@@ -46,7 +47,7 @@ impl Chat {
         if !user.is_empty() && !is_user_name(user) {
             return Err(turn.refused(ErrorCode::UserNameInvalid));
         }
-        let (key, now) = ((tenant, Name::new(user)), (turn.time / 1_000_000).max(1));
+        let (key, now) = ((tenant, Name::new(user)), (turn.now / 1_000_000).max(1));
         let slot = match self.managed.revocations.index.get(&key) {
             Some(slot) => *slot,
             None => {
@@ -64,7 +65,21 @@ impl Chat {
         let until = row.until.get().max(now + 1_000 * u64::from(keep_s));
         *row = Revocation { tenant: tenant.0.into(), before: now.into(), until: until.into(), user: key.1 };
         ShardEvent::Revoked { tenant, user, before_ms: now }.encode(feed).expect(NEVER_FULL);
-        Ok(turn.outcome())
+        Ok(Outcome { time: turn.now, ..turn.outcome() })
+    }
+
+    /// Makes later revocations cover the tokens that were issued until `now`, in Unix milliseconds.
+    pub(in crate::chat) fn set_revocations_back(&mut self, now: u64, feed: &mut Vec<u8>) {
+        for (&(tenant, user), &slot) in &self.managed.revocations.index {
+            let lead = Revocation::at(&self.forest, slot).before.get().saturating_sub(now);
+            if lead > 0 {
+                let row = Revocation::at_mut(&mut self.forest, slot);
+                (row.before, row.until) = (now.into(), row.until.get().saturating_sub(lead).into());
+                ShardEvent::Revoked { tenant, user: user.get(), before_ms: now }
+                    .encode(feed)
+                    .expect(NEVER_FULL);
+            }
+        }
     }
 
     fn check_revocation(&self, turn: Turn, tenant: TenantId) -> Result<(), ErrorCode> {

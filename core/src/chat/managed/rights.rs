@@ -40,7 +40,7 @@ impl Chat {
     /// Checks that a user may add messages, edits and reactions to a room.
     pub(in crate::chat) fn writer(&self, turn: Turn, id: RoomId, user: &str) -> Result<Actor, ErrorCode> {
         let actor = self.reader(id, user, turn.context.is_admin)?;
-        let is_muted = |slot| Member::at(&self.forest, slot).muted_until.get() > turn.time;
+        let is_muted = |slot| Member::at(&self.forest, slot).muted_until.get() > turn.now;
         if actor.role == Role::Reader {
             Err(ErrorCode::Forbidden)
         } else if !turn.context.is_admin && actor.slot.is_some_and(is_muted) {
@@ -89,7 +89,7 @@ impl Chat {
             self.add_member(id, user);
             return Ok(());
         };
-        match (Member::at(&self.forest, slot).last_time.get().saturating_add(pause)).saturating_sub(turn.time)
+        match (Member::at(&self.forest, slot).last_time.get().saturating_add(pause)).saturating_sub(turn.now)
         {
             0 => Ok(()),
             wait => Err(Refusal(ErrorCode::SlowMode, wait.div_ceil(1_000_000))),

@@ -88,9 +88,9 @@ pub(super) fn find_key(
     mut page: Page<'_>,
 ) -> Result<(), Unanswered> {
     let (first, head) = (chat.first(id), tables::room(&chat.forest, id).head);
-    // No entry was accepted later than the horizon allows.
-    let until =
-        until.min(key.unix_ms().saturating_add(chat.limits.key_horizon_ms + 1).saturating_mul(1_000_000));
+    // No entry was accepted later than the horizon allows, but a frozen timestamp does not tell when that was.
+    let latest = key.unix_ms().saturating_add(chat.limits.key_horizon_ms + 1).saturating_mul(1_000_000);
+    let until = until.min(latest.max(chat.frozen_until()));
     let mut seek = Seek::new(number(&chat.forest, id), since, first, head);
     let from = match seek.look(&chat.forest.view(), blocks)? {
         Sought::Seq(position) => position,

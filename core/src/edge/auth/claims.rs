@@ -173,10 +173,8 @@ impl Claims {
         })
     }
 
-    /// Checks verified claims at the time `now`, in Unix milliseconds.
-    pub(super) fn check(self, rules: &TokenRules, now: u64) -> Result<Grant, Refusal> {
-        let invalid = |cause| Refusal::from(TokenError::Invalid(cause));
-        rules.check_recipient(&self)?;
+    /// The checks that depend on the time. Returns the earliest time at which the token may have been issued.
+    pub(super) fn check_times(&self, rules: &TokenRules, now: u64) -> Result<u64, Refusal> {
         if self.expires <= now {
             return Err(ErrorCode::TokenExpired.into());
         }
@@ -192,6 +190,13 @@ impl Claims {
                 "the token's lifetime exceeds the configured maximum; `exp` is in Unix seconds",
             ));
         }
+        Ok(earliest)
+    }
+
+    /// Checks verified claims at the time `now`, in Unix milliseconds.
+    pub(super) fn check(self, rules: &TokenRules, now: u64) -> Result<Grant, Refusal> {
+        rules.check_recipient(&self)?;
+        let earliest = self.check_times(rules, now)?;
         if self.is_server && !rules.server_tokens {
             return Err(invalid("the token's signing key is not configured with server_tokens = true"));
         }
@@ -209,6 +214,10 @@ impl Claims {
             validity: Some(validity),
         })
     }
+}
+
+fn invalid(cause: &'static str) -> Refusal {
+    TokenError::Invalid(cause).into()
 }
 
 fn typed<T: DeserializeOwned>(

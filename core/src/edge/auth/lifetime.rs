@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use super::claims::TOKEN_LIFETIME_MAX;
 use super::{User, Validity, bucket};
+use crate::clock::AHEAD_MAX;
 use crate::edge::Edge;
 use crate::edge::refusal::Refusal;
 use crate::errors::ErrorCode;
@@ -96,7 +97,9 @@ impl Revocations {
             None => self.tenants.entry(tenant).or_default(),
         };
         let is_later = before > *known;
-        *known = before.max(*known);
+        // An earlier time follows one in the future when the shard's time is reset.
+        let is_ahead = Duration::from_millis(known.saturating_sub(now)) > AHEAD_MAX;
+        *known = before.max(if is_ahead { now } else { *known });
         is_later
     }
 }

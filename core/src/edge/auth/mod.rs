@@ -184,6 +184,9 @@ impl super::Edge {
     }
 
     pub(super) fn authenticate(&mut self, token: &[u8]) -> Result<User, Refusal> {
+        if self.awaits_clock_check() {
+            return Err(Refusal::clock_uncertain());
+        }
         let user = self.identify(token)?;
         self.check_tenant(user.tenant, user.validity().is_some()).map(|()| user)
     }
@@ -209,6 +212,10 @@ impl super::Edge {
             return Err(TokenError::Invalid("the token is longer than 16 KiB").into());
         }
         let (claims, rules) = verifier.verify(token)?;
+        let is_current = |now| claims.check_times(&rules, now).is_ok();
+        if !is_current(self.unix_ms()) && self.time_may_be(&is_current) {
+            return Err(Refusal::clock_uncertain());
+        }
         let grant = claims.check(&rules, self.unix_ms())?;
         if let Some(validity) = grant.validity {
             self.auth.revocations.check(rules.tenant, &grant.subject, validity)?;

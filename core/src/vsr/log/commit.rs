@@ -137,6 +137,7 @@ impl<M: Machine> Replica<M> {
         let mut at = At { op, index: 0, time: header.timestamp.get() };
         self.scratch.feed.clear();
         self.machine.set_release(header.release.get());
+        self.pass_time(&header);
         for (request, commands) in Requests::new(&entry[ENTRY_HEADER..]) {
             let (client, session) = (request.client.get(), request.session.get());
             match RequestKind::from_code(request.kind.get()) {

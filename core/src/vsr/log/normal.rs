@@ -285,7 +285,7 @@ impl<M: Machine> Replica<M> {
         header.op = (self.journal.head + 1).into();
         // Command i of an op has the op's timestamp plus i, and an op has fewer commands than bytes.
         let earliest = head.timestamp.get() + u64::from(head.size.get());
-        header.timestamp = self.timestamp(earliest).into();
+        self.date(&mut header, &head, earliest);
         header.size = u32::try_from(ENTRY_HEADER + body.len()).expect("bounded by the slot").into();
         header.config = self.members.number.into();
         header.release = (head.release.get() + upgrade).into();
@@ -561,7 +561,7 @@ impl<M: Machine> Replica<M> {
             return self.ignore(Ignored::NoRoom);
         }
         self.journal.append(header, digest);
-        self.clock.note(header.timestamp.get(), self.now.mono);
+        self.clock.note(header.shard_time(), self.now.mono);
         self.journal.get_mut(op).expect("just appended").entry = Some(entry);
         self.write_entry(op, effects);
     }

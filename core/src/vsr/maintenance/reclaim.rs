@@ -47,7 +47,7 @@ impl<M: Machine> Replica<M> {
         }
         // Extrapolate the log's time, so that a wrong wall clock cannot keep this running.
         let passed = u64::try_from(now.since(self.fitness.executed).as_nanos()).unwrap_or(u64::MAX);
-        let leads = self.machine.makes_room(self.applied.header().timestamp.get().saturating_add(passed));
+        let leads = self.machine.makes_room(self.applied.header().shard_time().saturating_add(passed));
         // After a positive result, the check for the next checkpoint need not wait.
         let looked = if leads { Instant::default() } else { now };
         self.checkpointing.freeing = Freeing { found: leads.then_some(number), looked };

@@ -9,6 +9,7 @@
 
 use core::time::Duration;
 
+use crate::clock::{ClockState, STEP_MAX_NS, Standing};
 use crate::machine::Machine;
 use crate::shard::membership::{ByMember, Members};
 use crate::types::{Instant, Now, ReplicaId};
@@ -90,11 +91,18 @@ pub(in crate::vsr) struct Clock {
     last: Option<(u64, Instant)>,
     /// Since when our clock has disagreed with the majority.
     outside: Option<Instant>,
+    /// What the node knows about our own clock.
+    pub(super) node: ClockState,
 }
 
 impl Clock {
     pub(in crate::vsr) fn new(members: &Members) -> Self {
-        Self { samples: ByMember::new(members.voters(), &None), last: None, outside: None }
+        Self {
+            samples: ByMember::new(members.voters(), &None),
+            last: None,
+            outside: None,
+            node: ClockState::default(),
+        }
     }
 
     pub(in crate::vsr) fn reshape(&mut self, members: &Members) {
@@ -153,6 +161,14 @@ impl Clock {
         (known >= quorum).then(|| wall_at(low, now.mono))
     }
 
+    /// Keeps a time close to the node's, because a majority of peers may just have started with wrong clocks.
+    fn near_own(&self, time: u64, now: Now) -> u64 {
+        if !matches!(self.node.standing, Standing::Agreed | Standing::Checking) {
+            return time;
+        }
+        time.clamp(now.wall.0.saturating_sub(STEP_MAX_NS), now.wall.0.saturating_add(STEP_MAX_NS))
+    }
+
     /// Returns how long our clock has disagreed with the majority, or `None` if it does not.
     fn watch(&mut self, now: Now, quorum: usize) -> Option<Duration> {
         let outside = own(now).zip(self.agreed(now, quorum));
@@ -194,7 +210,7 @@ impl<M: Machine> Replica<M> {
     /// entries.
     pub(in crate::vsr) fn time_is_known(&self) -> bool {
         let dated = self.journal.header(self.journal.head).is_some_and(|head| head.timestamp.get() > 0);
-        dated || self.clock.earliest(self.now, self.clocks_needed()).is_some()
+        (dated || self.clock.earliest(self.now, self.clocks_needed()).is_some()) && !self.awaits_clock_check()
     }
 
     /// The timestamp of the next entry, at least `earliest`.
@@ -208,6 +224,7 @@ impl<M: Machine> Replica<M> {
             let others = self.clock.earliest(now, self.clocks_needed()).unwrap_or(0);
             last.saturating_add(elapsed).max(others)
         };
+        let time = self.clock.near_own(time, now);
         let time = time.max(earliest);
         self.clock.note(time, now.mono);
         time

@@ -6,4 +6,5 @@ pub(crate) mod do_view_change;
 pub(crate) mod failure_detector;
 pub(crate) mod idle;
 pub mod leader_transfer;
+mod shard_time;
 pub(crate) mod view_change;
