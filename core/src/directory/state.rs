@@ -1,7 +1,7 @@
 //! The directory's state, and the changes that its log consists of.
 //!
-//! Invariant: a tenant's shards never change, a replica stays on its node, and one that is leaving never stays. So a
-//! node with an older version wants nothing that a later version forbids.
+//! Invariant: a tenant's shards never change, a replica stays on its node, and one that is leaving stays only if its move
+//! is cancelled. So a node with an older version can at worst complete that move, which the balancer then repairs.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -105,7 +105,7 @@ impl Sizes {
 pub struct Placed {
     pub id: ReplicaId,
     pub node: NodeId,
-    /// A replica with a higher id replaces it.
+    /// A replica with a higher id replaces it, or the move that placed it was cancelled.
     pub is_leaving: bool,
 }
 
@@ -246,6 +246,12 @@ pub enum Change {
         shard: ShardId,
         replica: ReplicaId,
     },
+    /// Takes a move back: `source` stays, and `target` leaves in its place.
+    CancelMove {
+        shard: ShardId,
+        source: ReplicaId,
+        target: ReplicaId,
+    },
     Configure {
         settings: Settings,
     },
@@ -297,6 +303,7 @@ variants!(Change:
     15 => NoteKey { name, key },
     16 => SetTenant { id, name, keys },
     17 => Restore { nodes, shards, restored, keys },
+    24 => CancelMove { shard, source, target },
 );
 
 impl Change {
@@ -437,6 +444,7 @@ impl Directory {
                 self.tenants.iter_mut().find(|tenant| tenant.id == *id).ok_or(Malformed)?.is_ready = true;
             }
             Change::Move { shard, replica, to } => self.begin_move(*shard, *replica, *to)?,
+            Change::CancelMove { shard, source, target } => self.cancel_move(*shard, *source, *target)?,
             Change::Drop { shard, replica } => {
                 let shard = self.shards.get_mut(shard).ok_or(Malformed)?;
                 require(shard.replica(*replica).is_some_and(|placed| placed.is_leaving))?;
@@ -513,6 +521,17 @@ impl Directory {
         require(tenant.shards.is_sorted_by(|a, b| a < b) && tenant.shards.iter().all(is_free))?;
         self.tenants.push(tenant);
         Ok(())
+    }
+
+    fn cancel_move(&mut self, shard: ShardId, source: ReplicaId, target: ReplicaId) -> Result<(), Malformed> {
+        require(self.is_extended() && source < target)?;
+        let shard = self.shards.get_mut(&shard).ok_or(Malformed)?;
+        for (id, is_leaving) in [(target, true), (source, false)] {
+            let placed = shard.replicas.iter_mut().find(|it| it.id == id && it.is_leaving != is_leaving);
+            placed.ok_or(Malformed)?.is_leaving = is_leaving;
+        }
+        let node = shard.replica(source).ok_or(Malformed)?.node;
+        require(shard.staying().filter(|placed| placed.node == node).count() == 1)
     }
 
     fn begin_move(&mut self, shard: ShardId, replica: ReplicaId, node: NodeId) -> Result<(), Malformed> {

@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Action, Step, plan};
+use super::{Action, Balancer, Step, plan};
 use crate::directory::observed::{Condition, Observed, ReplicaReport};
-use crate::directory::state::{Change, Directory, NodeId};
+use crate::directory::state::{Change, Directory, NodeId, ShardEntry};
 use crate::types::{ReplicaId, ShardId};
 
 /// Up to `most` steps, as if the balancer were not paused. Also returns the state after them.
@@ -16,8 +16,11 @@ pub fn forecast(directory: &Directory, observed: &Observed, most: usize) -> (Vec
     observed.barred.clear();
     observed.nodes.values_mut().for_each(|node| node.up_for = node.up_for.map(|_| Duration::MAX));
     while steps.len() < most {
-        let moving: Vec<ShardId> =
-            directory.shards.values().filter(|shard| shard.is_moving()).map(|shard| shard.id).collect();
+        let balancer = Balancer { directory: &directory, observed: &observed, waits: Vec::new() };
+        let ends = |it: &&ShardEntry| {
+            it.is_moving() && balancer.stalled(it).is_none() && balancer.cancel_move(it).is_none()
+        };
+        let moving: Vec<ShardId> = directory.shards.values().filter(ends).map(|shard| shard.id).collect();
         moving.into_iter().for_each(|shard| end_move(&mut directory, &mut observed, shard));
         let Some(step) = plan(&directory, &observed).next else { break };
         match &step.action {

@@ -78,7 +78,8 @@ pub fn plan(directory: &Directory, observed: &Observed) -> Plan {
     Plan { next, waits: balancer.waits }
 }
 
-/// A step that only records what has happened. It needs no pause, and is taken while the balancer is paused too.
+/// A step that only records what has happened, or takes a move back. It needs no pause, and is taken while the balancer is
+/// paused too.
 #[must_use]
 pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
     let step = |change, reason| Some(Step { action: Action::Change(change), reason });
@@ -98,6 +99,12 @@ pub fn finish(directory: &Directory, observed: &Observed) -> Option<Step> {
             );
             return step(Change::Drop { shard: shard.id, replica: left.id }, reason);
         }
+    }
+    let balancer = Balancer { directory, observed, waits: Vec::new() };
+    if let Some(step) =
+        directory.shards.values().filter(|it| it.is_moving()).find_map(|it| balancer.cancel_move(it))
+    {
+        return Some(step);
     }
     for tenant in directory.tenants.iter().filter(|tenant| !tenant.is_ready) {
         let has_range = |id| {
@@ -177,6 +184,13 @@ impl Balancer<'_> {
                 (title(shard.id), shard.replicas.last().map(|placed| self.name(placed.node)));
             let wait = match observed.leader(shard) {
                 None => format!("{title} has no leader. A new shard starts once all of its nodes are up"),
+                Some(_) if self.stalled(shard).is_some() => {
+                    let node = self.stalled(shard).map_or("", |placed| self.name(placed.node));
+                    format!("{title} cannot start a replica on node {node}: repair that node, or remove it")
+                }
+                Some(_) if shard.replicas.last().is_some_and(|placed| placed.is_leaving) => {
+                    format!("{title} is taking back a move to node {}", newest.unwrap_or_default())
+                }
                 Some(_) if shard.is_moving() => {
                     format!("{title} is moving a replica to node {}", newest.unwrap_or_default())
                 }

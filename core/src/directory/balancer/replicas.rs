@@ -128,11 +128,51 @@ impl Balancer<'_> {
             Some("the node is down, and is being removed".into())
         } else if node.up_for.is_none() && node.silent >= after {
             Some(format!("the node has been down for {} s", node.silent.as_secs()))
+        } else if self.directory.nodes[&placed.node].state == NodeState::Retiring
+            && self.stalled(shard) == Some(placed)
+        {
+            Some("it cannot start, and the node is being removed".into())
         } else {
             failed_for
                 .filter(|time| *time >= after)
                 .map(|time| format!("it has been failing for {} s", time.as_secs()))
         }
+    }
+
+    /// Takes back a move whose new replica does not vote yet and is no longer wanted, if the old one can stay.
+    pub(super) fn cancel_move(&self, shard: &ShardEntry) -> Option<Step> {
+        let (_, leader) = self.observed.leader(shard).filter(|_| self.directory.is_extended())?;
+        let is_active = |placed: &Placed| self.directory.nodes[&placed.node].state == NodeState::Active;
+        // Only an id that the shard has used can be dropped. It becomes a standby whether or not it runs.
+        let (target, cause) =
+            shard.staying().filter(|it| leader.standbys.contains(&it.id)).find_map(|it| {
+                let cause =
+                    if is_active(it) { self.defect(shard, it)? } else { "the node is being removed".into() };
+                Some((it, cause))
+            })?;
+        let source = shard.replicas.iter().find(|old| {
+            let is_alone = shard.staying().all(|other| other.node != old.node);
+            let serves =
+                self.observed.replica(shard.id, old).is_some_and(|it| it.condition == Condition::Serving);
+            old.id < target.id && is_alone && serves && is_active(old) && leader.voters.contains(&old.id)
+        })?;
+        let (title, from, to) = (title(shard.id), self.name(source.node), self.name(target.node));
+        Some(Step {
+            action: Action::Change(Change::CancelMove {
+                shard: shard.id,
+                source: source.id,
+                target: target.id,
+            }),
+            reason: format!("cancel the move of {title} from node {from} to node {to}: {cause}"),
+        })
+    }
+
+    /// A new replica that has failed before it could vote, so that its move cannot end.
+    pub(super) fn stalled<'a>(&self, shard: &'a ShardEntry) -> Option<&'a Placed> {
+        let (_, leader) = self.observed.leader(shard)?;
+        let fails =
+            |placed| self.observed.replica(shard.id, placed).is_some_and(|it| !it.failed_for.is_zero());
+        shard.staying().find(|placed| !leader.voters.contains(&placed.id) && fails(placed))
     }
 
     pub(super) fn move_replica(&mut self) -> Option<Step> {

@@ -14,6 +14,7 @@ use tigerchat_core::wire::chat::{
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::{REQUEST_HEADER, RequestHeader, RequestKind};
 use tigerchat_core::wire::flags::eviction::SESSIONS_FULL;
+use tigerchat_core::wire::flags::pong_client::SHARD_FULL;
 use tigerchat_core::wire::flags::query::LINEARIZABLE;
 use tigerchat_core::wire::frame::{Command, Frame};
 use tigerchat_core::wire::rooms::Asker;
@@ -293,9 +294,15 @@ impl Operator {
         Ok(Session { client, primary, session: 0, next: 0, queries: 0, permitted: None })
     }
 
-    /// Registers a session with the primary.
+    /// Registers a session with the primary. That is a write, which full disks would hold up without an answer.
     pub(super) fn open(&mut self) -> Result<Session, AdminError> {
         let mut session = self.connect()?;
+        if self.exchange(&mut session, Command::PingClient, &[], Command::PongClient)?.header.flags.get()
+            & SHARD_FULL
+            != 0
+        {
+            return Err(AdminError::DisksFull);
+        }
         let reply = self.request(&mut session, RequestKind::Register, &[])?;
         (session.session, session.next) = (reply.header.session(), reply.header.request_number() + 1);
         Ok(session)
@@ -356,6 +363,7 @@ impl Operator {
                     registers
                         || (header.session() == session.session && header.request_number() == session.next)
                 }
+                Command::PongClient => true,
                 _ => header.question_id() == session.queries,
             };
             match header.command() {

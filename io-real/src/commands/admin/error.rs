@@ -21,6 +21,14 @@ pub(super) enum AdminError {
     PrimaryChanged,
     #[error("the primary sent a malformed reply")]
     Malformed,
+    #[error(
+        "{}",
+        numbered(
+            ErrorCode::StorageFull,
+            "the shard's disks are full, and this command has to write: free space on the nodes that `tigerctl status` names"
+        )
+    )]
+    DisksFull,
     /// A refusal, with the registry's advice.
     #[error("{0}")]
     Refused(ErrorCode),
@@ -58,9 +66,9 @@ impl AdminError {
         }
     }
 
-    /// Whether a node's control service refused, so that a retry would be refused too.
+    /// Whether a retry would fail in the same way.
     pub(super) fn is_final(&self) -> bool {
-        matches!(self, Self::Link(LinkError::Refused(_)))
+        matches!(self, Self::Link(LinkError::Refused(_)) | Self::DisksFull)
     }
 
     /// `self` is the failure of the last attempt.

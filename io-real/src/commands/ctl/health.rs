@@ -3,7 +3,7 @@
 use tigerchat_core::directory::health::{self, Finding, Presence, Surveyed, Verdict};
 use tigerchat_core::directory::{Directory, NodeId};
 
-use super::fleet::Seen;
+use super::fleet::{Fleet, Seen};
 
 fn surveyed(nodes: &[Seen]) -> Vec<Surveyed> {
     let presence = |node: &Seen| node.presence.clone().unwrap_or(Presence::Down);
@@ -30,4 +30,11 @@ pub fn not_caught_up(directory: &Directory, name: &str, nodes: &[Seen]) -> Optio
     let finding =
         of_cluster(directory, nodes).unready.remove(name).filter(|it| it.cause != Finding::DRAINED)?;
     Some(if finding.remedy.contains("tigerctl wait") { finding.text } else { finding.to_string() })
+}
+
+/// The failed replicas and full disks, which hold the balancer up.
+pub fn failures(fleet: &mut Fleet) -> Vec<String> {
+    let nodes = fleet.survey();
+    let unready = of_cluster(fleet.directory(), &nodes).unready.into_values();
+    unready.filter(|it| matches!(it.cause, "replica_failed" | "disk_full")).map(|it| it.text).collect()
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 use tigerchat_core::directory::{Settings, balancer};
 
 use super::fleet::{Fleet, FleetError};
+use super::health::failures;
 use super::shards::NO_COORDINATOR;
 use crate::cli::placement::Rebalance;
 use crate::cli::stdout::printable;
@@ -32,10 +33,12 @@ pub fn run(fleet: &mut Fleet, args: &Rebalance) -> Result<(), FleetError> {
             Ok(plan.next.map(|step| step.reason).or(plan.waits.last().cloned()))
         })?;
     }
+    let failures = if settled.is_some() { Vec::new() } else { failures(fleet) };
     let observed = settled.unwrap_or_else(|| fleet.best_view().0);
     let directory = fleet.directory();
-    let (plan, (steps, ..)) =
+    let (mut plan, (steps, ..)) =
         (balancer::plan(directory, &observed), balancer::forecast(directory, &observed, STEPS_MAX));
+    plan.waits.extend(failures);
     let steps: Vec<String> = steps.into_iter().map(|step| step.reason).collect();
     let Settings { is_paused, preferred_zone, replace_after, step_pause } = &directory.settings;
     if args.json {
