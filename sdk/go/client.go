@@ -86,6 +86,8 @@ type Client struct {
 	state        State
 	stateChanged notifier
 	conn         *conn
+	// formerClusters are the ids that the cluster had before its recoveries.
+	formerClusters []string
 	// cluster and floors keep reads from going back in time after a reconnect.
 	cluster       string
 	floors        map[uint32]uint64

@@ -138,10 +138,14 @@ const (
 	ErrPositionConflict Code = 14006
 	// ErrRangeEmpty: since_time is not before until_time.
 	ErrRangeEmpty Code = 14007
-	// ErrClusterReplaced: the client's positions belong to a different cluster; this one may have been restored from a backup.
+	// ErrClusterReplaced: the client's positions belong to a different cluster; this one may have been restored from a backup, or recovered.
 	ErrClusterReplaced Code = 14008
 	// ErrRoomDeleted: the room was deleted.
 	ErrRoomDeleted Code = 14009
+	// ErrPositionRetracted: a recovery of the room's shard has retracted the entries from seq on.
+	ErrPositionRetracted Code = 14010
+	// ErrPositionDiverged: the room's history does not match this position, or can no longer be compared with it.
+	ErrPositionDiverged Code = 14011
 	// ErrKeyInvalid: an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters).
 	ErrKeyInvalid Code = 15001
 	// ErrBodyMissing: the command needs a body.
@@ -224,8 +228,10 @@ var registry = map[Code]registryEntry{
 	ErrAlreadySubscribed:    {"already_subscribed", false, "this connection is already subscribed to the room"},
 	ErrPositionConflict:     {"position_conflict", false, "more than one of from, before, around and a time range was given"},
 	ErrRangeEmpty:           {"range_empty", false, "since_time is not before until_time"},
-	ErrClusterReplaced:      {"cluster_replaced", false, "the client's positions belong to a different cluster; this one may have been restored from a backup"},
+	ErrClusterReplaced:      {"cluster_replaced", false, "the client's positions belong to a different cluster; this one may have been restored from a backup, or recovered"},
 	ErrRoomDeleted:          {"room_deleted", false, "the room was deleted"},
+	ErrPositionRetracted:    {"position_retracted", false, "a recovery of the room's shard has retracted the entries from seq on"},
+	ErrPositionDiverged:     {"position_diverged", false, "the room's history does not match this position, or can no longer be compared with it"},
 	ErrKeyInvalid:           {"key_invalid", false, "an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters)"},
 	ErrBodyMissing:          {"body_missing", false, "the command needs a body"},
 	ErrParentUnknown:        {"parent_unknown", false, "the parent message does not exist, or retention removed it"},

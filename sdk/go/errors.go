@@ -62,6 +62,15 @@ type Error struct {
 	Member string `json:"member"`
 	// Committed is false if a message refused with [ErrKeyTooOld] was certainly not stored, and nil if that is unknown.
 	Committed *bool `json:"committed"`
+	// Replacement is nil unless a login was refused with [ErrClusterReplaced].
+	*Replacement
+}
+
+// Replacement describes the cluster that has taken the place of the one that a client knew.
+type Replacement struct {
+	Cluster string `json:"cluster"`
+	// Forks has each recovered shard with the last op that it has certainly kept. It is empty after a restore.
+	Forks []Commit `json:"forks"`
 }
 
 func (e *Error) Error() string {

@@ -163,6 +163,10 @@ func (l *lane) resolveKey(pending *Pending, refusal *Error) (isFinished bool, er
 		if errors.Is(err, ErrClosed) {
 			return false, err
 		}
+		if errors.Is(err, ErrPositionAhead) {
+			// A recovery has shortened the room during the search. The same key is sent again.
+			return false, nil
+		}
 		if found != nil {
 			receipt := Receipt{found.Commit, found.Seq, found.Epoch, found.Index, found.Time, found.Chain, true}
 			l.outbox.finish(pending, receipt, nil)

@@ -1,12 +1,14 @@
 package tigerchat
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -94,15 +96,31 @@ func (c *Client) judge(err error, keys *credentials) {
 		if keys.refusals >= refusedTokensMax {
 			c.fail(err)
 		}
-	case errors.Is(err, ErrClusterReplaced):
-		// Each subscription sees the new cluster's id when it resumes, and reports the discontinuity.
-		c.mu.Lock()
-		c.cluster = ""
-		clear(c.floors)
-		c.mu.Unlock()
+	case errors.Is(err, ErrClusterReplaced) && errors.As(err, &refusal):
+		c.onReplaced(cmp.Or(refusal.Replacement, &Replacement{}))
 	case errors.Is(err, ErrUserChanged), status >= closeFinal && status < 4000,
 		errors.As(err, &refusal) && !refusal.Temporary:
 		c.fail(err)
+	}
+}
+
+// onReplaced keeps the floors that still hold. Each subscription sees the new id when it resumes.
+func (c *Client) onReplaced(by *Replacement) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case len(by.Forks) > 0:
+		c.formerClusters, c.cluster = append(c.formerClusters, c.cluster), by.Cluster
+		for _, fork := range by.Forks {
+			if c.floors[fork.Shard] > fork.Op {
+				c.floors[fork.Shard] = fork.Op
+			}
+		}
+	case slices.Contains(c.formerClusters, by.Cluster):
+		// This edge has yet to learn of the recovery.
+	default:
+		c.formerClusters, c.cluster = nil, ""
+		clear(c.floors)
 	}
 }
 

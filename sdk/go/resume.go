@@ -43,7 +43,7 @@ func (c *conn) reconcile(room string) {
 	case wire.isSubscribed:
 		c.command(room, "unsubscribe", object{"room": room}, func(reply) { wire.isSubscribed = false })
 	case wanted != nil:
-		c.command(room, "subscribe", wanted.request(c.session.Cluster), func(answer reply) {
+		c.command(room, "subscribe", wanted.request(c.session), func(answer reply) {
 			wire.isSubscribed, wire.countsOnly = answer.err == nil, false
 			if wanted.err == nil && wanted.onSubscribed(answer, c.session.Cluster) {
 				wire.receiver = wanted
@@ -132,15 +132,23 @@ func (c *conn) onRoomPush(push *push) {
 	c.reconcile(push.Room)
 }
 
-// request returns the parameters of subscribe for an edge of this cluster.
-func (s *Subscription) request(cluster string) object {
-	if s.cursor != nil && s.cursor.Cluster != "" && s.cursor.Cluster != cluster {
-		// The position stays the old one until the new one is known, so that a restart reports this again.
-		s.enqueue(Discontinuity{Reason: Restored})
-		s.cursor = nil
+func (s *Subscription) startOver() {
+	// The position stays the old one until the new one is known, so that a restart reports this again.
+	s.enqueue(Discontinuity{Reason: Restored})
+	s.cursor = nil
+}
+
+// request returns the parameters of subscribe for this session's edge.
+func (s *Subscription) request(session Session) object {
+	isUnconfirmed := s.cursor != nil && s.cursor.Cluster != session.Cluster
+	if isUnconfirmed && s.cursor.Cluster != "" && session.Recoveries == 0 {
+		s.startOver()
 	}
 	members := object{"room": s.room}
-	if s.cursor != nil {
+	if isUnconfirmed && session.Recoveries > 0 {
+		// With its cluster and chain value, the edge checks it against the recoveries.
+		members["since"] = *s.cursor
+	} else if s.cursor != nil {
 		members["since"] = Position{Epoch: s.cursor.Epoch, Seq: s.cursor.Seq}
 	} else if s.options.Last > 0 {
 		members["last"] = s.options.Last
@@ -189,6 +197,11 @@ func (s *Subscription) onRefused(refusal *Error) {
 	case code == ErrPositionGone && s.cursor != nil && refusal.Seq > s.cursor.Seq+1:
 		s.cursor.Seq, s.cursor.Chain = refusal.Seq-1, ""
 		s.enqueue(Discontinuity{Reason: Retention, First: refusal.Seq})
+	case code == ErrPositionRetracted && s.cursor != nil && refusal.Seq > 0 && refusal.Seq <= s.cursor.Seq:
+		s.cursor.Seq, s.cursor.Chain = refusal.Seq-1, ""
+		s.enqueue(Discontinuity{Reason: Retracted, First: refusal.Seq})
+	case (code == ErrPositionDiverged || code == ErrClusterReplaced) && s.cursor != nil:
+		s.startOver()
 	case code == ErrRoomDeleted, code == ErrEpochMismatch,
 		isConfirmed && (code == ErrRoomUnknown || code == ErrPositionAhead):
 		s.enqueue(Discontinuity{Reason: Deleted})

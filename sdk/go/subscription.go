@@ -41,12 +41,15 @@ const (
 	// Restored means that the cluster was restored from a backup, so delivered entries may be gone and their numbers
 	// used again. Drop your copy of the room. The subscription starts over, as if it had no [SubscribeOptions.Since].
 	Restored Reason = "restored"
+	// Retracted means that a recovery of the room's shard has taken back the entries from [Discontinuity.First] on. Drop
+	// them and their effects. The subscription continues there, with what the room has now.
+	Retracted Reason = "retracted"
 )
 
 // Discontinuity says that the next event does not follow the previous one. Nothing else breaks the sequence.
 type Discontinuity struct {
 	Reason Reason
-	// First is the oldest entry that is left after [Retention].
+	// First is the oldest entry that is left after [Retention], or the first that is [Retracted].
 	First uint64
 }
 

@@ -336,6 +336,7 @@ type ClusterStatus struct {
 	Primary  int    `json:"primary"`
 	Replicas int    `json:"replicas"`
 	Commit   uint64 `json:"commit,string"`
+	Cluster  string `json:"cluster"`
 }
 
 // Session is what an edge announces when the client connects.
@@ -346,6 +347,8 @@ type Session struct {
 	PingMS     int64     `json:"ping_ms"`
 	ServerTime UnixMilli `json:"server_time,string"`
 	Limits     Limits    `json:"limits"`
+	// Recoveries is how often a shard of the cluster has been recovered.
+	Recoveries int `json:"recoveries,omitzero"`
 }
 
 // Limits are an edge's limits for one connection.

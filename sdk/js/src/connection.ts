@@ -1,7 +1,7 @@
 // The series of links of one client: login, token renewal, floors, the server's clock, and reconnects.
 import { Emitter } from "./emitter.js";
 import { endpoints, onWake } from "./environment.js";
-import { ClientError, isError, isTemporary, ServerError, TigerChatError } from "./errors.js";
+import { ClientError, isError, isTemporary, ServerError, TigerChatError, type WireError } from "./errors.js";
 import { Link, type OpenSocket, openStandardSocket, TICK_MS } from "./link.js";
 import type { Identity, Op, Push, Session } from "./protocol.js";
 import { backoff, retryDelay } from "./retry.js";
@@ -53,6 +53,8 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
   #expiredTokens = 0;
   #user?: string;
   #cluster?: string;
+  /** The ids that the cluster had before its recoveries. */
+  #formerClusters = new Set<string | undefined>();
   #floors: Record<string, string> = {};
   #clockOffset = 0;
   #retryTimer?: ReturnType<typeof setTimeout>;
@@ -149,13 +151,26 @@ export class Connection extends Emitter<{ state: ConnectionState; push: Push }> 
 
   #onRefused(link: Link, error: TigerChatError): void {
     if (isError(error, "cluster_replaced")) {
-      this.#cluster = undefined;
-      this.#floors = {};
+      this.#onReplaced(error.details);
     } else if (!isTemporary(error) && !(isError(error, "token_expired") && ++this.#expiredTokens < EXPIRED_TOKENS_MAX)) {
       return this.close(error);
     }
     if (error instanceof ServerError && error.temporary) this.#nextDelay = retryDelay(error, 0) + backoff(this.#failures);
     link.drop("was refused", 0, error);
+  }
+
+  #onReplaced({ cluster, forks }: WireError): void {
+    if (forks) {
+      this.#formerClusters.add(this.#cluster);
+      this.#cluster = cluster;
+      for (const { shard, op } of forks) if (BigInt(this.#floors[shard] ?? 0) > BigInt(op)) this.#floors[shard] = op;
+      return;
+    }
+    // This edge has yet to learn of the recovery.
+    if (this.#formerClusters.has(cluster)) return;
+    this.#formerClusters.clear();
+    this.#cluster = undefined;
+    this.#floors = {};
   }
 
   #onClose(code: number, error: TigerChatError): void {

@@ -136,10 +136,14 @@ export const ErrorCode = {
   position_conflict: 14006,
   /** Permanent: since_time is not before until_time. */
   range_empty: 14007,
-  /** Permanent: the client's positions belong to a different cluster; this one may have been restored from a backup. */
+  /** Permanent: the client's positions belong to a different cluster; this one may have been restored from a backup, or recovered. */
   cluster_replaced: 14008,
   /** Permanent: the room was deleted. */
   room_deleted: 14009,
+  /** Permanent: a recovery of the room's shard has retracted the entries from seq on. */
+  position_retracted: 14010,
+  /** Permanent: the room's history does not match this position, or can no longer be compared with it. */
+  position_diverged: 14011,
   /** Permanent: an idempotency key must be a UUIDv7 (32 hexadecimal digits) or a ULID (26 characters). */
   key_invalid: 15001,
   /** Permanent: the command needs a body. */

@@ -11,6 +11,9 @@ export interface WireError {
   seq?: string;
   member?: string;
   committed?: boolean;
+  /** With `cluster_replaced`: the cluster's id and, after a recovery, the last op that each recovered shard has certainly kept. */
+  cluster?: string;
+  forks?: { shard: number; op: string }[];
 }
 
 /** The base of every error of this package. */

@@ -26,6 +26,7 @@ export class Feed {
   /** The last entry that was passed on. */
   #seq?: bigint;
   #epoch?: string;
+  #chain?: string;
   #cluster?: string;
   /** The link on which the edge has the subscription, and whether its pushes still count. */
   #attached?: Link;
@@ -45,6 +46,7 @@ export class Feed {
     const { since } = options;
     this.#seq = since && BigInt(since.seq);
     this.#epoch = since?.epoch?.toString();
+    this.#chain = since?.chain;
     this.#cluster = since?.cluster;
     if (options.presence) this.presence = new PresenceList(room, () => events.presenceChanged());
   }
@@ -93,16 +95,21 @@ export class Feed {
     if (event.epoch !== this.#epoch) return this.#restart();
     if (seq <= last) return;
     if (seq !== last + 1n && this.#options.thread === undefined) return this.#restart();
-    this.#seq = seq;
+    this.#moveTo(seq, event.chain);
     this.#events.update({ type: "event", event });
   }
 
   #onLive(head: bigint): void {
     if (head > this.#seq!) {
       if (this.#options.thread === undefined) return this.#restart();
-      this.#seq = head;
+      this.#moveTo(head);
     }
     this.#events.update({ type: "live" });
+  }
+
+  #moveTo(seq: bigint, chain?: string): void {
+    this.#seq = seq;
+    this.#chain = chain;
   }
 
   /** Ignores the rest of this subscription's pushes, and subscribes again if the feed is still wanted. */
@@ -133,13 +140,12 @@ export class Feed {
   }
 
   #subscribe(link: Link): void {
-    const { cluster } = link.session!;
-    if (cluster !== (this.#cluster ?? cluster)) {
-      this.#events.update({ type: "discontinuity", reason: "restored" });
-      return this.#events.failed(refusal("cluster_replaced", "the cluster was replaced, or restored from a backup"));
-    }
+    const { cluster, recoveries } = link.session!;
+    if (!recoveries && cluster !== (this.#cluster ?? cluster)) return this.#onRestored();
+    // The edge checks a position that may be from before a recovery.
+    const origin = recoveries && cluster !== this.#cluster ? { cluster: this.#cluster, chain: this.#chain } : {};
     const { last, thread, presence } = this.#options;
-    const start = this.#seq === undefined ? { last } : { since: { seq: String(this.#seq), epoch: this.#epoch } };
+    const start = this.#seq === undefined ? { last } : { since: { seq: String(this.#seq), epoch: this.#epoch, ...origin } };
     const params = { room: this.#room, ...start, thread, presence: presence === "counts" ? presence : undefined };
     this.#busy = true;
     link.send<{ epoch: U64; next: U64 }>("subscribe", params, (reply) => {
@@ -170,12 +176,24 @@ export class Feed {
     });
   }
 
+  #onRestored(): void {
+    this.#events.update({ type: "discontinuity", reason: "restored" });
+    this.#events.failed(refusal("cluster_replaced", "the cluster was replaced, or restored from a backup"));
+  }
+
   #onRefused(link: Link, error: TigerChatError): void {
+    if (isError(error, "cluster_replaced") || isError(error, "position_diverged")) return this.#onRestored();
+    if (isError(error, "position_retracted")) {
+      const first = BigInt(error.details.seq ?? 0);
+      if (first < 1n || first > (this.#seq ?? 0n)) return this.#events.failed(error);
+      this.#moveTo(first - 1n);
+      return this.#events.update({ type: "discontinuity", reason: "retracted", first: String(first) });
+    }
     if (isError(error, "position_gone")) {
       const first = error.details.seq ?? "0";
       // Nothing that was due is gone, so there is nothing to report.
       if (this.#seq === undefined || BigInt(first) - 1n <= this.#seq) return this.#wait(link, error);
-      this.#seq = BigInt(first) - 1n;
+      this.#moveTo(BigInt(first) - 1n);
       return this.#events.update({ type: "discontinuity", reason: "retention", first });
     }
     const isGone = isError(error, "room_deleted") || isError(error, "epoch_mismatch") || isError(error, "room_unknown");

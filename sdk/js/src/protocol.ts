@@ -70,6 +70,8 @@ export interface Identity {
 export interface Session extends Identity {
   session: U64;
   cluster: string;
+  /** How often a shard of the cluster has been recovered. */
+  recoveries?: number;
   ping_ms: number;
   server_time: U64;
   limits: { frame: number; body: number; inflight: number; questions: number; rooms: number };
@@ -210,7 +212,7 @@ type Empty = Record<string, never>;
 export interface Methods {
   ping: [Empty, Empty];
   whoami: [Empty, Identity];
-  status: [Empty, { view?: U64; primary?: number; replicas: number; commit?: U64 }];
+  status: [Empty, { view?: U64; primary?: number; replicas: number; commit?: U64; cluster?: string }];
   revoke: [{ user: string } | { all: true }, Op & { before: U64 }];
   publish: [Keyed & PublishOptions & { body: unknown; idempotency_key?: string }, Committed];
   edit: [Keyed & { seq: U64Like; body: unknown }, Committed];

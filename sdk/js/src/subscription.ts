@@ -10,6 +10,12 @@ import type { Position, SubscribeOptions, Update } from "./updates.js";
 const QUEUE_MAX = 1024;
 
 /**
+ * "presence" stands for the list at the time when it is taken, so that changes are coalesced. "recovered" marks the
+ * place from which positions belong to another cluster id.
+ */
+type Queued = Update | "presence" | { type: "recovered"; cluster: string };
+
+/**
  * A room's updates, for `for await`. Entries arrive in order, each once, across reconnects. The loop throws if the
  * subscription ends, as when the user is removed from the room. Leaving the loop unsubscribes.
  */
@@ -30,8 +36,7 @@ export class RoomSubscription implements Subscription {
   /** Resolves when the room is free for another subscription. */
   readonly released: Promise<void>;
   readonly #tenant: number | undefined;
-  /** "presence" stands for the list at the time when it is taken, so that changes are coalesced. */
-  #queue: (Update | "presence")[] = [];
+  #queue: Queued[] = [];
   #hasPresence = false;
   #end?: { error: TigerChatError | undefined };
   #waiters: (() => void)[] = [];
@@ -54,6 +59,7 @@ export class RoomSubscription implements Subscription {
       attached: (position) => {
         if (isFirst) this.position = { ...position, ...(options.since && this.position), epoch: position.epoch };
         isFirst = false;
+        if (position.cluster !== this.position.cluster) this.#push({ type: "recovered", cluster: position.cluster });
         this.#start();
       },
       failed: (error) => this.fail(error),
@@ -83,9 +89,11 @@ export class RoomSubscription implements Subscription {
         if (next === "presence") {
           this.#hasPresence = false;
           yield { type: "presence", ...this.feed.presence!.current };
+        } else if (next?.type === "recovered") {
+          this.position = { ...this.position, cluster: next.cluster };
         } else if (next) {
           if (next.type === "event") await this.#advance(next.event);
-          if (next.type === "discontinuity" && next.reason === "retention") {
+          if (next.type === "discontinuity" && "first" in next) {
             this.position = { ...this.position, seq: String(BigInt(next.first) - 1n), chain: undefined };
           }
           yield next;
@@ -106,7 +114,7 @@ export class RoomSubscription implements Subscription {
     this.position = { seq: event.seq, epoch: event.epoch, chain: event.chain, cluster: this.position.cluster };
   }
 
-  #push(update: Update | "presence"): void {
+  #push(update: Queued): void {
     if (this.#end) return;
     this.#queue.push(update);
     this.#start();

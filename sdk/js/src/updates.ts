@@ -7,7 +7,7 @@ export interface Position {
   epoch?: U64Like;
   /** Lets the entry after this one be verified. */
   chain?: string;
-  /** Lets a restored cluster be recognized. */
+  /** Lets a restored or recovered cluster be recognized. */
   cluster?: string;
 }
 
@@ -26,6 +26,8 @@ export interface SubscribeOptions {
 export type Discontinuity =
   /** Retention removed entries before they were delivered. The subscription continues at `first`. */
   | { reason: "retention"; first: U64 }
+  /** A recovery has retracted the entries from `first` on. Drop them and their effects. The subscription continues at `first`. */
+  | { reason: "retracted"; first: U64 }
   /** The room was deleted, or the cluster was restored from a backup. Drop your copy. The subscription then ends with an error. */
   | { reason: "deleted" | "restored" };
 

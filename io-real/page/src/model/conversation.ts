@@ -112,7 +112,8 @@ export class Conversation {
     if (this.#isClosed) return;
     this.#subscription = this.#client.subscribe(this.room, { since, presence: "counts" });
     for await (const update of await this.#subscription) {
-      this.#apply(update);
+      if (update.type === "discontinuity" && update.reason === "retracted") await this.#retract(update.first);
+      else this.#apply(update);
       this.#host.changed();
     }
   }
@@ -143,6 +144,13 @@ export class Conversation {
       // The subscription reports a loss of access, and the next `live` tries again.
     }
     this.#detailRequests = 0;
+  }
+
+  #retract(first: string): Promise<void> {
+    this.#host.report("The server was recovered, and the latest messages may be lost.");
+    this.#marked = 0;
+    this.thread = undefined;
+    return this.log.retract(first);
   }
 
   #apply(update: Update): void {

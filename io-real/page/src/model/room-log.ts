@@ -63,6 +63,14 @@ export class RoomLog {
     this.#set(this.#events, this.hasOlder || isFull);
   }
 
+  /** Drops the entries from `first` on. If none is left, the page before them is loaded. */
+  async retract(first: string): Promise<void> {
+    this.#set(this.#events.filter(({ seq }) => Number(seq) < Number(first)), this.hasOlder);
+    if (this.#events.length > 0 || !this.hasOlder) return;
+    const { messages, older } = await this.#client.history(this.#room, { before: first, limit: PAGE + 1 });
+    this.#set(messages, older);
+  }
+
   clear(): void {
     this.#set([], false);
   }

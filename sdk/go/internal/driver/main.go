@@ -176,7 +176,7 @@ func (d *driver) follow(ctx context.Context, c command) {
 		case tigerchat.Live:
 			d.emit(object{"type": "live", "room": c.Room})
 		case tigerchat.Discontinuity:
-			d.emit(object{"type": "discontinuity", "room": c.Room, "reason": update.Reason})
+			d.emit(object{"type": "discontinuity", "room": c.Room, "reason": update.Reason, "first": update.First})
 		}
 	}
 	if errors.Is(err, tigerchat.ErrChainBroken) {

@@ -104,8 +104,9 @@ export class Lane {
       else if (item.refused && item.rekeys >= REKEYS_MAX) finish(item, item.refused);
       else if (connection.link) await this.#swapKey(item, link);
     } catch (error) {
-      // A timeout or a failed store may pass. A refusal of the search will not.
-      if (error instanceof ClientError || isError(error, "position_gone")) this.#wait(backoff(this.#failures++));
+      // A timeout or a failed store may pass, and retention or a recovery only interrupts a search. Other refusals stay.
+      const isInterrupted = isError(error, "position_gone") || isError(error, "position_ahead");
+      if (error instanceof ClientError || isInterrupted) this.#wait(backoff(this.#failures++));
       else finish(item, item.refused ?? (error as ServerError));
     }
     this.#busy = false;
