@@ -88,7 +88,6 @@ pub(super) struct Connection {
     refresh_at: Instant,
     expires: Instant,
     user: Option<String>,
-    cluster: Option<String>,
     ping: Duration,
     /// When the last frame arrived, or the ping that followed it was sent.
     heard: Instant,
@@ -110,7 +109,6 @@ impl Connection {
             refresh_at: NEVER,
             expires: NEVER,
             user: None,
-            cluster: cx.config.cluster.take(),
             ping: Duration::MAX,
             heard: cx.now,
             has_pinged: false,
@@ -236,8 +234,8 @@ impl Connection {
     pub(super) fn on_open(&mut self, cx: &mut Context) {
         let (Phase::Dialing(_), Some(token)) = (self.phase, &self.token) else { return };
         let mut params = format!(r#""token":{}"#, quoted(&token.text));
-        for (name, value) in [("cluster", &self.cluster), ("as", &cx.config.acting_as)] {
-            params.extend(value.as_ref().map(|value| format!(r#","{name}":{}"#, quoted(value))));
+        for (name, value) in [("cluster", cx.cluster.current()), ("as", cx.config.acting_as.as_ref())] {
+            params.extend(value.map(|value| format!(r#","{name}":{}"#, quoted(value))));
         }
         let floors: Vec<String> =
             cx.floors.iter().map(|(shard, op)| format!(r#""{shard}":"{op}""#)).collect();
@@ -250,7 +248,7 @@ impl Connection {
     }
 
     pub(super) fn on_welcome(&mut self, cx: &mut Context, welcome: Welcome) -> Result<(), End> {
-        let Welcome { user, cluster, ping_ms, server_time, expires_at, limits } = welcome;
+        let Welcome { user, cluster, recoveries, ping_ms, server_time, expires_at, limits } = welcome;
         if *self.user.get_or_insert_with(|| user.clone()) != user {
             return Err(End::Stop(Failure::UserChanged));
         }
@@ -258,18 +256,15 @@ impl Connection {
         self.note_expiry(cx, expires_at);
         self.token.iter_mut().for_each(|token| token.was_accepted = true);
         (self.phase, self.expired_tokens, self.shard_errors) = (Phase::Ready(cx.now), 0, 0);
-        (self.ping, self.cluster) = (Duration::from_millis(ping_ms).max(PING_MIN), Some(cluster.clone()));
+        (self.ping, cx.cluster.is_recovered) = (Duration::from_millis(ping_ms).max(PING_MIN), recoveries > 0);
+        cx.cluster.adopt(&cluster);
         cx.emit(Output::State(State::Connected(Connected { edge: self.edge, user, cluster, limits })));
         Ok(())
     }
 
     /// Decides what follows a refusal of `connect`.
-    pub(super) fn on_refused(&mut self, cx: &mut Context, error: ServerError) -> End {
+    pub(super) fn on_refused(&mut self, error: ServerError) -> End {
         let may_retry = match error.kind() {
-            Some(ErrorCode::ClusterReplaced) => {
-                (cx.floors, cx.commit_ms) = Default::default();
-                self.cluster.take().is_some()
-            }
             Some(ErrorCode::TokenExpired) => {
                 self.token = None;
                 self.expired_tokens += 1;

@@ -11,6 +11,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use super::config::{Backoff, Config};
 use super::failure::ServerError;
 use super::frames::Limits;
+use super::lineage::ClusterIds;
 use super::output::{Output, Ticket};
 use crate::chat::KEY_AHEAD_MS;
 use crate::types::Instant;
@@ -42,6 +43,7 @@ pub(super) struct Context {
     /// The unanswered commands of the current connection by id, so the oldest first.
     pub(super) in_flight: BTreeMap<u64, (Purpose, Instant)>,
     pub(super) limits: Limits,
+    pub(super) cluster: ClusterIds,
     /// The highest op seen from each shard.
     pub(super) floors: BTreeMap<u32, u64>,
     /// When the edge reported its time, and that time in Unix milliseconds.
@@ -55,8 +57,9 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(config: Config, seed: [u8; 32], now: Instant) -> Self {
+    pub(super) fn new(mut config: Config, seed: [u8; 32], now: Instant) -> Self {
         Self {
+            cluster: ClusterIds::new(config.cluster.take()),
             config,
             now,
             outputs: VecDeque::new(),

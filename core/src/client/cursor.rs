@@ -12,7 +12,7 @@ use super::context::Context;
 use super::entry::Entry;
 use super::failure::{Failure, ServerError};
 use super::frames::Subscribed;
-use super::json::{self, quoted};
+use super::json::{self, Hex, quoted};
 use super::output::{Discontinuity, Output, Ticket, Update};
 use super::roster::Roster;
 use crate::errors::ErrorCode;
@@ -66,6 +66,8 @@ pub(super) struct Cursor {
     pub(super) options: SubscribeOptions,
     /// `None` until the edge has named the start.
     position: Option<Position>,
+    /// The cluster id under which an edge last accepted the position.
+    accepted_in: Option<String>,
     /// The oldest retained entry, if that is known to be beyond the position.
     skip_to: u64,
     /// The position is void, and the application has yet to be told.
@@ -84,6 +86,7 @@ impl Cursor {
             ticket,
             options,
             position: if let Start::After(position) = options.start { Some(position) } else { None },
+            accepted_in: None,
             skip_to: 0,
             is_restored: false,
             doubted_epoch: None,
@@ -102,16 +105,29 @@ impl Cursor {
         cx.emit(Output::Room(self.ticket, Ok(update)));
     }
 
-    pub(super) fn params(&self, room: &str) -> String {
+    pub(super) fn params(&self, cx: &Context, room: &str) -> String {
         let mut params = format!(r#"{{"room":{}"#, quoted(room));
-        if let Some(Position { epoch, seq, .. }) = self.position {
+        if let Some(position @ Position { epoch, seq, .. }) = self.position {
             let epoch = epoch.map(|epoch| format!(r#","epoch":"{epoch}""#)).unwrap_or_default();
-            params += &format!(r#","since":{{"seq":"{}"{epoch}}}"#, seq.max(self.skip_to.saturating_sub(1)));
+            let (seq, origin) = (seq.max(self.skip_to.saturating_sub(1)), self.origin(cx, position));
+            params += &format!(r#","since":{{"seq":"{seq}"{epoch}{origin}}}"#);
         } else if let Start::Last(last @ 1..) = self.options.start {
             params += &format!(r#","last":{last}"#);
         }
         params.extend(self.options.thread.map(|thread| format!(r#","thread":"{thread}""#)));
         params + if self.options.presence_counts { r#","presence":"counts"}"# } else { "}" }
+    }
+
+    /// The members of `since` with which the edge checks a position that may be from before a recovery.
+    fn origin(&self, cx: &Context, position: Position) -> String {
+        if !cx.cluster.is_recovered || self.accepted_in.as_ref() == cx.cluster.current() {
+            return String::new();
+        }
+        // The application may have stored it under any id of this session.
+        let cluster = self.accepted_in.as_ref().or(position.epoch.and(cx.cluster.oldest()));
+        let cluster = cluster.map(|id| format!(r#","cluster":{}"#, quoted(id)));
+        let chain = position.chain.filter(|_| self.skip_to == 0);
+        cluster.into_iter().chain(chain.map(|chain| format!(r#","chain":"{}""#, Hex(&chain)))).collect()
     }
 
     fn forget_position(&mut self) {
@@ -134,7 +150,7 @@ impl Cursor {
             position = Position { seq: before, ..Position::default() };
         }
         self.position = Some(Position { epoch: Some(epoch), ..position });
-        self.counts_only = false;
+        (self.counts_only, self.accepted_in) = (false, cx.cluster.current().cloned());
         self.report(cx, Update::Subscribed { epoch, next: position.seq.saturating_add(1), head });
         Ok(())
     }
@@ -146,10 +162,18 @@ impl Cursor {
 
     /// Handles a permanent refusal of `subscribe`, or a `resync`. Unless it fails, subscribing again will help.
     pub(super) fn on_error(&mut self, cx: &mut Context, error: ServerError) -> Result<(), Failure> {
-        use ErrorCode::{EpochMismatch, PositionAhead, PositionGone, RoomDeleted, RoomUnknown};
+        use ErrorCode::{
+            ClusterReplaced, EpochMismatch, PositionAhead, PositionDiverged, PositionGone, PositionRetracted,
+            RoomDeleted, RoomUnknown,
+        };
         let epoch = self.position.and_then(|position| position.epoch).or(self.doubted_epoch);
         match (error.kind(), error.seq) {
             (Some(PositionGone), Some(first)) if self.position.is_some() => self.skip_to = first,
+            (Some(PositionRetracted), Some(from @ 1..)) if self.position.is_some_and(|at| from <= at.seq) => {
+                (self.position, self.skip_to) = (Some(Position { epoch, seq: from - 1, chain: None }), 0);
+                self.report(cx, Update::Discontinuity(Discontinuity::Retracted { from }));
+            }
+            (Some(PositionDiverged | ClusterReplaced), _) if self.position.is_some() => self.on_restored(),
             (Some(PositionAhead), _) if self.position.is_some() && epoch.is_some() => {
                 self.doubted_epoch = epoch;
                 self.forget_position();

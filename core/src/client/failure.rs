@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 use serde::Deserialize;
@@ -29,6 +30,17 @@ pub struct ServerError {
     pub member: Option<String>,
     /// `Some(false)` if the key was never committed, and never will be.
     pub committed: Option<bool>,
+    /// With error 14008, the cluster's id and the recoveries that led to it.
+    pub(super) cluster: Option<String>,
+    pub(super) forks: Vec<Fork>,
+}
+
+/// A recovered shard, and the last op that it has certainly kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+pub(super) struct Fork {
+    pub(super) shard: u32,
+    #[serde(deserialize_with = "json::number")]
+    pub(super) op: u64,
 }
 
 impl ServerError {

@@ -146,6 +146,8 @@ pub(super) struct Common {
 pub(super) struct Welcome {
     pub(super) user: String,
     pub(super) cluster: String,
+    #[serde(default)]
+    pub(super) recoveries: u32,
     pub(super) ping_ms: u64,
     #[serde(deserialize_with = "json::number")]
     pub(super) server_time: u64,

@@ -14,6 +14,7 @@ mod failure;
 mod frames;
 pub mod json;
 mod key_search;
+mod lineage;
 mod outbox;
 mod output;
 mod roster;

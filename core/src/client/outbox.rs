@@ -227,6 +227,11 @@ impl Outbox {
         }
     }
 
+    /// Abandons the searches of a history that may have lost its end. Their writes are resent with the same keys.
+    pub(super) fn end_searches(&mut self) {
+        self.rooms.values_mut().flatten().for_each(|item| item.search = None);
+    }
+
     /// Reports every write as interrupted, and leaves it in the store.
     pub(super) fn abandon(&mut self, cx: &mut Context) {
         for item in core::mem::take(self).rooms.into_values().flatten() {

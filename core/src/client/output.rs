@@ -148,4 +148,7 @@ pub enum Discontinuity {
     /// The cluster was restored from a backup, so positions may now name other entries. Drop the local copy. The
     /// subscription begins again with the last entries if it first did so, and otherwise at the head.
     Restored,
+    /// A recovery of the room's shard has retracted the entries from `from` on. Drop them and their effects. The
+    /// subscription continues at `from`, with what the room has there now.
+    Retracted { from: u64 },
 }

@@ -222,10 +222,15 @@ impl Session {
         match (purpose, reply) {
             (Purpose::Connect, Ok(result)) => self.connection.on_welcome(cx, frames::parse(result)?)?,
             (Purpose::Connect, Err(error)) => {
-                if error.kind() == Some(ErrorCode::ClusterReplaced) {
+                if error.kind() != Some(ErrorCode::ClusterReplaced) || cx.cluster.current().is_none() {
+                    return Err(self.connection.on_refused(error));
+                }
+                if !cx.cluster.on_replaced(&error, &mut cx.floors) {
                     self.subscriptions.on_restored();
                 }
-                return Err(self.connection.on_refused(cx, error));
+                cx.commit_ms = 0;
+                self.outbox.end_searches();
+                return Err(error.into());
             }
             (Purpose::Refresh, reply) => self.connection.on_refreshed(cx, reply.map(|_| common.expires_at)),
             (Purpose::Ping, _) => {}

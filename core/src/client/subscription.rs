@@ -58,7 +58,7 @@ impl Room {
         let (command, method, params) = match (self.remote, cursor) {
             (Remote::Absent, None) => return,
             (Remote::Absent, Some(cursor)) => {
-                (Command::Subscribe(cursor.ticket), "subscribe", cursor.params(name))
+                (Command::Subscribe(cursor.ticket), "subscribe", cursor.params(cx, name))
             }
             (Remote::Open, Some(cursor)) => {
                 let Some(roster) = &cursor.roster else { return };

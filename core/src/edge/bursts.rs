@@ -68,11 +68,7 @@ impl Edge {
                 for message in burst {
                     let write =
                         |out: &mut Vec<u8>| write_event(out, (format.transport, shard), message, is_timed);
-                    self.scratch.extend_from_slice(format.frame(
-                        &mut self.shared,
-                        self.config.cluster,
-                        write,
-                    ));
+                    self.scratch.extend_from_slice(format.frame(&mut self.shared, self.cluster, write));
                 }
                 let fits = self.scratch.len() <= BYTES_MAX && self.pool.has_plenty(self.scratch.len(), 1);
                 share(fits.then_some(&self.scratch)?, &self.pool)

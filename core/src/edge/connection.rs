@@ -13,6 +13,7 @@ use super::framing::{Encoding, Format};
 use super::line::LineState;
 use super::presence::PresenceCursor;
 use super::rate::{Payer, Source};
+use super::recovery::PositionCheck;
 use super::shards::Floors;
 use crate::io::{EdgeEffect, EdgeEffects, Transport};
 use crate::pool::{Draft, Pool, SharedBuffer};
@@ -101,6 +102,8 @@ pub(super) struct Subscription {
     pub(super) confirmed: u64,
     /// The parent of the only thread that it follows, or zero.
     pub(super) thread: u64,
+    /// What must be checked before it opens.
+    pub(super) check: Option<Box<PositionCheck>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

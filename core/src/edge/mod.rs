@@ -9,6 +9,7 @@
 //! | `shards` | routing, the state for each shard, and the filter of its feed |
 //! | `session`, `reads`, `feed` | the shard side: write requests, read queries, the stream of committed ops |
 //! | `rooms`, `bursts` | subscriptions and fan-out |
+//! | `recovery` | forks of recovered shards, and the check of positions from before them |
 //! | `presence` | rosters, presence pushes, reports to the shard |
 //! | `managed` | private rooms, members, edits, reactions and the inbox |
 //! | `signals` | events that bypass the log, and the external bus |
@@ -43,6 +44,7 @@ mod page;
 mod presence;
 mod rate;
 mod reads;
+mod recovery;
 mod refusal;
 mod rooms;
 mod serve;
@@ -88,6 +90,7 @@ pub use self::webhooks::{Delivery, DeliveryOutcome, WEBHOOK_EVENTS, Webhook, Web
 use crate::clock::ClockState;
 use crate::io::{CloseCode, EdgeEffect, EdgeEffects, EdgeEvent, Transport};
 use crate::pool::Pool;
+use crate::shard::lineage::Lineage;
 use crate::shard::membership::Members;
 use crate::types::{Address, ClusterId, ConnectionId, EdgeId, Instant, Now, ReplicaId, ShardId, TenantId};
 
@@ -163,6 +166,9 @@ pub struct EdgeStats {
 #[derive(Debug)]
 pub struct Edge {
     config: EdgeConfig,
+    lineage: Lineage,
+    /// The id that clients see. Frames between nodes keep that of the configuration.
+    cluster: ClusterId,
     timeouts: EdgeTimeouts,
     pool: Pool,
     random: ChaCha8Rng,
@@ -230,6 +236,8 @@ impl Edge {
             has_been_ready: false,
             deferred: EdgeEffects::new(),
             token_index: TokenIndex::new(&config.tokens),
+            lineage: Lineage::default(),
+            cluster: config.cluster,
             config,
             timeouts,
             pool,
@@ -483,7 +491,7 @@ impl Edge {
         let Some(client) = self.connections.get_mut(&connection) else { return };
         self.busy.note(connection, client, self.now.mono);
         let bytes =
-            client.format().frame(&mut self.scratch, self.config.cluster, |out| write(out, client.transport));
+            client.format().frame(&mut self.scratch, self.cluster, |out| write(out, client.transport));
         client.say(connection, bytes, &self.pool, effects);
     }
 

@@ -601,7 +601,9 @@ impl Edge {
                 );
             }
             (Some(connection), Purpose::Subscription { room }) => {
-                self.subscription_page(connection, room, head, commit, reader, effects);
+                if self.check_position((connection, room), head, reader.clone(), effects) {
+                    self.subscription_page(connection, room, head, commit, reader, effects);
+                }
             }
             (None, _) => unreachable!("a client's read has its connection"),
         }

@@ -162,6 +162,7 @@ fn line_wording(error: ErrorCode) -> Option<(&'static str, &'static str)> {
         ErrorCode::NotSubscribed => ("you are not in the room", "type join ROOM"),
         ErrorCode::PositionGone => ("retention removed this position", "use history, or join again"),
         ErrorCode::PositionAhead => ("there is no such message yet", "use history to see the newest"),
+        ErrorCode::ClusterReplaced => ("the latest messages may be lost", "reconnect, and use history"),
         _ => return None,
     })
 }

@@ -26,7 +26,7 @@ use crate::wire::filter::FilterKey;
 use crate::wire::rooms::ShardEvent;
 
 /// Messages per page while catching up.
-const CATCH_UP: u32 = 100;
+pub(super) const CATCH_UP: u32 = 100;
 /// Maximum catch-up reads in flight per client and shard. A client that resubscribes to 200 rooms receives them a few at
 /// a time, as fast as it reads.
 const PAGES: usize = 4;
@@ -157,6 +157,14 @@ impl Edge {
         if full {
             return self.send_error(connection, id, ErrorCode::TooManySubscriptions, effects);
         }
+        let check = match &since {
+            Since::Position { seq, origin: Some(origin), .. } => self.plan_check(user.tenant, *seq, **origin),
+            _ => Ok(None),
+        };
+        let check = match check {
+            Ok(check) => check,
+            Err(refusal) => return self.send_error(connection, id, refusal, effects),
+        };
         let (next, limit) = match since {
             Since::Now => (0, 0),
             Since::Last(last) => (0, last),
@@ -184,6 +192,7 @@ impl Edge {
             epoch: 0,
             confirmed: 0,
             thread,
+            check,
         });
         self.touch(connection);
     }
@@ -288,7 +297,7 @@ impl Edge {
             if slot.is_none() {
                 let write =
                     |out: &mut Vec<u8>| write_event(out, (format.transport, shard), message, is_timed);
-                *slot = share(format.frame(&mut self.shared, self.config.cluster, write), &self.pool);
+                *slot = share(format.frame(&mut self.shared, self.cluster, write), &self.pool);
                 self.is_short |= slot.is_none();
             }
             let (Some(bytes), true, true) = (slot.as_ref(), position == cursor, queued < budget) else {

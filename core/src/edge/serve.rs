@@ -18,7 +18,7 @@ use super::session::{Waiter, Waiting};
 use super::{Edge, JSON, PLAIN, text};
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
-use crate::types::{ConnectionId, Instant, ShardId};
+use crate::types::{ClusterId, ConnectionId, Instant, ShardId};
 use crate::wire::chat::{COMMANDS_MAX, Command as ChatCommand, KIND_MESSAGE, Key, Outcome, Publish, Query};
 use crate::wire::codec::Reader;
 use crate::wire::entry::REQUEST_HEADER;
@@ -145,10 +145,11 @@ impl Edge {
             Method::As(..) => return Err(Refusal::of_member("as", "is given twice")),
             Method::Refresh { token } => self.refresh(connection, id, &token, effects)?,
             Method::Ping => self.pong(connection, id, effects),
-            // After a restore, rooms continue from an earlier head with the same epochs. The client's cursors
-            // would skip messages, and its floor would block its reads (H53).
-            Method::Connect { cluster: Some(cluster), .. } if cluster != self.config.cluster => {
-                return Err(ErrorCode::ClusterReplaced.into());
+            // After a restore or a fork, rooms continue from an earlier head with the same epochs. The client's
+            // cursors would skip messages, and its floor would block its reads (H53).
+            Method::Connect { token, cluster: Some(seen), .. } if seen != self.cluster => {
+                let tenant = self.authenticate(token.as_bytes())?.tenant;
+                self.send_replaced((connection, id), self.forks_since(tenant, seen)?.as_ref(), effects);
             }
             Method::Connect { token, floors, .. } => {
                 self.connect(connection, id, (token.as_bytes(), acting), effects)?;
@@ -311,7 +312,8 @@ impl Edge {
         let acknowledged = if self.shard.interest.version > 0 { self.shard.signals.acknowledged } else { 0 };
         let (replicas, commit) =
             (self.shard.session.replicas.len() as u64, self.shard.feed.cursor.max(acknowledged));
-        let write = |out: &mut Vec<u8>, _| write_status(out, id, view, primary, replicas, commit);
+        let cluster = self.cluster;
+        let write = |out: &mut Vec<u8>, _| write_status(out, id, (view, primary), replicas, commit, cluster);
         self.frame_for(connection, write, effects);
     }
 
@@ -427,7 +429,8 @@ impl Edge {
             }
         }
         self.watch_inbox(connection);
-        let (limits, wall, cluster) = (self.config.limits, self.now.wall.0, self.config.cluster);
+        let (limits, wall, cluster) = (self.config.limits, self.now.wall.0, self.cluster);
+        let recoveries = self.lineage.forks().len() as u64;
         self.frame_for(
             connection,
             |out, transport| {
@@ -441,9 +444,11 @@ impl Edge {
                 text::big(out, connection.0);
                 text::text(out, ",\"user\":");
                 text::string(out, &name);
-                text::text(out, ",\"cluster\":\"");
-                text::hex(out, &cluster.0.to_be_bytes());
-                text::text(out, "\",\"ping_ms\":");
+                text::cluster(out, cluster);
+                if recoveries > 0 {
+                    text::number(text::member(out, "recoveries"), recoveries);
+                }
+                text::text(out, ",\"ping_ms\":");
                 text::number(out, u64::try_from(ping.as_millis()).unwrap_or(u64::MAX));
                 text::text(out, ",\"server_time\":");
                 text::big(out, wall / 1_000_000);
@@ -630,7 +635,14 @@ fn write_whoami(out: &mut Vec<u8>, id: u64, user: &User) {
     text::text(out, "}}");
 }
 
-fn write_status(out: &mut Vec<u8>, id: u64, view: u64, primary: u16, replicas: u64, commit: u64) {
+fn write_status(
+    out: &mut Vec<u8>,
+    id: u64,
+    (view, primary): (u64, u16),
+    replicas: u64,
+    commit: u64,
+    cluster: ClusterId,
+) {
     out.push(b'{');
     text::id(out, id);
     text::text(out, "\"status\":{\"view\":");
@@ -641,6 +653,7 @@ fn write_status(out: &mut Vec<u8>, id: u64, view: u64, primary: u16, replicas: u
     text::number(out, replicas);
     text::text(out, ",\"commit\":");
     text::big(out, commit);
+    text::cluster(out, cluster);
     text::text(out, "}}");
 }
 

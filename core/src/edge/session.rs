@@ -163,6 +163,10 @@ pub(super) enum Answered {
 }
 
 impl Session {
+    /// In place of the last session with a shard that has since forked. The shard may have kept any earlier session, and
+    /// may give a new one a lower number.
+    pub(super) const UNKNOWN: u64 = u64::MAX;
+
     pub(super) fn new(config: &super::EdgeConfig, timeouts: EdgeTimeouts) -> Self {
         let window = usize::from(config.limits.window.max(1));
         // In flight, queued, and the one being filled.
@@ -496,6 +500,10 @@ impl Session {
         let header = &frame.header;
         let (number, session) = (header.request_number(), header.session());
         if number == 0 {
+            if self.lost == Self::UNKNOWN {
+                // This may be a session from before the fork. The next registration ends it.
+                (self.lost, self.registered_at) = (session, None);
+            }
             // Never adopt an old session again: its request numbers would collide with the restarted numbering.
             if self.session != 0 || self.registered_at.is_none() || session <= self.lost {
                 return Answered::Nothing;
@@ -631,7 +639,8 @@ impl Session {
         let Some(mut draft) = pool.draft(REQUEST_HEADER) else { return };
         let digest = RequestHeader::digest_of(&[]);
         let kind = (RequestKind::Register as u32).into();
-        let header = RequestHeader { session: self.lost.into(), kind, ..self.header(0, 0, digest) };
+        let lost = if self.lost == Self::UNKNOWN { 0 } else { self.lost };
+        let header = RequestHeader { session: lost.into(), kind, ..self.header(0, 0, digest) };
         draft.extend(header.as_bytes()).expect("measured");
         let mut frame = self.frame(Command::Request);
         frame.payload = Some(draft.seal());

@@ -295,8 +295,7 @@ impl Edge {
             let encode = || {
                 let mut frames = Vec::new();
                 for signal in signals {
-                    let push =
-                        format.frame(&mut self.shared, self.config.cluster, |out| write_push(out, signal));
+                    let push = format.frame(&mut self.shared, self.cluster, |out| write_push(out, signal));
                     if frames.len() + push.len() > ROOM_TURN_MAX {
                         break;
                     }

@@ -5,7 +5,7 @@
 
 use alloc::vec::Vec;
 
-use crate::types::ShardId;
+use crate::types::{ClusterId, ShardId};
 use crate::wire::chat::{MessageEvent, Outcome};
 
 pub(super) fn text(out: &mut Vec<u8>, text: &str) {
@@ -65,6 +65,13 @@ pub(super) fn id(out: &mut Vec<u8>, id: u64) {
         number(out, id);
         out.push(b',');
     }
+}
+
+/// Writes the member `cluster`.
+pub(super) fn cluster(out: &mut Vec<u8>, id: ClusterId) {
+    member(out, "cluster").push(b'"');
+    hex(out, &id.0.to_be_bytes());
+    out.push(b'"');
 }
 
 pub(super) fn flag(out: &mut Vec<u8>, value: bool) {

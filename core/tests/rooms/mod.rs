@@ -7,6 +7,7 @@ mod exactly_once;
 mod inbox;
 mod lifecycle;
 mod receipts;
+mod recovery;
 
 use serde_json::json;
 

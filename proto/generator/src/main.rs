@@ -84,6 +84,9 @@ fn written(field: &FieldDescriptorProto) -> Option<&'static str> {
             Some(r#"skip_serializing_if = "Option::is_none", serialize_with = "json::write_some_raw""#)
         }
         (true, false) => Some(r#"skip_serializing_if = "str::is_empty", serialize_with = "json::write_raw""#),
+        (false, true) if field.r#type() == Type::Bytes => {
+            Some(r#"skip_serializing_if = "Option::is_none", serialize_with = "json::write_some_hex""#)
+        }
         (false, true) => Some(r#"skip_serializing_if = "Option::is_none""#),
         (false, false) => None,
     }

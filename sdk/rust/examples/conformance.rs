@@ -25,6 +25,7 @@ struct Line {
     edges: Vec<String>,
     outbox: Option<String>,
     verify: bool,
+    cluster: Option<String>,
     token: String,
     room: String,
     since: Option<Since>,
@@ -122,6 +123,9 @@ impl Driver {
         if let Some(path) = line.outbox {
             builder = builder.outbox(FileStore::open(path)?);
         }
+        if let Some(id) = line.cluster {
+            builder = builder.cluster(id);
+        }
         if line.verify {
             builder = builder.verify_chain(TenantId(1));
         }
@@ -180,6 +184,9 @@ async fn read(
                 print(&event);
             }
             Update::Live => print(&json!({"type": "live", "room": room})),
+            Update::Discontinuity(Discontinuity::Retracted { from }) => {
+                print(&json!({"type": "discontinuity", "room": room, "reason": "retracted", "first": from}));
+            }
             Update::Discontinuity(discontinuity) => {
                 let reason = match discontinuity {
                     Discontinuity::Retention { .. } => "retention",

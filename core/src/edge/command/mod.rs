@@ -11,11 +11,13 @@ use self::body::check_portable;
 use self::envelope::{Envelope, Members, bad_id};
 use super::managed::parse::{self as managed, Managed, TenantMethod};
 use super::page;
+use super::recovery::Origin;
 use super::refusal::Refusal;
 use super::shards::Floors;
 use crate::errors::ErrorCode;
 use crate::types::{ClusterId, ShardId};
 use crate::wire::chat::{Key, USER_NAME_MAX};
+use crate::wire::entry::Digest;
 use crate::wire::page::Span;
 
 /// A command of any transport.
@@ -106,13 +108,14 @@ impl Reading {
 }
 
 /// Where a subscription starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Since {
     Now,
     /// Start after `seq`. If `epoch` is given, the room must still have that epoch.
     Position {
         epoch: Option<u64>,
         seq: u64,
+        origin: Option<Box<Origin>>,
     },
     Last(u32),
 }
@@ -167,16 +170,11 @@ fn method<'a>(members: &Members<'a>) -> Result<Method<'a>, Refusal> {
         "refresh" => Method::Refresh { token: members.required("token", Members::text)? },
         "whoami" => Method::Whoami,
         "status" => Method::Status,
-        "connect" => {
-            let cluster = members.text("cluster")?.map(|text| u128::from_str_radix(&text, 16));
-            let cluster =
-                cluster.transpose().map_err(|_| Refusal::of_member("cluster", "must be hexadecimal"))?;
-            Method::Connect {
-                token: members.required("token", Members::text)?,
-                floors: members.floors()?,
-                cluster: cluster.map(ClusterId),
-            }
-        }
+        "connect" => Method::Connect {
+            token: members.required("token", Members::text)?,
+            floors: members.floors()?,
+            cluster: cluster(members)?,
+        },
         _ => match managed::tenant_method(members)? {
             Some(method) => Method::InTenant(method),
             None => Method::InRoom(members.required("room", Members::text)?, room_method(members)?),
@@ -218,10 +216,36 @@ fn room_method<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
     })
 }
 
+fn cluster(members: &Members<'_>) -> Result<Option<ClusterId>, Refusal> {
+    let id = members.text("cluster")?.map(|text| u128::from_str_radix(&text, 16).map(ClusterId));
+    id.transpose().map_err(|_| Refusal::of_member("cluster", "must be hexadecimal"))
+}
+
+fn chain(members: &Members<'_>) -> Result<Option<Digest>, Refusal> {
+    let Some(text) = members.text("chain")? else { return Ok(None) };
+    if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(Refusal::of_member(
+            "chain",
+            "must be a chain value of 32 bytes, in JSON as 64 hexadecimal digits",
+        ));
+    }
+    Ok(Some(Digest(core::array::from_fn(|at| {
+        u8::from_str_radix(&text[2 * at..][..2], 16).expect("checked")
+    }))))
+}
+
 fn subscribe<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
-    let since = match (members.object(("since", &["epoch", "seq"]))?, members.count("last", PAGE_MAX)?) {
+    let since = match (
+        members.object(("since", &["epoch", "seq", "cluster", "chain"]))?,
+        members.count("last", PAGE_MAX)?,
+    ) {
         (Some(since), None) => {
-            Since::Position { epoch: since.number("epoch")?, seq: since.required("seq", Members::number)? }
+            let origin = Origin { cluster: cluster(&since)?, chain: chain(&since)? };
+            Since::Position {
+                epoch: since.number("epoch")?,
+                seq: since.required("seq", Members::number)?,
+                origin: (origin != Origin::default()).then(|| origin.into()),
+            }
         }
         (None, Some(last)) => Since::Last(last),
         (None, None) => Since::Now,
@@ -232,7 +256,7 @@ fn subscribe<'a>(members: &Members<'a>) -> Result<RoomMethod<'a>, Refusal> {
         Some("counts") => true,
         Some(_) => return Err(Refusal::of_member("presence", "must be users or counts")),
     };
-    let thread = match (members.number("thread")?, since) {
+    let thread = match (members.number("thread")?, &since) {
         (Some(0), _) => return Err(ErrorCode::ParentUnknown.into()),
         (Some(_), Since::Last(_)) => {
             return Err(Refusal::of_member("last", "cannot be combined with `thread`"));

@@ -124,7 +124,7 @@ impl Edge {
         let Some(index) = client.subscriptions.iter().position(is_it) else {
             return;
         };
-        let (roster, format, cluster) = (&room.presence.roster, client.format(), self.config.cluster);
+        let (roster, format, cluster) = (&room.presence.roster, client.format(), self.cluster);
         let budget = self.config.limits.send_queue as usize / 2;
         while let Some(update) =
             client.subscriptions[index].presence.next(&room.presence, self.presence.counts_above)

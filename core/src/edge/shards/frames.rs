@@ -88,7 +88,7 @@ impl Edge {
         let ours = header.cluster.get() == self.config.cluster.0
             && header.from() == Some(from)
             && header.to() == Some(self.address());
-        if !ours || !self.counts(from, frame) {
+        if !ours || self.is_from_before_fork(from) || !self.counts(from, frame) {
             self.stats.ignored += 1;
             return;
         }

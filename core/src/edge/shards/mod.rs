@@ -302,7 +302,9 @@ impl Edge {
         shard.session.resume_after(self.shards.ended.remove(&id).unwrap_or(0));
         shard.feed.follow_first_to_answer(config.replicas[0]);
         // A shard gets tenants only once it runs release 2.
-        shard.support.assume_rooms();
+        if self.shards.map.is_some() {
+            shard.support.assume_rooms();
+        }
         shard
     }
 
@@ -371,9 +373,27 @@ impl Edge {
                 self.on_shard(id, |_| {});
                 continue;
             }
-            let session = self.shards.others.remove(&id).as_ref().unwrap_or(&self.shard).session.last();
-            self.shards.ended.insert(id, session);
-            self.shard.is_open &= self.shard.id != id;
+            self.close_shard(id);
+        }
+    }
+
+    fn close_shard(&mut self, id: ShardId) {
+        let session = self.shards.others.remove(&id).as_ref().unwrap_or(&self.shard).session.last();
+        self.shards.ended.insert(id, session);
+        self.shard.is_open &= self.shard.id != id;
+    }
+
+    /// Starts over with a shard that has forked. No connection may be using it.
+    pub(super) fn forget_shard(&mut self, id: ShardId) {
+        let preferred = self.upstream(id).map(|shard| shard.feed.preferred);
+        if preferred.is_some() {
+            self.close_shard(id);
+        }
+        if let Some(last @ 1..) = self.shards.ended.get_mut(&id) {
+            *last = Session::UNKNOWN;
+        }
+        if let Some(preferred) = preferred {
+            self.on_shard(id, |edge| edge.shard.feed.preferred = preferred);
         }
     }
 

@@ -11,6 +11,7 @@ use super::backlog::{CONCURRENCY, Offline, Step};
 use super::{Answer, Delivery, DeliveryOutcome, Hook, Reading, WEBHOOK_EVENTS};
 use crate::edge::Edge;
 use crate::edge::reads::{Purpose, Question};
+use crate::edge::recovery::cluster_at;
 use crate::edge::text::{self, member};
 use crate::errors::ErrorCode;
 use crate::io::EdgeEffects;
@@ -187,7 +188,8 @@ impl Edge {
         }
         data.push(b'}');
         self.webhooks.tickets += 1;
-        let (cluster, shard, (op, index)) = (self.config.cluster.0, self.shard.id.0, entry.place);
+        let (shard, (op, index)) = (self.shard.id.0, entry.place);
+        let cluster = cluster_at(&self.lineage, self.shard.id, op).unwrap_or(self.config.cluster).0;
         self.webhooks.offered.push_back(Delivery {
             ticket: self.webhooks.tickets,
             tenant: config.tenant,

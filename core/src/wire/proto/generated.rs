@@ -524,13 +524,22 @@ pub struct SubscribeRequest {
     pub thread: ::core::option::Option<u64>,
 }
 #[derive(serde::Serialize)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {
     #[prost(uint64, optional, tag = "1")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: ::core::option::Option<u64>,
     #[prost(uint64, tag = "2")]
     pub seq: u64,
+    #[prost(bytes = "vec", optional, tag = "3")]
+    #[serde(
+        skip_serializing_if = "Option::is_none",
+        serialize_with = "json::write_some_hex"
+    )]
+    pub chain: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    #[prost(string, optional, tag = "4")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -555,7 +564,7 @@ pub struct Empty {}
 #[derive(serde::Deserialize)]
 #[serde(default)]
 #[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Error {
     #[prost(uint32, tag = "1")]
     #[serde(deserialize_with = "json::small")]
@@ -578,6 +587,10 @@ pub struct Error {
     pub member: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "9")]
     pub committed: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "10")]
+    pub cluster: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "11")]
+    pub forks: ::prost::alloc::vec::Vec<ShardOp>,
 }
 #[derive(serde::Deserialize)]
 #[serde(default)]
@@ -602,6 +615,9 @@ pub struct Session {
     pub expires_at: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "7")]
     pub limits: ::core::option::Option<Limits>,
+    #[prost(uint32, optional, tag = "8")]
+    #[serde(deserialize_with = "json::small")]
+    pub recoveries: ::core::option::Option<u32>,
 }
 #[derive(serde::Deserialize)]
 #[serde(default)]
@@ -638,7 +654,7 @@ pub struct Identity {
 #[derive(serde::Deserialize)]
 #[serde(default)]
 #[cfg_attr(debug_assertions, serde(deny_unknown_fields))]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardStatus {
     #[prost(uint64, tag = "1")]
     #[serde(deserialize_with = "json::big")]
@@ -652,6 +668,8 @@ pub struct ShardStatus {
     #[prost(uint64, tag = "4")]
     #[serde(deserialize_with = "json::big")]
     pub commit: u64,
+    #[prost(string, tag = "5")]
+    pub cluster: ::prost::alloc::string::String,
 }
 #[derive(serde::Deserialize)]
 #[serde(default)]

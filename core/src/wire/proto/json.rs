@@ -24,6 +24,11 @@ pub(super) fn write_some_raw<S: Serializer>(text: &Option<String>, out: S) -> Re
     write_raw(text.as_deref().unwrap_or("null"), out)
 }
 
+pub(super) fn write_some_hex<S: Serializer>(bytes: &Option<Vec<u8>>, out: S) -> Result<S::Ok, S::Error> {
+    let digits = bytes.iter().flatten().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect::<String>().serialize(out)
+}
+
 pub(super) fn raw<'a, D: Deserializer<'a>, T: From<String>>(json: D) -> Result<T, D::Error> {
     Ok(String::from(<&RawValue>::deserialize(json)?.get()).into())
 }

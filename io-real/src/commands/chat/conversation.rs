@@ -144,7 +144,7 @@ impl<'a> Conversation<'a> {
         if let Some(last) = last {
             room.shown = Some((room.shown.map_or(last + 1, |(first, _)| first), last));
         }
-        if update == Update::Discontinuity(Discontinuity::Restored) {
+        if let Update::Discontinuity(Discontinuity::Restored | Discontinuity::Retracted { .. }) = update {
             (room.shown, room.written, room.marked) = (None, 0, 0);
         }
         room.is_live |= update == Update::Live;

@@ -52,6 +52,9 @@ pub(super) fn update(room: &str, update: &Update) -> Option<String> {
         Update::Discontinuity(Discontinuity::Deleted) => {
             (json!({"type": "discontinuity", "reason": "deleted"}), None)
         }
+        Update::Discontinuity(Discontinuity::Retracted { from }) => {
+            (json!({"type": "discontinuity", "reason": "retracted", "from": from.to_string()}), None)
+        }
         Update::Discontinuity(_) => (json!({"type": "discontinuity", "reason": "restored"}), None),
         Update::Presence { user, present } => {
             (json!({"type": "presence", "user": user, "present": present}), None)

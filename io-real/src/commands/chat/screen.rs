@@ -60,6 +60,9 @@ impl Screen {
             Update::Discontinuity(Discontinuity::Retention { from, to }) => {
                 self.notice(&format!("#{from} to #{to} are no longer available"));
             }
+            Update::Discontinuity(Discontinuity::Retracted { from }) => {
+                self.notice(&format!("the room was recovered; messages above from #{from} on are retracted"));
+            }
             Update::Discontinuity(Discontinuity::Restored) => {
                 self.notice("the cluster was restored from a backup; messages above may be gone");
             }

@@ -71,6 +71,8 @@ impl ApiError {
             | E::LastOwner
             | E::MessageErased
             | E::EpochMismatch
+            | E::PositionRetracted
+            | E::PositionDiverged
             | E::ClusterReplaced => (409, Code::FailedPrecondition),
             E::PositionGone => (410, Code::OutOfRange),
             E::RoomDeleted => (410, Code::NotFound),

@@ -146,6 +146,8 @@ fn status(error: ApiError) -> Status {
         ("code", "tigerchat-code"),
         ("seq", "tigerchat-seq"),
         ("committed", "tigerchat-committed"),
+        ("cluster", "tigerchat-cluster"),
+        ("forks", "tigerchat-forks"),
         ("retry_after_ms", "grpc-retry-pushback-ms"),
     ] {
         if let Some(value) =

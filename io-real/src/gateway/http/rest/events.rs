@@ -81,10 +81,11 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
     let (mut connect, mut members) =
         (json!({ "as": acting_user(&request.headers)? }), Members::new(schema::method("subscribe")));
     let resumed = single_header(&request.headers, &LAST_EVENT_ID)?.filter(|id| !id.is_empty());
-    let mut position = resumed.map(String::from);
+    let (mut position, mut since) = (resumed.map(String::from), json!({}));
     for (name, value) in form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes()) {
         match &*name {
-            "since" | "last" if resumed.is_some() => {}
+            "since" | "last" | "chain" | "cluster" if resumed.is_some() => {}
+            "chain" | "cluster" => since[&*name] = value.into(),
             "since" => position = Some(value.into()),
             "last" | "thread" | "presence" => members = members.with(&name, Some(value)),
             "as" if !connect["as"].is_null() => return Err(invalid("`as` is given twice")),
@@ -105,7 +106,8 @@ fn commands(request: &Parts) -> Result<(Value, Vec<u8>), ApiError> {
             ));
         };
         connect["cluster"] = parts.next().into();
-        members = members.with("since", Some(json!({ "seq": seq, "epoch": epoch })));
+        (since["seq"], since["epoch"]) = (seq.into(), epoch.into());
+        members = members.with("since", Some(since));
     }
     let room = command::path_parameters(PATH, request)?.pop().map(|(_, room)| room);
     Ok((connect, members.with("room", room).command(2, b"")?))
