@@ -171,6 +171,7 @@ registry! {
     DataMissing = 17030, "data_missing", false, "the cluster has begun, but a data file of this node is missing", "mount the volume; if it is gone, see `tigerctl status`";
     QuorumAnswers = 17031, "quorum_answers", false, "a quorum of the shard answers, so it needs no recovery", "see `tigerctl status`";
     RecoveryImpossible = 17032, "recovery_impossible", false, "a shard cannot be recovered from the nodes that answer", "correct the cause that is named, and repeat the command";
+    BackupIncomplete = 17035, "backup_incomplete", false, "the backup lacks some of its cluster's shards, or was not finished", "make a new backup when those shards are back, or restore the others with --partial";
     AuditAltered = 17040, "audit_altered", false, "a line of an audit log was edited, removed, moved or signed by an unknown key", "keep the files as evidence, and compare them with an archived copy";
     AuditTruncated = 17041, "audit_truncated", false, "an audit log lacks lines that another node has witnessed", "keep the files as evidence; if they are a copy, take a newer one";
     ConfigUnreadable = 18001, "config_unreadable", false, "the configuration file cannot be read, or is not TOML", "correct the path or the line that is named; `tigerchat init` writes a configuration";

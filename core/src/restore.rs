@@ -119,6 +119,22 @@ impl Reborn {
         Ok((Self { superblock, sealing: None, old: old.checkpoint.header, headers }, blocks))
     }
 
+    /// Starts a file with the backup's own cluster, replica and members. No replica may run on it before it is forked,
+    /// because it lacks what that replica has acknowledged since.
+    pub fn unchanged(old: &Superblock) -> Result<Self, Refused> {
+        if old.transferring {
+            return Err(Refused::Transferring);
+        }
+        let superblock =
+            Superblock { envelope: None, home: None, disk: None, view: old.log_view, ..old.clone() };
+        Ok(Self {
+            superblock,
+            sealing: None,
+            old: old.checkpoint.header,
+            headers: vec![old.checkpoint.header],
+        })
+    }
+
     /// Makes the restored file encrypted.
     #[must_use]
     pub fn sealed(mut self, envelope: Envelope, sealing: Sealer) -> Self {

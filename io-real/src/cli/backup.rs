@@ -28,6 +28,9 @@ pub struct Backup {
     /// intact file.
     #[arg(long)]
     pub without_damaged: bool,
+    /// For a node's own use: write pieces to standard output, and no folder.
+    #[arg(long, hide = true)]
+    pub stream: bool,
 }
 
 #[derive(Debug, Args)]
@@ -51,12 +54,23 @@ pub struct Restore {
     /// the backup, unless --backup-key is given.
     #[arg(long, value_name = "KEY FILE")]
     pub key: Option<PathBuf>,
-    /// The file of the master key that the backup is encrypted with. Repeat it for each node that backed up a shard.
-    #[arg(long, value_name = "KEY FILE")]
-    pub backup_key: Vec<PathBuf>,
     /// Do not encrypt the data file. Implied for files of size `dev` if there is no key.
     #[arg(long)]
     pub unsealed: bool,
+    /// Restore a backup that lacks some of its cluster's shards. Their rooms are lost.
+    #[arg(long)]
+    pub partial: bool,
+    #[command(flatten)]
+    pub keys: BackupKeys,
+}
+
+// The flags of every command that reads a backup.
+#[derive(Debug, Default, Args)]
+pub struct BackupKeys {
+    /// The file of the key that the backup is encrypted with: the operator's `backup.key`, or the master key of each node that
+    /// wrote a shard into its own folder. Repeatable.
+    #[arg(long, value_name = "KEY FILE")]
+    pub backup_key: Vec<PathBuf>,
     /// The public key that must have signed the backup, as `tigerchat key public` prints it.
     #[arg(long, value_name = "PUBLIC KEY")]
     pub signed_by: Option<PublicKey>,

@@ -83,10 +83,11 @@ pub enum CtlCommand {
     Node(NodeCommand),
     /// Shows the balancer's settings, its next steps and what it waits for. Its flags change the settings.
     Rebalance(Rebalance),
-    /// Makes nodes back up the cluster into their backup folders, signed with their keys.
+    /// Backs up the cluster to this machine (--to), or into the nodes' backup folders.
     ///
     /// With many shards, one replica of each is copied, and then the directory. Each shard is consistent by itself, as of
-    /// its own moment.
+    /// its own moment. A shard without a leader is copied from a survivor. If a shard cannot be copied, the others are
+    /// kept, and the exit code is 1.
     Backup(Backup),
     /// Lists the rooms of a tenant that have entries.
     Rooms(Rooms),
@@ -189,10 +190,16 @@ pub struct ReplaceNode {
 pub struct Backup {
     /// The node that backs up the shards that it hosts [default: each shard's leader].
     pub node: Option<String>,
+    /// Fetch the backup into this new or empty folder, verify it, and sign it with the operator's key.
+    #[arg(long, value_name = "DIR", conflicts_with = "name")]
+    pub to: Option<PathBuf>,
+    /// With --to: the key that encrypts the backup [default: `backup.key` beside the configuration, created if missing].
+    #[arg(long, value_name = "KEY FILE", requires = "to")]
+    pub backup_key: Option<PathBuf>,
     /// Back up all shards. This is the default.
     #[arg(long)]
     pub all: bool,
-    /// The name of the backup's folder [default: the time in UTC].
+    /// The name of the backup's folder on the nodes [default: the time in UTC].
     #[arg(long)]
     pub name: Option<String>,
     /// Print one JSON object.

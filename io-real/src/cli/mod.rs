@@ -28,7 +28,7 @@ pub use self::admin::{
     Capacity, Erase, Join, Members, One, Replace, Retention, RetentionCommand, RetentionOf, RetentionSet,
     Shard, TransferLeader,
 };
-pub use self::backup::{Backup, Restore};
+pub use self::backup::{Backup, BackupKeys, Restore};
 pub use self::bench::{Bench, Encoding};
 pub use self::chat::Chat;
 pub use self::node::{Init, Log, Serve};
@@ -416,6 +416,21 @@ pub enum KeyCommand {
     /// once, and the replica re-encrypts the file after you start it. With --to it changes only the master key, which
     /// is instant and re-encrypts nothing.
     Rotate(Rotate),
+    /// Gives all data files of a stopped node a new master key. It is instant, and safe to interrupt and repeat.
+    RotateMaster(RotateMaster),
+}
+
+#[derive(Debug, Args)]
+pub struct RotateMaster {
+    /// The node's configuration.
+    #[arg(long, value_name = "FILE")]
+    pub config: PathBuf,
+    /// The new key's file, which you then give to the node [default: generate a key, and replace the node's key file].
+    #[arg(long, value_name = "KEY FILE")]
+    pub to: Option<PathBuf>,
+    /// A master key that some of the files have in place of the configured one. Repeatable.
+    #[arg(long, value_name = "KEY FILE")]
+    pub key: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -445,8 +460,11 @@ pub struct Moved {
 #[derive(Debug, Args)]
 pub struct Export {
     /// The data file of a stopped replica, or a copy of one.
-    #[arg(long)]
-    pub file: PathBuf,
+    #[arg(long, required_unless_present = "config")]
+    pub file: Option<PathBuf>,
+    /// A node's configuration, which gives the data file of the room's shard and its key.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "key"])]
+    pub config: Option<PathBuf>,
     /// The room's name; `tigerchat inspect FILE` lists the rooms.
     #[arg(long)]
     pub room: String,

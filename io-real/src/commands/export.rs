@@ -10,18 +10,23 @@ use std::path::{Path, PathBuf};
 
 use tigerchat_core::chat::RoomView;
 use tigerchat_core::chat::export::{Head, Verified, Writer, Wrong};
+use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::machine::Unanswered;
 use tigerchat_core::offline::{FileBlocks, Stopped};
+use tigerchat_core::shard::map::{bucket_of, shard_among};
 use tigerchat_core::store::history::reader::Blocks;
+use tigerchat_core::store::sealing::Sealer;
 use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::entry::Digest;
 
 use super::Failure;
 use crate::cli::Export;
+use crate::config::{Config, Overrides};
 use crate::crypto::keys;
 use crate::crypto::signing::{Signer, add, signature_path};
 use crate::disk;
-use crate::error::{FileError, InFileExt as _, cannot};
+use crate::error::{FileError, InFileExt as _, cannot, joined, numbered};
+use crate::server::data_file::superblock_of;
 
 /// Why messages cannot be signed, and what to do about it.
 const UNPROVEN: &str = "this file alone does not prove that they were committed. Run `tigerchat transfer-leader` \
@@ -44,6 +49,15 @@ enum ExportError {
     NoRoom { tenant: u32, room: String, known: Vec<String> },
     #[error("no message of room {room} can be signed: {UNPROVEN}")]
     Unproven { room: String },
+    #[error(
+        "room {0:?} belongs to another shard: give a node's configuration with --config, in place of --file"
+    )]
+    OtherShard(String),
+    #[error("{}", numbered(ErrorCode::TenantUnknown, format_args!("the directory has no tenant {}", .0)))]
+    NoTenant(u32),
+    #[error("{}", numbered(ErrorCode::ConfigConflict, format_args!(
+        "this configuration has no data file with the room: use that of node {}, on its host", joined(.0, " or "))))]
+    Elsewhere(Vec<String>),
 }
 
 /// Why a room could not be read, verified or written.
@@ -82,7 +96,15 @@ impl From<Unanswered> for HistoryError {
 }
 
 pub fn run(args: &Export) -> Result<(), Failure> {
-    let path = &args.file;
+    let config = args
+        .config
+        .as_deref()
+        .map(|path| Config::load(path, &Overrides::from_process(Vec::new())))
+        .transpose()?;
+    let path = &match &config {
+        Some(config) => file_of_room(config, args)?,
+        None => args.file.clone().expect("required without --config"),
+    };
     let signer = args.sign_key.as_deref().map(Signer::read).transpose()?;
     let signed = args.out.as_deref().filter(|_| signer.is_some()).map(signature_path);
     if let Some(out) = args.out.iter().chain(&signed).find(|out| out.exists()) {
@@ -90,7 +112,10 @@ pub fn run(args: &Export) -> Result<(), Failure> {
     }
     let file = disk::open_read_only(path).map_err(cannot("read", path))?;
     let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
-    let sealing = keys::of_file(&file, args.key.as_deref()).in_file(path)?;
+    let sealing = match &config {
+        Some(config) => unlock(config, path)?,
+        None => keys::of_file(&file, args.key.as_deref()).in_file(path)?,
+    };
     let latest = Stopped::read_sealed(sealing.clone(), &mut read).in_file(path)?;
     let newest = room(&latest, args).in_file(path)?.head;
     warn_of_gap(&latest);
@@ -119,12 +144,42 @@ pub fn run(args: &Export) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The node's replica of the room's shard.
+fn file_of_room(config: &Config, args: &Export) -> Result<PathBuf, ExportError> {
+    let log = config.read_directory();
+    let directory = log.directory();
+    if !directory.exists() {
+        let hosts = config.nodes.iter().filter(|node| node.replica.is_some()).map(|node| node.name.clone());
+        return config
+            .node
+            .replica
+            .map(|id| config.data_file(id))
+            .ok_or_else(|| ExportError::Elsewhere(hosts.collect()));
+    }
+    let tenant = directory.tenant(TenantId(args.tenant)).ok_or(ExportError::NoTenant(args.tenant))?;
+    let shard = &directory.shards[&shard_among(&tenant.shards, &args.room)];
+    let ours = shard.replicas.iter().rev().filter(|placed| Some(placed.node) == config.node.id());
+    let hosts = shard.staying().map(|placed| directory.nodes[&placed.node].name.clone());
+    let file = ours.map(|placed| config.replica_file(shard.id, placed.id)).find(|path| path.exists());
+    file.ok_or_else(|| ExportError::Elsewhere(hosts.collect()))
+}
+
+/// The cipher of one of a node's data files.
+fn unlock(config: &Config, path: &Path) -> Result<Sealer, Failure> {
+    let superblock = superblock_of(path)?;
+    let key = superblock.envelope.map(|_| config.master_key()).transpose()?;
+    Ok(keys::sealer(&superblock, key.as_ref()).in_file(path)?)
+}
+
 fn room<'a>(stopped: &'a Stopped, args: &Export) -> Result<RoomView<'a>, ExportError> {
     if stopped.is_state_lost() {
         return Err(ExportError::StateLost);
     }
     let tenant = TenantId(args.tenant);
     stopped.chat().room(tenant, &args.room).ok_or_else(|| {
+        if stopped.chat().range_of(tenant).is_some_and(|range| !range.contains(&bucket_of(&args.room))) {
+            return ExportError::OtherShard(args.room.clone());
+        }
         let rooms = stopped.chat().rooms().filter(|room| room.tenant == tenant);
         let mut known: Vec<String> = rooms.map(|room| room.name.into()).take(NAMED + 1).collect();
         if known.len() > NAMED {

@@ -49,6 +49,7 @@ pub fn key(args: &Key) -> Result<(), Failure> {
             Ok(())
         }
         KeyCommand::Rotate(args) => rotate(args),
+        KeyCommand::RotateMaster(args) => super::rotate_master::run(args),
     }
 }
 
@@ -80,6 +81,9 @@ fn rotate(args: &Rotate) -> Result<(), Failure> {
     let path = &args.file;
     let superblock = rotation::superblock(&mut file).in_file(path)?;
     let key = MasterKey::find(args.key.as_deref())?;
+    // A repeated command finds the file under the new key.
+    let is_in_use = |to: &MasterKey| superblock.envelope.is_some_and(|envelope| envelope.master == to.id());
+    let key = args.to.as_deref().map(MasterKey::read).transpose()?.filter(is_in_use).or(key);
     // Fails if the key is missing or wrong.
     keys::sealer(&superblock, key.as_ref()).in_file(path)?;
     let (Some(envelope), Some(key)) = (superblock.envelope, key) else {
@@ -89,11 +93,9 @@ fn rotate(args: &Rotate) -> Result<(), Failure> {
         let to = MasterKey::read(to)?;
         let rewrapped = key.rewrap(&to, &superblock.config, &envelope).in_file(path)?;
         rotation::replace(&mut file, rewrapped).in_file(path)?;
-        println!(
-            "{name}: now encrypted with master key {} instead of {}",
-            KeyId(&to.id()),
-            KeyId(&envelope.master)
-        );
+        let former =
+            if key.id() == to.id() { "as before".into() } else { format!("instead of {}", KeyId(&key.id())) };
+        println!("{name}: now encrypted with master key {} {former}", KeyId(&to.id()));
         return Ok(());
     }
     if args.begin && envelope.before.is_some() {

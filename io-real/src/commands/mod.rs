@@ -15,6 +15,7 @@ pub mod key;
 mod mint;
 pub mod misplaced;
 pub mod moved;
+mod rotate_master;
 pub mod serve;
 pub mod sign;
 pub mod start;

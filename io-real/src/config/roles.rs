@@ -15,6 +15,7 @@ pub const SECTION: &str = "operator_roles";
 pub const COMMANDS: &[&str] = &[
     "audit",
     "backup",
+    "backup-fetch",
     "capacity",
     "connections",
     "disconnect",
@@ -24,6 +25,7 @@ pub const COMMANDS: &[&str] = &[
     "node-remove",
     "promote",
     "rebalance",
+    "recover",
     "remove",
     "replace",
     "replace-replica",

@@ -290,25 +290,41 @@ impl MasterKey {
         Ok(FileKey { before: before.map(|before| Box::new(FileKey::new(&before))), ..key })
     }
 
-    /// Generates the key of a backup. Also returns its wrapped form, which is stored in the backup.
-    pub fn for_backup(&self, config: &ShardConfig) -> (Prk, Wrapped) {
-        let key = entropy::<KEY>();
-        let wrapped = Wrapped { master: self.id(), wrapped: self.wrap(FOR_BACKUP, &identity(config), &key) };
-        (backup_prk(&key), wrapped)
+    /// Wraps the key of a backup, to be stored in it.
+    pub fn for_backup(&self, config: &ShardConfig, key: &BackupKey) -> Wrapped {
+        Wrapped { master: self.id(), wrapped: self.wrap(FOR_BACKUP, &identity(config), &key.0) }
     }
 
     /// Unwraps the key of a backup.
-    pub fn of_backup(&self, config: &ShardConfig, wrapped: &Wrapped) -> Result<Prk, KeyError> {
+    pub fn of_backup(&self, config: &ShardConfig, wrapped: &Wrapped) -> Result<BackupKey, KeyError> {
         let subject = Subject::new("backup", config);
         self.check_id(wrapped.master, subject)?;
         let key =
             self.unwrap(FOR_BACKUP, &identity(config), &wrapped.wrapped).ok_or(KeyError::Foreign(subject))?;
-        Ok(backup_prk(&key))
+        Ok(BackupKey(key))
     }
 }
 
-fn backup_prk(key: &[u8; KEY]) -> Prk {
-    Salt::new(HKDF_SHA256, b"tigerchat.v1.backup").extract(key)
+/// The key of one shard's backup. It is serialized only for a pipe and for the control channel, which is encrypted.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub struct BackupKey([u8; KEY]);
+
+impl fmt::Debug for BackupKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("BackupKey")
+    }
+}
+
+impl BackupKey {
+    pub fn generate() -> Self {
+        Self(entropy())
+    }
+
+    /// Derives the key of one of the backup's files from the salt at that file's start.
+    pub fn part_key(&self, name: &str, salt: &[u8; SALT]) -> LessSafeKey {
+        let prk = Salt::new(HKDF_SHA256, b"tigerchat.v1.backup").extract(&self.0);
+        write_key(&prk, &[b"tigerchat.v1.part.", name.as_bytes()].concat(), salt)
+    }
 }
 
 /// The key of a backup, wrapped by the master key with the id `master`.
@@ -316,11 +332,6 @@ fn backup_prk(key: &[u8; KEY]) -> Prk {
 pub struct Wrapped {
     pub master: [u8; 8],
     pub wrapped: [u8; WRAPPED],
-}
-
-/// Derives the key of one file of a backup from the salt at the file's start.
-pub fn part_key(backup: &Prk, name: &str, salt: &[u8; SALT]) -> LessSafeKey {
-    write_key(backup, &[b"tigerchat.v1.part.", name.as_bytes()].concat(), salt)
 }
 
 /// Creates a file with a new master key. Never overwrites.
@@ -672,7 +683,7 @@ mod tests {
 
     #[test]
     fn a_backup_key_is_not_a_file_key_and_belongs_to_one_replica() {
-        let (_, wrapped) = master(1).for_backup(&config(0));
+        let wrapped = master(1).for_backup(&config(0), &BackupKey::generate());
         assert!(master(1).of_backup(&config(0), &wrapped).is_ok());
         assert!(master(1).of_backup(&config(1), &wrapped).unwrap_err().to_string().contains("17003"));
         assert!(master(2).of_backup(&config(0), &wrapped).unwrap_err().to_string().contains("17002"));

@@ -4,18 +4,21 @@
 //! block verified by digest, and the log entries after it. If the superblock names another log or checkpoint once
 //! the copy is done, the command retries and copies what changed. Format: `docs/reference/backup-format.md`.
 
+pub mod archive;
 pub mod cluster;
 pub mod manifest;
 pub mod record_file;
 pub mod restore;
+pub mod stream;
+pub mod trust;
+pub mod upload;
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use data_encoding::HEXLOWER;
-use ring::hkdf::Prk;
+use data_encoding::{BASE64, HEXLOWER};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::offline::{FileBlocks, ReadAt, ReadError, Stopped};
 use tigerchat_core::sha256::Sha256;
@@ -24,11 +27,13 @@ use tigerchat_core::store::sealing::Sealing;
 use tigerchat_core::store::superblock::{OpenError, Superblock};
 use tigerchat_core::wire::entry::Digest;
 
+use self::stream::{Piece, Sender, Trailer};
 use super::Failure;
 use crate::cli::Backup;
 use crate::cli::parse::parse_hex;
 use crate::commands::backup::manifest::{About, SealedWith};
-use crate::crypto::keys::{self, KeyError, MasterKey, Wrapped};
+use crate::config::directory::read_cache;
+use crate::crypto::keys::{self, BackupKey, KeyError, MasterKey, Wrapped};
 use crate::crypto::signing::{SIGNING_KEY_FILE, Signed, Signer};
 use crate::disk;
 use crate::error::{FileError, InFileExt as _, cannot, joined, numbered};
@@ -47,6 +52,8 @@ pub const PARTS: [&str; 4] = ["backup.json", "superblock", "blocks", "log"];
 pub const SUMS: &str = "SHA256SUMS";
 /// The signature over the checksum file.
 pub const SIGNATURE: &str = "SHA256SUMS.sig";
+/// The numbers of the cluster's other shards, in the backup of one shard of a cluster with a directory.
+const OTHER_SHARDS: &str = "other-shards";
 
 impl SealedWith {
     fn new(key: &Wrapped) -> Self {
@@ -58,21 +65,34 @@ impl SealedWith {
     }
 }
 
-/// The key of an encrypted backup, generated once for all attempts.
-#[derive(Default)]
-struct BackupKey {
-    key: Option<(Prk, Wrapped)>,
+/// Where `blocks` and `log` go, and their key if they are encrypted.
+struct Output<'a> {
+    folder: &'a Path,
+    /// Replaces the folder.
+    stream: Option<&'a Sender>,
+    key: Option<&'a BackupKey>,
 }
 
-impl BackupKey {
-    fn of(superblock: &Superblock, key: Option<&MasterKey>) -> Self {
-        let key = key.filter(|_| superblock.envelope.is_some());
-        Self { key: key.map(|key| key.for_backup(&superblock.config)) }
+impl Output<'_> {
+    fn begin(&self, name: &'static str) -> Result<record_file::Writer, FileError> {
+        let path = self.folder.join(name);
+        let sink = match self.stream {
+            Some(stream) => stream.begin(name),
+            None => {
+                disk::private_file().create(true).truncate(true).open(&path).map(|file| Box::new(file) as _)
+            }
+        };
+        sink.and_then(|sink| record_file::Writer::begin(sink, self.key, name))
+            .map_err(cannot("create", &path))
     }
+}
 
-    fn key(&self) -> Option<&Prk> {
-        self.key.as_ref().map(|(key, _)| key)
-    }
+/// A backup whose `blocks` and `log` are written, with their digests.
+pub struct Snapshot {
+    pub about: About,
+    pub superblock: Superblock,
+    pub blocks: Digest,
+    pub log: Digest,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -138,6 +158,9 @@ impl From<BackupError> for Failed {
 }
 
 pub fn run(args: &Backup) -> Result<(), Failure> {
+    if args.stream {
+        return Ok(send(args).in_file(&args.file)?);
+    }
     let out = &args.out;
     if out.exists() {
         return Err(BackupError::Exists(out.clone()).into());
@@ -156,10 +179,10 @@ pub fn run(args: &Backup) -> Result<(), Failure> {
         let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
         signer = signer_for(&superblock(&mut read)?, args)?;
         let key = MasterKey::find(args.key.as_deref())?;
+        note_other_shards(&args.file, &superblock(&mut read)?, &part)?;
         copy(&mut read, key.as_ref(), signer.as_ref(), args.without_damaged, &part)
     });
     let done = copied.in_file(&args.file).map_err(Failure::from).and_then(|about| {
-        File::open(&part).and_then(|folder| folder.sync_all()).map_err(fail)?;
         std::fs::rename(&part, out).map_err(fail)?;
         // The name must be durable too before the command reports success.
         disk::flush_folder_of(out).map_err(cannot("flush the folder that holds the finished backup", out))?;
@@ -189,6 +212,32 @@ pub fn run(args: &Backup) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Writes the backup to standard output, for the node to forward. It is encrypted even if the file is not.
+fn send(args: &Backup) -> Result<(), BackupError> {
+    let mut file = disk::DirectReader::open(&args.file).map_err(BackupError::Unreadable)?;
+    let mut read = |offset, into: &mut [u8]| file.read_exact_at(into, offset).is_ok();
+    let (master, key, sender) = (MasterKey::find(args.key.as_deref())?, BackupKey::generate(), Sender::new());
+    let output = Output { folder: &args.out, stream: Some(&sender), key: Some(&key) };
+    let Snapshot { about, superblock, blocks, log } =
+        snapshot(&mut read, master.as_ref(), args.without_damaged, &output)?;
+    let trailer =
+        Trailer { about, superblock: BASE64.encode(&superblock.zone()), blocks: blocks.0, log: log.0, key };
+    sender.send(&Piece::End(trailer.into())).and_then(|()| sender.flush()).map_err(BackupError::WriteBlocks)
+}
+
+/// Lets `restore` name the shards that this backup lacks.
+fn note_other_shards(file: &Path, superblock: &Superblock, part: &Path) -> Result<(), FileError> {
+    let log = read_cache(file.parent().unwrap_or(file), superblock.config.cluster);
+    if !log.directory().exists() {
+        return Ok(());
+    }
+    let others = log.directory().data_shards().filter(|shard| shard.id != superblock.config.shard);
+    write(
+        &part.join(OTHER_SHARDS),
+        others.map(|shard| format!("{}\n", shard.id.0)).collect::<String>().as_bytes(),
+    )
+}
+
 /// The signing key. Only a file of size `dev` may go without one and without `--unsigned`.
 fn signer_for(superblock: &Superblock, args: &Backup) -> Result<Option<Signer>, BackupError> {
     if args.unsigned {
@@ -201,7 +250,7 @@ fn signer_for(superblock: &Superblock, args: &Backup) -> Result<Option<Signer>, 
     Ok(signer)
 }
 
-/// Retries until it has copied a consistent snapshot.
+/// Writes a backup into the folder `part`.
 fn copy(
     read: &mut ReadAt<'_>,
     key: Option<&MasterKey>,
@@ -209,20 +258,26 @@ fn copy(
     without_damaged: bool,
     part: &Path,
 ) -> Result<About, BackupError> {
-    let path = part.join("blocks");
-    let backup_key = BackupKey::of(&superblock(read)?, key);
-    let blocks = disk::private_file()
-        .create_new(true)
-        .open(&path)
-        .and_then(|file| record_file::Writer::begin(file, backup_key.key(), "blocks"));
-    let blocks = blocks.map_err(cannot("create", &path))?;
-    let mut blocks = Blocks { to: blocks, have: BTreeSet::new() };
+    let backup_key = superblock(read)?.envelope.map(|_| BackupKey::generate());
+    let output = Output { folder: part, stream: None, key: backup_key.as_ref() };
+    Ok(snapshot(read, key, without_damaged, &output)?.finish(part, key.zip(output.key), signer)?.0)
+}
+
+/// Retries until it has copied a consistent snapshot.
+fn snapshot(
+    read: &mut ReadAt<'_>,
+    key: Option<&MasterKey>,
+    without_damaged: bool,
+    output: &Output<'_>,
+) -> Result<Snapshot, BackupError> {
+    let mut blocks = Blocks { to: output.begin("blocks")?, have: BTreeSet::new() };
     let mut before = Vec::new();
     for _ in 0..TRIES {
-        match attempt(read, key, &backup_key, &mut blocks, (without_damaged, part)) {
+        output.stream.map_or(Ok(()), Sender::flush).map_err(BackupError::WriteBlocks)?;
+        match attempt(read, key, output, &mut blocks, without_damaged) {
             Ok((about, superblock, log)) => {
-                finish(part, blocks, log, (&about, &superblock), signer)?;
-                return Ok(about);
+                let blocks = blocks.to.end().map_err(BackupError::WriteBlocks)?;
+                return Ok(Snapshot { about, superblock, blocks, log });
             }
             Err(Failed::Advanced) => {}
             Err(Failed::Damaged(ops)) if ops != before => before = ops,
@@ -262,13 +317,13 @@ fn is_same_snapshot(before: &Superblock, after: &Superblock) -> bool {
 fn attempt(
     read: &mut ReadAt<'_>,
     key: Option<&MasterKey>,
-    backup_key: &BackupKey,
+    output: &Output<'_>,
     blocks: &mut Blocks,
-    (without_damaged, part): (bool, &Path),
+    without_damaged: bool,
 ) -> Result<(About, Superblock, Digest), Failed> {
     let before = superblock(read)?;
     let sealing = keys::sealer(&before, key).map_err(BackupError::from)?;
-    if sealing.is_some() != backup_key.key.is_some() {
+    if sealing.is_some() && output.key.is_none() {
         return Err(BackupError::Replaced.into());
     }
     let opened = Stopped::read_sealed(sealing.clone(), read);
@@ -280,7 +335,7 @@ fn attempt(
         return Err(BackupError::StateLost.into());
     }
     let missing = copy_blocks(&stopped, sealing.as_deref(), read, blocks)?;
-    let (head, entries, log) = copy_log(&stopped, sealing.as_deref(), backup_key, read, &part.join("log"))?;
+    let (head, entries, log) = copy_log(&stopped, sealing.as_deref(), read, output)?;
     let now = superblock(read)?;
     if !is_same_snapshot(&before, &now) || !is_same_snapshot(&stopped.superblock, &now) {
         return Err(Failed::Advanced);
@@ -303,7 +358,7 @@ fn attempt(
     let (superblock, config) = (stopped.superblock.clone(), &stopped.superblock.config);
     let checkpoint = superblock.checkpoint;
     let about = About {
-        tigerchat_backup: if backup_key.key.is_some() { SEALED_VERSION } else { VERSION },
+        tigerchat_backup: VERSION,
         cluster: config.cluster.to_string(),
         shard: config.shard.0,
         replica: config.replica.0,
@@ -314,7 +369,7 @@ fn attempt(
         head,
         entries,
         blocks: if checkpoint.number == 0 { 0 } else { stopped.references().count() as u64 },
-        sealed: backup_key.key.as_ref().map(|(_, key)| SealedWith::new(key)),
+        sealed: None,
     };
     Ok((about, superblock, log))
 }
@@ -346,14 +401,11 @@ fn copy_blocks(
 fn copy_log(
     stopped: &Stopped,
     sealing: Option<&dyn Sealing>,
-    backup_key: &BackupKey,
     read: &mut ReadAt<'_>,
-    path: &Path,
+    output: &Output<'_>,
 ) -> Result<(u64, u64, Digest), BackupError> {
-    let fail = cannot("write", path);
-    let file = disk::private_file().create(true).truncate(true).open(path);
-    let to = file.and_then(|file| record_file::Writer::begin(file, backup_key.key(), "log"));
-    let mut to = to.map_err(fail)?;
+    let path = output.folder.join("log");
+    let (mut to, fail) = (output.begin("log")?, cannot("write", &path));
     let (mut head, mut entries) = (stopped.superblock.checkpoint.op(), 0);
     for (header, _, _) in stopped.log() {
         let op = header.op.get();
@@ -367,24 +419,32 @@ fn copy_log(
     Ok((head, entries, to.end().map_err(fail)?))
 }
 
-/// The checksums cover the bytes as written, not as read back, so storage that returns other bytes gets no signature.
-fn finish(
-    part: &Path,
-    blocks: Blocks,
-    log: Digest,
-    (about, superblock): (&About, &Superblock),
-    signer: Option<&Signer>,
-) -> Result<(), BackupError> {
-    let blocks = blocks.to.end().map_err(BackupError::WriteBlocks)?;
-    let mut json = serde_json::to_string_pretty(about).expect("texts and numbers");
-    json.push('\n');
-    let zone = superblock.zone();
-    write(&part.join("backup.json"), json.as_bytes())?;
-    write(&part.join("superblock"), &zone)?;
-    let digests = [Digest::of(json.as_bytes()), Digest::of(&zone), blocks, log];
-    let sums = sums_of(&digests);
-    write(&part.join(SUMS), sums.as_bytes())?;
-    signer.map_or(Ok(()), |signer| write(&part.join(SIGNATURE), signer.sign(Signed::Sums(&sums)).as_bytes()))
+impl Snapshot {
+    /// Writes the remaining files. Returns the manifest and the digest of the checksum file. The checksums cover the bytes as
+    /// written, not as read back, so storage that returns other bytes gets no signature.
+    pub fn finish(
+        self,
+        folder: &Path,
+        keys: Option<(&MasterKey, &BackupKey)>,
+        signer: Option<&Signer>,
+    ) -> Result<(About, Digest), FileError> {
+        let Self { mut about, superblock, blocks, log } = self;
+        if let Some((master, key)) = keys {
+            about.tigerchat_backup = SEALED_VERSION;
+            about.sealed = Some(SealedWith::new(&master.for_backup(&superblock.config, key)));
+        }
+        let (json, zone) =
+            (serde_json::to_string_pretty(&about).expect("texts and numbers") + "\n", superblock.zone());
+        write(&folder.join("backup.json"), json.as_bytes())?;
+        write(&folder.join("superblock"), &zone)?;
+        let sums = sums_of(&[Digest::of(json.as_bytes()), Digest::of(&zone), blocks, log]);
+        if let Some(signer) = signer {
+            write(&folder.join(SIGNATURE), signer.sign(Signed::Sums(&sums)).as_bytes())?;
+        }
+        write(&folder.join(SUMS), sums.as_bytes())?;
+        disk::flush_folder_of(&folder.join(SUMS)).map_err(cannot("flush", folder))?;
+        Ok((about, Digest::of(sums.as_bytes())))
+    }
 }
 
 /// The content of the checksum file.
@@ -392,10 +452,10 @@ pub fn sums_of(digests: &[Digest; PARTS.len()]) -> String {
     PARTS.iter().zip(digests).map(|(name, digest)| format!("{digest}  {name}\n")).collect()
 }
 
-fn write(path: &Path, bytes: &[u8]) -> Result<(), BackupError> {
+fn write(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     let file = disk::private_file().create_new(true).open(path);
     let written = file.and_then(|mut file| file.write_all(bytes).and(file.sync_all()));
-    Ok(written.map_err(cannot("write", path))?)
+    written.map_err(cannot("write", path))
 }
 
 /// SHA-256 of a file.
@@ -418,7 +478,7 @@ mod tests {
     use std::os::unix::fs::FileExt as _;
 
     use super::*;
-    use crate::cli::Restore;
+    use crate::cli::{BackupKeys, Restore};
     use crate::commands::backup::restore;
     use crate::commands::dev::Dev;
     use crate::disk::Mode;
@@ -470,10 +530,9 @@ mod tests {
                 replica: Some(1),
                 out: Some(out.clone()),
                 key: None,
-                backup_key: Vec::new(),
                 unsealed: false,
-                signed_by: None,
-                unverified: true,
+                partial: false,
+                keys: BackupKeys { unverified: true, ..BackupKeys::default() },
             };
             restore::run(&args).expect("it is whole");
             std::fs::remove_dir_all(part).unwrap();

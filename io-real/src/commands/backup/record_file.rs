@@ -9,13 +9,12 @@ use std::io::{BufReader, BufWriter, Error, ErrorKind, Read as _, Result, Write};
 use std::os::unix::fs::FileExt as _;
 
 use ring::aead::{Aad, LessSafeKey, Nonce, Tag};
-use ring::hkdf::Prk;
 use tigerchat_core::sha256::Sha256;
 use tigerchat_core::store::sealing::{SALT, TAG};
 use tigerchat_core::wire::entry::Digest;
 
 use crate::crypto::entropy;
-use crate::crypto::keys::part_key;
+use crate::crypto::keys::BackupKey;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
@@ -45,21 +44,37 @@ fn nonce(number: u32) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
+/// Where the bytes of a record file go.
+pub trait Sink {
+    fn append(&mut self, bytes: &[u8]) -> Result<()>;
+    fn end(&mut self) -> Result<()>;
+}
+
+impl Sink for File {
+    fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        self.write_all(bytes)
+    }
+
+    fn end(&mut self) -> Result<()> {
+        self.sync_all()
+    }
+}
+
 /// A file whose digest is that of what was written to it, not of what is read back.
 struct Hashed {
-    file: File,
+    file: Box<dyn Sink>,
     hash: Sha256,
 }
 
 impl Write for Hashed {
     fn write(&mut self, bytes: &[u8]) -> Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.hash.update(&bytes[..written]);
-        Ok(written)
+        self.file.append(bytes)?;
+        self.hash.update(bytes);
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> Result<()> {
-        self.file.flush()
+        Ok(())
     }
 }
 
@@ -73,14 +88,14 @@ pub struct Writer {
 
 impl Writer {
     /// Starts a file, encrypted if there is a key.
-    pub fn begin(to: File, backup: Option<&Prk>, name: &str) -> Result<Self> {
-        let mut to = BufWriter::new(Hashed { file: to, hash: Sha256::new() });
+    pub fn begin(to: Box<dyn Sink>, backup: Option<&BackupKey>, name: &str) -> Result<Self> {
+        let mut to = BufWriter::with_capacity(1 << 18, Hashed { file: to, hash: Sha256::new() });
         let key = match backup {
             None => None,
             Some(backup) => {
                 let salt = entropy::<SALT>();
                 to.write_all(&salt)?;
-                Some(part_key(backup, name, &salt))
+                Some(backup.part_key(name, &salt))
             }
         };
         Ok(Self { to, key, records: 0, scratch: Vec::new() })
@@ -108,8 +123,8 @@ impl Writer {
 
     /// Flushes the file to disk, and returns its digest.
     pub fn end(self) -> Result<Digest> {
-        let Hashed { file, hash } = self.to.into_inner().map_err(std::io::IntoInnerError::into_error)?;
-        file.sync_all()?;
+        let Hashed { mut file, hash } = self.to.into_inner().map_err(std::io::IntoInnerError::into_error)?;
+        file.end()?;
         Ok(Digest(hash.finalize()))
     }
 }
@@ -138,11 +153,11 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn open(file: File, backup: Option<&Prk>, name: &str) -> Result<Self> {
+    pub fn open(file: File, backup: Option<&BackupKey>, name: &str) -> Result<Self> {
         let Some(backup) = backup else { return Ok(Self { file, key: None, begins: 0 }) };
         let mut salt = [0; SALT];
         file.read_exact_at(&mut salt, 0)?;
-        Ok(Self { file, key: Some(part_key(backup, name, &salt)), begins: SALT as u64 })
+        Ok(Self { file, key: Some(backup.part_key(name, &salt)), begins: SALT as u64 })
     }
 
     /// Calls `visit` with each decrypted record in order, and stops at its first error. Records may have up to

@@ -9,7 +9,6 @@ use std::io::{self, BufReader, Read as _};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use ring::hkdf::Prk;
 use tigerchat_core::chat::forest_shape;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::offline::{FileBlocks, ReadError, Stopped, Verified, verify_sealed};
@@ -23,7 +22,7 @@ use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::sector::Zone;
 use tigerchat_core::store::superblock::{OpenError, Superblock};
-use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
 use tigerchat_core::wire::entry::{Digest, ENTRY_HEADER, EntryHeader};
 use zerocopy::FromBytes as _;
 
@@ -31,20 +30,25 @@ use crate::cli::Restore;
 use crate::cli::parse;
 use crate::cli::text::Encoding;
 use crate::commands::Failure;
-use crate::commands::backup::manifest::{About, SealedWith};
+use crate::commands::backup::archive::{Archive, has_many_shards};
+use crate::commands::backup::manifest::About;
 use crate::commands::backup::record_file::{self, RecordError};
-use crate::commands::backup::{PARTS, SEALED_VERSION, SIGNATURE, SUMS, VERSION, cluster, digest_of, sums_of};
+use crate::commands::backup::trust::Trust;
+use crate::commands::backup::{
+    OTHER_SHARDS, PARTS, SEALED_VERSION, SUMS, VERSION, cluster, digest_of, sums_of,
+};
 use crate::commands::export::{RoomError, verify_rooms};
 use crate::config::{Config, Overrides};
 use crate::crypto::entropy;
-use crate::crypto::keys::{self, KeyError, MasterKey};
-use crate::crypto::signing::{self, PublicKey, SignatureError, SignatureFileError, Signed, signer_of};
+use crate::crypto::keys::{self, BackupKey, KeyError, MasterKey};
+use crate::crypto::signing::{PublicKey, SignatureError, SignatureFileError};
 use crate::disk;
 use crate::error::{FileError, InFile, cannot, joined, numbered};
 use crate::server::data_file::{self, UnfitSizes};
+use crate::server::hosting::Store as _;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RestoreError {
+pub enum RestoreError {
     #[error(transparent)]
     Invalid(InFile<Invalid>),
     #[error(transparent)]
@@ -57,7 +61,7 @@ pub(super) enum RestoreError {
 
 /// What is wrong with a file of the backup, or with the restored file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Invalid {
+pub enum Invalid {
     #[error("expected a backup: {0}")]
     Unreadable(io::Error),
     #[error("expected a backup file of at most {SUPERBLOCK_ZONE} bytes, found more")]
@@ -73,7 +77,7 @@ pub(super) enum Invalid {
     #[error("{}", numbered(ErrorCode::SignatureWrong, format_args!(
         "expected a signature by {expected}, found {}",
         found.as_ref().map_or("none".into(), |key| format!("one by {key}")))))]
-    OtherSigner { expected: Box<PublicKey>, found: Option<Box<PublicKey>> },
+    OtherSigner { expected: String, found: Option<Box<PublicKey>> },
     #[error("{}", numbered(ErrorCode::SignerUnnamed, format_args!(
         "expected --signed-by with the key that must have signed the backup ({}); --unverified skips this check",
         .0.as_ref().map_or("it is not signed".into(), |key| format!("it is signed by {key}")))))]
@@ -85,6 +89,13 @@ pub(super) enum Invalid {
     OtherSuperblock { field: &'static str, expected: String, found: String },
     #[error("this is the backup of a cluster with many shards: name a node of the new cluster with --config")]
     NeedsConfig,
+    #[error("{}", numbered(ErrorCode::BackupIncomplete, format_args!(
+        "this is only shard {} of a cluster, without {others} and the directory: restore a backup that `tigerctl backup` \
+         made, or put this shard back into its cluster with `tigerctl recover --from`{}",
+        shard.0, if *shard == FIRST_SHARD { "; --partial restores it alone" } else { "" })))]
+    OneOfMany { shard: ShardId, others: String },
+    #[error("expected shard {} of cluster {}, found shard {} of cluster {}", expected.1.0, expected.0, found.1.0, found.0)]
+    OtherShard { expected: (ClusterId, ShardId), found: (ClusterId, ShardId) },
     #[error(
         "expected the checksums that the cluster's {SUMS} lists, found others: it is damaged, or of another backup"
     )]
@@ -128,8 +139,7 @@ pub(super) fn invalid(path: &Path, source: impl Into<Invalid>) -> RestoreError {
 }
 
 pub fn run(args: &Restore) -> Result<(), Failure> {
-    let is_of_cluster = args.from.join(cluster::DIRECTORY).exists()
-        || args.from.join(cluster::shard_folder(FIRST_SHARD)).exists();
+    let (is_of_cluster, trust) = (has_many_shards(&args.from), Trust::new(&args.keys, args.key.clone()));
     let Some(path) = &args.config else {
         if is_of_cluster {
             return Err(invalid(&args.from, Invalid::NeedsConfig).into());
@@ -140,22 +150,25 @@ pub fn run(args: &Restore) -> Result<(), Failure> {
             "new" => ClusterId(u128::from_le_bytes(entropy())),
             text => parse::parse_cluster(text)?,
         };
-        let backup = Backup::open(&args.from, args, None)?;
+        let backup = Backup::open(&args.from, &trust, None)?;
         let key = data_file::key_for(&backup.superblock.config, args.key.as_deref(), args.unsealed)?;
-        return backup.draft(cluster, ReplicaId(replica), key.as_ref(), out)?.finish();
+        let draft = backup.draft(Some((cluster, ReplicaId(replica))), key.as_ref(), out)?;
+        if let Some(others) = backup.other_shards(draft.has_ranges) {
+            eprintln!(
+                "warning: this is one shard of a cluster, without {others}: the file can be read, but is no whole cluster"
+            );
+        }
+        return draft.finish();
     };
     let config = Config::load(path, &Overrides::from_process(Vec::new()))?;
-    let Some(replica) = config.node.replica else {
+    if config.node.replica.is_none() {
         let cause = "expected the configuration of a node with the role \"replica\"";
         return Err(config.node.origin.error(ErrorCode::ConfigConflict, cause).into());
-    };
-    let key = config.values.parsed::<bool>("storage.encrypt").then(|| config.master_key()).transpose()?;
-    if is_of_cluster {
-        return cluster::restore(args, &config, key.as_ref());
     }
-    let (backup, folder) = (Backup::open(&args.from, args, None)?, config.state_folder());
-    disk::create_private_folder(&folder).map_err(cannot("create", &folder))?;
-    backup.draft(config.cluster, replica, key.as_ref(), config.data_file(replica))?.finish()
+    if is_of_cluster {
+        return cluster::restore(&Archive::open(&args.from, trust)?, &[config], args.partial);
+    }
+    Backup::open(&args.from, &trust, None)?.restore_sole_shard(&config, args.partial)
 }
 
 /// A data file that has been written and read back, and has no name yet.
@@ -163,6 +176,8 @@ pub(super) struct Draft {
     file: disk::NewFile,
     out: PathBuf,
     summary: String,
+    /// Whether the shard was under a directory.
+    has_ranges: bool,
 }
 
 impl Draft {
@@ -173,27 +188,38 @@ impl Draft {
     }
 }
 
+/// The last entry of a backup: its op, view, and time in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Tip {
+    pub head: u64,
+    pub view: u64,
+    pub time: u64,
+}
+
 /// A backup whose checksums match.
-pub(super) struct Backup {
-    folder: PathBuf,
+pub struct Backup {
+    pub(super) folder: PathBuf,
+    /// Digest of its checksum file.
+    pub(super) sums: Digest,
     about: About,
     superblock: Superblock,
     blocks: record_file::Reader,
     /// The location of each payload in `blocks`.
     index: BTreeMap<BlockRef, record_file::At>,
     /// Present if the backup is encrypted.
-    key: Option<Prk>,
+    pub(super) key: Option<BackupKey>,
     /// Digest of its log.
     log: Digest,
 }
 
 impl Backup {
     /// `listed` is the digest that the signed list of a cluster's backup has for the checksum file.
-    pub(super) fn open(folder: &Path, args: &Restore, listed: Option<Digest>) -> Result<Self, RestoreError> {
+    pub fn open(folder: &Path, trust: &Trust, listed: Option<Digest>) -> Result<Self, RestoreError> {
         let parts = Parts::read(folder)?;
+        let sums = Digest::of(parts.sums.as_bytes());
         match listed {
-            None => check_signature(folder, &parts.sums, args)?,
-            Some(digest) if digest == Digest::of(parts.sums.as_bytes()) => {}
+            None => trust.check_signature(folder, &parts.sums)?,
+            Some(digest) if digest == sums => {}
             Some(_) => return Err(invalid(folder, Invalid::NotListed)),
         }
         parts.check(folder)?;
@@ -217,7 +243,7 @@ impl Backup {
                 return Err(invalid(&zone, Invalid::OtherSuperblock { field, expected, found }));
             }
         }
-        let key = about.sealed.as_ref().map(|with| backup_key(with, &superblock, args)).transpose();
+        let key = about.sealed.as_ref().map(|with| trust.key(with, &superblock.config)).transpose();
         let key = key.map_err(|error| invalid(&manifest, error))?;
         let blocks =
             File::open(&blocks_path).and_then(|file| record_file::Reader::open(file, key.as_ref(), "blocks"));
@@ -228,26 +254,98 @@ impl Backup {
             index.insert(BlockRef { address: at.id(), digest: Digest::of(payload) }, at);
             Ok(())
         })?;
-        Ok(Self { folder: folder.into(), about, superblock, blocks, index, key, log: parts.digests[3] })
+        Ok(Self { folder: folder.into(), sums, about, superblock, blocks, index, key, log: parts.digests[3] })
+    }
+
+    pub fn superblock(&self) -> &Superblock {
+        &self.superblock
+    }
+
+    pub fn require(&self, cluster: ClusterId, shard: ShardId) -> Result<(), RestoreError> {
+        let (expected, found) =
+            ((cluster, shard), (self.superblock.config.cluster, self.superblock.config.shard));
+        if expected == found {
+            Ok(())
+        } else {
+            Err(invalid(&self.folder, Invalid::OtherShard { expected, found }))
+        }
+    }
+
+    /// Checks that it has every block of its checkpoint, and an unbroken log from there to its head. It writes nothing.
+    pub fn verify(&self) -> Result<Tip, RestoreError> {
+        if let Some(block) = self.referenced()?.iter().find(|block| !self.index.contains_key(block)) {
+            return Err(invalid(&self.folder, Invalid::BlockMissing(block.address)));
+        }
+        let (path, refused) = (self.folder.join("log"), |error: Refused| invalid(&self.folder, error));
+        let mut log = Reborn::unchanged(&self.superblock).map_err(refused)?;
+        let file = File::open(&path).map_err(cannot("read", &path))?;
+        self.entries(file, &mut |entry| log.entry(entry).map(drop).map_err(refused))?;
+        let last = self.end_log(log)?.suffix[0];
+        Ok(Tip { head: last.op.get(), view: last.view.get(), time: last.timestamp.get() })
+    }
+
+    fn end_log(&self, log: Reborn) -> Result<Superblock, RestoreError> {
+        let superblock = log.finish();
+        let (expected, found) = (self.about.head, superblock.commit);
+        if expected == found {
+            Ok(superblock)
+        } else {
+            Err(invalid(&self.folder, Invalid::Head { expected, found }))
+        }
+    }
+
+    /// Writes a data file of the backup's own cluster and replica, as the source of a fork. Returns its last op.
+    pub fn unpack(&self, key: Option<&MasterKey>, out: PathBuf) -> Result<u64, Failure> {
+        let Draft { file, out, .. } = self.draft(None, key, out)?;
+        disk::finish_format(file, &out)?;
+        Ok(self.about.head)
+    }
+
+    /// Restores the replica of a node of a cluster without a directory.
+    pub fn restore_sole_shard(&self, config: &Config, partial: bool) -> Result<(), Failure> {
+        let (shard, folder) = (self.superblock.config.shard, config.state_folder());
+        let require_whole = |has_ranges| match self.other_shards(has_ranges) {
+            Some(others) if !partial || shard != FIRST_SHARD => {
+                Err(invalid(&self.folder, Invalid::OneOfMany { shard, others }))
+            }
+            _ => Ok(()),
+        };
+        require_whole(false)?;
+        let (replica, key) = (config.node.replica.expect("the caller has checked it"), config.key(None)?);
+        disk::create_private_folder(&folder).map_err(cannot("create", &folder))?;
+        let draft = self.draft(Some((config.cluster, replica)), key.as_ref(), config.data_file(replica))?;
+        require_whole(draft.has_ranges)?;
+        draft.finish()
+    }
+
+    /// The other shards of the backup's cluster in words, if it had any.
+    fn other_shards(&self, has_ranges: bool) -> Option<String> {
+        let Ok(noted) = read_small(&self.folder.join(OTHER_SHARDS)) else {
+            return (has_ranges || self.superblock.config.shard != FIRST_SHARD)
+                .then(|| "its other shards".into());
+        };
+        let numbers: Vec<u32> = String::from_utf8_lossy(&noted).lines().flat_map(str::parse).collect();
+        (!numbers.is_empty()).then(|| format!("shard {}", joined(&numbers, ", shard ")))
     }
 
     /// Gives the shard the voters `members` in place of its own. Their config number exceeds any in the backup's log, so
     /// that executing that log does not bring the old members back.
-    pub(super) fn set_members(&mut self, mut members: Members) {
+    pub fn set_members(&mut self, mut members: Members) {
         members.number = self.superblock.members.number + self.superblock.config.layout.wal_slots + 1;
         self.superblock.members = members;
     }
 
+    /// Without an `identity`, the file keeps the backup's.
     pub(super) fn draft(
         &self,
-        cluster: ClusterId,
-        replica: ReplicaId,
+        identity: Option<(ClusterId, ReplicaId)>,
         key: Option<&MasterKey>,
         out: PathBuf,
     ) -> Result<Draft, Failure> {
         let file = disk::begin_format(&out, self.superblock.config.layout.hot_size())?;
-        let superblock = self.restore(cluster, replica, key, file.file(), &out)?;
-        let rooms = check(file.file(), &out, &superblock, key)?;
+        let superblock = self.restore(identity, key, file.file(), &out)?;
+        let (cluster, replica) = (superblock.config.cluster, superblock.config.replica);
+        let (rooms, has_ranges) = check(file.file(), &out, &superblock, key)?;
         let sealed = key
             .map_or("not encrypted".into(), |key| format!("encrypted with master key {}", KeyId(&key.id())));
         let summary = format!(
@@ -257,7 +355,7 @@ impl Backup {
             superblock.lineage,
             superblock.commit
         );
-        Ok(Draft { file, out, summary })
+        Ok(Draft { file, out, summary, has_ranges })
     }
 
     /// Checks the digest again, because the file may have changed since it was indexed.
@@ -286,16 +384,15 @@ impl Backup {
         invalid(&self.folder, Invalid::Checkpoint)
     }
 
-    /// Calls `each` with the log entries in order. They come from a private copy in the folder of `out`.
+    /// Calls `each` with the entries of `file`, which is the log or a copy of it.
     fn entries(
         &self,
-        entry_max: usize,
-        out: &Path,
+        file: File,
         each: &mut dyn FnMut(&[u8]) -> Result<(), RestoreError>,
     ) -> Result<(), RestoreError> {
         let path = self.folder.join("log");
         let fail = cannot("read", &path);
-        let file = copy_of(&path, &self.log, out)?;
+        let entry_max = self.superblock.config.layout.entry_max();
         if let Some(key) = &self.key {
             let log = record_file::Reader::open(file, Some(key), "log").map_err(fail)?;
             return log.each(entry_max, |error| invalid(&path, error), |_, entry| each(entry));
@@ -318,17 +415,20 @@ impl Backup {
     /// Writes the data file. [`check`] reads it back.
     fn restore(
         &self,
-        cluster: ClusterId,
-        replica: ReplicaId,
+        identity: Option<(ClusterId, ReplicaId)>,
         key: Option<&MasterKey>,
         file: &File,
         out: &Path,
     ) -> Result<Superblock, RestoreError> {
         let fail = cannot("write", out);
         let refused = |error: Refused| invalid(&self.folder, error);
-        let (mut reborn, renamed) =
-            Reborn::begin(&self.superblock, cluster, replica, &mut |reference| self.block(reference))
-                .map_err(refused)?;
+        let begun = match identity {
+            Some((cluster, replica)) => {
+                Reborn::begin(&self.superblock, cluster, replica, &mut |reference| self.block(reference))
+            }
+            None => Reborn::unchanged(&self.superblock).map(|reborn| (reborn, Vec::new())),
+        };
+        let (mut reborn, renamed) = begun.map_err(refused)?;
         let mut sealing = None;
         if let Some(key) = key {
             let (envelope, sealer) = keys::new_sealer(key, reborn.config())?;
@@ -352,39 +452,14 @@ impl Backup {
         for (reference, payload) in &renamed {
             write(reference, payload)?;
         }
-        self.entries(config.layout.entry_max(), out, &mut |entry| {
+        self.entries(copy_of(&self.folder.join("log"), &self.log, out)?, &mut |entry| {
             let (offset, image) = reborn.entry(entry).map_err(refused)?;
             Ok(file.write_all_at(&image, offset).map_err(fail)?)
         })?;
         file.sync_all().map_err(fail)?;
-        let superblock = reborn.finish();
-        if superblock.commit != self.about.head {
-            let (expected, found) = (self.about.head, superblock.commit);
-            return Err(invalid(&self.folder, Invalid::Head { expected, found }));
-        }
+        let superblock = self.end_log(reborn)?;
         file.write_all_at(&superblock.zone(), 0).and_then(|()| file.sync_all()).map_err(fail)?;
         Ok(superblock)
-    }
-}
-
-/// Checks that the key of `--signed-by` signed the checksums.
-pub(super) fn check_signature(folder: &Path, sums: &str, args: &Restore) -> Result<(), RestoreError> {
-    let path = folder.join(SIGNATURE);
-    let signer = match path.try_exists() {
-        Ok(true) => {
-            let line = signing::decode(&path, &read_small(&path)?)?;
-            Some(signer_of(&line, Signed::Sums(sums)).map_err(|error| invalid(&path, error))?)
-        }
-        Ok(false) => None,
-        Err(error) => return Err(cannot("read", &path)(error).into()),
-    };
-    match args.signed_by {
-        Some(expected) if signer != Some(expected) => Err(invalid(
-            &path,
-            Invalid::OtherSigner { expected: expected.into(), found: signer.map(Box::new) },
-        )),
-        None if !args.unverified => Err(invalid(folder, Invalid::SignerUnnamed(signer.map(Box::new)))),
-        _ => Ok(()),
     }
 }
 
@@ -434,7 +509,7 @@ impl Parts {
 }
 
 /// Reads a file into memory. No such file of a backup is larger than the superblock zone.
-fn read_small(path: &Path) -> Result<Vec<u8>, RestoreError> {
+pub(super) fn read_small(path: &Path) -> Result<Vec<u8>, RestoreError> {
     let (mut bytes, limit) = (Vec::new(), SUPERBLOCK_ZONE as u64);
     let read = File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes));
     match read {
@@ -466,24 +541,13 @@ fn copy_of(path: &Path, digest: &Digest, out: &Path) -> Result<File, RestoreErro
     Ok(copy)
 }
 
-/// Unwraps the key of an encrypted backup.
-fn backup_key(with: &SealedWith, superblock: &Superblock, args: &Restore) -> Result<Prk, Invalid> {
-    let wrapped = with.key().ok_or(Invalid::KeyDigits)?;
-    let mut keys = args.backup_key.iter().map(|path| MasterKey::read(path)).collect::<Result<Vec<_>, _>>()?;
-    // If none fits, the first one gives the error that names the required id.
-    let at = keys.iter().position(|key| key.id() == wrapped.master).unwrap_or(0);
-    let key =
-        if keys.is_empty() { MasterKey::find(args.key.as_deref())? } else { Some(keys.swap_remove(at)) };
-    Ok(key.ok_or(KeyError::MissingForBackup(wrapped.master))?.of_backup(&superblock.config, &wrapped)?)
-}
-
-/// Reads the file back as a replica would. Returns the number of rooms.
+/// Reads the file back as a replica would. Returns the number of rooms, and whether the shard has bucket ranges.
 fn check(
     file: &File,
     out: &Path,
     superblock: &Superblock,
     key: Option<&MasterKey>,
-) -> Result<usize, RestoreError> {
+) -> Result<(usize, bool), RestoreError> {
     let name = out.display();
     // Read from the disk, not from the page cache.
     disk::platform::drop_cached_pages(file).map_err(cannot("read", out))?;
@@ -506,5 +570,5 @@ fn check(
              have expired since the backup (docs/operating/backup.md)"
         );
     }
-    Ok(rooms)
+    Ok((rooms, stopped.chat().has_ranges()))
 }

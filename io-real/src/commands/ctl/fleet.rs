@@ -192,6 +192,10 @@ impl Fleet {
         self.log.directory()
     }
 
+    pub fn log(&self) -> &DirectoryLog {
+        &self.log
+    }
+
     pub fn require_directory(&mut self) -> Result<(), FleetError> {
         let silent = if self.directory().exists() { None } else { all_silent(&self.survey()) };
         match silent {

@@ -11,7 +11,6 @@ mod manual;
 mod placement;
 mod rebalance;
 mod replace;
-mod shard_health;
 mod shards;
 mod status;
 mod terminal;

@@ -1,12 +1,15 @@
 //! `tigerchat check-config`: everything that `serve` checks before it listens, without changing anything.
 
 use tigerchat_core::directory::Directory;
+use tigerchat_core::errors::ErrorCode;
+use tigerchat_core::store::sealing::KeyId;
 
 use super::{Loaded, agent, data_file};
 use crate::cli;
 use crate::commands::Failure;
 use crate::config::{Config, Listen, Overrides};
 use crate::crypto::jwt::Keyring;
+use crate::error::numbered;
 use crate::server::capacity;
 use crate::server::data_file::{is_absent, superblock_of};
 use crate::server::hosting::Store as _;
@@ -24,6 +27,7 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     if file.is_none() && config.node.replica.is_some() {
         config.key(None)?;
     }
+    check_master_key(&config, log.directory())?;
     println!("{} is valid", args.config.display());
     println!(
         "  node       {} ({}) of cluster {}",
@@ -62,6 +66,28 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     }
     print_shards(&config, log.directory());
     Ok(())
+}
+
+/// Compares the master key with that of each data file.
+fn check_master_key(config: &Config, directory: &Directory) -> Result<(), Failure> {
+    let mut others = Vec::new();
+    for (shard, placed) in config.node.id().into_iter().flat_map(|node| directory.replicas_on(node)) {
+        let path = config.replica_file(shard.id, placed.id);
+        if let Some(envelope) = superblock_of(&path).ok().and_then(|superblock| superblock.envelope)
+            && envelope.master != config.master_key()?.id()
+        {
+            others.push(format!("\n  {} has {}", path.display(), KeyId(&envelope.master)));
+        }
+    }
+    if others.is_empty() {
+        return Ok(());
+    }
+    let cause = format!(
+        "the node has master key {}, but{}\nConfigure their key, or complete a rotation with `tigerchat key rotate-master`",
+        KeyId(&config.master_key()?.id()),
+        others.concat()
+    );
+    Err(numbered(ErrorCode::WrongKey, cause).into())
 }
 
 /// A data file that cannot be used stops only its own replica, so it is shown and is no error.

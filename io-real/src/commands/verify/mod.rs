@@ -36,10 +36,8 @@ const LINE_MAX: u64 = 64 << 20;
 pub enum VerifyError {
     #[error("cannot read: {0}")]
     Unreadable(#[from] io::Error),
-    #[error(
-        "expected an export from `tigerchat export`, a receipt or a replica's data file, found something else"
-    )]
-    UnknownFormat,
+    #[error("expected an export from `tigerchat export`, a receipt or a replica's data file, found {0}")]
+    UnknownFormat(String),
     /// An export's digest covers its exact bytes.
     #[error(
         "expected an export in UTF-8 without a byte order mark, found {0}: convert it back, or use `tigerchat export \
@@ -89,7 +87,7 @@ impl VerifyError {
             | Self::Chain { .. }
             | Self::Unsigned { .. } => 1,
             Self::Unreadable(_)
-            | Self::UnknownFormat
+            | Self::UnknownFormat(_)
             | Self::Converted(_)
             | Self::PipedDataFile
             | Self::PipedSignatures
@@ -124,8 +122,14 @@ fn verify(args: &Verify) -> Result<(), VerifyError> {
     if let Some(found) = receipt::find(&start) {
         return receipt::check(found, args);
     }
+    let is_data_file =
+        !matches!(Superblock::open(&start), Err(OpenError::TooShort | OpenError::NotTigerChat));
     if args.config.is_some() || args.export.is_some() || !args.replica_keys.is_empty() {
-        return Err(ReceiptError::Flags.into());
+        return Err(VerifyError::Receipt(match start.starts_with(EXPORT_BEGINS) {
+            true => ReceiptError::Flags("an export"),
+            false if is_data_file => ReceiptError::Flags("a data file"),
+            false => ReceiptError::NotReceipt(receipt::describe(&start)),
+        }));
     }
     if start.starts_with(EXPORT_BEGINS) {
         return export(&mut BufReader::new(start.as_slice().chain(file)), is_pipe, args);
@@ -134,7 +138,7 @@ fn verify(args: &Verify) -> Result<(), VerifyError> {
         Ok(_) if is_pipe => Err(VerifyError::PipedDataFile),
         Ok(_) => data_file(args),
         Err(OpenError::TooShort | OpenError::NotTigerChat) => {
-            check_encoding(&start).and(Err(VerifyError::UnknownFormat))
+            check_encoding(&start).and(Err(VerifyError::UnknownFormat(receipt::describe(&start))))
         }
         Err(error) => Err(error.into()),
     }

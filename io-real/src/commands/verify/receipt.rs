@@ -17,6 +17,7 @@ use tigerchat_core::wire::receipt::Statement;
 
 use super::VerifyError;
 use crate::cli::parse::parse_hex;
+use crate::cli::stdout::printable;
 use crate::cli::{Verify, text};
 use crate::config::{Config, ConfigError, Overrides};
 use crate::crypto::signing::PublicKey;
@@ -28,14 +29,16 @@ pub enum ReceiptError {
         "name the replicas' public keys with --config or --replica-keys: the keys in a receipt prove nothing"
     )]
     NoKeys,
-    #[error("--config, --replica-keys and --export apply only to receipts")]
-    Flags,
+    #[error("--config, --replica-keys and --export apply only to receipts, and this is {0}")]
+    Flags(&'static str),
+    #[error("expected a receipt, found {0}")]
+    NotReceipt(String),
     #[error("--signed-by applies only to exports: use --replica-keys")]
     SignedBy,
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("{}", wrong("the receipt lacks a member, or has one of the wrong form"))]
-    Malformed,
+    #[error("the receipt's member `{0}` is missing, or has the wrong form")]
+    Malformed(&'static str),
     #[error("{}", wrong(format_args!("expected valid signatures of {needed} of the {replicas} replicas, found {found}")))]
     NoQuorum { needed: usize, replicas: usize, found: usize },
     #[error("{}", wrong("the export is of another cluster, room or epoch"))]
@@ -55,22 +58,21 @@ fn wrong(what: impl std::fmt::Display) -> String {
 impl ReceiptError {
     pub(super) fn exit_code(&self) -> u8 {
         match self {
-            Self::NoKeys | Self::Flags | Self::SignedBy | Self::Config(_) => 2,
+            Self::NoKeys
+            | Self::Flags(_)
+            | Self::NotReceipt(_)
+            | Self::Malformed(_)
+            | Self::SignedBy
+            | Self::Config(_) => 2,
             Self::Export(error) => error.exit_code(),
             _ => 1,
         }
     }
 }
 
-#[derive(Debug, Deserialize)]
-struct Receipt {
-    cluster: String,
-    shard: u32,
-    tenant: u32,
-    room: String,
-    epoch: String,
-    seq: String,
-    chain: String,
+#[derive(Debug)]
+struct Receipt<'a> {
+    statement: Statement<'a>,
     signatures: Vec<Signature>,
 }
 
@@ -80,26 +82,34 @@ struct Signature {
     signature: String,
 }
 
-impl Receipt {
-    fn statement(&self) -> Option<Statement<'_>> {
-        let (cluster, chain) =
-            (ClusterId(u128::from_be_bytes(parse_hex(&self.cluster)?)), Digest(parse_hex(&self.chain)?));
-        let (epoch, seq) = (self.epoch.parse().ok()?, self.seq.parse().ok()?);
-        let room = Some(&*self.room).filter(|room| tigerchat_core::chat::is_room_id(room))?;
-        Some(Statement {
-            cluster,
-            shard: ShardId(self.shard),
-            tenant: TenantId(self.tenant),
-            room,
-            epoch,
-            seq,
-            chain,
-        })
+impl<'a> Receipt<'a> {
+    /// Numbers may be JSON numbers or strings, because programs that store JSON convert between the two.
+    fn read(json: &'a Value) -> Result<Self, ReceiptError> {
+        use ReceiptError::Malformed;
+        let text = |name: &str| json[name].as_str().unwrap_or_default();
+        let number = |name: &'static str| {
+            json[name].as_u64().or_else(|| text(name).parse().ok()).ok_or(Malformed(name))
+        };
+        let id = |name| u32::try_from(number(name)?).map_err(|_| Malformed(name));
+        let statement = Statement {
+            cluster: ClusterId(u128::from_be_bytes(parse_hex(text("cluster")).ok_or(Malformed("cluster"))?)),
+            shard: ShardId(id("shard")?),
+            tenant: TenantId(id("tenant")?),
+            room: Some(text("room"))
+                .filter(|room| tigerchat_core::chat::is_room_id(room))
+                .ok_or(Malformed("room"))?,
+            epoch: number("epoch")?,
+            seq: number("seq")?,
+            chain: Digest(parse_hex(text("chain")).ok_or(Malformed("chain"))?),
+        };
+        let signatures =
+            serde_json::from_value(json["signatures"].clone()).map_err(|_| Malformed("signatures"))?;
+        Ok(Self { statement, signatures })
     }
 
     /// The number of replicas, each given by its keys, that have signed the statement.
-    fn signers(&self, statement: &Statement<'_>, replicas: &[Vec<PublicKey>]) -> usize {
-        let message = statement.signed_bytes();
+    fn signers(&self, replicas: &[Vec<PublicKey>]) -> usize {
+        let message = self.statement.signed_bytes();
         let has_signed = |key: &PublicKey| {
             let own = self.signatures.iter().filter(|it| it.key.parse().as_ref() == Ok(key));
             own.filter_map(|it| parse_hex(&it.signature))
@@ -116,11 +126,26 @@ pub(super) fn find(content: &[u8]) -> Option<Value> {
     receipt.get("signatures").is_some().then_some(receipt)
 }
 
+/// What a file holds that is no receipt.
+pub(super) fn describe(content: &[u8]) -> String {
+    let Ok(text) = text::decode(content) else { return "something else".into() };
+    match serde_json::from_str::<Value>(&text) {
+        _ if text.trim().is_empty() => "an empty file".into(),
+        Ok(json) if json.get("error").is_some() => {
+            let error: String = json["error"].to_string().chars().take(300).collect();
+            format!("an error reply: {}", printable(&error))
+        }
+        Ok(_) => "JSON without the member `signatures`".into(),
+        Err(error) if text.trim_start().starts_with('{') => format!("invalid JSON: {error}"),
+        Err(_) => "something else, which is not JSON".into(),
+    }
+}
+
 pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
     let (nodes, replicas) = trusted_keys(args)?;
-    let receipt: Receipt = serde_json::from_value(json).map_err(|_| ReceiptError::Malformed)?;
-    let statement = receipt.statement().ok_or(ReceiptError::Malformed)?;
-    let (found, needed) = (receipt.signers(&statement, &nodes), replicas / 2 + 1);
+    let receipt = Receipt::read(&json)?;
+    let statement = receipt.statement;
+    let (found, needed) = (receipt.signers(&nodes), replicas / 2 + 1);
     let result = match args.chain.filter(|chain| chain.0 != statement.chain) {
         _ if found < needed => Err(ReceiptError::NoQuorum { needed, replicas, found }.into()),
         Some(expected) => Err(VerifyError::Chain { expected: expected.0, found: statement.chain }),
@@ -131,7 +156,7 @@ pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
     let Statement { cluster, room, epoch, seq, chain, .. } = statement;
     if args.json {
         let what = result.as_ref().err().map(ToString::to_string);
-        let row = json!({"whole": result.is_ok(), "what": what, "cluster": cluster.to_string(), "tenant": receipt.tenant, "room": room,
+        let row = json!({"whole": result.is_ok(), "what": what, "cluster": cluster.to_string(), "tenant": statement.tenant.0, "room": room,
             "epoch": epoch.to_string(), "seq": seq.to_string(), "chain": chain.to_string(), "signers": found, "replicas": replicas});
         println!("{row}");
     } else if result.is_ok() {

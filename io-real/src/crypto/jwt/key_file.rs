@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use tigerchat_core::errors::ErrorCode;
 use zeroize::Zeroizing;
 
@@ -27,8 +27,28 @@ const SECRET_MIN: usize = 32;
 const ED25519_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 const P256_PREFIX: &[u8] =
     b"\x30\x59\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\x03\x42\x00";
-/// The same for RSA from 2048 bits, between two lengths of two bytes each.
-const RSA_INFIX: &[u8] = b"\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00\x03\x82";
+/// The algorithm identifiers of P-256 and RSA.
+const P256: &[u8] = P256_PREFIX.split_at(23).0.split_at(2).1;
+const RSA: &[u8] = b"\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
+const SEQUENCE: u8 = 0x30;
+const BIT_STRING: u8 = 3;
+const OCTET_STRING: u8 = 4;
+
+/// What a file holds, by the first of these marks that it has.
+const CONTENTS: [(&str, &str); 9] = [
+    ("\"kty\"", "a JWK or JWKS: set `jwks_url` to where the issuer publishes it, in place of `key_file`"),
+    ("ENCRYPTED", "an encrypted private key: decrypt it with `openssl pkey`"),
+    ("BEGIN OPENSSH", "an OpenSSH key"),
+    ("ssh-", "an OpenSSH key"),
+    ("CERTIFICATE REQUEST", "a certificate request"),
+    (
+        "BEGIN CERTIFICATE",
+        "a certificate that is damaged, or has a key of another type or size: check `algorithm`",
+    ),
+    ("PRIVATE KEY", "a private key that is damaged, or of another type or size: check `algorithm`"),
+    ("PUBLIC KEY", "a public key that is damaged, or of another type or size: check `algorithm`"),
+    ("ed25519-secret", "an Ed25519 secret key: check `algorithm`"),
+];
 
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
@@ -52,11 +72,8 @@ pub enum Cause {
     NotSecret,
     #[error("expected an HS256 secret, found a key of another algorithm: correct `algorithm`")]
     KeyAsSecret,
-    #[error(
-        "expected {0}, as a PEM PUBLIC KEY or an unencrypted PRIVATE KEY: check `algorithm`, or convert the file with \
-         `openssl pkey`"
-    )]
-    NotKey(&'static str),
+    #[error("expected {0}, as a PEM public key, private key or certificate, found {1}")]
+    NotKey(&'static str, &'static str),
     #[error("expected one key, found several: give each its own file and table")]
     Several,
     #[error("expected PEM certificates of the authorities to trust")]
@@ -107,11 +124,16 @@ fn parse(text: &str, algorithm: Algorithm) -> Result<KeyFile, Cause> {
         Algorithm::ES256 => "a P-256 key",
         _ => "an RSA key of at least 2048 bits",
     };
-    if ["BEGIN PUBLIC KEY", "BEGIN PRIVATE KEY"].iter().any(|mark| text.matches(mark).count() > 1) {
+    if ["PUBLIC KEY", "PRIVATE KEY"]
+        .iter()
+        .any(|mark| text.lines().filter(|line| line.contains("BEGIN") && line.contains(mark)).count() > 1)
+    {
         return Err(Cause::Several);
     }
     let public = || Some(KeyFile { verifying: public_key(text, algorithm)?, signing: None });
-    private_key(text, algorithm).or_else(public).ok_or(Cause::NotKey(expected))
+    let other = if text.is_empty() { "an empty file" } else { "text without a PEM key" };
+    let found = CONTENTS.iter().find(|(mark, _)| text.contains(mark)).map_or(other, |(_, what)| what);
+    private_key(text, algorithm).or_else(public).ok_or(Cause::NotKey(expected, found))
 }
 
 fn secret(text: &str) -> Result<KeyFile, Cause> {
@@ -126,8 +148,16 @@ fn secret(text: &str) -> Result<KeyFile, Cause> {
 }
 
 fn private_key(text: &str, algorithm: Algorithm) -> Option<KeyFile> {
-    let from_pem =
-        || Some(Zeroizing::new(PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()?.secret_der().to_vec()));
+    let from_pem = || {
+        Some(Zeroizing::new(match PrivateKeyDer::from_pem_slice(text.as_bytes()).ok()? {
+            // PKCS #8 is a version, the algorithm and the SEC 1 key (RFC 5915).
+            PrivateKeyDer::Sec1(key) => tagged(
+                SEQUENCE,
+                &[&[2, 1, 0], P256, &Zeroizing::new(tagged(OCTET_STRING, &[key.secret_sec1_der()]))],
+            ),
+            key => key.secret_der().to_vec(),
+        }))
+    };
     let der =
         from_pem().or_else(|| Some(Signer::parse(text).filter(|_| text.contains("secret"))?.to_pkcs8()))?;
     let signing = match algorithm {
@@ -138,11 +168,33 @@ fn private_key(text: &str, algorithm: Algorithm) -> Option<KeyFile> {
     Some(KeyFile { verifying: PrivateKey::new(algorithm, &signing).ok()?.public()?, signing: Some(signing) })
 }
 
+/// A DER value.
+fn tagged(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let length = parts.iter().map(|part| part.len()).sum::<usize>();
+    let digits = &length.to_be_bytes()[length.max(1).leading_zeros() as usize / 8..];
+    let head = [tag, 0x80 | digits.len() as u8];
+    [&[&head[..1 + usize::from(length >= 0x80)], digits], parts].concat().concat()
+}
+
+/// The `SubjectPublicKeyInfo` of a public key, a PKCS #1 public key, or the first certificate, which is not validated.
+fn public_key_info(text: &str) -> Option<Vec<u8>> {
+    let section = |text: &str| SubjectPublicKeyInfoDer::from_pem_slice(text.as_bytes()).ok();
+    if let Some(info) = section(text) {
+        return Some(info.to_vec());
+    }
+    if let Some(key) = section(&text.replace("RSA PUBLIC KEY", "PUBLIC KEY")) {
+        return Some(tagged(SEQUENCE, &[RSA, &tagged(BIT_STRING, &[&[0], &key])]));
+    }
+    let mut parsed = rustls::RootCertStore::empty();
+    parsed.add(CertificateDer::from_pem_slice(text.as_bytes()).ok()?).ok()?;
+    Some(tagged(SEQUENCE, &[&parsed.roots.first()?.subject_public_key_info]))
+}
+
 fn public_key(text: &str, algorithm: Algorithm) -> Option<DecodingKey> {
     if let (Algorithm::EdDSA, Ok(key)) = (algorithm, text.parse::<PublicKey>()) {
         return Some(DecodingKey::from_ed_der(&key.to_bytes()));
     }
-    let der = SubjectPublicKeyInfoDer::from_pem_slice(text.as_bytes()).ok()?;
+    let der = public_key_info(text)?;
     match algorithm {
         Algorithm::EdDSA => {
             der.strip_prefix(ED25519_PREFIX).filter(|key| key.len() == 32).map(DecodingKey::from_ed_der)
@@ -152,7 +204,7 @@ fn public_key(text: &str, algorithm: Algorithm) -> Option<DecodingKey> {
         }
         _ => {
             let [0x30, 0x82, _, _, rest @ ..] = &der[..] else { return None };
-            let [high, low, 0, key @ ..] = rest.strip_prefix(RSA_INFIX)? else { return None };
+            let [BIT_STRING, 0x82, high, low, 0, key @ ..] = rest.strip_prefix(RSA)? else { return None };
             let is_complete = usize::from(u16::from_be_bytes([*high, *low])) == key.len() + 1;
             (is_complete && key.len() > 2048 / 8 + 8).then(|| DecodingKey::from_rsa_der(key))
         }

@@ -42,6 +42,15 @@ pub enum Action {
     /// Completes the backup of a whole cluster, whose shards have been backed up under this name.
     BackupDirectory {
         name: String,
+        /// The shards that could not be backed up.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        without: Vec<u32>,
+    },
+    /// Sends a shard's backup to the operator, who can then read all of its messages.
+    BackupFetch,
+    /// Announces the backup that follows on the same connection, by the digest of its checksum file.
+    BackupUpload {
+        sums_sha256: String,
     },
 
     // Actions that the coordinator turns into a change of the directory.
@@ -139,6 +148,8 @@ impl Action {
             Self::Disconnect { .. } => &["disconnect"],
             Self::Replace { .. } => &["replace"],
             Self::Backup { .. } | Self::BackupDirectory { .. } => &["backup"],
+            Self::BackupFetch => &["backup-fetch"],
+            Self::BackupUpload { .. } => &["recover"],
             Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
             Self::TenantCreate { .. } => &["tenant"],
             Self::NodeAdd { .. } => &["node-add"],

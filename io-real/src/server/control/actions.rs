@@ -65,7 +65,9 @@ impl Control {
                 self.assign(&[(node, replica)].into()).map(|()| Value::Null)
             }
             Action::Backup { name } => self.back_up(&signed, &name, progress),
-            Action::BackupDirectory { name } => self.back_up_directory(&signed, &name),
+            Action::BackupDirectory { name, without } => self.back_up_directory(&signed, &name, &without),
+            Action::BackupFetch => self.send_backup(&signed, progress),
+            Action::BackupUpload { .. } => self.record(&signed).map(|()| Value::Null),
             Action::CreateDirectory
             | Action::ShardAdd { .. }
             | Action::ShardRemove { .. }

@@ -10,7 +10,7 @@ use tigerchat_core::directory::DirectoryLog;
 use tigerchat_core::link::Rejection;
 use tigerchat_core::types::ShardId;
 
-use super::protocol::{Reply, Request};
+use super::protocol::{Reply, Request, UploadStep};
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::config::replica_ids::ReplicaIds;
@@ -109,6 +109,11 @@ impl Remote {
         self.channel = None;
         let signed = SignedStatement::new(&self.credentials, &self.name, shard, action);
         self.call(&Request::Act(signed), ACT, progress)
+    }
+
+    /// Continues the upload that the last action announced.
+    pub fn upload(&mut self, step: UploadStep, progress: &mut dyn FnMut(Value)) -> Result<Value, LinkError> {
+        self.exchange(&Request::Upload(step), ACT, progress)
     }
 
     fn call<T: DeserializeOwned>(

@@ -6,7 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | `protocol`, `client` | the messages, and the calling side |
-//! | `service`, `actions`, `backup` | a thread per connection, and the actions that it carries out |
+//! | `service`, `actions`, `backup`, `upload` | a thread per connection, and the actions that it carries out |
 //! | `directory`, `changes` | reading the directory and the coordinator's view, and the actions that change it |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
@@ -27,6 +27,7 @@ pub mod protocol;
 pub mod recorder;
 mod service;
 mod survey;
+mod upload;
 mod witness;
 
 use std::collections::BTreeMap;

@@ -8,7 +8,9 @@ use serde_json::Value;
 use tigerchat_core::directory::NodeReport;
 use tigerchat_core::errors::ErrorCode;
 
+use crate::commands::backup::stream::Piece;
 use crate::config::replica_ids::ReplicaIds;
+use crate::crypto::keys::BackupKey;
 use crate::error::numbered;
 use crate::server::audit::line::Head;
 use crate::server::audit::statement::SignedStatement;
@@ -34,6 +36,16 @@ pub enum Request {
     BackedUp { name: String },
     /// Records an action, and carries it out or permits its frames.
     Act(SignedStatement),
+    /// Continues the action `BackupUpload` of this connection.
+    Upload(UploadStep),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UploadStep {
+    Piece(Piece),
+    /// Gives the last op of the data file.
+    Finish(Option<BackupKey>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -92,20 +92,21 @@ impl Control {
     }
 
     fn serve(&self, mut channel: Channel, key: &PublicKey) -> Result<std::convert::Infallible, LinkError> {
+        let mut upload = None;
         loop {
             let request = channel.receive::<Value>(Instant::now() + IDLE)?;
             // A reload may have removed the key.
             let caller = self.owner(key).ok_or(LinkError::Revoked)?;
             let mut progress = |value| channel.send(&Reply::Progress(value), Instant::now() + IDLE).is_ok();
             let result = match serde_json::from_value(request) {
-                Ok(request) => self.answer(request, &caller, key, &mut progress),
+                Ok(request) => self.answer_with(&mut upload, request, (&caller, key), &mut progress),
                 Err(error) => Err(Refusal::new(ErrorCode::Unsupported, format!("unknown request: {error}"))),
             };
             channel.send(&result.map_or_else(Reply::Refused, Reply::Done), Instant::now() + IDLE)?;
         }
     }
 
-    fn answer(
+    pub(super) fn answer(
         &self,
         request: Request,
         caller: &Node,
@@ -127,6 +128,7 @@ impl Control {
                 caller.replica.map_or_else(|| authorize(caller, &["backup"]), |_| Ok(()))?;
                 Ok(json!(self.backed_up(&name)?))
             }
+            Request::Upload(_) => Err(Refusal::failed("no upload has begun on this connection")),
             Request::Act(signed) => self.act(signed, caller, key, progress),
         }
     }

@@ -41,7 +41,8 @@ def test_a_majority_signs_what_an_export_holds_and_any_change_is_noticed(cluster
     (tmp_path / "edited").write_text((tmp_path / "orders").read_text().replace("order 0", "order 9"))
 
     def verify(content, *flags):
-        (tmp_path / "receipt.json").write_text("\ufeff" + json.dumps(content, indent="\t"), newline="\r\n")
+        text = content if isinstance(content, str) else json.dumps(content, indent="\t")
+        (tmp_path / "receipt.json").write_text("\ufeff" + text, newline="\r\n")
         done = subprocess.run([BINARY, "verify", "receipt.json", *flags], cwd=tmp_path, capture_output=True, text=True)
         return done.returncode, done.stdout + done.stderr
 
@@ -60,7 +61,15 @@ def test_a_majority_signs_what_an_export_holds_and_any_change_is_noticed(cluster
             1,
             "found 1",
         ),
-        (receipt | {"room": "\x1b[2J"}, config, 1, "wrong form"),
+        (receipt | {"room": "\x1b[2J"}, config, 2, "`room` is missing, or has the wrong form"),
+        (receipt | {"shard": "1", "tenant": "1", "seq": int(receipt["seq"])}, config, 0, "signed by 2 of 3"),
+        (receipt | {"shard": 2**32 + 1}, config, 2, "`shard`"),
+        (receipt | {"epoch": 1.5}, config, 2, "`epoch`"),
+        ("", config, 2, "expected a receipt, found an empty file"),
+        ('{"signatures": [],\n}', config, 2, "trailing comma at line 2"),
+        ({"error": {"code": 13009}}, config, 2, 'an error reply: {"code":13009}'),
+        ({"seq": "1"}, config, 2, "without the member `signatures`"),
+        ("<html>", config, 2, "not JSON"),
         (receipt, (*config, "--export", "other"), 1, "another cluster, room or epoch"),
         (receipt, (*config, "--export", "edited"), 1, "the export: line"),
     ]:
