@@ -148,7 +148,10 @@ fn a_broken_file_stops_only_its_replica_and_lost_files_are_replaced() {
     fs::write(&file, "not a data file").unwrap();
     start(&mut nodes, "c");
     nodes.wait_for_log("c", "cannot start a replica, the others continue");
-    nodes.wait_ready("c");
+    wait_until("c serves clients", || {
+        http(nodes.port("c", 1), "GET", "/readyz").is_some_and(|it| it.0 == 200)
+    });
+    assert_eq!(nodes.admin("c", "/readyz").unwrap().0, 503);
     wait_until("c counts it", || nodes.metric("c", "tigerchat_node_replicas_failed") == 1);
     // Shard 1 now needs its replica on that node.
     stop(&mut nodes, "b");

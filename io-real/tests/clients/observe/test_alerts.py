@@ -42,11 +42,12 @@ def test_an_outage_is_critical_also_if_nothing_reports_it(tmp_path):
     subprocess.run(["promtool", "test", "rules", tests], check=True)
 
 
-def test_the_job_for_kubernetes_selects_the_admin_port_of_every_pod():
-    path = DEPLOY / "prometheus/kubernetes.yml"
-    subprocess.run(["promtool", "check", "config", path], check=True)
-    (job,) = yaml.safe_load(path.read_text())["scrape_configs"]
-    label, value = job["kubernetes_sd_configs"][0]["selectors"][0]["label"].split("=")
+def test_the_job_for_kubernetes_selects_the_admin_port_of_every_pod(tmp_path):
+    (job,) = yaml.safe_load((DEPLOY / "prometheus/kubernetes.yml").read_text())["scrape_configs"]
+    # Debian builds promtool without discovery for Kubernetes, so it gets the rest of the job.
+    label, value = job.pop("kubernetes_sd_configs")[0]["selectors"][0]["label"].split("=")
+    (tmp_path / "job.yml").write_text(yaml.dump({"scrape_configs": [job]}))
+    subprocess.run(["promtool", "check", "config", tmp_path / "job.yml"], check=True)
     for name in ("replicas", "edges"):
         manifests = yaml.safe_load_all((DEPLOY / f"kubernetes/{name}.yaml").read_text())
         (pod,) = [it["spec"]["template"] for it in manifests if "template" in it["spec"]]

@@ -9,6 +9,7 @@ import pytest
 
 from clients import curl
 from monitoring import Writer
+from operate.operated import Site
 from servers import NO_RATE_LIMITS, wait_until
 
 
@@ -63,6 +64,7 @@ def test_it_follows_a_cluster_through_load_and_failures(cluster, page):
 def test_dev_has_it_and_it_computes_rates_and_quantiles_and_shows_labels_as_text(dev, page):
     page(open=f"http://127.0.0.1:{dev().port}/dev/console")
     wait_until("it shows the replicas", lambda: len(page(picture="dev")["nodes"]) == 3)
+    wait_until("it has the verdict", lambda: page()["verdict"] == "healthy")
 
     def scrape(second):
         buckets = {"0.01": 50, "0.02": 100, "+Inf": 100}
@@ -92,6 +94,19 @@ def test_it_shows_where_many_shards_are_and_which_node_is_down(dev, page):
     curl("--request", "POST", f"{url}/dev/replicas/2/kill")
     wait_until("the node is missed", lambda: page()["nodes"][2][2] == "down")
     assert all(f"{names[2]} (down)" in row[2] for row in page()["shards"])
+
+
+def test_a_node_without_the_directory_leads_with_the_outage(tmp_path, page):
+    with Site(tmp_path, "abce", flags=("--shards", 2)) as site:
+        site.start().add_node("d")
+        page(open=f"http://127.0.0.1:{site['d'].admin_port}")
+        wait_until("it is healthy", lambda: page()["verdict"] == "healthy")
+        for name in "abc":
+            site[name].process.kill()
+        wait_until("no shard has a leader", lambda: [row[1] for row in page()["shards"]] == ["none"] * 3)
+        shown = page(picture="outage")
+        assert shown["verdict"] == "unavailable" and shown["red"][0].startswith("shard 1 has no leader. Start ")
+        assert [(row[0], row[2] == "down") for row in shown["nodes"]] == [(name, name in "abc") for name in "abcde"]
 
 
 def test_the_admin_port_only_reads(serve):

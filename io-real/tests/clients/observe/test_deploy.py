@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import select
 import shutil
 import signal
 import socket
@@ -13,6 +14,7 @@ import pytest
 import yaml
 
 from monitoring import DEPLOY, Writer
+from operate.operated import Site
 from servers import BINARY, PATIENCE, Member, free_ports, init, wait_until
 
 UNIT = DEPLOY / "systemd/tigerchat.service"
@@ -71,11 +73,41 @@ def pod_of(kind):
     return next(manifest for manifest in MANIFESTS if manifest["kind"] == kind)["spec"]["template"]["spec"]
 
 
-def test_a_cluster_runs_on_the_files_and_variables_that_the_pods_get(tmp_path):
+def test_no_replica_needs_another_to_be_ready_before_it_is_started_or_found():
+    service, replicas = (
+        it["spec"]
+        for it in MANIFESTS
+        if it["metadata"]["name"] == "tigerchat" and it["kind"] in ("Service", "StatefulSet")
+    )
+    assert service["publishNotReadyAddresses"] and replicas["podManagementPolicy"] == "Parallel"
+    container = pod_of("StatefulSet")["containers"][0]
+    assert {container[probe]["httpGet"]["path"] for probe in ("startupProbe", "livenessProbe")} == {"/livez"}
+
+
+def test_systemd_is_told_that_each_node_is_ready_after_a_restart_of_all(tmp_path, monkeypatch):
+    with Site(tmp_path, flags=("--shards", 2)) as site:
+        for name in site.start().nodes:
+            site.stop(name, signal.SIGKILL)
+        managers = {name: site.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)) for name in site.nodes}
+        for name, systemd in managers.items():
+            systemd.bind(str(tmp_path / f"{name}.notify"))
+            monkeypatch.setenv("NOTIFY_SOCKET", systemd.getsockname())
+            site.spawn(name)
+        ready = set()
+
+        def all_are_ready():
+            ready.update(it for it in select.select(managers.values(), [], [], 1)[0] if b"READY=1" in it.recv(4096))
+            return len(ready) == len(managers)
+
+        wait_until("all are ready", all_are_ready)
+
+
+@pytest.mark.parametrize("shards", [[], ["--shards=2"]], ids=["one shard", "many shards"])
+def test_a_cluster_runs_on_the_files_and_variables_that_the_pods_get(tmp_path, shards):
     first, secrets, replicas = free_ports(20), tmp_path / "secrets", pod_of("StatefulSet")
     ports = {f"tigerchat-{name}": first + 4 * at for at, name in enumerate([0, 1, 2, "edge"])}
     flags = [f"--{'edge' if 'edge' in name else 'node'}={name}=127.0.0.1:{port}" for name, port in ports.items()]
-    subprocess.run([BINARY, "init", secrets, "--size", "dev", *flags], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run([BINARY, "init", secrets, "--size", "dev", *shards, *flags], check=True, stdout=subprocess.DEVNULL)
     for name in ("operator", "tigerchat-edge"):
         shutil.copytree(secrets / name, tmp_path / name)
     projected = replicas["volumes"][0]["projected"]
@@ -90,16 +122,18 @@ def test_a_cluster_runs_on_the_files_and_variables_that_the_pods_get(tmp_path):
     second = {"listen.clients": f"127.0.0.1:{first + 17}", "listen.admin": f"127.0.0.1:{first + 19}"}
     pods = [Member(tmp_path, name, port, {}) for name, port in ports.items()]
     pods.append(Member(tmp_path, "tigerchat-edge", first + 16, second))
-    with contextlib.ExitStack() as running:
-        for at, pod in enumerate(pods):
-            with pytest.MonkeyPatch.context() as environment:
-                for variable in (replicas if at < 3 else pod_of("Deployment"))["containers"][0]["env"]:
-                    value = re.sub("^/var/lib/tigerchat", f"{tmp_path}/volume-{at}", variable.get("value", ""))
-                    environment.setenv(variable["name"], value)
-                pod.spawn()
-            running.enter_context(pod)
-        for pod in pods:
-            pod.wait()
-        for edge in pods[3:]:
-            Writer(edge).publish()
-        assert sorted(tmp_path.glob("tigerchat-*/*")) == mounted, "a pod cannot write beside its configuration"
+    # The first start, and a restart of all pods.
+    for _ in range(2):
+        with contextlib.ExitStack() as running:
+            for at, pod in enumerate(pods):
+                with pytest.MonkeyPatch.context() as environment:
+                    for variable in (replicas if at < 3 else pod_of("Deployment"))["containers"][0]["env"]:
+                        value = re.sub("^/var/lib/tigerchat", f"{tmp_path}/volume-{at}", variable.get("value", ""))
+                        environment.setenv(variable["name"], value)
+                    pod.spawn()
+                running.enter_context(pod)
+            for pod in pods:
+                pod.wait()
+            for edge in pods[3:]:
+                Writer(edge).publish()
+            assert sorted(tmp_path.glob("tigerchat-*/*")) == mounted, "a pod cannot write beside its configuration"

@@ -58,8 +58,10 @@ def test_prometheus_scrapes_a_cluster_and_the_dashboard_and_alerts_work(cluster,
         wait_until("nothing alerts", lambda: prometheus.alerts() <= {"TigerChatDiskAlmostFull"})
         for node in nodes.nodes[1:]:
             node.process.kill()
-        expected = {"TigerChatNodeDown", "TigerChatNodeNotReady", "TigerChatNoQuorum"}
+        expected = {"TigerChatNodeDown", "TigerChatNodeNotReady", "TigerChatNoQuorum", "TigerChatUnavailable"}
         wait_until("the lost quorum alerts", lambda: expected <= prometheus.alerts())
+        first.process.kill()
+        wait_until("the total outage alerts", lambda: "TigerChatClusterSilent" in prometheus.alerts())
         assert {rule["health"] for rule in prometheus.api("rules")["groups"][0]["rules"]} == {"ok"}
 
 
