@@ -83,9 +83,12 @@ fn h18_late_heartbeats_just_before_idle_mode_do_not_delay_a_later_failover() {
     let mut world = world();
     let ada = world.client(0, 1, "ada");
     while idle(&world) != [true; 3] {
-        world.cluster.lost = vec![Command::Commit];
+        (world.cluster.lost, world.cluster.missed) = (vec![Command::Commit], Some(Vec::new()));
         world.pass(60);
         world.cluster.lost.clear();
+        for late in world.cluster.missed.take().unwrap() {
+            world.cluster.deliver(replica(0), late.header.to().unwrap(), late);
+        }
         world.pass(20);
     }
     world.pass(2_000);

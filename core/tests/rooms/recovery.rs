@@ -1,13 +1,14 @@
 //! Edges and their clients across a fork. The shard loses a suffix because all its disks are put back.
 
 use serde_json::{Value, json};
+use tigerchat_core::chat::Limits;
 use tigerchat_core::edge::{DeliveryOutcome, Webhook};
 use tigerchat_core::io::{CloseCode, Transport};
 use tigerchat_core::shard::lineage::Fork;
 use tigerchat_core::shard::map::ShardMap;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
 
-use super::{team, world};
+use super::{team, world, world_with};
 use crate::support::cluster::{CLUSTER, SHARD};
 use crate::support::gateway::World;
 use crate::support::users::{User, column};
@@ -132,7 +133,7 @@ fn h53_a_chain_value_decides_on_both_sides_of_the_fork() {
 
 #[test]
 fn h53_a_position_diverges_once_retention_has_removed_the_fork() {
-    let mut world = world();
+    let mut world = world_with(Limits { room_messages: 3, ..Limits::tiny() });
     let ((mut ada, _), mut position) = (team(&mut world), Value::Null);
     lose(&mut world, |world| position = publish(world, &mut ada, "lost"));
     let mut ada = world.user(0, "ada");
@@ -177,13 +178,14 @@ fn an_edge_that_may_have_missed_a_fork_does_not_deny_its_id() {
 fn replicas_from_before_the_fork_are_ignored() {
     let mut world = world();
     world.add_edge(503);
-    // The reply to its registration arrives after the fork.
+    // Its registration is answered after the fork, while it waits for the new group.
     world.turn(2, None);
     announce(&mut world, SHARD, 1);
     let (mut map, now) = (ShardMap::default(), world.cluster.now);
     map.replicas.insert(SHARD, (100..103).map(ReplicaId).collect());
     world.edge(2).set_shard_map(now, map);
     world.pass(100);
+    assert!(world.cluster.replica(0).sessions().iter().any(|session| session.client == 503));
     assert_eq!(world.edge(2).session(), 0);
 }
 

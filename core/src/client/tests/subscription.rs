@@ -129,6 +129,31 @@ fn h53_a_restored_cluster_voids_floors_and_positions() {
 }
 
 #[test]
+fn h53_a_recovery_keeps_the_position_for_the_edge_to_check_also_past_an_outdated_edge() {
+    let (mut client, _) = following(SubscribeOptions::default());
+    client.close_with(Cause::CloseCode(3000));
+    for error in [json!({"cluster": "c2", "forks": [{"shard": 1, "op": "103"}]}), json!({"cluster": "c1"})] {
+        let connect = client.open();
+        client.refuse(&connect, ErrorCode::ClusterReplaced, error);
+    }
+    let connect = client.open();
+    assert_eq!((&connect["floors"], &connect["cluster"]), (&json!({"1": "103"}), &json!("c2")));
+    client.welcome(&connect, json!({"cluster": "c2", "recoveries": 1}));
+    let subscribe = client.command("subscribe");
+    assert_eq!(
+        subscribe["since"],
+        json!({"seq": "5", "epoch": "3", "cluster": "c1", "chain": "00".repeat(32)})
+    );
+    client.refuse(&subscribe, ErrorCode::PositionRetracted, json!({"seq": "4"}));
+    let subscribe = client.retried("subscribe");
+    assert_eq!(subscribe["since"], json!({"seq": "3", "epoch": "3", "cluster": "c1"}));
+    client.refuse(&subscribe, ErrorCode::PositionDiverged, json!({}));
+    let subscribe = client.retried("subscribe");
+    client.grant(&subscribe, 3, 9);
+    assert_eq!(client.updates(), ["Retracted { from: 4 }", "Restored", "from 9"]);
+}
+
+#[test]
 fn the_end_of_access_ends_the_subscription() {
     let (mut client, _) = following(SubscribeOptions::default());
     client.push("resync", json!({"code": 13009, "first": "0"}));
