@@ -1,5 +1,7 @@
 //! The stored form of the directory's log. `golden-1.log` has every kind of change, and is never edited.
 
+mod health;
+
 use std::time::Duration;
 
 use tigerchat_core::chat::Limits;

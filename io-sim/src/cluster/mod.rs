@@ -15,6 +15,7 @@ mod observe;
 mod operator;
 mod probe;
 pub mod record;
+mod rolling;
 mod setup;
 
 use std::collections::BTreeMap;
@@ -183,6 +184,7 @@ impl<'a> Cluster<'a> {
             (0..self.setup.probe()).for_each(|place| self.break_connections(place));
             self.settle();
         }
+        self.roll_through_nodes();
         self.begin_outage();
         self.run_for(OUTAGE);
         self.heal();

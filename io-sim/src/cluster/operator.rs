@@ -13,6 +13,8 @@ use crate::world::network::Place;
 use crate::world::random::Random;
 
 const INTERVAL: Duration = Duration::from_millis(100);
+/// It looks at the verdict once in this many intervals.
+const STATUS_EVERY: usize = 4;
 const STEP_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -157,6 +159,9 @@ impl Cluster<'_> {
         self.after(INTERVAL, Event::Operator);
         self.operator.turns += 1;
         self.follow_directory();
+        if self.operator.turns.is_multiple_of(STATUS_EVERY) {
+            self.record_verdict();
+        }
         if let Some((place, proposal)) = &self.operator.proposal
             && let Some(outcome) = self.machines[*place].agent().map(|agent| agent.outcome(proposal))
             && outcome != Outcome::Pending

@@ -80,6 +80,27 @@ pub struct ListedRoom {
     pub standing: Standing,
 }
 
+/// What the verdict on health has told the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Claim {
+    Healthy,
+    Unhealthy(String),
+    /// The nodes that it has restarted are ready, so it stops the next.
+    NextStep,
+    /// It has given up waiting for that.
+    NeverReady(String),
+}
+
+/// A replica that runs, and has its data.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Intact {
+    pub node: NodeId,
+    pub shard: ShardId,
+    pub id: ReplicaId,
+}
+
 /// What a client did or learned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -186,6 +207,11 @@ pub enum Record {
     /// A shard has refused a room from the edge with the wrong map.
     Refused,
     Client(User, ClientEvent),
+    /// A claim, and the truth at that moment.
+    Verdict {
+        claim: Claim,
+        intact: Vec<Intact>,
+    },
     /// What was still to be done when the time for healing was over.
     Unsettled {
         placement: Vec<String>,
@@ -218,6 +244,7 @@ impl fmt::Display for Record {
                 })
             }
             Self::Client(user, event) => write!(f, "{user}: {event:?}"),
+            Self::Verdict { claim, .. } => write!(f, "verdict: {claim:?}"),
             Self::End(_) => f.write_str("the run ends"),
             other => write!(f, "{other:?}"),
         }

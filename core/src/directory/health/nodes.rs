@@ -90,6 +90,7 @@ fn of_replica(
     };
     let remedy = match replica.state {
         ReplicaState::Failed => "correct what its log reports, and the replica starts again".into(),
+        ReplicaState::Lost => "`tigerctl rebalance` shows what that waits for".into(),
         ReplicaState::NoQuorum => "start its peers, or check its links".into(),
         _ => wait_for(&node.name),
     };

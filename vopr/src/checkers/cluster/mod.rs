@@ -10,6 +10,7 @@ mod ownership;
 mod placement;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use std::fmt;
 use std::sync::Arc;
@@ -73,6 +74,7 @@ impl Suite {
                 Box::new(placement::Placement),
                 Box::new(delivery::Delivery::default()),
                 Box::new(inbox::Inbox::default()),
+                Box::new(verdict::Verdict::default()),
             ],
         }
     }
