@@ -9,6 +9,7 @@
 //! | `roster` | edges, operators, tenants' public keys, and former keys |
 //! | `observed` | what nodes report about their replicas |
 //! | `requests` | an operator's requests, as changes |
+//! | `continuity`, `recovery` | which shards have begun, and new groups for those without a quorum |
 //! | [`balancer`] | the next step from the wanted and the observed state |
 //! | [`health`] | the verdict on the cluster, also on one without a directory |
 //! | `steward` | beside each replica: membership, bucket ranges and the directory's log |
@@ -19,9 +20,11 @@
 pub mod agent;
 pub mod balancer;
 mod codec;
+mod continuity;
 pub mod health;
 mod log;
 mod observed;
+mod recovery;
 mod requests;
 mod roster;
 mod state;
@@ -31,6 +34,7 @@ mod testing;
 
 pub use self::log::DirectoryLog;
 pub use self::observed::{Condition, NodeReport, Observed, ReplicaReport, Sighting};
+pub use self::recovery::{Recovery, quorum_answers};
 pub use self::requests::{Founding, Refusal, Request};
 pub use self::roster::{KnownKey, PeerEntry, Roster, TenantKeys};
 pub use self::state::{

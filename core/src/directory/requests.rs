@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use super::balancer::place;
 use super::observed::{NodeReport, Observed, Sighting};
+use super::recovery::Recovery;
 use super::roster::{PeerEntry, TenantKeys};
 use super::state::{Change, Directory, NewShard, NodeEntry, NodeId, NodeState, Settings, Sizes, TenantEntry};
 use crate::errors::ErrorCode;
@@ -43,6 +44,8 @@ pub enum Request {
     AddNode(NodeEntry),
     RetireNode(NodeId),
     Configure(Settings),
+    /// Recovers a shard that holds rooms.
+    Recover(Recovery),
     /// Adds or updates an edge-only node or an operator.
     SetPeer(PeerEntry),
     /// Removes one, and also withdraws the keys that configurations give it.
@@ -115,6 +118,7 @@ impl Request {
             Self::SetPeer(peer) => directory.resolve_peer(peer),
             Self::RemovePeer { name, keys } => directory.resolve_removal(name, keys),
             Self::SetTenant { id, name, keys } => directory.resolve_tenant(*id, name, keys),
+            Self::Recover(recovery) => recovery.resolve(directory, observed),
             Self::Configure(settings) => {
                 check_texts([&settings.preferred_zone])?;
                 if !(STEP_PAUSE_MIN..=WAIT_MAX).contains(&settings.step_pause) {

@@ -10,6 +10,8 @@ use core::ops::Range;
 use core::time::Duration;
 
 use super::codec::{Field, fields, variants};
+use super::continuity::Continuity;
+use super::recovery::Recovery;
 use super::roster::{PeerEntry, Roster, TenantKeys};
 use crate::shard::limits::{LIMITS, Limits};
 use crate::shard::map::{DIRECTORY, NODES, SYSTEM, ShardMap, TENANT_SHARDS_MAX, TenantShards, range_of};
@@ -283,6 +285,19 @@ pub enum Change {
         restored: Vec<TenantEntry>,
         keys: Vec<(TenantId, TenantKeys)>,
     },
+    /// Names this beginning of the cluster, so that nodes of another one are refused.
+    Begun {
+        id: u64,
+    },
+    /// Replaces all replicas of a shard.
+    Recover {
+        recovery: Recovery,
+    },
+    /// The replicas of a recovered shard up to this id have become voters.
+    Established {
+        shard: ShardId,
+        through: ReplicaId,
+    },
 }
 fields!(TenantEntry: id, name, shards, is_dedicated, since, is_ready);
 variants!(Change:
@@ -304,13 +319,17 @@ variants!(Change:
     16 => SetTenant { id, name, keys },
     17 => Restore { nodes, shards, restored, keys },
     24 => CancelMove { shard, source, target },
+    40 => Begun { id },
+    41 => Recover { recovery },
+    42 => Established { shard, through },
 );
 
 impl Change {
     /// Whether it may be written only after [`Self::Extend`].
     #[must_use]
     pub fn needs_extension(&self) -> bool {
-        self.encode()[0] > Self::Extend.encode()[0]
+        // A recovery cannot wait for the nodes that it gives up. The command checks those that answer.
+        self.encode()[0] > Self::Extend.encode()[0] && !matches!(self, Self::Recover { .. })
     }
 
     #[must_use]
@@ -339,6 +358,7 @@ pub struct Directory {
     /// See [`Change::Found`] and [`Change::Complete`].
     pub spreads: bool,
     pub is_complete: bool,
+    pub(super) continuity: Continuity,
     is_extended: bool,
     pub roster: Roster,
 }
@@ -451,13 +471,14 @@ impl Directory {
                 shard.replicas.retain(|placed| placed.id != *replica);
             }
             Change::Configure { settings } => self.settings = settings.clone(),
-            Change::Extend => self.is_extended = true,
+            Change::Extend | Change::Recover { .. } => self.is_extended = true,
+            Change::Begun { .. } | Change::Established { .. } => {}
             Change::SetPeer { peer } => self.roster.set_peer(peer),
             Change::RemovePeer { name, keys } => self.roster.remove_peer(name, keys),
             Change::NoteKey { name, key } => self.roster.note(name, None, &[*key]),
             Change::SetTenant { id, name, keys } => self.set_tenant(*id, name, keys)?,
         }
-        Ok(())
+        self.apply_continuity(change)
     }
 
     fn found(

@@ -84,6 +84,9 @@ pub(crate) struct Steward {
     unacknowledged: Option<Instant>,
     append: Option<(u64, Vec<u8>)>,
     ranges_through: u64,
+    /// The generation of the directory that `ranges_through` counts in, and its base version.
+    generation: u64,
+    base: u64,
     /// The view that the replica leads, and since when.
     leads: Option<(u64, Instant)>,
     /// The number of commands at the last tick, its time, and the commands per 1,000 s.
@@ -135,12 +138,16 @@ impl Steward {
         }
         let (shard, is_primary) = (replica.config().shard, replica.observe().is_primary);
         replica.aligns_ticks = directory.exists();
-        let wanted = directory.shards.get(&shard);
+        self.base = directory.base_version();
+        if core::mem::replace(&mut self.generation, directory.position().0) != self.generation {
+            (self.ranges_through, self.append) = (0, None);
+        }
+        let (wanted, stored) = (directory.shards.get(&shard), self.stored(replica));
         if let Some(wanted) = wanted.filter(|_| is_primary) {
             change_members(now, wanted, replica, effects);
         }
         self.renew_acknowledgements(now.mono, replica);
-        self.append.take_if(|(version, _)| !is_primary || stored(replica) >= *version);
+        self.append.take_if(|(version, _)| !is_primary || stored >= *version);
         let mut commands = Vec::new();
         if replica.machine().release() >= ROOMS_RELEASE {
             self.ranges(directory, replica, &mut commands);
@@ -150,7 +157,7 @@ impl Steward {
         if writes {
             self.submit(now, &commands, replica, effects);
         }
-        let reads = shard == keeper_of(directory.version + 1) && stored(replica) > directory.version;
+        let reads = shard == keeper_of(directory.version + 1) && stored > directory.version;
         if reads {
             self.read(now, directory.version + 1, replica, effects);
         }
@@ -173,7 +180,8 @@ impl Steward {
             return;
         }
         while let Ok(RoomEvent::Message(message)) = RoomEvent::decode(&mut reader) {
-            let version = message.seq - u64::from(frame.header.shard.get() == FIRST_SHARD.0);
+            let base = message.room.split('.').nth(2).and_then(|base| base.parse().ok()).unwrap_or(1);
+            let version = message.seq - 1 + if frame.header.shard.get() == FIRST_SHARD.0 { 0 } else { base };
             notices.push(Notice::Entry { version, entry: message.body.into() });
         }
     }
@@ -213,15 +221,40 @@ impl Steward {
     /// Encodes the command for the pending entry, unless there are others: together they might not fit in a request.
     fn entry(&self, replica: &Replica<Chat>, commands: &mut Vec<u8>) {
         let Some((version, body)) = self.append.as_ref().filter(|_| commands.is_empty()) else { return };
-        let room = &log_room(replica);
+        let room = &self.log_room(replica);
         if replica.machine().room(SYSTEM, room).is_none() {
             return create(room, None, commands);
         }
         let key = Key::opaque(&format!("{room} {version} {}", crate::wire::entry::Digest::of(body)));
-        let (expect_seq, content_type) = (Some(sequence_of(*version) - 1), "application/octet-stream");
+        let (expect_seq, content_type) = (Some(self.sequence_of(*version) - 1), "application/octet-stream");
         let publish =
             Publish { key, kind: KIND_MESSAGE, expect_seq, content_type, body, ..system_entry(room) };
         encode(Action::Plain(ChatCommand::Publish(publish)), commands);
+    }
+
+    /// The sequence of a version in its room, whose first entry is its creation.
+    fn sequence_of(&self, version: u64) -> u64 {
+        version.saturating_sub(self.base).max(1) + 1
+    }
+
+    /// The name has the cluster's id, so that a restored cluster does not find the directory of the old one. After a
+    /// recovery it also has the version that the room continues from.
+    fn log_room(&self, replica: &Replica<Chat>) -> String {
+        let name = format!("{DIRECTORY_ROOM}.{}", replica.config().cluster);
+        if self.base > 1 { format!("{name}.{}", self.base) } else { name }
+    }
+
+    /// The last version of the directory that a replica of its keeper has executed.
+    fn stored(&self, replica: &Replica<Chat>) -> u64 {
+        let base = match replica.config().shard {
+            DIRECTORY => self.base,
+            FIRST_SHARD => 0,
+            _ => return 0,
+        };
+        replica
+            .machine()
+            .room(SYSTEM, &self.log_room(replica))
+            .map_or(0, |room| room.head.saturating_sub(1) + base)
     }
 
     /// Sends a request as the next of its session, or registers one.
@@ -248,8 +281,9 @@ impl Steward {
     }
 
     fn read(&mut self, now: Now, version: u64, replica: &mut Replica<Chat>, effects: &mut Effects) {
-        let (room, mut query) = (&log_room(replica), Vec::new());
-        let page = Query::History { tenant: SYSTEM, room, from: sequence_of(version), limit: BATCH as u32 };
+        let (room, mut query) = (&self.log_room(replica), Vec::new());
+        let page =
+            Query::History { tenant: SYSTEM, room, from: self.sequence_of(version), limit: BATCH as u32 };
         Asker::TRUSTED
             .encode(&mut query)
             .and_then(|()| page.encode(&mut query))
@@ -353,22 +387,6 @@ fn client(replica: &Replica<Chat>) -> EdgeId {
 /// The shard whose log holds this version. The first shard decides between two attempts to found a directory.
 fn keeper_of(version: u64) -> ShardId {
     if version == 1 { FIRST_SHARD } else { DIRECTORY }
-}
-
-/// The sequence of a version in its room, whose first entry is its creation.
-fn sequence_of(version: u64) -> u64 {
-    version.max(2)
-}
-
-/// The name has the cluster's id, so that a restored cluster does not find the directory of the old one.
-fn log_room(replica: &Replica<Chat>) -> String {
-    format!("{DIRECTORY_ROOM}.{}", replica.config().cluster)
-}
-
-/// The last version of the directory that a replica of its keeper has executed.
-fn stored(replica: &Replica<Chat>) -> u64 {
-    let head = replica.machine().room(SYSTEM, &log_room(replica)).map_or(0, |room| room.head);
-    if replica.config().shard == FIRST_SHARD { head.saturating_sub(1) } else { head }
 }
 
 fn system_entry(room: &str) -> Publish<'_> {

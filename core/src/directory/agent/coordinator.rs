@@ -161,7 +161,8 @@ impl Agent {
             return self.take(step);
         }
         let (directory, observed) = (self.directory().clone(), self.observed());
-        if let Some(step) = balancer::finish(&directory, &observed).or_else(|| self.set_up(&observed)) {
+        let recorded = self.record_beginning(&observed).or_else(|| balancer::finish(&directory, &observed));
+        if let Some(step) = recorded.or_else(|| self.set_up(&observed)) {
             return self.take(step);
         }
         // A new coordinator may not have heard from every node yet, or know of its predecessor's last step.

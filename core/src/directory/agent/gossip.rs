@@ -24,16 +24,34 @@ const HURRIED: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub(super) enum Message {
-    Heartbeat { log_end: u64, report: Option<NodeReport> },
-    Log { offset: u64, bytes: Vec<u8> },
-    Transfer { shard: ShardId, view: u64, to: ReplicaId },
-    Support { name: String, holds_release: bool },
+    Heartbeat {
+        log_end: u64,
+        report: Option<NodeReport>,
+    },
+    Log {
+        offset: u64,
+        bytes: Vec<u8>,
+    },
+    Transfer {
+        shard: ShardId,
+        view: u64,
+        to: ReplicaId,
+    },
+    Support {
+        name: String,
+        holds_release: bool,
+    },
+    /// Asks a node of a higher generation for its log.
+    Refetch {
+        offset: u64,
+    },
 }
 variants!(Message:
     1 => Heartbeat { log_end, report },
     2 => Log { offset, bytes },
     3 => Transfer { shard, view, to },
     4 => Support { name, holds_release },
+    7 => Refetch { offset },
 );
 
 #[derive(Debug)]
@@ -41,7 +59,7 @@ pub(super) struct Gossip {
     pub(super) due: Instant,
     sent: Instant,
     /// The wall-clock time of this process's start, and the number of frames since.
-    incarnation: u64,
+    pub(super) incarnation: u64,
     counter: u64,
     rounds: usize,
     heard: BTreeMap<NodeId, Heard>,
@@ -95,6 +113,9 @@ impl Agent {
         let header = &frame.header;
         let is_ours = header.cluster.get() == self.config.cluster.0 && header.command() == Command::Signal;
         let Some(message) = Message::from_bytes(frame.body()).ok().filter(|_| is_ours) else { return };
+        if self.on_other_history(from, header, &message) {
+            return;
+        }
         self.track_process(from, header.incarnation.get(), &message);
         // A node that only has an edge may read the directory, and nothing else.
         match (message, NodeId::of(from)) {
@@ -115,7 +136,7 @@ impl Agent {
         }
     }
 
-    fn compare_logs(&mut self, with: Address, log_end: u64) {
+    pub(super) fn compare_logs(&mut self, with: Address, log_end: u64) {
         self.gossip.has_been_level |= log_end > 0 && log_end == self.log.end();
         let rest = usize::try_from(log_end).ok().and_then(|offset| self.log.bytes().get(offset..));
         match rest {
@@ -146,7 +167,8 @@ impl Agent {
         let bytes = message.to_bytes();
         let Some(mut draft) = self.pool.draft(bytes.len()) else { return };
         draft.extend(&bytes).expect("measured");
-        let header = FrameHeader::new(Command::Signal, self.config.cluster, NODES);
+        let mut header = FrameHeader::new(Command::Signal, self.config.cluster, NODES);
+        self.stamp(&mut header);
         let mut frame = Frame { header, payload: Some(draft.seal()) };
         self.gossip.counter += 1;
         frame.seal(self.config.address, to, self.gossip.incarnation, self.gossip.counter);

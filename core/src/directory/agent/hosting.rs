@@ -30,6 +30,8 @@ pub(super) struct Hosted {
     health: Result<(ReplicaView, Vec<Fact>), String>,
     failing_since: Option<Instant>,
     restarts: u32,
+    /// Its data file was not there at the last attempt.
+    is_missing: bool,
     /// Transfers that a drain has ordered, which try the other replicas in turn.
     transfers: usize,
 }
@@ -49,6 +51,7 @@ impl Hosted {
             health: Err(String::new()),
             failing_since: None,
             restarts: 0,
+            is_missing: false,
             transfers: 0,
         }
     }
@@ -70,8 +73,18 @@ impl Agent {
         (hosted.report, hosted.restarts) = (None, hosted.restarts.saturating_add(1));
         hosted.health =
             Err(why.filter(|why| !is_permanent(*why)).map(|why| why.to_string()).unwrap_or_default());
+        hosted.is_missing = false;
         hosted.failing_since.get_or_insert(self.now);
         self.gossip.hurry();
+    }
+
+    /// Reports that a replica has no data file, and [may not get an empty one](Self::if_missing). It counts as lost, so a
+    /// shard with a quorum replaces it. Until then the agent keeps looking for the file. Returns whether this is news.
+    pub fn replica_missing(&mut self, shard: ShardId, replica: ReplicaId) -> bool {
+        let Some(hosted) = self.hosted.get_mut(&(shard, replica)) else { return false };
+        (hosted.state, hosted.report) = (State::Waiting { until: self.now }, None);
+        hosted.failing_since.get_or_insert(self.now);
+        !core::mem::replace(&mut hosted.is_missing, true)
     }
 
     /// Records why a replica could not be started. Call it after [`Self::replica_stopped`].
@@ -113,6 +126,7 @@ impl Agent {
             self.node().is_some() && self.hosted.is_empty() && !self.gossip.has_been_level;
         node.awaits_directory |=
             if directory.exists() { may_lack_replicas } else { self.config.shards.is_some() };
+        node.facts.extend(self.has_met_other_beginning().then_some(Fact::OtherBeginning));
         node.is_draining |= self.is_draining;
         node.is_retired = self.is_retired();
         let unplaced = self
@@ -132,6 +146,7 @@ impl Agent {
                 |condition| ReplicaReport { shard, id, condition, failed_for, ..ReplicaReport::default() };
             match (hosted.state, &hosted.report) {
                 (State::Lost, _) => bare(Condition::Lost),
+                _ if hosted.is_missing => bare(Condition::Lost),
                 (State::Waiting { .. }, _) => bare(Condition::Failed),
                 (_, None) => bare(Condition::Starting),
                 (_, Some((_, at))) if self.now.since(*at) >= UNRESPONSIVE => {
@@ -164,7 +179,7 @@ impl Agent {
     pub(super) fn on_report(&mut self, report: ReplicaReport) {
         let Some(hosted) = self.hosted.get_mut(&(report.shard, report.id)) else { return };
         let State::Running { since } = hosted.state else { return };
-        if self.now.since(since) >= RECOVERED {
+        if core::mem::take(&mut hosted.is_missing) || self.now.since(since) >= RECOVERED {
             (hosted.failing_since, hosted.restarts) = (None, 0);
         }
         let gist = |it: &ReplicaReport| {
@@ -193,6 +208,7 @@ impl Agent {
             self.hosted.remove(&(shard, replica));
             self.outputs.push_back(Output::Stop { shard, replica, deletes: false });
         }
+        self.set_abandoned_aside(me);
         for key in wanted {
             if !self.hosted.contains_key(&key) {
                 self.hosted.insert(key, Hosted::started(self.now));
@@ -205,7 +221,8 @@ impl Agent {
         let Some(entry) = self.log.directory().shards.get(&shard) else { return };
         let config =
             entry.sizes.config(self.config.cluster, shard, replica).expect("the directory has checked them");
-        self.outputs.push_back(Output::Start { config, members: entry.first_members(replica) });
+        let members = self.first_members(entry, replica);
+        self.outputs.push_back(Output::Start { config, members });
     }
 
     /// Restarts the replicas whose wait is over, and moves the leaders off a draining node.

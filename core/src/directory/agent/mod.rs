@@ -5,6 +5,7 @@
 //!
 //! Its driver passes in frames, notices and time, and carries out every [`Output`] after each [`Agent::tick`].
 
+mod continuity;
 mod coordinator;
 mod copies;
 mod extension;
@@ -16,6 +17,8 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use self::continuity::Continuity;
+pub use self::continuity::IfMissing;
 use self::coordinator::Coordinator;
 pub use self::coordinator::{Outcome, Proposal};
 use self::extension::Processes;
@@ -65,11 +68,13 @@ pub enum Output {
     Changed(Arc<Directory>),
     /// Replace the cached log durably, or else do not go on to later outputs. See [`DirectoryLog::decode`].
     Store(Vec<u8>),
-    /// Open this replica's data file, after formatting it with `members` if there is none. Report a failure, also a
-    /// later one, with [`Agent::replica_stopped`].
+    /// Open this replica's data file, or else do what [`Agent::if_missing`] says, formatting with `members`. Report a
+    /// failure, also a later one, with [`Agent::replica_stopped`].
     Start { config: ShardConfig, members: Members },
     /// Stop the replica if it runs, and with `deletes`, delete its data file if there is one.
     Stop { shard: ShardId, replica: ReplicaId, deletes: bool },
+    /// Keep the data file of a replica that a recovery has left behind, if there is one, under a name that is never opened.
+    SetAside { shard: ShardId, replica: ReplicaId },
     /// A step of the balancer that was taken here, or a problem, for the log.
     Note { text: String, is_problem: bool },
 }
@@ -90,6 +95,7 @@ pub struct Agent {
     clients: u64,
     gossip: Gossip,
     coordinator: Coordinator,
+    continuity: Continuity,
     outputs: VecDeque<Output>,
 }
 
@@ -112,6 +118,7 @@ impl Agent {
             clients: 0,
             gossip: Gossip::new(now),
             coordinator: Coordinator::default(),
+            continuity: Continuity::default(),
             outputs: VecDeque::new(),
         };
         agent.announce();
@@ -169,6 +176,7 @@ impl Agent {
         match notice {
             Notice::Report(report) => self.on_report(report),
             Notice::Health(view, facts) => self.on_health(view, facts),
+            Notice::Entry { .. } if self.continuity.is_switching => {}
             Notice::Entry { version, entry } => self.log.append(version, &entry),
         }
     }
@@ -177,7 +185,7 @@ impl Agent {
     pub fn tick(&mut self, now: Now) {
         self.advance(now.mono);
         if self.directory().version > self.version {
-            self.version = self.directory().version;
+            (self.version, self.continuity.is_switching) = (self.directory().version, false);
             self.outputs.push_back(Output::Store(self.log.bytes().into()));
             self.announce();
             self.gossip.hurry();

@@ -29,6 +29,8 @@ pub enum Fact {
     },
     /// The cluster has a directory, which the node's release does not know.
     Outdated,
+    /// A peer runs on the files of another beginning of the cluster.
+    OtherBeginning,
     /// A recommendation. The same one from several nodes is shown once.
     Advice {
         text: String,
@@ -43,6 +45,7 @@ variants!(Fact:
     5 => AuditUnavailable { cause },
     6 => Outdated {},
     7 => Advice { text, remedy },
+    10 => OtherBeginning {},
 );
 
 pub(super) const FREE_SPACE: &str = "delete other files there, or enlarge the volume";
@@ -85,6 +88,12 @@ impl Fact {
                 "node_outdated",
                 &format!("node {node} runs a release without many shards"),
                 "upgrade it",
+            ),
+            Self::OtherBeginning => Finding::new(
+                State::Unavailable,
+                "two_beginnings",
+                "some nodes run on the files of another beginning of this cluster, so writes may go to the wrong history",
+                "stop all nodes, and start them on their real volumes",
             ),
             Self::Advice { text, remedy } => Finding::new(State::Healthy, "advice", text, remedy),
         }

@@ -69,6 +69,7 @@ impl Watch {
             followers: members.ids().filter(follows).collect(),
         };
         let facts = [
+            replica.has_foreign_member().then_some(Fact::OtherBeginning),
             replica.lacks_disk_space().then_some(Fact::DiskFull { shard }),
             (view.leads && replica.machine().forest().is_full()).then_some(Fact::DataFileFull { shard }),
         ];

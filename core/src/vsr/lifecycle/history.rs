@@ -6,26 +6,24 @@
 //! comes from the digest of the entry that starts release 3, so replicas agree on it without a further op, and no older
 //! binary is a member by then. A replica that has none yet adopts that of its peers.
 
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::io::Effects;
 use crate::machine::Machine;
 use crate::shard::lineage::{HISTORY_RELEASE, HistoryId};
-use crate::shard::membership::MEMBERS_MAX;
 use crate::types::{Instant, ReplicaId};
 use crate::vsr::replica::{Ignored, Replica};
 use crate::wire::entry::EntryHeader;
 use crate::wire::frame::{Command, Frame, FrameHeader};
 
 /// A peer of another history is reported for this long after its last frame.
-const REPORTED: Duration = Duration::from_secs(5);
+pub(crate) const REPORTED: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub(in crate::vsr) struct Histories {
     identifies: bool,
-    /// The peers of another history, and when each last sent a frame.
-    foreign: Vec<(ReplicaId, Instant)>,
+    /// When a member last sent a frame of another history.
+    foreign_at: Option<Instant>,
 }
 
 impl<M: Machine> Replica<M> {
@@ -34,10 +32,9 @@ impl<M: Machine> Replica<M> {
         self.histories.identifies = true;
     }
 
-    /// The members that run on a data file of another history, and are therefore ignored.
-    pub fn foreign_members(&self) -> impl Iterator<Item = ReplicaId> + '_ {
-        let recent = self.histories.foreign.iter().filter(|(_, at)| self.now.mono.since(*at) < REPORTED);
-        recent.map(|(id, _)| *id)
+    /// Whether a member runs on a data file of another history, and is therefore ignored.
+    pub(crate) fn has_foreign_member(&self) -> bool {
+        self.histories.foreign_at.is_some_and(|at| self.now.mono.since(at) < REPORTED)
     }
 
     pub(in crate::vsr) fn history_id(&self) -> Option<HistoryId> {
@@ -75,10 +72,8 @@ impl<M: Machine> Replica<M> {
         if tells {
             self.on_foreign_members(frame, effects);
         }
-        let (now, foreign) = (self.now.mono, &mut self.histories.foreign);
-        foreign.retain(|(id, at)| *id != from && now.since(*at) < REPORTED);
-        if self.members.get(from).is_some() && foreign.len() < MEMBERS_MAX {
-            foreign.push((from, now));
+        if self.members.get(from).is_some() {
+            self.histories.foreign_at = Some(self.now.mono);
         }
         self.ignore(Ignored::Stranger);
     }

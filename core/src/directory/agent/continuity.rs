@@ -1,0 +1,187 @@
+//! An agent's part in keeping one history: when a missing file may be formatted, and which copy of the log to follow.
+//!
+//! Invariant: two copies of the log are joined only if they have the same beginning and generation. A copy of a lower
+//! generation may have changes that a recovery gave up, so it is fetched again from its start.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+
+use super::gossip::Message;
+use super::{Agent, Output};
+use crate::directory::balancer::{Action, Step};
+use crate::directory::log::DirectoryLog;
+use crate::directory::observed::Observed;
+use crate::directory::recovery::Recovery;
+use crate::directory::requests::Refusal;
+use crate::directory::state::{Change, NodeId, ShardEntry};
+use crate::shard::lineage::ForkPlan;
+use crate::shard::map::DIRECTORY;
+use crate::shard::membership::Members;
+use crate::types::{Address, Instant, ReplicaId, ShardId};
+use crate::vsr::lifecycle::history::REPORTED;
+use crate::wire::frame::{FrameHeader, NUMBER_MAX};
+
+/// What a driver does for [`Output::Start`] if the replica has no data file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum IfMissing {
+    Format,
+    /// Call [`Agent::replica_missing`].
+    Report,
+    /// [Fork](crate::fork::apply) the plan's source, and rename it. Report it as missing if there is none.
+    Fork(ForkPlan),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Continuity {
+    /// The position that this node's copy once had.
+    reached: (u64, u64),
+    /// The log of a higher generation, while it is being fetched.
+    incoming: Option<(u64, DirectoryLog)>,
+    /// The log has a new generation, and the old group's replica has not been stopped yet.
+    pub(super) is_switching: bool,
+    /// When the last frame from another beginning came.
+    foreign_at: Option<Instant>,
+    set_aside: BTreeSet<(ShardId, ReplicaId)>,
+}
+
+impl Agent {
+    /// Gives the [position](crate::directory::Directory::position) that the node has recorded outside its data folder. An
+    /// older copy may not know that a shard has begun.
+    pub fn set_reached(&mut self, position: (u64, u64)) {
+        self.continuity.reached = position;
+    }
+
+    #[must_use]
+    pub fn if_missing(&self, shard: ShardId, replica: ReplicaId) -> IfMissing {
+        let directory = self.directory();
+        let founds =
+            || directory.shards.get(&shard).is_some_and(|it| !self.first_members(it, replica).is_unknown());
+        let fork = directory.pending_fork(shard).filter(|plan| plan.first == replica && shard != DIRECTORY);
+        let is_behind = directory.position() < self.continuity.reached;
+        if directory.is_established(shard, replica) || (is_behind && (founds() || fork.is_some())) {
+            return IfMissing::Report;
+        }
+        fork.map_or(IfMissing::Format, IfMissing::Fork)
+    }
+
+    /// The directory's group starts empty after a recovery, because every node has its log.
+    pub(super) fn first_members(&self, shard: &ShardEntry, replica: ReplicaId) -> Members {
+        match self
+            .directory()
+            .pending_fork(shard.id)
+            .filter(|plan| (shard.id, plan.first) == (DIRECTORY, replica))
+        {
+            Some(plan) => Members::forked(plan.first, plan.replicas, 1),
+            None => shard.first_members(replica),
+        }
+    }
+
+    pub(super) fn has_met_other_beginning(&self) -> bool {
+        self.continuity.foreign_at.is_some_and(|at| self.now.since(at) < REPORTED)
+    }
+
+    /// Recovers the directory's own group, which cannot commit that change. `offered` is used if it is newer than our log.
+    pub fn recover_directory(&mut self, recovery: &Recovery, offered: DirectoryLog) -> Result<(), Refusal> {
+        let mut log =
+            if offered.directory().supersedes(self.directory()) { offered } else { self.log.clone() };
+        if let Some(change) = recovery.resolve(log.directory(), &self.observed())? {
+            log.append(log.directory().version + 1, &change.encode());
+            self.switch_to(log);
+        }
+        Ok(())
+    }
+
+    fn switch_to(&mut self, log: DirectoryLog) {
+        (self.log, self.version, self.dropped) = (log, 0, 0);
+        (self.continuity.incoming, self.continuity.is_switching) = (None, true);
+    }
+
+    pub(super) fn stamp(&self, header: &mut FrameHeader) {
+        let directory = self.directory();
+        (header.op, header.view) = (directory.continuity.beginning.into(), directory.position().0.into());
+    }
+
+    /// Handles a message from another beginning or generation. Returns false for one of ours.
+    pub(super) fn on_other_history(
+        &mut self,
+        from: Address,
+        header: &FrameHeader,
+        message: &Message,
+    ) -> bool {
+        let (node, ours, theirs) = (NodeId::of(from), self.directory().position().0, header.view.get());
+        if self.directory().is_foreign(header.op.get()) {
+            if let Some(NodeId(id)) = node.filter(|_| !self.has_met_other_beginning()) {
+                let text = format!(
+                    "the node with id {id} belongs to another beginning of this cluster, and is ignored"
+                );
+                self.outputs.push_back(Output::Note { text, is_problem: true });
+            }
+            self.continuity.foreign_at = Some(self.now);
+            return true;
+        }
+        match message {
+            _ if theirs == ours => return false,
+            _ if theirs > ours && node.is_some() => self.fetch_generation(from, theirs, message),
+            _ if theirs > ours || self.node().is_none() => {}
+            Message::Heartbeat { .. } => {
+                self.send(from, &Message::Heartbeat { log_end: self.log.end(), report: None });
+            }
+            Message::Refetch { offset } if *offset < self.log.end() => self.compare_logs(from, *offset),
+            _ => {}
+        }
+        true
+    }
+
+    fn fetch_generation(&mut self, from: Address, generation: u64, message: &Message) {
+        let incoming = &mut self.continuity.incoming;
+        incoming.take_if(|(wanted, _)| *wanted != generation);
+        let (_, log) = incoming.get_or_insert_with(|| (generation, DirectoryLog::default()));
+        match message {
+            Message::Log { offset, bytes } if *offset == log.end() => log.extend(*offset, bytes),
+            Message::Heartbeat { .. } => {}
+            _ => return,
+        }
+        if log.directory().position().0 == generation {
+            let log = core::mem::take(log);
+            return self.switch_to(log);
+        }
+        let offset = log.end();
+        self.send(from, &Message::Refetch { offset });
+    }
+
+    pub(super) fn set_abandoned_aside(&mut self, me: NodeId) {
+        for (shard, replica) in self.log.directory().abandoned_on(me) {
+            if self.continuity.set_aside.insert((shard, replica)) {
+                self.outputs.push_back(match shard {
+                    DIRECTORY => Output::Stop { shard, replica, deletes: true },
+                    _ => Output::SetAside { shard, replica },
+                });
+            }
+        }
+    }
+
+    /// The coordinator's next record of a beginning.
+    pub(super) fn record_beginning(&self, observed: &Observed) -> Option<Step> {
+        let directory = Some(self.directory()).filter(|directory| directory.is_extended())?;
+        if directory.continuity.beginning == 0 {
+            let change = Change::Begun { id: (self.gossip.incarnation & NUMBER_MAX).max(1) };
+            return Some(Step {
+                action: Action::Change(change),
+                reason: "record that the cluster has begun".into(),
+            });
+        }
+        directory.shards.values().filter(|shard| !directory.forks_of(shard.id).is_empty()).find_map(|shard| {
+            let (_, leader) = observed.leader(shard)?;
+            let through =
+                shard.staying().map(|it| it.id).take_while(|id| leader.voters.contains(id)).last()?;
+            (!directory.is_established(shard.id, through)).then(|| Step {
+                action: Action::Change(Change::Established { shard: shard.id, through }),
+                reason: format!(
+                    "record that replica {} of the recovered shard {} votes",
+                    through.0, shard.id.0
+                ),
+            })
+        })
+    }
+}

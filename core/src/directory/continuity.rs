@@ -1,0 +1,163 @@
+//! What the directory records so that a shard has one history: which replicas must have a file, and the recoveries.
+//!
+//! Invariant: a replica that has had a vote is never formatted again under its id. Only a [`Recovery`] gives a shard a new
+//! group without the old one's consent.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::recovery::Recovery;
+use super::state::{Change, Directory, NodeId, NodeState, Placed};
+use crate::shard::lineage::{ForkPlan, Lineage};
+use crate::shard::map::DIRECTORY;
+use crate::types::{ReplicaId, ShardId};
+use crate::wire::codec::Malformed;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Continuity {
+    /// See [`Change::Begun`]. Zero before that.
+    pub(super) beginning: u64,
+    /// For each shard that has begun, the id up to which its replicas have had a data file.
+    established: BTreeMap<ShardId, ReplicaId>,
+    recoveries: Vec<Recorded>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Recorded {
+    recovery: Recovery,
+    version: u64,
+    abandoned: Vec<Placed>,
+}
+
+impl Directory {
+    /// Orders the copies of the directory. A recovery of the directory outranks any version that the old group made.
+    #[must_use]
+    pub fn position(&self) -> (u64, u64) {
+        (self.last_recovery(DIRECTORY).map_or(0, |it| it.recovery.generation), self.version)
+    }
+
+    /// Whether a node that has `other` should take this copy instead.
+    #[must_use]
+    pub fn supersedes(&self, other: &Self) -> bool {
+        !self.is_foreign(other.continuity.beginning) && self.position() > other.position()
+    }
+
+    pub(super) fn is_foreign(&self, beginning: u64) -> bool {
+        beginning != 0 && ![0, beginning].contains(&self.continuity.beginning)
+    }
+
+    /// The forks that clients must notice.
+    #[must_use]
+    pub fn lineage(&self) -> Lineage {
+        self.plans().map(|plan| plan.fork).filter(|fork| fork.shard != DIRECTORY).collect()
+    }
+
+    /// A shard's forks, oldest first.
+    #[must_use]
+    pub fn forks_of(&self, shard: ShardId) -> Vec<ForkPlan> {
+        self.plans().filter(|plan| plan.fork.shard == shard).collect()
+    }
+
+    fn plans(&self) -> impl Iterator<Item = ForkPlan> {
+        self.continuity.recoveries.iter().map(|it| it.recovery.plan)
+    }
+
+    fn last_recovery(&self, shard: ShardId) -> Option<&Recorded> {
+        self.continuity.recoveries.iter().rfind(|it| it.recovery.plan.fork.shard == shard)
+    }
+
+    /// The last version that the directory's current group does not store.
+    pub(super) fn base_version(&self) -> u64 {
+        self.last_recovery(DIRECTORY).map_or(1, |it| it.version)
+    }
+
+    /// Whether the shard may hold data, so that it must not bootstrap again.
+    #[must_use]
+    pub fn has_begun(&self, shard: ShardId) -> bool {
+        self.continuity.established.contains_key(&shard)
+    }
+
+    pub(super) fn is_established(&self, shard: ShardId, replica: ReplicaId) -> bool {
+        self.continuity.established.get(&shard).is_some_and(|through| replica <= *through)
+    }
+
+    /// A shard's fork that has not been seen to serve yet.
+    pub(super) fn pending_fork(&self, shard: ShardId) -> Option<ForkPlan> {
+        self.last_recovery(shard)
+            .map(|it| it.recovery.plan)
+            .filter(|plan| !self.is_established(shard, plan.first))
+    }
+
+    /// The replicas of a node that recoveries have left behind. Until a fork serves, another attempt may need them.
+    pub(super) fn abandoned_on(&self, node: NodeId) -> impl Iterator<Item = (ShardId, ReplicaId)> {
+        self.continuity.recoveries.iter().flat_map(move |Recorded { recovery, abandoned, .. }| {
+            let shard = recovery.plan.fork.shard;
+            let is_done = self.is_established(shard, recovery.plan.first);
+            abandoned.iter().filter(move |it| is_done && it.node == node).map(move |it| (shard, it.id))
+        })
+    }
+
+    /// Applies what a change, whose other effects are applied, says about beginnings. The released kinds say enough to
+    /// protect every shard that has a tenant.
+    pub(super) fn apply_continuity(&mut self, change: &Change) -> Result<(), Malformed> {
+        match change {
+            Change::Begun { id } => self.continuity.beginning = *id,
+            Change::Recover { recovery } => self.recover(recovery)?,
+            Change::Established { shard, through } => self.establish(*shard, *through),
+            Change::Found { shards, .. } | Change::Restore { shards, .. } => {
+                let existing = shards.iter().filter_map(|shard| Some((shard.id, shard.existing?)));
+                existing.for_each(|(shard, highest)| self.establish(shard, highest));
+            }
+            Change::TenantReady { id } => {
+                let shards = self.tenant(*id).map(|tenant| tenant.shards.clone()).unwrap_or_default();
+                shards.into_iter().for_each(|shard| self.establish_founders(shard));
+            }
+            Change::Drop { shard, .. } if self.last_recovery(*shard).is_none() => {
+                if let Some(entry) = self.shards.get(shard).filter(|entry| !entry.is_moving()) {
+                    self.establish(*shard, entry.highest);
+                }
+            }
+            _ => {}
+        }
+        if self.version == self.base_version() + 1 {
+            self.establish_founders(DIRECTORY);
+            self.pending_fork(DIRECTORY).into_iter().for_each(|plan| self.establish(DIRECTORY, plan.first));
+        }
+        Ok(())
+    }
+
+    fn establish_founders(&mut self, shard: ShardId) {
+        if let Some(last) = self.shards.get(&shard).and_then(|entry| entry.founders.checked_sub(1)) {
+            self.establish(shard, ReplicaId(last.into()));
+        }
+    }
+
+    fn establish(&mut self, shard: ShardId, through: ReplicaId) {
+        let known = self.continuity.established.entry(shard).or_insert(through);
+        *known = through.max(*known);
+    }
+
+    fn recover(&mut self, recovery: &Recovery) -> Result<(), Malformed> {
+        let Recovery { plan, nodes, generation } = recovery;
+        let is_usable = |(at, node): (usize, &NodeId)| {
+            !nodes[..at].contains(node)
+                && self.nodes.get(node).is_some_and(|it| it.state != NodeState::Removed)
+        };
+        let is_valid = plan.is_valid()
+            && nodes.len() == usize::from(plan.replicas)
+            && nodes.iter().enumerate().all(is_usable)
+            && (plan.fork.shard != DIRECTORY || (self.position().0 + 1..1 << 62).contains(generation));
+        let shard =
+            self.shards.get_mut(&plan.fork.shard).filter(|shard| is_valid && plan.first > shard.highest);
+        let shard = shard.ok_or(Malformed)?;
+        let replicas = plan.ids().zip(nodes).map(|(id, &node)| Placed { id, node, is_leaving: false });
+        let abandoned = core::mem::replace(&mut shard.replicas, replicas.collect());
+        shard.highest = plan.ids().last().ok_or(Malformed)?;
+        self.continuity.recoveries.push(Recorded {
+            recovery: recovery.clone(),
+            version: self.version,
+            abandoned,
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! The plan that gives a shard without a quorum a new group.
+//!
+//! Invariant: no recovery is planned or accepted while a quorum of the shard's voters answers.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::codec::{Field, fields};
+use super::observed::{Condition, Observed, ReplicaReport};
+use super::requests::Refusal;
+use super::state::{Change, Directory, NodeId, NodeState, ShardEntry};
+use crate::errors::ErrorCode;
+use crate::shard::lineage::{Fork, ForkPlan, Survivor};
+use crate::types::{ClusterId, ShardId};
+use crate::wire::codec::{Malformed, Reader};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovery {
+    pub plan: ForkPlan,
+    /// The node of each new replica. The first has the file that is forked.
+    pub nodes: Vec<NodeId>,
+    /// Of two recoveries of the directory, that with the higher generation wins. It is the time in Unix seconds, so that
+    /// it also orders recoveries that did not know of each other.
+    pub generation: u64,
+}
+fields!(Recovery: plan, nodes, generation);
+fields!(ForkPlan: fork, source, first, replicas);
+fields!(Fork: shard, op, id);
+
+impl Field for ClusterId {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.0.to_le_bytes().put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        reader.u128().map(Self)
+    }
+}
+
+/// Whether enough of a shard's voters run for it to choose a leader by itself.
+#[must_use]
+pub fn quorum_answers<'a>(reports: impl Iterator<Item = &'a ReplicaReport>) -> bool {
+    let runs = |it: &&ReplicaReport| {
+        matches!(it.condition, Condition::Starting | Condition::Serving) && it.quorum > 0
+    };
+    let running: Vec<&ReplicaReport> = reports.filter(runs).collect();
+    running.iter().max_by_key(|it| it.config).is_some_and(|newest| {
+        let voters = running.iter().filter(|it| newest.voters.contains(&it.id));
+        voters.count() >= newest.quorum.into() || running.iter().any(|it| it.leads_for.is_some())
+    })
+}
+
+impl Observed {
+    /// See [`quorum_answers`].
+    #[must_use]
+    pub fn has_quorum(&self, shard: &ShardEntry) -> bool {
+        quorum_answers(shard.replicas.iter().filter_map(|placed| self.replica(shard.id, placed)))
+    }
+}
+
+impl Recovery {
+    #[must_use]
+    pub fn new(plan: ForkPlan, nodes: Vec<NodeId>, generation: u64) -> Self {
+        Self { plan, nodes, generation }
+    }
+
+    /// Plans the recovery of a shard from a survivor on `source`. The directory's own group needs no file, so any survivor
+    /// will do for it. The other replicas go to nodes that are up, as far as there are any.
+    pub fn plan(
+        directory: &Directory,
+        observed: &Observed,
+        (shard, id): (ShardId, ClusterId),
+        (source, survivor): (NodeId, &Survivor),
+        unix_seconds: u64,
+    ) -> Result<Self, Refusal> {
+        let entry = without_quorum(directory, observed, shard)?;
+        let mut nodes = alloc::vec![source];
+        while nodes.len() < entry.staying().count() {
+            let free = directory
+                .nodes
+                .values()
+                .filter(|it| it.state != NodeState::Removed && !nodes.contains(&it.id));
+            let Some(best) = free.min_by_key(|it| {
+                let is_new = entry.replicas.iter().all(|placed| placed.node != it.id);
+                let is_down = observed.live(it.id).is_none();
+                (is_down, it.state != NodeState::Active, is_new, directory.replicas_on(it.id).count())
+            }) else {
+                break;
+            };
+            nodes.push(best.id);
+        }
+        let plan = ForkPlan::new(
+            (shard, id),
+            survivor,
+            entry.highest,
+            nodes.len() as u8,
+            &directory.forks_of(shard),
+        );
+        let plan =
+            plan.ok_or_else(|| Refusal::new(ErrorCode::RecoveryImpossible, "no replica ids are left"))?;
+        Ok(Self { plan, nodes, generation: unix_seconds.max(directory.position().0 + 1) })
+    }
+
+    /// The change for this recovery, or `None` if the directory has it.
+    pub(super) fn resolve(
+        &self,
+        directory: &Directory,
+        observed: &Observed,
+    ) -> Result<Option<Change>, Refusal> {
+        if directory.forks_of(self.plan.fork.shard).contains(&self.plan) {
+            return Ok(None);
+        }
+        without_quorum(directory, observed, self.plan.fork.shard)?;
+        let change = Change::Recover { recovery: self.clone() };
+        let cause = "the placement has changed since the recovery was planned: repeat the command";
+        directory.clone().apply(&change).map_err(|_| Refusal::new(ErrorCode::RecoveryImpossible, cause))?;
+        Ok(Some(change))
+    }
+}
+
+fn without_quorum<'a>(
+    directory: &'a Directory,
+    observed: &Observed,
+    shard: ShardId,
+) -> Result<&'a ShardEntry, Refusal> {
+    match directory.shards.get(&shard) {
+        None => Err(Refusal::new(ErrorCode::PlacementInvalid, format!("there is no shard {}", shard.0))),
+        Some(entry) if observed.has_quorum(entry) => {
+            Err(Refusal::new(ErrorCode::QuorumAnswers, format!("a quorum of shard {} answers", shard.0)))
+        }
+        Some(entry) => Ok(entry),
+    }
+}
