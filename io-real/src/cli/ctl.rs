@@ -8,7 +8,7 @@ use humantime::Duration;
 
 use super::audit::AuditCommand;
 use super::parse::At;
-use super::placement::{Listing, NodeCommand, Rebalance, ShardCommand, TenantCommand};
+use super::placement::{ConfigCommand, Listing, NodeCommand, Rebalance, ShardCommand, TenantCommand};
 use super::{Capacity, Erase, Join, Members, One, Replace, Retention, TransferLeader};
 
 /// The name under which the binary runs [`Ctl`].
@@ -75,12 +75,15 @@ pub enum CtlCommand {
     /// Adds or removes shards.
     #[command(subcommand)]
     Shard(ShardCommand),
-    /// Gives a tenant its shards, or lists the tenants.
+    /// Adds a tenant, changes its keys, or lists the tenants.
     #[command(subcommand)]
     Tenant(TenantCommand),
-    /// Adds a node to a cluster with many shards, or removes one.
+    /// Adds or removes a node, edge or operator of a cluster with many shards, or rotates its key.
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Shows the tenants and nodes that the directory holds, or moves those of the files into it.
+    #[command(subcommand)]
+    Config(ConfigCommand),
     /// Shows the balancer's settings, its next steps and what it waits for. Its flags change the settings.
     Rebalance(Rebalance),
     /// Backs up the cluster to this machine (--to), or into the nodes' backup folders.

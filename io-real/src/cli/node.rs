@@ -19,7 +19,7 @@ use crate::server::logging::{Format, Level};
 pub struct Init {
     /// The folder in which the nodes' folders are created.
     pub dir: PathBuf,
-    /// A node with a replica and an edge. Give 1 to 7; three survive the loss of one. HOST is a name or an IP address. With
+    /// A node with a replica and an edge. Give 1 to 7, or up to 64 with --shards; three survive the loss of one. HOST is a name or an IP address. With
     /// HOST:PORT, peers use PORT, clients PORT+1 and admin requests PORT+3 [default port: 7877].
     #[arg(long = "node", value_name = "NAME=HOST")]
     pub nodes: Vec<NamedHost>,
@@ -38,12 +38,24 @@ pub struct Init {
     /// Create a directory and this many shards, which the cluster spreads over its nodes [default: one shard, no directory].
     #[arg(long, value_name = "NUMBER", value_parser = shard_count())]
     pub shards: Option<u32>,
+    /// The replicas of each shard. Further nodes share the load, and take over from a dead one [default: 3, or one per node if
+    /// there are fewer].
+    #[arg(long, value_name = "NUMBER", requires = "shards", value_parser = clap::value_parser!(u8).range(1..=7))]
+    pub replicas: Option<u8>,
     /// The zone of a --node, such as a rack or data center. A shard's replicas are kept in different zones. Repeatable.
     #[arg(long = "zone", value_name = "NODE=ZONE", value_parser = zone)]
     pub zones: Vec<(String, String)>,
     /// Add nodes to the cluster in DIR, which must have the operator's folder.
-    #[arg(long, conflicts_with_all = ["size", "timeouts", "cluster", "shards"])]
+    #[arg(long, conflicts_with_all = ["size", "timeouts", "cluster", "shards", "replicas"])]
     pub add: bool,
+}
+
+impl Init {
+    /// Without a directory, every node has a replica.
+    pub fn replica_count(&self) -> usize {
+        let usual = if self.shards.is_some() { self.nodes.len().min(3) } else { self.nodes.len() };
+        self.replicas.map_or(usual, usize::from)
+    }
 }
 
 #[derive(Clone, Debug)]

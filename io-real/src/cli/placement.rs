@@ -1,5 +1,7 @@
 //! The arguments of the `tigerctl` commands for a cluster with many shards.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand, value_parser};
 use humantime::Duration;
 
@@ -21,7 +23,8 @@ pub struct Timeout {
 pub enum ShardCommand {
     /// Adds empty shards, and waits until they serve.
     ///
-    /// A cluster with one shard first gets a directory, which cannot be undone. Its data stays in shard 1.
+    /// A cluster with one shard first gets a directory, which cannot be undone. Its data stays in shard 1. On a terminal, the
+    /// command asks before that.
     Add(ShardAdd),
     /// Removes a shard that has no tenant, and deletes its data files.
     Remove(ShardRemove),
@@ -47,25 +50,40 @@ pub struct ShardRemove {
 
 #[derive(Debug, Subcommand)]
 pub enum TenantCommand {
-    /// Gives a tenant its shards, and waits until they serve it. A tenant's shards never change.
+    /// Adds a tenant, and waits until all edges serve it. A tenant's shards never change.
+    ///
+    /// It takes the id and the public keys from `[tenants.NAME]` in this configuration. Without that table and --id, it
+    /// chooses an id, makes a signing key beside the configuration, and adds the table.
     Create(TenantCreate),
+    /// Gives all edges the name, public keys and quotas of `[tenants.NAME]` in this configuration.
+    ///
+    /// Keys that the table no longer has are withdrawn, after a question.
+    Update(TenantUpdate),
     /// Lists the tenants with their shards and bucket ranges.
     List(TenantList),
 }
 
 #[derive(Debug, Args)]
 pub struct TenantCreate {
-    /// The tenant's name under `[tenants]`.
+    /// The tenant's name.
     pub name: String,
-    /// The number of its shards, 1 to 16. It gets those with the fewest tenants.
+    /// The number of its shards, 1 to 16. It gets those with the fewest tenants [default: all shared shards, up to 16].
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u32).range(1..=16))]
-    pub shards: u32,
+    pub shards: Option<u32>,
     /// Take shards that have no tenant, and keep others off them.
-    #[arg(long)]
+    #[arg(long, requires = "shards")]
     pub dedicated: bool,
-    /// The tenant's id [default: its id under `[tenants]`].
+    /// The tenant's id [default: its id under `[tenants]`, or the next].
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     pub id: Option<u32>,
+    #[command(flatten)]
+    pub wait: Timeout,
+}
+
+#[derive(Debug, Args)]
+pub struct TenantUpdate {
+    /// The tenant's name under `[tenants]`.
+    pub name: String,
     #[command(flatten)]
     pub wait: Timeout,
 }
@@ -82,10 +100,41 @@ pub enum NodeCommand {
     /// Adds a node that `tigerchat init --add` created, and waits until it is up. The balancer then fills it.
     ///
     /// The other nodes learn its address and key from the directory. For a node that is listed, the command updates its
-    /// zone, address and keys, and cancels a removal that is in progress.
+    /// zone, address and keys, and cancels a removal that is in progress. It also adds or updates an edge or an
+    /// operator of this configuration.
     Add(NodeChange),
     /// Moves all replicas and clients off a node, and then stops trusting its keys. The node may be down.
+    ///
+    /// An edge-only node or an operator loses its keys at once.
     Remove(NodeChange),
+    /// Gives a running node or edge, or this operator, a new key, and withdraws the old one.
+    ///
+    /// The node makes the key itself, and reloads its configuration.
+    RotateKey(RotateKey),
+}
+
+#[derive(Debug, Args)]
+pub struct RotateKey {
+    /// The node's name.
+    pub node: String,
+    /// For a node that cannot write its key file: use this key, or create it, and wait until you have installed it.
+    #[arg(long, value_name = "FILE")]
+    pub to: Option<PathBuf>,
+    /// Return while both keys are trusted. The same command without this flag finishes.
+    #[arg(long, requires = "to")]
+    pub no_wait: bool,
+    #[command(flatten)]
+    pub wait: Timeout,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ConfigCommand {
+    /// Prints the tenants, nodes, edges and operators as tables of a configuration file, and the former keys.
+    Show,
+    /// Puts the edges, operators and tenants of this configuration into the directory, unless they are there.
+    ///
+    /// The nodes' files then no longer need them, and deleting one from the files no longer revokes it.
+    Import,
 }
 
 #[derive(Debug, Args)]

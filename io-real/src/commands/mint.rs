@@ -14,7 +14,8 @@ use crate::cli::{self, Signed};
 use crate::config::settings::show_duration;
 use crate::config::tenants::{self, KeySource, TenantKey};
 use crate::config::{Config, ConfigError, Origin, Overrides};
-use crate::crypto::jwt::{self, key_file};
+use crate::crypto::jwt;
+use crate::crypto::jwt::key_file::{self, KeyFile};
 
 const LIFETIME: Duration = Duration::from_secs(3_600);
 
@@ -29,14 +30,24 @@ pub fn run(args: &cli::Token, path: &Path) -> Result<(), Failure> {
     };
     for key in tenant.keys.iter().filter(is_fit) {
         let KeySource::File { path, algorithm, kid } = &key.source else { continue };
-        if let Some(signing) = key_file::read(path, *algorithm)?.signing {
+        let KeyFile { signing, verifying } = key_file::read(path, *algorithm)?;
+        // Where `init` has written the folders, a node's public key has its private one in the operator's.
+        let of_operator = || {
+            let folder = config.values.folder();
+            let pair =
+                key_file::read(&folder.join("../operator").join(path.strip_prefix(folder).ok()?), *algorithm)
+                    .ok()?;
+            pair.signing
+                .filter(|_| pair.verifying.try_get_as_bytes().ok() == verifying.try_get_as_bytes().ok())
+        };
+        if let Some(signing) = signing.or_else(of_operator) {
             println!("{}", jwt::sign(*algorithm, kid.clone(), &signing, &claims(user, signed, &key.rules)?));
             return Ok(());
         }
     }
     let cause = format!(
-        "expected a table [tenants.{}.keys.{}] whose key_file is a private key or a secret{}, found none: see \
-         docs/operating/tenants.md",
+        "expected a table [tenants.{}.keys.{}] whose key_file is a private key or a secret{}, found none: use the \
+         operator's configuration, or see docs/operating/tenants.md",
         tenant.name,
         signed.key.as_deref().unwrap_or("NAME"),
         if signed.server { ", with server_tokens = true" } else { "" }

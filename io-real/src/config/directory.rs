@@ -6,15 +6,15 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use tigerchat_core::chat::Limits;
-use tigerchat_core::directory::{Directory, DirectoryLog, NodeEntry, NodeState, Sizes};
+use tigerchat_core::directory::agent::Profile;
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeEntry, Sizes};
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
+use super::Config;
 use super::nodes::Node;
-use super::{Config, Origin};
-use crate::crypto::signing::PublicKey;
 use crate::disk;
 use crate::net::sockets::RESERVED_PER_LOOP;
 use crate::server::capacity;
@@ -26,30 +26,6 @@ const MAGIC: &[u8; 8] = b"TCHATDIR";
 const VERSION: u32 = 1;
 
 impl Config {
-    /// Adds the directory's nodes that the file lacks, and drops those that it has removed. The file wins for the address
-    /// and keys of a node that both have. Call it again with each new version.
-    pub fn adopt(&mut self, directory: &Directory) {
-        let is_removed = |node: &Node| {
-            let entry = node.id().and_then(|id| directory.nodes.get(&id));
-            entry.is_some_and(|entry| entry.state == NodeState::Removed)
-        };
-        self.placed = self.node.id().map_or(0, |id| directory.replicas_on(id).count());
-        let own = &self.node.name;
-        self.nodes
-            .retain(|node| node.name == *own || (node.origin != Origin::Directory && !is_removed(node)));
-        let listed = directory.nodes.values().filter(|entry| entry.state != NodeState::Removed);
-        for new in listed.filter_map(adopted) {
-            let clashes = |node: &Node| {
-                node.name == new.name
-                    || node.replica == new.replica
-                    || node.keys.iter().any(|key| new.keys.contains(key))
-            };
-            if !self.nodes.iter().any(clashes) {
-                self.nodes.push(new);
-            }
-        }
-    }
-
     /// The data file of one of this node's replicas.
     pub fn replica_file(&self, shard: ShardId, replica: ReplicaId) -> PathBuf {
         if shard == FIRST_SHARD && self.node.replica == Some(replica) {
@@ -76,6 +52,57 @@ impl Config {
     /// Replaces the cached log by what [`DirectoryLog::bytes`] returned.
     pub fn write_directory(&self, log: &[u8]) -> io::Result<()> {
         write_cache(&self.state_folder(), self.cluster, log)
+    }
+
+    /// The folder and name of the copy that outlives the data volume. It only tells the node whom to ask and trust.
+    fn spare_copy(&self) -> (PathBuf, String) {
+        (self.values.folder().join("."), format!("{}.directory", self.node.name))
+    }
+
+    pub fn read_spare_directory(&self) -> DirectoryLog {
+        let (folder, name) = self.spare_copy();
+        read_log(&folder.join(name), self.cluster)
+    }
+
+    /// The cached log or, without one, the spare copy.
+    pub fn last_directory(&self) -> DirectoryLog {
+        Some(self.read_directory())
+            .filter(|log| log.directory().exists())
+            .unwrap_or_else(|| self.read_spare_directory())
+    }
+
+    /// Updates the spare copy if the nodes or tenants have changed, and the configuration's folder is writable.
+    pub fn write_spare_directory(&self, log: &[u8]) {
+        let (spare, (folder, name)) = (self.read_spare_directory(), self.spare_copy());
+        let Some(new) = DirectoryLog::decode(log).ok().filter(|_| !spare.bytes().starts_with(log)) else {
+            return;
+        };
+        let (old, new) = (spare.directory(), new.directory());
+        if (&old.nodes, &old.tenants, &old.roster) != (&new.nodes, &new.tenants, &new.roster)
+            && let Err(error) = replace_file(&folder, &name, &encode(log, self.cluster))
+        {
+            tracing::debug!("cannot keep a copy of the directory beside the configuration: {error}");
+        }
+    }
+
+    pub fn can_write_spare_directory(&self) -> bool {
+        let (folder, name) = self.spare_copy();
+        !folder.join(name).is_dir() && tempfile::NamedTempFile::new_in(folder).is_ok()
+    }
+
+    /// What the agent needs beyond [`Self::founding`]. It reads the tenants' key files.
+    pub fn agent_profile(&self) -> Profile {
+        let edges = self.nodes.iter().filter(|node| node.edge && node.replica.is_none());
+        let mut profile = Profile::default();
+        profile.name.clone_from(&self.node.name);
+        profile.holds_release = self.values.parsed("storage.hold_release");
+        profile.edges = edges.map(|node| node.name.clone()).collect();
+        profile.keys = self.known_keys(&Directory::default());
+        if self.node.edge && self.disputed.is_empty() {
+            profile.tenants =
+                self.listed.tenants.iter().map(|it| Some((it.id, it.public_part().ok()?))).collect();
+        }
+        profile
     }
 
     /// The nodes and tenants that a directory starts with.
@@ -108,8 +135,11 @@ pub fn replica_file_name(shard: ShardId, replica: ReplicaId) -> String {
 }
 
 pub fn read_cache(folder: &Path, cluster: ClusterId) -> DirectoryLog {
-    let path = folder.join(FILE);
-    let log = match std::fs::read(&path) {
+    read_log(&folder.join(FILE), cluster)
+}
+
+fn read_log(path: &Path, cluster: ClusterId) -> DirectoryLog {
+    let log = match std::fs::read(path) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return DirectoryLog::default();
         }
@@ -123,9 +153,14 @@ pub fn read_cache(folder: &Path, cluster: ClusterId) -> DirectoryLog {
 }
 
 pub fn write_cache(folder: &Path, cluster: ClusterId, log: &[u8]) -> io::Result<()> {
+    replace_file(folder, FILE, &encode(log, cluster))
+}
+
+/// Replaces a file atomically and durably.
+pub(super) fn replace_file(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     disk::create_private_folder(folder)?;
-    let (mut file, path) = (tempfile::NamedTempFile::new_in(folder)?, folder.join(FILE));
-    file.write_all(&encode(log, cluster))?;
+    let (mut file, path) = (tempfile::NamedTempFile::new_in(folder)?, folder.join(name));
+    file.write_all(bytes)?;
     file.as_file().sync_all()?;
     file.persist(&path)?;
     disk::flush_folder_of(&path)
@@ -136,20 +171,6 @@ pub fn directory_sizes() -> Sizes {
     let limits = Limits { rooms: 32, keys: 1024, present: 16, threads: 16, tenants: 4, ..Limits::default() };
     let dev = shard_config(ClusterId(0), ReplicaId(0), Size::Dev);
     capacity::sizes(&ShardConfig { shard: DIRECTORY, sessions: 16, limits, ..dev })
-}
-
-fn adopted(entry: &NodeEntry) -> Option<Node> {
-    Some(Node {
-        name: entry.name.clone(),
-        address: Some(entry.address.parse().ok()?),
-        zone: Some(entry.zone.clone()).filter(|zone| !zone.is_empty()),
-        replica: Some(ReplicaId(entry.id.0)),
-        edge: entry.has_edge,
-        operator: false,
-        role: None,
-        keys: entry.keys.iter().filter_map(PublicKey::from_bytes).collect(),
-        origin: Origin::Directory,
-    })
 }
 
 fn encode(log: &[u8], cluster: ClusterId) -> Vec<u8> {

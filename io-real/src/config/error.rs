@@ -14,7 +14,7 @@ pub enum Origin {
     File(PathBuf, Option<usize>),
     Variable(String),
     Flag,
-    /// A node that only the directory lists.
+    /// A node, tenant or key that only the directory lists.
     Directory,
 }
 

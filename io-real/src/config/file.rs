@@ -43,6 +43,11 @@ impl ConfigFile {
         Ok(Self { path: path.into(), text })
     }
 
+    /// Tables that the directory holds.
+    pub(super) fn of_directory(text: String) -> Self {
+        Self { path: PathBuf::new(), text }
+    }
+
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -68,6 +73,9 @@ impl ConfigFile {
     }
 
     fn origin(&self, offset: usize) -> Origin {
+        if self.path.as_os_str().is_empty() {
+            return Origin::Directory;
+        }
         let line = 1 + self.text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         Origin::File(self.path.clone(), Some(line))
     }

@@ -3,8 +3,9 @@
 //! `settings` and `timeouts` define what can be set, `values` layers the file, the environment and flags, and `nodes` reads
 //! the list of nodes. [`Config`] is the result, checked as a whole. `edge` derives the options of its edge, and `secrets` reads
 //! the key files that it names. `tenants` reads the tenants, and `tokens` their keys and static tokens.
-//! `roles` reads what operators may do, and `replica_ids` the ids of replaced nodes. `directory` joins it with the
-//! directory of a cluster with many shards.
+//! `roles` reads what operators may do, and `replica_ids` the ids of replaced nodes. `directory` caches the
+//! directory of a cluster with many shards, and `roster` and `tenant_keys` join the file with it. `tenant_names` checks the
+//! file's tenants against the cluster.
 
 pub mod directory;
 mod edge;
@@ -16,9 +17,12 @@ mod redis;
 mod reference;
 pub mod replica_ids;
 pub mod roles;
+mod roster;
 mod secrets;
 pub mod settings;
 mod table;
+pub mod tenant_keys;
+pub mod tenant_names;
 pub mod tenants;
 #[cfg(test)]
 mod tests;
@@ -28,12 +32,13 @@ mod values;
 mod webhooks;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::SECTOR;
 use tigerchat_core::store::superblock::ShardConfig;
-use tigerchat_core::types::{ClusterId, ReplicaId};
+use tigerchat_core::types::{ClusterId, ReplicaId, TenantId};
 use tigerchat_core::wire::entry::Digest;
 
 pub use self::error::{ConfigError, Origin};
@@ -71,6 +76,16 @@ pub struct Config {
     pub digest: Digest,
     /// The number of replicas that the adopted directory places on this node.
     placed: usize,
+    /// The tenants of the file that other nodes contradict. [`Self::adopt`] leaves them out.
+    pub disputed: Vec<TenantId>,
+    listed: Arc<Listed>,
+}
+
+/// What the file itself lists.
+#[derive(Debug)]
+struct Listed {
+    nodes: Vec<Node>,
+    tenants: Vec<Tenant>,
 }
 
 /// The addresses that a node listens on. One is absent if the node lacks the role for it.
@@ -99,6 +114,8 @@ impl Config {
         let tenants = tenants::read(&file, &root)?;
         let (timeouts, digest) = (AllTimeouts::from_values(&values)?, Digest::of(file.text().as_bytes()));
         let mut config = Self {
+            listed: Arc::new(Listed { nodes: nodes.clone(), tenants: tenants.clone() }),
+            disputed: Vec::new(),
             cluster,
             node,
             nodes,
@@ -109,6 +126,12 @@ impl Config {
             digest,
             placed: 0,
         };
+        if config.nodes.iter().all(|node| node.replica.is_none())
+            && !config.last_directory().directory().exists()
+        {
+            let cause = "expected at least one node with the role \"replica\": `tigerctl config show` prints their tables";
+            return Err(config.nodes[0].origin.error(ErrorCode::ConfigConflict, cause));
+        }
         config.read_assigned()?;
         config.founders()?;
         config.check_edge()?;

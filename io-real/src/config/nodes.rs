@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use tigerchat_core::directory::{NodeEntry, NodeId, NodeState};
+use tigerchat_core::directory::{NodeEntry, NodeId, NodeState, PeerEntry};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Grant;
 use tigerchat_core::types::ReplicaId;
@@ -69,7 +69,7 @@ pub struct Node {
 
 pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Node>, ConfigError> {
     let section = file.entries(root).into_iter().find(|section| section.name == "nodes");
-    let Some(Entry { value: DeValue::Table(table), origin, .. }) = section else {
+    let Some(Entry { value: DeValue::Table(table), .. }) = section else {
         let origin = section.map_or(Origin::file(&file.path), |section| section.origin);
         return Err(origin.error(ErrorCode::ConfigKeyMissing, "expected a table [nodes.NAME] for each node"));
     };
@@ -78,11 +78,6 @@ pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Node>, ConfigEr
         let node = Node::read(file, entry, &operator_roles)?;
         nodes.iter().try_for_each(|other| node.check_differs_from(other))?;
         nodes.push(node);
-    }
-    if nodes.iter().all(|node| node.replica.is_none()) {
-        return Err(
-            origin.error(ErrorCode::ConfigConflict, "expected at least one node with the role \"replica\"")
-        );
     }
     Ok(nodes)
 }
@@ -212,6 +207,19 @@ impl Node {
             has_edge: self.edge,
             state: NodeState::Active,
         })
+    }
+
+    /// The same for an edge-only node or an operator.
+    pub fn peer(&self) -> Option<PeerEntry> {
+        let mut peer = PeerEntry::default();
+        (peer.name, peer.is_edge, peer.is_operator) = (self.name.clone(), self.edge, self.operator);
+        peer.address = self.address.as_ref().map(ToString::to_string).unwrap_or_default();
+        peer.keys = self.keys.iter().map(|key| key.to_bytes()).collect();
+        peer.role = self
+            .role
+            .as_ref()
+            .map(|it| (it.name.clone(), it.commands.iter().map(|it| (*it).into()).collect()));
+        self.replica.is_none().then_some(peer)
     }
 
     pub fn trusted(&self) -> TrustedNode {

@@ -3,14 +3,14 @@
 //! Invariant: a node's id only grows, so two sets of ids merge by taking the higher one, in any order.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::ReplicaId;
 
+use super::directory::replace_file;
 use super::{Config, ConfigError, Origin};
-use crate::disk;
 
 const FILE: &str = "replica-ids.json";
 
@@ -70,12 +70,7 @@ impl Config {
     }
 
     pub fn write_assigned(&self) -> io::Result<()> {
-        let folder = self.state_folder();
-        disk::create_private_folder(&folder)?;
-        let (mut file, path) = (tempfile::NamedTempFile::new_in(&folder)?, folder.join(FILE));
-        writeln!(file, "{}", serde_json::to_string(&self.assigned)?)?;
-        file.as_file().sync_all()?;
-        file.persist(&path)?;
-        disk::flush_folder_of(&path)
+        let line = serde_json::to_string(&self.assigned)? + "\n";
+        replace_file(&self.state_folder(), FILE, line.as_bytes())
     }
 }

@@ -11,7 +11,7 @@ use super::table::{Field, Table};
 pub const SECTION: &str = "operator_roles";
 
 /// The commands that a role can list. Every operator may see the status, placement, members, capacity and retention
-/// rules. Only `admin` has `node-add` built in, because that command makes the cluster trust a key.
+/// rules. Only `admin` has `node-add` and `tenant-keys` built in, because they make the cluster trust a key.
 pub const COMMANDS: &[&str] = &[
     "audit",
     "backup",
@@ -36,6 +36,7 @@ pub const COMMANDS: &[&str] = &[
     "standby",
     "tail",
     "tenant",
+    "tenant-keys",
     "transfer-leader",
     "undrain",
 ];
@@ -59,6 +60,12 @@ pub struct Role {
 }
 
 impl Role {
+    /// A role of the directory, without the commands of a newer release.
+    pub fn with_known(name: &str, commands: &[String]) -> Self {
+        let known = |command: &String| COMMANDS.iter().copied().find(|known| known == command);
+        Self { name: name.into(), commands: commands.iter().filter_map(known).collect() }
+    }
+
     /// Its table in a configuration file, unless it is built in.
     pub fn to_toml(&self) -> Option<String> {
         let is_custom = BUILT_IN.iter().all(|(name, _)| *name != self.name);

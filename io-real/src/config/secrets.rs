@@ -23,16 +23,35 @@ pub enum SecretError {
 impl Config {
     /// The node's key and the nodes that it trusts, or `None` if links are plain.
     pub fn credentials(&self, overrides: &Overrides) -> Result<Option<Arc<Credentials>>, SecretError> {
+        let Some(credentials) = self.unlisted_credentials(overrides)? else { return Ok(None) };
+        let (Node { name, keys, origin, .. }, own) = (&self.node, credentials.signer.public());
+        if keys.contains(&own) {
+            return Ok(Some(credentials));
+        }
+        let (mut adopted, log) = (self.clone(), self.last_directory());
+        adopted.adopt(log.directory());
+        let cause = if adopted.node.keys.contains(&own) {
+            return Ok(Some(credentials));
+        } else if log.directory().roster.withdrawn.contains(&own.to_bytes()) {
+            format!(
+                "the directory has withdrawn this key of {name}, {own}: it was rotated, or {name} was removed"
+            )
+        } else {
+            format!("nodes.{name}.keys lacks this node's own public key, {own}")
+        };
+        Err(origin.error(ErrorCode::ConfigConflict, cause).into())
+    }
+
+    /// The same for fetching the directory, which may be all that lists this node's key.
+    pub fn unlisted_credentials(
+        &self,
+        overrides: &Overrides,
+    ) -> Result<Option<Arc<Credentials>>, SecretError> {
         let security = self.values.text("peers.security");
         if security == "plain" {
             return Ok(None);
         }
-        let signer = self.signer(overrides)?;
-        let Node { name, keys, origin, .. } = &self.node;
-        if !keys.contains(&signer.public()) {
-            let cause = format!("nodes.{name}.keys lacks this node's own public key, {}", signer.public());
-            return Err(origin.error(ErrorCode::ConfigConflict, cause).into());
-        }
+        let (name, signer) = (&self.node.name, self.signer(overrides)?);
         let nodes = self.nodes.iter().map(Node::trusted).collect();
         Ok(Some(Arc::new(Credentials::new(self.cluster, name.clone(), signer, nodes, security == "signed"))))
     }

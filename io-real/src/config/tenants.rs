@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonwebtoken::Algorithm;
+use jsonwebtoken::{Algorithm, DecodingKey};
 use tigerchat_core::edge::{Cap, TOKEN_LIFETIME_MAX, TokenRules};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::TenantId;
@@ -15,8 +15,8 @@ use super::error::{ConfigError, Origin};
 use super::file::{ConfigFile, Entry, scalar};
 use super::table::{Field, Table};
 use super::webhooks::{WEBHOOK_FIELDS, WebhookSettings};
-use crate::crypto::jwt::ALGORITHMS;
 use crate::crypto::jwt::jwks::JwksUrl;
+use crate::crypto::jwt::{ALGORITHMS, key_file};
 
 /// The tenant that exists without being configured. Its id is 1.
 pub const DEFAULT: &str = "default";
@@ -28,6 +28,7 @@ const REFRESH: Duration = Duration::from_secs(300);
 #[rustfmt::skip]
 pub const TENANT_FIELDS: &[Field] = &[
     ("id", "1 to 4294967295", "The number that the tenant's data is stored under. Required, except that `default` is always 1. Never change or reuse it."),
+    ("renamed_from", "a tenant's name", "The name that the cluster records for this id, when you [rename the tenant](../operating/tenants.md#names-and-ids)."),
     ("tokens_file", "a path", "The tenant's static tokens, in the format of `edge.tokens_file`."),
     ("quota_percent", "1 to 100", "Its share of each of the shard's tables. The default is 100 for a sole tenant, and otherwise 50."),
     ("user_quota_percent", "1 to 100", "The share of one of its users in the tables of rooms, members, edits and reactions. The default is 10."),
@@ -38,7 +39,8 @@ pub const TENANT_FIELDS: &[Field] = &[
 #[rustfmt::skip]
 pub const KEY_FIELDS: &[Field] = &[
     ("algorithm", "EdDSA, ES256, RS256 or HS256", "The only algorithm of the key. Required with `key_file`. With `jwks_url` it excludes keys of other types."),
-    ("key_file", "a path", "A public key, a private key or an HS256 secret. A key has either this or `jwks_url`."),
+    ("key_file", "a path", "A public key, a private key or an HS256 secret. A key has one of this, `public_key` and `jwks_url`."),
+    ("public_key", "a public key of the algorithm, as PEM or 64 hexadecimal digits", "The key itself, in place of `key_file`."),
     ("kid", "a string", "With `key_file`: tokens that name another key id are not tried against this key."),
     ("jwks_url", "an https URL, or an http URL on loopback, without a password", "Where the issuer publishes its keys."),
     ("jwks_refresh", "3s to 1d", "How often they are fetched. The default is `5m`."),
@@ -62,8 +64,16 @@ pub struct Tenant {
     pub tokens_file: Option<PathBuf>,
     pub keys: Vec<TenantKey>,
     pub webhooks: Vec<WebhookSettings>,
-    quota_percent: Option<u8>,
-    user_quota_percent: Option<u8>,
+    pub(super) quota_percent: Option<u8>,
+    pub(super) user_quota_percent: Option<u8>,
+    pub(super) renamed_from: Option<String>,
+    /// Its table as it was written, and the settings that the directory has added to that.
+    pub(super) table: toml::Table,
+    pub(super) held: String,
+    /// Its keys are the directory's copy of another node's file.
+    pub is_copy: bool,
+    /// The digests of keys that do not apply from the file, because the directory has them or has withdrawn them.
+    pub(super) superseded: Vec<[u8; 32]>,
     pub origin: Origin,
 }
 
@@ -77,16 +87,33 @@ pub struct TenantKey {
 
 #[derive(Clone, Debug)]
 pub enum KeySource {
-    File { path: PathBuf, algorithm: Algorithm, kid: Option<String> },
-    Jwks { url: JwksUrl, algorithm: Option<Algorithm>, refresh: Duration, ca_file: Option<PathBuf> },
+    File {
+        path: PathBuf,
+        algorithm: Algorithm,
+        kid: Option<String>,
+    },
+    Public {
+        key: DecodingKey,
+        algorithm: Algorithm,
+        kid: Option<String>,
+    },
+    Jwks {
+        url: JwksUrl,
+        text: String,
+        algorithm: Option<Algorithm>,
+        refresh: Duration,
+        ca_file: Option<PathBuf>,
+    },
 }
 
 /// All tenants, `default` included.
 pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, ConfigError> {
     let section = file.entries(root).into_iter().find(|section| section.name == "tenants");
     let mut tenants: Vec<Tenant> = Vec::new();
+    let written: toml::Table = file.text().parse().unwrap_or_default();
     for (name, table) in Table::all(file, "tenants", section.as_ref(), &[TENANT_FIELDS, RULE_FIELDS])? {
-        let tenant = Tenant::read(name, &table)?;
+        let own = written.get("tenants").and_then(|tenants| tenants.get(name)?.as_table().cloned());
+        let tenant = Tenant { table: own.unwrap_or_default(), ..Tenant::read(name, &table)? };
         if let Some(other) = tenants.iter().find(|other| other.id == tenant.id) {
             let cause = format!("tenants {} and {name} have the same id: each needs its own", other.name);
             return Err(tenant.origin.error(ErrorCode::ConfigConflict, cause));
@@ -94,21 +121,7 @@ pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, Config
         tenants.push(tenant);
     }
     if tenants.iter().all(|tenant| tenant.name != DEFAULT) {
-        let (name, origin) = (DEFAULT.into(), Origin::file(&file.path));
-        let (id, keys) = (TenantId(1), Vec::new());
-        tenants.insert(
-            0,
-            Tenant {
-                name,
-                id,
-                tokens_file: None,
-                keys,
-                webhooks: Vec::new(),
-                quota_percent: None,
-                user_quota_percent: None,
-                origin,
-            },
-        );
+        tenants.insert(0, Tenant::bare(DEFAULT, TenantId(1), Origin::file(&file.path)));
     }
     Ok(tenants)
 }
@@ -116,7 +129,8 @@ pub fn read(file: &ConfigFile, root: &DeTable<'_>) -> Result<Vec<Tenant>, Config
 /// The quotas of all tenants.
 pub fn quotas(tenants: &[Tenant]) -> Vec<(TenantId, Quotas)> {
     let limit = |percent: u8| if percent == 100 { 0 } else { percent };
-    let usual = if tenants.len() > 1 { SHARED_QUOTA } else { 100 };
+    let served = tenants.iter().filter(|tenant| tenant.is_served());
+    let usual = if served.count() > 1 { SHARED_QUOTA } else { 100 };
     let of = |tenant: &Tenant| Quotas {
         tenant_percent: limit(tenant.quota_percent.unwrap_or(usual)),
         user_percent: limit(tenant.user_quota_percent.unwrap_or(USER_QUOTA)),
@@ -125,6 +139,34 @@ pub fn quotas(tenants: &[Tenant]) -> Vec<(TenantId, Quotas)> {
 }
 
 impl Tenant {
+    fn bare(name: &str, id: TenantId, origin: Origin) -> Self {
+        Self {
+            name: name.into(),
+            id,
+            tokens_file: None,
+            keys: Vec::new(),
+            webhooks: Vec::new(),
+            quota_percent: None,
+            user_quota_percent: None,
+            renamed_from: None,
+            table: toml::Table::new(),
+            held: String::new(),
+            is_copy: false,
+            superseded: Vec::new(),
+            origin,
+        }
+    }
+
+    /// False for a tenant of which only the directory knows, and only its name.
+    pub fn is_served(&self) -> bool {
+        self.origin != Origin::Directory || !self.keys.is_empty()
+    }
+
+    /// All that [`Config::adopt`](super::Config::adopt) can change about it.
+    pub fn gist(&self) -> impl PartialEq {
+        (self.id, &self.name, &self.table, &self.held, &self.superseded)
+    }
+
     fn read(name: &str, table: &Table<'_>) -> Result<Self, ConfigError> {
         if name.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(table.conflict("needs a letter in its name, so that --tenant can tell it from an id"));
@@ -153,8 +195,7 @@ impl Tenant {
             |field| table.get(field, |text| text.parse().ok().filter(|percent| (1..=100).contains(percent)));
         let (quota_percent, user_quota_percent) = (percent("quota_percent")?, percent("user_quota_percent")?);
         Ok(Self {
-            name: name.into(),
-            id,
+            renamed_from: table.parsed("renamed_from")?,
             tokens_file,
             keys,
             webhooks: webhooks
@@ -163,7 +204,7 @@ impl Tenant {
                 .collect::<Result<_, _>>()?,
             quota_percent,
             user_quota_percent,
-            origin: table.origin.clone(),
+            ..Self::bare(name, id, table.origin.clone())
         })
     }
 }
@@ -198,6 +239,21 @@ impl Table<'_> {
         let (algorithm, kid) = (self.get("algorithm", by_name)?, self.parsed("kid")?);
         let refresh = self.duration("jwks_refresh", 3, Duration::from_secs(86_400))?;
         let ca_file = self.file_path("ca_file")?;
+        if let Some(entry) = self.fields.get("public_key") {
+            if ["key_file", "jwks_url", "jwks_refresh", "ca_file"]
+                .iter()
+                .any(|it| self.fields.contains_key(it))
+            {
+                return Err(self.conflict("has public_key and another source: give each its own table"));
+            }
+            let algorithm = algorithm.ok_or_else(|| self.missing("algorithm"))?;
+            let key = scalar(entry.value).and_then(|text| key_file::parse_public(&text, algorithm));
+            return Ok(KeySource::Public {
+                key: key.ok_or_else(|| self.invalid(entry, ""))?,
+                algorithm,
+                kid,
+            });
+        }
         match (self.file_path("key_file")?, self.parsed("jwks_url")?) {
             (Some(_), Some(_)) => {
                 Err(self.conflict("has both key_file and jwks_url: give each its own table"))
@@ -215,7 +271,8 @@ impl Table<'_> {
                 Err(self.conflict("has kid or HS256, which need key_file"))
             }
             (None, Some(url)) => {
-                Ok(KeySource::Jwks { url, algorithm, refresh: refresh.unwrap_or(REFRESH), ca_file })
+                let text = self.parsed("jwks_url")?.unwrap_or_default();
+                Ok(KeySource::Jwks { url, text, algorithm, refresh: refresh.unwrap_or(REFRESH), ca_file })
             }
         }
     }

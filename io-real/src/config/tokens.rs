@@ -60,28 +60,38 @@ impl Config {
     /// The keys of all tenants. Key sets that `previous` has fetched are kept.
     pub fn keyring(&self, previous: &Keyring) -> Result<Keyring, Failure> {
         let (mut keyring, mut seen) = (Keyring::default(), Vec::<(Identity<'_>, &TenantKey)>::new());
-        for key in self.tenants.iter().flat_map(|tenant| &tenant.keys) {
-            let identity = match &key.source {
+        let (copies, others): (Vec<_>, Vec<_>) = self.tenants.iter().partition(|tenant| tenant.is_copy);
+        let tenants = others.into_iter().chain(copies);
+        for (tenant, key) in tenants.flat_map(|tenant| tenant.keys.iter().map(move |key| (tenant, key))) {
+            let may_be_superseded = key.origin != Origin::Directory && !tenant.superseded.is_empty();
+            if may_be_superseded && key.digest()?.is_some_and(|digest| tenant.superseded.contains(&digest)) {
+                continue;
+            }
+            // A copy may be older than this file, which has given its key to another tenant.
+            let mut admit = |identity| {
+                let mut twins = seen.iter().filter(|(other, _)| *other == identity);
+                let checked = twins.try_for_each(|(_, other)| check_distinct(key, other));
+                seen.push((identity, key));
+                if tenant.is_copy { Ok(checked.is_ok()) } else { checked.map(|()| true) }
+            };
+            let (verifying, &algorithm, kid) = match &key.source {
                 KeySource::File { path, algorithm, kid } => {
-                    let verifying = key_file::read(path, *algorithm)?.verifying;
-                    let digest = Digest::of(verifying.try_get_as_bytes()?);
-                    keyring.add_key(
-                        Key { algorithm: *algorithm, kid: kid.clone(), verifying },
-                        key.rules.clone(),
-                    );
-                    Identity::Key(digest)
+                    (key_file::read(path, *algorithm)?.verifying, algorithm, kid)
                 }
-                KeySource::Jwks { url, algorithm, refresh, ca_file } => {
+                KeySource::Public { key, algorithm, kid } => (key.clone(), algorithm, kid),
+                KeySource::Jwks { url, algorithm, refresh, ca_file, .. } => {
                     let authorities =
                         ca_file.as_deref().map(jwks::read_authorities).transpose()?.unwrap_or_default();
                     let source = Source { url: url.clone(), refresh: *refresh, authorities };
-                    keyring.add_source(source, *algorithm, key.rules.clone(), previous);
-                    Identity::Url(url)
+                    if admit(Identity::Url(url))? {
+                        keyring.add_source(source, *algorithm, key.rules.clone(), previous);
+                    }
+                    continue;
                 }
             };
-            let mut twins = seen.iter().filter(|(other, _)| *other == identity);
-            twins.try_for_each(|(_, other)| check_distinct(key, other))?;
-            seen.push((identity, key));
+            if admit(Identity::Key(Digest::of(verifying.try_get_as_bytes()?)))? {
+                keyring.add_key(Key { algorithm, kid: kid.clone(), verifying }, key.rules.clone());
+            }
         }
         Ok(keyring)
     }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant as StdInstant};
 
 use mio::{Events, Poll, Token, Waker};
 use tigerchat_core::directory::NodeEntry;
+use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::directory::health::NodeView;
 use tigerchat_core::edge::{Bus, Edge, TokenEntry};
 use tigerchat_core::io::{EdgeEffect, Fatal, Io as _};
@@ -65,12 +66,15 @@ pub struct Nodes {
     pub targets: Vec<Target>,
     /// The nodes and tenants for the agent.
     pub founding: (Vec<NodeEntry>, Vec<(TenantId, String)>),
+    pub profile: Profile,
 }
 
 #[derive(Debug, Default)]
 struct Pending {
     nodes: Option<Nodes>,
     reload: Option<Reload>,
+    /// The reload comes from the files, and not only from the directory.
+    is_signalled: bool,
 }
 
 impl Handle {
@@ -86,7 +90,14 @@ impl Handle {
     }
 
     pub fn reload(&self, mut reload: Reload) {
-        *self.pending() = Pending { nodes: reload.nodes.take(), reload: Some(reload) };
+        *self.pending() = Pending { nodes: reload.nodes.take(), reload: Some(reload), is_signalled: true };
+        let _ = self.waker.wake();
+    }
+
+    /// A reload that the directory has caused.
+    pub fn set_tenants(&self, mut reload: Reload) {
+        let mut pending = self.pending();
+        (pending.nodes, pending.reload) = (reload.nodes.take(), Some(reload));
         let _ = self.waker.wake();
     }
 
@@ -301,12 +312,13 @@ impl Reactor {
     }
 
     fn apply_reload(&mut self) {
-        let Pending { nodes, reload } = std::mem::take(&mut *self.handle.pending());
-        if let Some(Nodes { credentials, targets, founding: (nodes, tenants) }) = nodes {
+        let Pending { nodes, reload, is_signalled } = std::mem::take(&mut *self.handle.pending());
+        if let Some(Nodes { credentials, targets, founding: (nodes, tenants), profile }) = nodes {
             self.set_receipt_key(credentials.clone());
             self.outside.peers.reconfigure(credentials, targets);
             if let Some(agent) = self.hosting.agent() {
                 agent.reconfigure(nodes, tenants);
+                agent.set_profile(profile);
             }
         }
         let Some(Reload { tokens, edge: options, .. }) = reload else { return };
@@ -320,7 +332,9 @@ impl Reactor {
                 self.drain = options.drain;
             }
         }
-        tracing::info!(tokens = count, "configuration reloaded");
+        let what =
+            if is_signalled { "configuration reloaded" } else { "the cluster has changed the tenants" };
+        tracing::info!(tokens = count, "{what}");
     }
 
     fn gather(&mut self, events: &Events) {

@@ -45,8 +45,8 @@ fn each_node_gets_a_private_folder_that_works_anywhere_and_no_secret_is_printed(
         let mut lines = str::from_utf8(key).unwrap().lines().filter(|line| !line.starts_with("-----"));
         let digits = lines.next_back().unwrap().split_whitespace().last().unwrap();
         let holders = files.values().filter(|file| str::from_utf8(file).unwrap().contains(digits));
-        // All edges and the operator share the key of tokens.
-        let expected = if name.ends_with("token.key") { 5 } else { 1 };
+        // All edges share the public key of tokens.
+        let expected = if name.ends_with("token.key") && !name.starts_with("operator") { 4 } else { 1 };
         assert!(holders.count() == expected && !printed.contains(digits));
     }
 

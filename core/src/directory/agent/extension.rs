@@ -100,7 +100,7 @@ impl Agent {
         let is_due = !self.directory().is_extended() && (self.is_new_cluster() || self.has_heard_all());
         (is_due && self.extension_obstacle().is_none()).then(|| Step {
             action: Action::Change(Change::Extend),
-            reason: "upgrade the directory's format".into(),
+            reason: "upgrade the format of the directory".into(),
         })
     }
 

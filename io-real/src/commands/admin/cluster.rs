@@ -23,6 +23,7 @@ use crate::net::error::LinkError;
 use crate::net::tls::Credentials;
 use crate::server::audit::statement::Action;
 use crate::server::control::client::{Remote, learn_directory, learn_replica_ids};
+use crate::server::control::configuration::check_tenants;
 use crate::server::control::frames::{Needs, needs};
 use crate::server::startup;
 
@@ -42,7 +43,17 @@ pub(super) struct Cluster {
 pub fn tenant_id(args: &cli::Shard, tenant: &str) -> Result<TenantId, Failure> {
     match (tenant.parse(), &args.config) {
         (Ok(id), _) => Ok(TenantId(id)),
-        (_, Some(path)) => Ok(Config::load(path, &Overrides::from_process(Vec::new()))?.tenant(tenant)?.id),
+        (_, Some(path)) => {
+            let overrides = Overrides::from_process(Vec::new());
+            let mut config = Config::load(path, &overrides)?;
+            if tenant != tenants::DEFAULT
+                && let Some(mut credentials) = config.credentials(&overrides)?
+            {
+                let log = learn_directory(&mut config, &mut credentials);
+                check_tenants(&config, Some(&credentials), log.directory())?;
+            }
+            Ok(config.tenant(tenant)?.id)
+        }
         _ if tenant == tenants::DEFAULT => Ok(TenantId(1)),
         _ => {
             let cause =

@@ -214,7 +214,8 @@ impl Fleet {
         let remote = self.remotes.iter_mut().find(|remote| remote.name == node);
         let log = remote.and_then(|remote| remote.directory(&self.log).ok());
         let Some(log) = log.filter(|log| log.directory().version > self.directory().version) else { return };
-        let has_other_nodes = log.directory().nodes != self.directory().nodes;
+        let has_other_nodes = log.directory().nodes != self.directory().nodes
+            || log.directory().roster != self.directory().roster;
         adopt_directory(&mut self.config, &mut self.credentials, &log);
         self.log = log;
         if has_other_nodes {

@@ -11,8 +11,10 @@ mod manual;
 mod placement;
 mod rebalance;
 mod replace;
+pub mod roster;
 mod shards;
 mod status;
+mod tenants;
 mod terminal;
 
 use std::path::Path;
@@ -24,7 +26,7 @@ use tigerchat_core::types::ReplicaId;
 use self::fleet::Fleet;
 use super::{Failure, admin, audit};
 use crate::cli::ctl::{Ctl, CtlCommand as Command};
-use crate::cli::placement::{NodeCommand, ShardCommand, TenantCommand};
+use crate::cli::placement::{ConfigCommand, NodeCommand, ShardCommand, TenantCommand};
 use crate::cli::{self, RetentionCommand};
 
 pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
@@ -39,12 +41,16 @@ pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
         Command::Wait(args) => maintenance::wait(&mut fleet()?, args.node.as_deref(), *args.timeout)?,
         Command::Replace(args) => replace::run(&mut fleet()?, &shard, &args)?,
         Command::Shards(args) => shards::show(&mut fleet()?, args.json)?,
-        Command::Shard(ShardCommand::Add(args)) => placement::add_shards(&mut fleet()?, &shard, &args)?,
+        Command::Shard(ShardCommand::Add(args)) => placement::add_shards(&mut fleet()?, &shard, &args, yes)?,
         Command::Shard(ShardCommand::Remove(args)) => placement::remove_shard(&mut fleet()?, args.shard)?,
-        Command::Tenant(TenantCommand::Create(args)) => placement::create_tenant(&mut fleet()?, &args)?,
+        Command::Tenant(TenantCommand::Create(args)) => tenants::create(&mut fleet()?, &config, &args)?,
+        Command::Tenant(TenantCommand::Update(args)) => tenants::update(&mut fleet()?, &args, yes)?,
         Command::Tenant(TenantCommand::List(args)) => shards::list_tenants(&mut fleet()?, args.json)?,
         Command::Node(NodeCommand::Add(args)) => placement::add_node(&mut fleet()?, &args)?,
         Command::Node(NodeCommand::Remove(args)) => placement::remove_node(&mut fleet()?, &args)?,
+        Command::Node(NodeCommand::RotateKey(args)) => roster::rotate_key(&mut fleet()?, &config, &args)?,
+        Command::Config(ConfigCommand::Show) => roster::show(&mut fleet()?)?,
+        Command::Config(ConfigCommand::Import) => roster::import(&mut fleet()?)?,
         Command::Rebalance(args) => rebalance::run(&mut fleet()?, &args)?,
         Command::Backup(args) => backup::run(&mut fleet()?, &args)?,
         Command::Rooms(args) => admin::rooms::list(&shard, &args)?,

@@ -1,30 +1,39 @@
-//! `tigerctl shard`, `tenant create` and `node`: changes of the directory, and the waits for their effect.
+//! `tigerctl shard` and `node`: changes of the directory, and the waits for their effect.
 
+use std::io::{IsTerminal as _, stdin};
 use std::time::Duration;
 
 use tigerchat_core::directory::{NodeId, NodeState, Observed, balancer};
 use tigerchat_core::errors::ErrorCode;
-use tigerchat_core::types::{ShardId, TenantId};
 
 use super::fleet::{Fleet, FleetError, Seen, primary};
 use super::shards::{NO_COORDINATOR, reported};
+use super::{roster, terminal};
 use crate::cli;
-use crate::cli::placement::{NodeChange, ShardAdd, TenantCreate};
-use crate::cli::stdout::printable;
+use crate::cli::placement::{NodeChange, ShardAdd};
 use crate::commands::{Failure, admin};
-use crate::config::Origin;
-use crate::error::{joined, numbered};
+use crate::error::joined;
 use crate::server::audit::statement::Action;
 
 /// How long a cluster may take to become fit for a directory.
 const FIT_WITHIN: Duration = Duration::from_secs(10);
 
-pub fn add_shards(fleet: &mut Fleet, shard: &cli::Shard, args: &ShardAdd) -> Result<(), Failure> {
+pub fn add_shards(
+    fleet: &mut Fleet,
+    shard: &cli::Shard,
+    args: &ShardAdd,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
     let timeout = *args.wait.timeout;
     fleet.survey();
     if !fleet.directory().exists() {
         let is_held = || admin::require_current_release(shard).err().map(|error| error.to_string());
         fleet.wait_until(FIT_WITHIN.min(timeout), |nodes| unfit(nodes).or_else(is_held))?;
+        if !is_confirmed && stdin().is_terminal() {
+            terminal::confirm(
+                "Give the cluster a directory? That is permanent, and its tenants stay on shard 1.",
+            )?;
+        }
         if fleet.change(&Action::CreateDirectory)? {
             println!("created the directory: the existing rooms stay on shard 1");
         }
@@ -88,58 +97,11 @@ pub fn remove_shard(fleet: &mut Fleet, shard: u32) -> Result<(), FleetError> {
     Ok(())
 }
 
-pub fn create_tenant(fleet: &mut Fleet, args: &TenantCreate) -> Result<(), Failure> {
-    let TenantCreate { name, shards, dedicated, .. } = args;
-    let id = match (fleet.config.tenants.iter().find(|tenant| tenant.name == *name), args.id) {
-        (Some(listed), Some(id)) if listed.id.0 != id => {
-            let cause = format!("--id: tenant {name} has the id {} under [tenants], found {id}", listed.id.0);
-            return Err(Origin::Flag.error(ErrorCode::ConfigConflict, cause).into());
-        }
-        (Some(listed), _) => listed.id,
-        (None, Some(id)) => TenantId(id),
-        (None, None) => {
-            let cause =
-                format!("expected a table [tenants.{}] in this configuration, or --id", printable(name));
-            return Err(Origin::Flag.error(ErrorCode::TenantUnknown, cause).into());
-        }
-    };
-    fleet.require_directory()?;
-    fleet.change(&Action::TenantCreate {
-        tenant: id.0,
-        name: name.clone(),
-        shards: *shards,
-        dedicated: *dedicated,
-    })?;
-    fleet.poll(*args.wait.timeout, &mut |fleet| {
-        let (nodes, directory) = (fleet.survey(), fleet.directory());
-        if !directory.tenant(id).is_some_and(|tenant| tenant.is_ready) {
-            return Ok(Some(format!("tenant {name} waits for its shards")));
-        }
-        // A client may connect to any node next.
-        let is_behind = |node: &&Seen| node.report.as_ref().is_some_and(|it| it.version < directory.version);
-        Ok(nodes
-            .iter()
-            .find(is_behind)
-            .map(|node| format!("node {} does not know the tenant yet", node.name)))
-    })?;
-    let shards = fleet.directory().tenant(id).expect("it was awaited").shards.iter();
-    let shards: Vec<u32> = shards.map(|ShardId(number)| *number).collect();
-    println!("tenant {name} (id {}) is served by its shards: {}", id.0, joined(&shards, ", "));
-    Ok(())
-}
-
 pub fn add_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), Failure> {
     fleet.require_directory()?;
-    let (name, node) = (&args.node, fleet.node(&args.node)?);
-    let Some(entry) = node.entry() else {
-        let cause = format!(
-            "node {name} only has an edge, and needs no entry in the directory: list it under [nodes]"
-        );
-        return Err(numbered(ErrorCode::PlacementInvalid, cause).into());
-    };
-    let (id, keys) = (entry.id, node.keys.iter().map(ToString::to_string).collect());
-    let (zone, address, edge) = (entry.zone, entry.address, entry.has_edge);
-    fleet.change(&Action::NodeAdd { node: entry.name, id: id.0, zone, address, keys, edge })?;
+    let (name, node) = (&args.node, roster::wanted(fleet, &args.node)?);
+    let Some(id) = node.id() else { return Ok(roster::add_peer(fleet, &node)?) };
+    roster::set(fleet, &node)?;
     println!("node {name} is in the directory with the id {}", id.0);
     if !args.no_wait {
         fleet.poll(*args.timeout, &mut |fleet| {
@@ -154,6 +116,9 @@ pub fn add_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), Failure> {
 pub fn remove_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), FleetError> {
     let name = &args.node;
     fleet.require_directory()?;
+    if roster::is_peer(fleet, name) {
+        return roster::remove_peer(fleet, name);
+    }
     fleet.change(&Action::NodeRemove { node: name.clone() })?;
     if args.no_wait {
         println!("node {name} is being removed: the same command without --no-wait waits for that");
@@ -173,8 +138,8 @@ pub fn remove_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), FleetErro
             (Some(node), Some(observed)) => Some(still_on(fleet, node.id, &observed)),
         })
     })?;
-    println!("node {name} is removed: stop it, and delete [nodes.{name}] from the configurations");
-    Ok(())
+    println!("node {name} is removed: stop it. Tables [nodes.{name}] no longer apply, and can stay");
+    roster::print_problems(fleet)
 }
 
 /// What a node that is being removed still has, and what the balancer does next.

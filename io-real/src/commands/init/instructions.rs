@@ -53,24 +53,22 @@ pub fn print_added(dir: &Path, nodes: &[Node], tables: &str, updated: &[PathBuf]
     }
 }
 
-/// The same for a cluster with a directory, which tells the other nodes.
-pub fn print_added_to_directory(dir: &Path, nodes: &[Node]) {
+/// The same for a cluster with a directory, which tells the other nodes. With `has_edges`, it lists the new edges already.
+pub fn print_added_to_directory(dir: &Path, nodes: &[Node], has_edges: bool) {
     print_folders(dir, nodes);
     println!(
-        "\n1. Copy the tokens file of a running node into each new folder. Copy the folder to its host, and start the node:"
+        "\n1. Copy each new folder to its host, with the tokens file of a running node if you use static tokens. Start it:"
     );
     print_serve(dir, nodes);
     let operator = config_of(dir, OPERATOR);
-    for (step, node) in (2..).zip(nodes) {
-        if node.replica.is_some() {
-            println!("{step}. Add {} to the directory. The balancer then moves replicas to it:", node.name);
-            println!("     tigerctl node add {} --config {operator}", node.name);
+    for (step, node) in (2..).zip(nodes.iter().filter(|node| node.replica.is_some() || !has_edges)) {
+        let effect = if node.replica.is_some() {
+            "The balancer then moves replicas to it"
         } else {
-            println!(
-                "{step}. The directory does not list edge-only nodes. Add these lines on each host, and send SIGHUP to its node:"
-            );
-            println!("\n{}", node.to_toml());
-        }
+            "The nodes then trust it"
+        };
+        println!("{step}. Add {} to the directory. {effect}:", node.name);
+        println!("     tigerctl node add {} --config {operator}", node.name);
     }
 }
 

@@ -20,17 +20,23 @@ use tigerchat_core::types::{ClusterId, ReplicaId};
 use self::certificates::Authority;
 use self::template::Shared;
 use crate::cli;
+use crate::commands::Failure;
+use crate::commands::ctl::fleet::Fleet;
+use crate::commands::ctl::roster;
 use crate::config::nodes::Node;
 use crate::config::{Config, ConfigError, ConfigFile, FILE_NAME, Origin, Overrides};
 use crate::crypto::entropy;
+use crate::crypto::jwt::key_file::KeyFileError;
 use crate::crypto::keys;
 use crate::crypto::signing::Signer;
 use crate::disk;
 use crate::error::{FileError, numbered};
-use crate::server::control::client::fetch_directory;
+use crate::server::control::client::learn_directory;
 
 const OPERATOR: &str = "operator";
 const FOUNDERS_MAX: usize = 7;
+/// The directory's first change lists all nodes, and must fit in a message.
+const NODES_MAX: usize = 64;
 
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
@@ -46,6 +52,8 @@ pub enum InitError {
     Certificate(#[from] rcgen::Error),
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    TokenKey(#[from] KeyFileError),
 }
 
 pub fn run(args: &cli::Init) -> Result<(), InitError> {
@@ -53,7 +61,7 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
     let mut existing = args.add.then(|| Config::load(&operator_file, &Overrides::default())).transpose()?;
     let directory = existing.as_mut().map(adopt_directory).unwrap_or_default();
     let (shared, known) = match &existing {
-        Some(config) => (Shared::of(config)?, config.nodes.as_slice()),
+        Some(config) => (Shared::of(config, &directory)?, config.nodes.as_slice()),
         None => {
             let cluster = args.cluster.unwrap_or_else(|| ClusterId(u128::from_le_bytes(entropy())));
             (Shared::new(cluster, args), &[][..])
@@ -62,7 +70,13 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
     // The ids of removed nodes are never used again.
     let unused = directory.nodes.keys().last().map_or(0, |id| id.0.saturating_add(1));
     let mut new = plan(args, known, existing.as_ref().map_or(0, Config::next_replica).max(unused))?;
-    let others = if args.add { configurations(&args.dir, shared.cluster) } else { Vec::new() };
+    if let Some(Node { name, origin, .. }) = existing.as_ref().and_then(|config| in_the_way(config, &new)) {
+        let cause = format!(
+            "the removed node {name} had the same name or address: delete [nodes.{name}] from this file"
+        );
+        return Err(origin.error(ErrorCode::ConfigConflict, cause).into());
+    }
+    let others = if args.add { configurations(&args.dir, shared.cluster, &new) } else { Vec::new() };
 
     let mut created = Vec::new();
     let written = write(&args.dir, &shared, known, &mut new, &mut created);
@@ -73,8 +87,9 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
     if args.add {
         let tables: String = new.iter().map(|node| format!("\n{}", node.to_toml())).collect();
         others.iter().try_for_each(|path| append(path, &tables))?;
-        if directory.exists() || shared.has_shards() {
-            instructions::print_added_to_directory(&args.dir, &new);
+        if shared.has_shards() {
+            let has_edges = directory.is_extended() && list_edges(&operator_file, &new);
+            instructions::print_added_to_directory(&args.dir, &new, has_edges);
         } else {
             instructions::print_added(&args.dir, &new, &tables, &others);
         }
@@ -87,21 +102,36 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
 /// Gives the operator's configuration the nodes of the cluster's directory, if that is cached or a node answers.
 fn adopt_directory(config: &mut Config) -> Arc<Directory> {
     let credentials = config.credentials(&Overrides::default()).ok().flatten();
-    let fetched = credentials.map(|credentials| fetch_directory(config, &credentials)).unwrap_or_default();
+    let fetched = credentials.map(|mut it| learn_directory(config, &mut it)).unwrap_or_default();
     let log = std::cmp::max_by_key(config.read_directory(), fetched, |log| log.directory().version);
     config.adopt(log.directory());
     Arc::clone(log.directory())
 }
 
+/// Lists the new edges in the directory, so that they only need to be started. Returns whether it did.
+fn list_edges(operator_file: &Path, new: &[Node]) -> bool {
+    let mut edges = new.iter().filter(|node| node.replica.is_none());
+    let listed: Result<(), Failure> =
+        edges.try_for_each(|edge| Ok(roster::add_peer(&mut Fleet::load(operator_file)?, edge)?));
+    listed.inspect_err(|error| println!("The directory does not list the new edges yet: {error}")).is_ok()
+}
+
+fn check_counts(args: &cli::Init) -> Result<(), String> {
+    let (nodes, replicas) = (args.nodes.len(), args.replica_count());
+    let most = if args.shards.is_some() { NODES_MAX } else { FOUNDERS_MAX };
+    if !args.add && !(1..=most).contains(&nodes) {
+        return Err(format!("expected 1 to {most} of --node NAME=HOST, found {nodes}"));
+    }
+    if replicas > nodes {
+        return Err(format!("--replicas {replicas} needs as many of --node NAME=HOST, found {nodes}"));
+    }
+    Ok(())
+}
+
 /// The new nodes, still without keys.
 fn plan(args: &cli::Init, known: &[Node], first_replica: u16) -> Result<Vec<Node>, InitError> {
     let invalid = |cause: String| InitError::from(Origin::Flag.error(ErrorCode::ConfigConflict, cause));
-    if !args.add && !(1..=FOUNDERS_MAX).contains(&args.nodes.len()) {
-        return Err(invalid(format!(
-            "expected 1 to {FOUNDERS_MAX} of --node NAME=HOST, found {}",
-            args.nodes.len()
-        )));
-    }
+    check_counts(args).map_err(invalid)?;
     for (at, (name, _)) in args.zones.iter().enumerate() {
         if args.nodes.iter().all(|host| host.name != *name)
             || args.zones[..at].iter().any(|(other, _)| other == name)
@@ -183,12 +213,18 @@ fn write(
     Ok(())
 }
 
-/// The configurations of this cluster in the folders of `dir`, if they are in an encoding that can be appended to.
-fn configurations(dir: &Path, cluster: ClusterId) -> Vec<PathBuf> {
+/// Whether a configuration is in an encoding that can be appended to.
+fn is_utf8(path: &Path) -> bool {
+    fs::read_to_string(path)
+        .is_ok_and(|raw| ConfigFile::read(path).is_ok_and(|file| raw.ends_with(file.text())))
+}
+
+/// The configurations of this cluster in the folders of `dir` that can take the tables of these nodes. One that still lists
+/// a removed node with the same name or address cannot.
+fn configurations(dir: &Path, cluster: ClusterId, new: &[Node]) -> Vec<PathBuf> {
     let is_ours = |path: &PathBuf| {
-        let is_utf8 = fs::read_to_string(path)
-            .is_ok_and(|raw| ConfigFile::read(path).is_ok_and(|file| raw.ends_with(file.text())));
-        is_utf8 && Config::load(path, &Overrides::default()).is_ok_and(|config| config.cluster == cluster)
+        let can_take = |config: Config| config.cluster == cluster && in_the_way(&config, new).is_none();
+        is_utf8(path) && Config::load(path, &Overrides::default()).is_ok_and(can_take)
     };
     let folders = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> =
@@ -197,7 +233,19 @@ fn configurations(dir: &Path, cluster: ClusterId) -> Vec<PathBuf> {
     paths
 }
 
-fn append(path: &Path, tables: &str) -> Result<(), InitError> {
+fn in_the_way(config: &Config, new: &[Node]) -> Option<Node> {
+    let clashes =
+        |old: &Node| new.iter().any(|node| node.name == old.name || node.check_differs_from(old).is_err());
+    config.listed_nodes().into_iter().find(clashes)
+}
+
+pub fn append(path: &Path, tables: &str) -> Result<(), InitError> {
+    if !is_utf8(path) {
+        return Err(InitError::Write(
+            path.into(),
+            io::Error::other("tables can be added only to a file in UTF-8"),
+        ));
+    }
     let appended = OpenOptions::new().append(true).open(path).and_then(|mut file| {
         file.write_all(tables.as_bytes())?;
         file.sync_all()

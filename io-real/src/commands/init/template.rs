@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use tigerchat_core::directory::Directory;
 use tigerchat_core::types::ClusterId;
 
 use super::InitError;
@@ -36,7 +37,7 @@ impl Shared {
     pub fn new(cluster: ClusterId, args: &cli::Init) -> Self {
         let size = if args.size == Size::Dev { "dev" } else { "standard" };
         let settings = [
-            ("shard.replicas", args.nodes.len().to_string()),
+            ("shard.replicas", args.replica_count().to_string()),
             ("shard.size", size.into()),
             ("timeouts.preset", args.timeouts.clone()),
         ];
@@ -48,9 +49,14 @@ impl Shared {
         self.settings.contains_key("cluster.shards")
     }
 
-    pub fn of(config: &Config) -> Result<Self, InitError> {
-        let settings = config.values.given().map(|(key, text)| (key, text.into())).collect();
-        Ok(Self { cluster: config.cluster, tenants: Tenants::of(config)?, settings })
+    pub fn of(config: &Config, directory: &Directory) -> Result<Self, InitError> {
+        let mut settings: BTreeMap<_, _> =
+            config.values.given().map(|(key, text)| (key, text.into())).collect();
+        if directory.exists() {
+            // With this setting, a new node formats only what the directory places on it.
+            settings.entry("cluster.shards").or_insert_with(|| "1".into());
+        }
+        Ok(Self { cluster: config.cluster, tenants: Tenants::of(config, directory)?, settings })
     }
 
     pub fn render(&self, node: &Node, all: &[&Node]) -> String {
@@ -97,7 +103,11 @@ impl Shared {
         text += &self.tenants.toml;
         let roles: BTreeSet<String> = all.iter().filter_map(|node| node.role.as_ref()?.to_toml()).collect();
         text.extend(roles.iter().map(|table| format!("\n{table}")));
-        text += "\n# Every node and operator of the cluster, with its public keys. Keep these tables the same everywhere.";
+        text += if self.has_shards() {
+            "\n# Nodes and operators, with their public keys. The directory supplies later changes."
+        } else {
+            "\n# Every node and operator of the cluster, with its public keys. Keep these tables the same everywhere."
+        };
         all.iter().fold(text, |text, node| format!("{text}\n{}", node.to_toml()))
     }
 }

@@ -1,11 +1,17 @@
 //! The tenants of a new node: a first signing key for a new cluster, or a copy of the operator's tables and files.
+//!
+//! Invariant: of a key pair, an edge gets only the public key.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use jsonwebtoken::Algorithm;
+use tigerchat_core::directory::Directory;
+
 use super::{InitError, OPERATOR, template};
-use crate::config::tenants::KeySource;
+use crate::config::tenants::{KeySource, Tenant};
 use crate::config::{Config, ConfigFile, FILE_NAME};
+use crate::crypto::jwt::key_file;
 use crate::crypto::keys;
 use crate::crypto::signing::Signer;
 
@@ -18,7 +24,7 @@ pub struct Tenants {
     /// The tables for each configuration.
     pub toml: String,
     /// Key and certificate files, relative to the operator's folder.
-    copied: Vec<PathBuf>,
+    copied: Vec<(PathBuf, Option<Algorithm>)>,
     tokens_files: Vec<PathBuf>,
     is_new: bool,
 }
@@ -27,11 +33,16 @@ impl Tenants {
     pub fn new() -> Self {
         let table = "[tenants.default.keys.main]\nalgorithm = \"EdDSA\"";
         let toml = format!("\n{COMMENT}{table}\nkey_file = \"{KEY_FILE}\"\nserver_tokens = true\n");
-        Self { toml, copied: vec![KEY_FILE.into()], tokens_files: Vec::new(), is_new: true }
+        Self {
+            toml,
+            copied: vec![(KEY_FILE.into(), Some(Algorithm::EdDSA))],
+            tokens_files: Vec::new(),
+            is_new: true,
+        }
     }
 
     /// Files outside the operator's folder are not copied.
-    pub fn of(operator: &Config) -> Result<Self, InitError> {
+    pub fn of(operator: &Config, directory: &Directory) -> Result<Self, InitError> {
         let folder = operator.values.folder();
         let mut root: toml::Table =
             ConfigFile::read(&folder.join(FILE_NAME))?.text().parse().unwrap_or_default();
@@ -39,15 +50,27 @@ impl Tenants {
         let relative = |path: &PathBuf| {
             path.strip_prefix(folder).ok().filter(|path| !path.starts_with("..")).map(PathBuf::from)
         };
-        let files =
-            operator.tenants.iter().flat_map(|tenant| &tenant.keys).filter_map(|key| match &key.source {
-                KeySource::File { path, .. } => Some(path),
-                KeySource::Jwks { ca_file, .. } => ca_file.as_ref(),
-            });
+        // The directory supplies a tenant that has nothing else.
+        let is_held = |tenant: &&Tenant| {
+            directory.roster.tenants.get(&tenant.id).is_some_and(|keys| !keys.is_copy)
+                && !tenant.needs_files()
+        };
+        let (held, kept): (Vec<_>, Vec<_>) = operator.listed_tenants().iter().partition(is_held);
+        if let Some(tables) = root.get_mut("tenants").and_then(toml::Value::as_table_mut) {
+            tables.retain(|name, _| held.iter().all(|tenant| tenant.name != name));
+        }
+        let files = kept.iter().flat_map(|tenant| &tenant.keys).filter_map(|key| match &key.source {
+            KeySource::File { path, algorithm, .. } => Some((path, Some(*algorithm))),
+            KeySource::Jwks { ca_file, .. } => Some((ca_file.as_ref()?, None)),
+            KeySource::Public { .. } => None,
+        });
         let tokens_files = operator.tenants.iter().filter_map(|tenant| tenant.tokens_file.as_ref());
         Ok(Self {
             toml: if root.is_empty() { String::new() } else { format!("\n{COMMENT}{root}") },
-            copied: files.filter(|path| path.exists()).filter_map(relative).collect(),
+            copied: files
+                .filter(|(path, _)| path.exists())
+                .filter_map(|(path, algorithm)| Some((relative(path)?, algorithm)))
+                .collect(),
             tokens_files: tokens_files.filter_map(relative).collect(),
             is_new: false,
         })
@@ -63,8 +86,13 @@ impl Tenants {
             let mut paths = edges.iter().map(|folder| folder.join(file)).filter(|path| !path.exists());
             paths.try_for_each(|path| keys::write_secret(&path, text)).map_err(InitError::Secret)
         };
-        for file in &self.copied {
+        for (file, algorithm) in &self.copied {
             let path = operator.join(file);
+            if let Some(algorithm) = algorithm.filter(|algorithm| *algorithm != Algorithm::HS256) {
+                let public = key_file::public_text(&key_file::read(&path, algorithm)?.verifying, algorithm);
+                write(file, &public.unwrap_or_default())?;
+                continue;
+            }
             let text = fs::read(&path)
                 .and_then(|bytes| crate::cli::text::decode(&bytes).map_err(std::io::Error::other));
             write(file, &text.map_err(|error| InitError::Write(path, error))?)?;

@@ -4,8 +4,8 @@ use std::io;
 use std::path::PathBuf;
 
 use tigerchat_core::directory::agent::{AgentConfig, Profile};
-use tigerchat_core::directory::{DirectoryLog, NodeId};
-use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
+use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
 
 use crate::commands::Failure;
@@ -14,7 +14,7 @@ use crate::crypto::keys::MasterKey;
 use crate::server::control::client::{fetch_directory, learn_replica_ids};
 use crate::server::hosting::{AgentPlan, OnChange, Store};
 use crate::server::startup::ReplicaPlan;
-use crate::server::{capacity, data_file};
+use crate::server::{SHARD, capacity, data_file};
 
 impl Store for Config {
     fn path(&self, shard: ShardId, replica: ReplicaId) -> PathBuf {
@@ -22,6 +22,7 @@ impl Store for Config {
     }
 
     fn store_directory(&self, log: &[u8]) -> io::Result<()> {
+        self.write_spare_directory(log);
         self.write_directory(log)
     }
 
@@ -31,12 +32,7 @@ impl Store for Config {
     }
 
     fn profile(&self) -> Profile {
-        let edges = self.nodes.iter().filter(|node| node.edge && node.replica.is_none());
-        let mut profile = Profile::default();
-        profile.name.clone_from(&self.node.name);
-        profile.holds_release = self.values.parsed("storage.hold_release");
-        profile.edges = edges.map(|node| node.name.clone()).collect();
-        profile
+        self.agent_profile()
     }
 
     fn plan(&self) -> ReplicaPlan<'static> {
@@ -53,7 +49,8 @@ impl Store for Config {
 /// The cached directory or, without one, that of the other nodes. `config` gets its nodes.
 pub(super) fn find_directory(config: &mut Config, overrides: &Overrides) -> Result<DirectoryLog, Failure> {
     let mut log = config.read_directory();
-    if let Some(credentials) = config.credentials(overrides)?.filter(|_| !log.directory().exists()) {
+    config.adopt(config.last_directory().directory());
+    if let Some(credentials) = config.unlisted_credentials(overrides)?.filter(|_| !log.directory().exists()) {
         let asked = config.clone();
         log = std::thread::scope(|scope| {
             let fetching = scope.spawn(|| fetch_directory(&asked, &credentials));
@@ -70,8 +67,27 @@ pub(super) fn find_directory(config: &mut Config, overrides: &Overrides) -> Resu
             }
         }
     }
-    config.adopt(log.directory());
+    if log.directory().exists() {
+        config.write_spare_directory(log.bytes());
+        config.adopt(log.directory());
+        delete_stray_file(config, log.directory());
+    }
     Ok(log)
+}
+
+/// A node that started before it knew of the directory has formatted a replica of shard 1, which never joined.
+fn delete_stray_file(config: &Config, directory: &Directory) {
+    let Some((node, replica)) = config.node.id().zip(config.node.replica) else { return };
+    let is_placed = directory.host_of(Address::Replica { shard: SHARD, replica }) == Some(node);
+    let path = config.data_file(replica);
+    let is_empty =
+        |it: Superblock| it.config.cluster == config.cluster && it.members.is_unknown() && it.commit == 0;
+    if !is_placed
+        && data_file::superblock_of(&path).is_ok_and(is_empty)
+        && std::fs::remove_file(&path).is_ok()
+    {
+        tracing::info!(file = %path.display(), "deleted a data file that was never used");
+    }
 }
 
 /// The replica of shard 1 that the node starts by itself. With a directory, or in a new cluster that others found, the

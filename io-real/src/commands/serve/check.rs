@@ -1,6 +1,6 @@
 //! `tigerchat check-config`: everything that `serve` checks before it listens, without changing anything.
 
-use tigerchat_core::directory::Directory;
+use tigerchat_core::directory::{Directory, DirectoryLog};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::store::sealing::KeyId;
 
@@ -11,6 +11,8 @@ use crate::config::{Config, Listen, Overrides};
 use crate::crypto::jwt::Keyring;
 use crate::error::numbered;
 use crate::server::capacity;
+use crate::server::control::client::fetch_directory;
+use crate::server::control::configuration::check_tenants;
 use crate::server::data_file::{is_absent, superblock_of};
 use crate::server::hosting::Store as _;
 
@@ -18,8 +20,9 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let overrides = Overrides::from_process(args.flags());
     let mut config = Config::load(&args.config, &overrides)?;
     let log = config.read_directory();
-    config.adopt(log.directory());
-    let Loaded { config, tokens, edge, .. } = Loaded::new(config, &overrides, &Keyring::default())?;
+    let known = newest_directory(&mut config, &overrides)?;
+    let Loaded { config, tokens, edge, credentials } = Loaded::new(config, &overrides, &Keyring::default())?;
+    check_tenants(&config, credentials.as_ref(), known.directory())?;
     let redis = config.redis()?;
     let file = agent::first_replica(&config, &log)
         .map(|replica| data_file::inspect(&config, replica))
@@ -88,6 +91,19 @@ fn check_master_key(config: &Config, directory: &Directory) -> Result<(), Failur
         others.concat()
     );
     Err(numbered(ErrorCode::WrongKey, cause).into())
+}
+
+/// Adopts the last copy of the directory or, if the file has tenants to check, a newer one of the running nodes.
+fn newest_directory(config: &mut Config, overrides: &Overrides) -> Result<DirectoryLog, Failure> {
+    let mut log = config.last_directory();
+    config.adopt(log.directory());
+    if let Some(credentials) =
+        config.unlisted_credentials(overrides)?.filter(|_| config.listed_tenants().len() > 1)
+    {
+        log = std::cmp::max_by_key(log, fetch_directory(config, &credentials), |log| log.directory().version);
+        config.adopt(log.directory());
+    }
+    Ok(log)
 }
 
 /// A data file that cannot be used stops only its own replica, so it is shown and is no error.

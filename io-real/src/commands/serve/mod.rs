@@ -26,6 +26,7 @@ use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
 use crate::server::admin::{self, Report, SharedReport};
 use crate::server::control::Control;
+use crate::server::control::configuration::check_tenants;
 use crate::server::data_file::superblock_of;
 use crate::server::hosting::{OnChange, Store as _};
 use crate::server::logging;
@@ -49,11 +50,15 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let log = agent::find_directory(&mut config, &overrides)?;
     let loaded = Loaded::new(config.clone(), &overrides, &Keyring::default())?;
     let credentials = loaded.credentials.clone();
+    let known = Arc::clone(
+        if log.directory().exists() { log.clone() } else { config.read_spare_directory() }.directory(),
+    );
+    check_tenants(&config, credentials.as_ref(), &known)?;
     let keyring = loaded.keyring();
     keyring.start()?;
     let redis = config.redis()?;
     let report = SharedReport::new(Report { host: Host::of(&config), ..Report::default() }.into());
-    let versions = Versions::new(Arc::clone(log.directory()).into());
+    let versions = Versions::new(known.into());
     let (on_change, changes) = reload::watch(&versions);
     let mut reactor = start(loaded, log, on_change, Arc::clone(&report))?;
     let mut systemd = Notifier::from_environment(Arc::clone(&report));
@@ -75,6 +80,8 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         handle: reactor.handle(),
         report,
         control: control.clone(),
+        records: Vec::new(),
+        has_all_records: false,
     };
     signals.handle(vec![reactor.handle()], Some(live.start(changes).map_err(StartError::from)?));
     let mut status = StatusLog::new(config.timeouts.replica.ping);

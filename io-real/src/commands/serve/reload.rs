@@ -2,8 +2,9 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use tigerchat_core::directory::Directory;
 use tigerchat_core::edge::TokenEntry;
@@ -11,16 +12,23 @@ use tracing::{error, info, warn};
 
 use crate::commands::Failure;
 use crate::config::nodes::Node;
+use crate::config::tenant_names::TenantNames;
+use crate::config::tenants::Tenant;
 use crate::config::{Config, Overrides};
 use crate::crypto::jwt::Keyring;
 use crate::gateway::certificate;
 use crate::net::tls::Credentials;
 use crate::server::admin::SharedReport;
 use crate::server::control::Control;
+use crate::server::control::configuration::{InForce, check_tenants, tenant_records};
+use crate::server::control::on_loop::Filter;
 use crate::server::edge_options::EdgeOptions;
 use crate::server::hosting::OnChange;
 use crate::server::logging;
 use crate::server::reactor::{Handle, Nodes, Reload};
+
+/// The pause before nodes that have not answered are asked for their tenants again. It doubles between these.
+const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(8));
 
 /// A configuration with the files that SIGHUP reads again.
 #[derive(Debug)]
@@ -35,6 +43,14 @@ impl Loaded {
     /// `keyring` is the one in use, whose fetched keys are kept.
     pub(super) fn new(config: Config, overrides: &Overrides, keyring: &Keyring) -> Result<Self, Failure> {
         let credentials = config.credentials(overrides)?;
+        Self::with_credentials(config, credentials, keyring)
+    }
+
+    fn with_credentials(
+        config: Config,
+        credentials: Option<Arc<Credentials>>,
+        keyring: &Keyring,
+    ) -> Result<Self, Failure> {
         let tokens = config.node.edge.then(|| config.static_tokens()).transpose()?.unwrap_or_default();
         let mut edge = config.node.edge.then(|| config.edge_options()).transpose()?;
         if let Some((edge, (chain, key))) = edge.as_mut().zip(config.certificate_files()) {
@@ -65,6 +81,9 @@ pub(super) struct Live {
     pub(super) handle: Handle,
     pub(super) report: SharedReport,
     pub(super) control: Option<Arc<Control>>,
+    /// The tenants that the other nodes have served. Those that start together cannot ask each other beforehand.
+    pub(super) records: Vec<TenantNames>,
+    pub(super) has_all_records: bool,
 }
 
 /// The newest version of the directory that the event loop has.
@@ -77,7 +96,12 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// The callback for the event loop, and what it signals after each new version.
 pub(super) fn watch(versions: &Versions) -> (OnChange, Receiver<()>) {
     let (versions, (signal, signals)) = (Arc::clone(versions), sync_channel(1));
+    let first = locked(&versions).version;
     let on_change = move |directory: &Arc<Directory>| {
+        // A node that started from its spare copy gets the log from the beginning, with nodes that have left since.
+        if directory.version < first {
+            return;
+        }
         *locked(&versions) = Arc::clone(directory);
         let _ = signal.try_send(());
     };
@@ -88,9 +112,22 @@ impl Live {
     /// Follows the directory on a thread of its own, because the audit log is flushed for each change of the nodes.
     /// Returns the handler of SIGHUP.
     pub(super) fn start(self, changes: Receiver<()>) -> io::Result<Box<dyn FnMut() + Send>> {
+        self.publish(&self.directory(), None);
         let live = Arc::new(Mutex::new(self));
         let follower = Arc::clone(&live);
-        let follow = move || changes.iter().for_each(|()| locked(&follower).adopt());
+        let follow = move || {
+            let mut pause = ASK_AGAIN.0;
+            loop {
+                match changes.recv_timeout(pause) {
+                    Ok(()) => locked(&follower).adopt(),
+                    Err(RecvTimeoutError::Timeout) => {
+                        pause = ASK_AGAIN.1.min(pause * 2);
+                        locked(&follower).ask_for_records();
+                    }
+                    Err(RecvTimeoutError::Disconnected) => return,
+                }
+            }
+        };
         std::thread::Builder::new().name("nodes".into()).spawn(follow)?;
         Ok(Box::new(move || {
             if let Err(error) = locked(&live).reload() {
@@ -109,10 +146,14 @@ impl Live {
         let (_changing, ids) = control.as_deref().map(Control::begin_reload).unzip();
         let mut config = Config::load(&self.path, &self.overrides)?;
         config.assign(&ids.unwrap_or_default())?;
-        config.adopt(&self.directory());
+        let directory = self.directory();
+        config.adopt(&directory);
         let loaded = Loaded::new(config, &self.overrides, &self.keyring)?;
         let pending = self.started.check_reload(&loaded.config)?;
+        check_tenants(&loaded.config, loaded.credentials.as_ref(), &directory)?;
         loaded.keyring().start()?;
+        self.warn_of_kept(&loaded.config, &directory);
+        (self.records, self.has_all_records) = (Vec::new(), false);
         self.keyring = loaded.keyring();
         let Loaded { config, credentials, tokens, edge } = loaded;
         self.started.tenants.clone_from(&config.tenants);
@@ -122,27 +163,133 @@ impl Live {
         }
         let nodes = Some(self.apply(config, credentials));
         self.handle.reload(Reload { nodes, tokens, edge });
+        self.publish(&directory, None);
         Ok(())
     }
 
-    /// Trusts and dials the nodes that the directory has added, and drops those that it has removed.
+    /// Deleting a table does not revoke what an operator has put into the directory.
+    fn warn_of_kept(&self, new: &Config, directory: &Directory) {
+        let (roster, listed) = (&directory.roster, new.listed_nodes());
+        for Node { name, .. } in self.config.listed_nodes() {
+            if roster.peers.contains_key(&name) && listed.iter().all(|node| node.name != name) {
+                warn!(
+                    "{name} stays trusted, because the directory lists it: `tigerctl node remove` revokes it"
+                );
+            }
+        }
+        for old in self.config.listed_tenants() {
+            let is_held = roster.tenants.get(&old.id).is_some_and(|keys| !keys.is_copy);
+            if is_held && new.listed_tenants().iter().all(|tenant| tenant.gist() != old.gist()) {
+                warn!(
+                    "the directory's keys of tenant {} still apply: `tigerctl tenant update` changes them",
+                    old.name
+                );
+            }
+        }
+    }
+
+    fn ask_for_records(&mut self) {
+        if !self.has_all_records {
+            (self.records, self.has_all_records) =
+                tenant_records(&self.config, self.credentials.as_ref(), &self.directory());
+            self.adopt();
+        }
+    }
+
+    /// Applies the nodes and tenants of the directory, and stops serving the tables that the cluster contradicts.
     fn adopt(&mut self) {
         let control = self.control.clone();
         let (_changing, ids) = control.as_deref().map(Control::begin_reload).unzip();
-        let mut config = self.config.clone();
+        let (mut config, directory) = (self.config.clone(), self.directory());
         if let Err(error) = config.assign(&ids.unwrap_or_default()) {
             warn!("{error}");
         }
-        config.adopt(&self.directory());
-        if config.nodes.iter().map(Node::to_toml).eq(self.config.nodes.iter().map(Node::to_toml)) {
-            return;
+        let mut disputes = config.disputes(&directory, &self.records);
+        disputes.retain(|(id, _)| !config.disputed.contains(id));
+        config.disputed.extend(disputes.iter().map(|(id, _)| *id));
+        config.adopt(&directory);
+        let problem = self
+            .apply_adopted(config)
+            .err()
+            .map(|error| format!("it cannot apply the cluster's tenants: {error}"));
+        problem.iter().for_each(|problem| error!("{problem}"));
+        for (id, error) in disputes {
+            error!("a table under [tenants] no longer applies: {error}");
+            match &control {
+                Some(control)
+                    if problem.is_none()
+                        && control.disconnect(&Filter { tenant: Some(id.0), user: None }).is_ok() => {}
+                // Its users could go on reading the rooms of another tenant.
+                _ => self.handle.stop(),
+            }
         }
-        let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
-        info!(nodes = ?names, "the directory has changed the trusted nodes");
+        self.publish(&directory, problem);
+    }
+
+    /// The nodes apply even if the tenants cannot, because the change may revoke a key.
+    fn apply_adopted(&mut self, mut config: Config) -> Result<(), Failure> {
+        let gist = |node: &Node| (node.to_toml(), node.role.clone());
+        let has_other_nodes = config.nodes.iter().map(gist).ne(self.config.nodes.iter().map(gist));
+        let [old, new] =
+            [&self.config, &config].map(|it| it.tenants.iter().filter(|it| it.is_served()).map(Tenant::gist));
+        let has_other_tenants = old.ne(new);
+        if has_other_nodes {
+            let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
+            info!(nodes = ?names, "the directory has changed the trusted nodes");
+        } else if !has_other_tenants {
+            return Ok(());
+        }
+        let load = || -> Result<Loaded, Failure> {
+            let loaded = Loaded::with_credentials(config.clone(), None, &self.keyring)?;
+            loaded.keyring().start()?;
+            Ok(loaded)
+        };
+        let loaded = has_other_tenants.then(load).transpose();
+        if loaded.is_err() {
+            config.tenants.clone_from(&self.config.tenants);
+        }
+        self.started.tenants.clone_from(&config.tenants);
         let trusted = || config.nodes.iter().map(Node::trusted).collect();
         let credentials = self.credentials.as_ref().map(|old| Arc::new(old.with_nodes(trusted())));
         let nodes = self.apply(config, credentials);
+        if let Ok(Some(loaded)) = loaded {
+            self.keyring = loaded.keyring();
+            self.handle.set_tenants(Reload { nodes: Some(nodes), tokens: loaded.tokens, edge: loaded.edge });
+            return Ok(());
+        }
         self.handle.set_nodes(nodes);
+        loaded.map(drop)
+    }
+
+    /// Records the tenants, and lets the control service show what is in force. `failure` is why `directory` is not.
+    fn publish(&self, directory: &Directory, failure: Option<String>) {
+        let (config, recorded) = (&self.config, self.config.record_tenants(directory));
+        let Some((control, credentials)) = self.control.as_ref().zip(self.credentials.as_ref()) else {
+            return;
+        };
+        let (version, mut problems) =
+            (if failure.is_none() { directory.version } else { 0 }, Vec::from_iter(failure));
+        for tenant in config.listed_tenants().iter().filter(|tenant| config.disputed.contains(&tenant.id)) {
+            problems.push(format!(
+                "its table [tenants.{}] contradicts the cluster: correct it, and send SIGHUP",
+                tenant.name
+            ));
+        }
+        if !config.lists_current_peer() && !config.can_write_spare_directory() {
+            problems.push(
+                "its read-only configuration lists no current node, so it could not return without its data: copy \
+                 [nodes] from `tigerctl config show`".into(),
+            );
+        }
+        let listed =
+            config.listed_tenants().iter().map(|tenant| (tenant.id.0, tenant.name.clone())).collect();
+        control.set_in_force(InForce {
+            version,
+            key: credentials.signer.public().to_string(),
+            listed,
+            recorded,
+            problems,
+        });
     }
 
     /// Applies a configuration outside the event loop. Returns the nodes for that.
@@ -155,6 +302,7 @@ impl Live {
             credentials: credentials.clone(),
             targets: config.targets(),
             founding: config.founding(),
+            profile: config.agent_profile(),
         };
         (self.config, self.credentials) = (config, credentials);
         nodes

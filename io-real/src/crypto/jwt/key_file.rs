@@ -7,6 +7,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use data_encoding::BASE64;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
@@ -134,6 +135,26 @@ fn parse(text: &str, algorithm: Algorithm) -> Result<KeyFile, Cause> {
     let other = if text.is_empty() { "an empty file" } else { "text without a PEM key" };
     let found = CONTENTS.iter().find(|(mark, _)| text.contains(mark)).map_or(other, |(_, what)| what);
     private_key(text, algorithm).or_else(public).ok_or(Cause::NotKey(expected, found))
+}
+
+/// A public key from the configuration itself, where a private key or a secret has no place.
+pub fn parse_public(text: &str, algorithm: Algorithm) -> Option<DecodingKey> {
+    let lines: Vec<&str> = text.trim().lines().map(str::trim).collect();
+    let key = parse(&lines.join("\n"), algorithm).ok()?;
+    key.signing.is_none().then_some(key.verifying)
+}
+
+/// The public key as PEM, which unlike bare digits cannot be taken for a private one. A secret has none.
+pub fn public_text(key: &DecodingKey, algorithm: Algorithm) -> Option<String> {
+    let key = key.try_get_as_bytes().ok()?;
+    let der = match algorithm {
+        Algorithm::HS256 => return None,
+        Algorithm::EdDSA => [ED25519_PREFIX, key].concat(),
+        Algorithm::ES256 => [P256_PREFIX, key].concat(),
+        _ => tagged(SEQUENCE, &[RSA, &tagged(BIT_STRING, &[&[0], key])]),
+    };
+    let lines: String = der.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
+    Some(format!("-----BEGIN PUBLIC KEY-----\n{lines}-----END PUBLIC KEY-----\n"))
 }
 
 fn secret(text: &str) -> Result<KeyFile, Cause> {

@@ -80,6 +80,34 @@ pub enum Action {
     NodeRemove {
         node: String,
     },
+    /// Sets a tenant's name, and its public keys and quotas as TOML.
+    TenantKeys {
+        tenant: u32,
+        name: String,
+        settings: String,
+    },
+    /// Lists an edge-only node or an operator. A role has a name and commands.
+    PeerAdd {
+        node: String,
+        address: String,
+        keys: Vec<String>,
+        edge: bool,
+        operator: bool,
+        role: Option<(String, Vec<String>)>,
+    },
+    PeerRemove {
+        node: String,
+    },
+    /// Replaces the keys of a node, edge or operator in the directory.
+    NodeKeys {
+        node: String,
+        keys: Vec<String>,
+    },
+    /// The node makes its next key, and then begins to use it.
+    KeyPrepare,
+    KeySwitch,
+    /// Succeeds once the directory takes the actions above. It changes nothing, and is not recorded.
+    AwaitUpgrade,
     /// Changes the balancer's settings that are given.
     Rebalance {
         paused: Option<bool>,
@@ -152,8 +180,14 @@ impl Action {
             Self::BackupUpload { .. } => &["recover"],
             Self::CreateDirectory | Self::ShardAdd { .. } | Self::ShardRemove { .. } => &["shard"],
             Self::TenantCreate { .. } => &["tenant"],
-            Self::NodeAdd { .. } => &["node-add"],
-            Self::NodeRemove { .. } => &["node-remove"],
+            Self::TenantKeys { .. } => &["tenant-keys"],
+            Self::AwaitUpgrade => &["node-add", "node-remove", "tenant-keys"],
+            Self::NodeAdd { .. }
+            | Self::PeerAdd { .. }
+            | Self::NodeKeys { .. }
+            | Self::KeyPrepare
+            | Self::KeySwitch => &["node-add"],
+            Self::NodeRemove { .. } | Self::PeerRemove { .. } => &["node-remove"],
             Self::Rebalance { .. } => &["rebalance"],
             Self::Standby { .. } => &["standby"],
             Self::Promote { .. } => &["promote"],

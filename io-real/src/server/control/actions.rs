@@ -68,7 +68,14 @@ impl Control {
             Action::BackupDirectory { name, without } => self.back_up_directory(&signed, &name, &without),
             Action::BackupFetch => self.send_backup(&signed, progress),
             Action::BackupUpload { .. } => self.record(&signed).map(|()| Value::Null),
+            Action::KeyPrepare => self.prepare_key(&signed),
+            Action::KeySwitch => self.switch_key(&signed),
+            Action::AwaitUpgrade => self.await_upgrade(),
             Action::CreateDirectory
+            | Action::TenantKeys { .. }
+            | Action::PeerAdd { .. }
+            | Action::PeerRemove { .. }
+            | Action::NodeKeys { .. }
             | Action::ShardAdd { .. }
             | Action::ShardRemove { .. }
             | Action::TenantCreate { .. }
@@ -167,7 +174,7 @@ impl Control {
         Ok(Value::Null)
     }
 
-    fn disconnect(&self, filter: &Filter) -> Result<Value, Refusal> {
+    pub fn disconnect(&self, filter: &Filter) -> Result<Value, Refusal> {
         let (mut next, mut closed) = (Some(0), 0);
         while let Some(first) = next {
             let filter = filter.clone();

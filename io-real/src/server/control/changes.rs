@@ -11,9 +11,9 @@ use tigerchat_core::directory::{self, Directory, NodeEntry, NodeId, NodeState, R
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::types::{ShardId, TenantId};
 
-use super::Control;
 use super::directory::not_coordinating;
 use super::protocol::Refusal;
+use super::{Control, roster};
 use crate::config::Config;
 use crate::config::nodes::is_reachable;
 use crate::config::settings::{Kind, is_node_name};
@@ -30,7 +30,7 @@ impl From<directory::Refusal> for Refusal {
     }
 }
 
-fn invalid(cause: impl std::fmt::Display) -> Refusal {
+pub(super) fn invalid(cause: impl std::fmt::Display) -> Refusal {
     Refusal::new(ErrorCode::PlacementInvalid, cause)
 }
 
@@ -44,7 +44,10 @@ impl Control {
         // The command retries a temporary refusal several times a second, and nothing has happened then.
         let refuse = |refusal| if is_temporary(&refusal) { refusal } else { self.refuse(signed, refusal) };
         let (action, current) = (signed.statement.action.clone(), self.current());
-        self.with_agent(move |agent| check(agent, &action, &current.config)).map_err(refuse)?;
+        let directory = self.directory()?.unwrap_or_default();
+        let prepared = roster::request(&signed.statement, &current.config, &directory).map_err(refuse)?;
+        let given = prepared.clone();
+        self.with_agent(move |agent| check(agent, &action, given, &current.config)).map_err(refuse)?;
         self.record(signed)?;
         let (end, mut proposal) = (Instant::now() + DECIDED_WITHIN, None::<Proposal>);
         while Instant::now() < end {
@@ -55,8 +58,8 @@ impl Control {
                     Outcome::Pending => {}
                 }
             } else {
-                let action = signed.statement.action.clone();
-                match self.with_agent(move |agent| propose(agent, &action)) {
+                let (action, given) = (signed.statement.action.clone(), prepared.clone());
+                match self.with_agent(move |agent| propose(agent, &action, given)) {
                     Ok(None) => return Ok(Value::Bool(false)),
                     Ok(new) => proposal = new,
                     Err(refusal) if is_temporary(&refusal) => {}
@@ -71,6 +74,10 @@ impl Control {
         ))
     }
 
+    pub(super) fn await_upgrade(&self) -> Result<Value, Refusal> {
+        self.with_agent(|agent| Ok(agent.require_extended()?)).map(|()| Value::Bool(false))
+    }
+
     fn with_agent<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Agent) -> Result<T, Refusal> + Send + 'static,
@@ -80,7 +87,7 @@ impl Control {
 }
 
 /// Finds what can be refused before the action is recorded as accepted.
-fn check(agent: &Agent, action: &Action, config: &Config) -> Result<(), Refusal> {
+fn check(agent: &Agent, action: &Action, given: Option<Request>, config: &Config) -> Result<(), Refusal> {
     if !agent.coordinates() {
         return Err(not_coordinating());
     }
@@ -93,8 +100,8 @@ fn check(agent: &Agent, action: &Action, config: &Config) -> Result<(), Refusal>
             "the cluster has no directory: run `tigerctl shard add`",
         ));
     }
-    let Some(request) = request(agent, action)? else { return Ok(()) };
-    // The directory knows neither operators nor nodes that only have an edge.
+    let Some(request) = request(agent, action, given)? else { return Ok(()) };
+    // The directory may not list all operators and edges.
     if let Request::AddNode(new) = &request {
         let has_key = |key: &PublicKey| new.keys.contains(&key.to_bytes());
         let mut others = config.nodes.iter().filter(|node| node.replica.is_none());
@@ -105,15 +112,19 @@ fn check(agent: &Agent, action: &Action, config: &Config) -> Result<(), Refusal>
     Ok(request.resolve(agent.directory(), &agent.observed()).map(drop)?)
 }
 
-fn propose(agent: &mut Agent, action: &Action) -> Result<Option<Proposal>, Refusal> {
+fn propose(agent: &mut Agent, action: &Action, given: Option<Request>) -> Result<Option<Proposal>, Refusal> {
     if *action == Action::CreateDirectory {
         return Ok(agent.found()?);
     }
-    request(agent, action)?.map_or(Ok(None), |request| Ok(agent.request(&request)?))
+    request(agent, action, given)?.map_or(Ok(None), |request| Ok(agent.request(&request)?))
 }
 
-/// `None` if it has been done.
-fn request(agent: &Agent, action: &Action) -> Result<Option<Request>, Refusal> {
+/// `None` if it has been done. `given` is what [`roster::request`] has made of the action.
+fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Option<Request>, Refusal> {
+    if given.is_some() {
+        agent.require_extended()?;
+        return Ok(given);
+    }
     let directory = agent.directory();
     let highest = directory.highest_shard.0;
     Ok(Some(match action.clone() {
@@ -166,7 +177,7 @@ fn request(agent: &Agent, action: &Action) -> Result<Option<Request>, Refusal> {
     }))
 }
 
-fn check_name(name: &str, what: &str) -> Result<(), Refusal> {
+pub(super) fn check_name(name: &str, what: &str) -> Result<(), Refusal> {
     is_node_name(name).then_some(()).ok_or_else(|| invalid(format!("expected {what} of {}", Kind::NodeName)))
 }
 

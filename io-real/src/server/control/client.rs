@@ -181,7 +181,7 @@ pub fn fetch_directory(config: &Config, credentials: &Arc<Credentials>) -> Direc
 /// For an operator's command: fetches the directory, and adopts its nodes.
 pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) -> DirectoryLog {
     // All the nodes of the file may have been replaced by ones that only the last copy lists.
-    let (mut wider, cached) = (config.clone(), config.read_directory());
+    let (mut wider, cached) = (config.clone(), config.last_directory());
     wider.adopt(cached.directory());
     let log = fetch_directory(&wider, &trusting(&wider, credentials));
     adopt_directory(config, credentials, &log);

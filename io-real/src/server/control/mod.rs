@@ -8,6 +8,7 @@
 //! | `protocol`, `client` | the messages, and the calling side |
 //! | `service`, `actions`, `backup`, `upload` | a thread per connection, and the actions that it carries out |
 //! | `directory`, `changes` | reading the directory and the coordinator's view, and the actions that change it |
+//! | `configuration`, `roster` | what is in force and the node's own key, and the actions on edges, operators and keys |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
 //! | `survey` | asking all nodes for their status |
@@ -18,6 +19,7 @@ mod actions;
 mod backup;
 mod changes;
 pub mod client;
+pub mod configuration;
 mod directory;
 mod drain;
 pub mod frames;
@@ -25,6 +27,7 @@ pub mod on_loop;
 pub mod permits;
 pub mod protocol;
 pub mod recorder;
+mod roster;
 mod service;
 mod survey;
 mod upload;
@@ -41,6 +44,7 @@ use std::time::Duration;
 use mio::Waker;
 use serde_json::{Value, json};
 
+use self::configuration::InForce;
 use self::on_loop::{Job, OnLoop, Turn};
 use self::permits::Permits;
 use self::protocol::Refusal;
@@ -72,6 +76,7 @@ pub struct Control {
     audit: Audit,
     audit_folder: PathBuf,
     current: Mutex<Arc<Current>>,
+    in_force: Mutex<InForce>,
     permits: Mutex<Permits>,
     /// The number of open connections of each key's owner.
     connections: Mutex<BTreeMap<String, usize>>,
@@ -123,6 +128,7 @@ impl Control {
             audit,
             audit_folder,
             current: Mutex::new(Arc::new(Current { config, credentials })),
+            in_force: Mutex::default(),
             permits: Mutex::default(),
             connections: Mutex::default(),
             witnessed: Mutex::default(),

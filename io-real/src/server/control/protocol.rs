@@ -34,6 +34,8 @@ pub enum Request {
     Observed,
     /// Gives [`BackedUp`].
     BackedUp { name: String },
+    /// Gives [`InForce`](super::configuration::InForce).
+    Configuration,
     /// Records an action, and carries it out or permits its frames.
     Act(SignedStatement),
     /// Continues the action `BackupUpload` of this connection.
@@ -99,6 +101,9 @@ pub struct NodeStatus {
     /// It takes requests that change the directory, or that create it.
     #[serde(default)]
     pub coordinates: bool,
+    /// What is wrong with its configuration file, each with the remedy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub configuration_problems: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -129,6 +129,7 @@ impl Control {
                 Ok(json!(self.backed_up(&name)?))
             }
             Request::Upload(_) => Err(Refusal::failed("no upload has begun on this connection")),
+            Request::Configuration => self.describe_in_force(),
             Request::Act(signed) => self.act(signed, caller, key, progress),
         }
     }
@@ -144,6 +145,7 @@ impl Control {
             health: own.and_then(|own| Some(BASE64.encode(&own.node.view()?.encode()))),
             draining: status.draining || intends_drain,
             audit_problem: self.audit.state().problem.map(|problem| problem.to_string()),
+            configuration_problems: locked(&self.in_force).problems.clone(),
             replica_ids: self.current().config.assigned.clone(),
             coordinates: agent.as_ref().is_some_and(|(_, coordinates)| *coordinates),
             report: agent.map(|(report, _)| BASE64.encode(&report)),
