@@ -6,6 +6,7 @@
 //! Timestamps cannot go back, so they stand almost still until the shard's time has reached them. They are *frozen*.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{Chat, KEY_AHEAD_MS, checkpoint, tables};
 
@@ -15,6 +16,13 @@ impl Chat {
     /// A bound on all frozen timestamps, in Unix nanoseconds. Zero if the time was never reset.
     pub(super) fn frozen_until(&self) -> u64 {
         tables::frozen_until(&self.forest)
+    }
+
+    /// Whether every key that was made this long before the shard's `time` is too old.
+    pub(crate) fn refuses_keys_made(&self, before: Duration, time: u64) -> bool {
+        let age_max =
+            self.limits.key_horizon_ms.min((time / MILLISECOND).saturating_sub(self.dedup.horizon()));
+        before > Duration::from_millis(age_max)
     }
 
     pub(super) fn begin_entry(&mut self, timestamp: u64, reset_time: Option<u64>) {

@@ -20,12 +20,12 @@ fn world() -> World {
     world_with(Limits::tiny())
 }
 
-fn world_with(limits: Limits) -> World {
+pub(crate) fn world_with(limits: Limits) -> World {
     World::on(Cluster::with_limits(limits).upgraded())
 }
 
 /// The private room `team`: ada owns it on edge 0, and bob is a member on edge 1.
-fn team(world: &mut World) -> (User, User) {
+pub(crate) fn team(world: &mut World) -> (User, User) {
     let (mut ada, bob) = (world.user(0, "ada"), world.user(1, "bob"));
     ada.ok(
         world,
@@ -36,7 +36,7 @@ fn team(world: &mut World) -> (User, User) {
 }
 
 /// Passes two checkpoints and restarts every replica, so that all state comes from a checkpoint.
-fn restart_from_checkpoint(world: &mut World) {
+pub(crate) fn restart_from_checkpoint(world: &mut World) {
     let mut filler = world.user(0, "filler");
     for _ in 0..40 {
         let _ = filler.call(world, "publish", json!({"room": "nowhere", "body": 0}));

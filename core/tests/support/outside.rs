@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use tigerchat_core::clock::ClockState;
 use tigerchat_core::io::*;
 use tigerchat_core::pool::{Pool, SharedBuffer};
 use tigerchat_core::shard::membership::Members;
@@ -15,6 +16,7 @@ use super::page_cache::{Cache, reach};
 
 pub(crate) struct Outside {
     pub(crate) now: Now,
+    pub(crate) clock: Option<ClockState>,
     /// The disk as reads see it, including unflushed writes.
     pub(crate) disk: Vec<u8>,
     pub(super) cache: Cache,
@@ -43,6 +45,9 @@ fn differ((one, written): (u64, &SharedBuffer), (other, also): (u64, &SharedBuff
 impl Clock for Outside {
     fn now(&self) -> Now {
         self.now
+    }
+    fn clock_state(&self) -> Option<ClockState> {
+        self.clock
     }
 }
 impl Network for Outside {
@@ -100,6 +105,6 @@ impl Outside {
         let pool = Pool::lazy(&pool_classes(config, 8));
         let (cache, sent, submitted) = (Cache::default(), VecDeque::new(), Vec::new());
         let written = SUPERBLOCK_ZONE as u64;
-        Self { now, disk, cache, written, pool, sent, submitted, left: None, stopped: None }
+        Self { now, disk, cache, written, pool, sent, submitted, left: None, clock: None, stopped: None }
     }
 }

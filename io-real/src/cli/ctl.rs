@@ -92,6 +92,9 @@ pub enum CtlCommand {
     /// its own moment. A shard without a leader is copied from a survivor. If a shard cannot be copied, the others are
     /// kept, and the exit code is 1.
     Backup(Backup),
+    /// Confirms a step of the clocks, or sets back shards whose time is ahead.
+    #[command(subcommand)]
+    Clock(ClockCommand),
     /// Lists the rooms of a tenant that have entries.
     Rooms(Rooms),
     /// Lists client connections.
@@ -130,6 +133,19 @@ pub enum CtlCommand {
         /// The folder for the pages, created if needed.
         dir: PathBuf,
     },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ClockCommand {
+    /// Makes the time that most nodes' system clocks show the cluster's time.
+    ///
+    /// Nodes do not follow a step of more than 3 s by themselves. After a step forward, retention removes what is too old
+    /// by the new time.
+    Confirm,
+    /// Sets every shard whose time is ahead back to the cluster's time, so that it accepts writes again.
+    ///
+    /// No stored message changes. New messages get times just after the last one, until the clocks have reached it.
+    Reset,
 }
 
 #[derive(Debug, Args)]

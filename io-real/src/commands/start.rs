@@ -70,6 +70,8 @@ pub fn replica(args: &cli::Start) -> Result<(), Failure> {
 }
 
 pub fn edge(args: cli::Edge) -> Result<(), Failure> {
+    // It stores no time, and neither a peer nor an operator could correct the one that it started with.
+    crate::server::clock::locked().trust_system();
     let (replicas, targets) = startup::plain_targets(&args.replicas)?.into_iter().unzip();
     let cluster = parse::parse_cluster(&args.cluster)?;
     let shard = data_file::shard_config(cluster, ReplicaId(0), args.size);

@@ -17,6 +17,7 @@ pub const COMMANDS: &[&str] = &[
     "backup",
     "backup-fetch",
     "capacity",
+    "clock",
     "connections",
     "disconnect",
     "drain",

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use data_encoding::BASE64;
 use mio::Waker;
@@ -138,8 +138,7 @@ impl Worker {
     }
 
     fn send(&self, delivery: &Delivery) -> Result<(), SendError> {
-        let (body, now) =
-            (payload(delivery), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+        let (body, now) = (payload(delivery), crate::server::clock::unix_time().as_secs());
         let request = self.agent.post(self.target.url.uri()).content_type("application/json");
         let request = request.header("webhook-id", &delivery.id).header("webhook-timestamp", now);
         let request =

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod audit;
 pub mod capacity;
 pub mod checkpoint_flag;
+pub mod clock;
 pub mod console;
 pub mod control;
 pub mod data_file;

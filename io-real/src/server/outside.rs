@@ -1,10 +1,11 @@
 //! The IO of the main loop: clocks, links, disks and the clients' sockets.
 
-use std::time::{Duration, Instant as StdInstant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant as StdInstant};
 
+use tigerchat_core::clock::ClockState;
 use tigerchat_core::io::{Clients, Clock, DiskOp, Fatal, FileId, Io, Network, Storage};
 use tigerchat_core::shard::membership::Members;
-use tigerchat_core::types::{Address, Instant, Now, ShardId, UnixNanos};
+use tigerchat_core::types::{Address, Instant, Now, ShardId};
 use tigerchat_core::wire::frame::Frame;
 
 use super::hosting::seats::{LoopIo, Seats};
@@ -21,6 +22,7 @@ pub const REPORT_AFTER: Duration = Duration::from_millis(450);
 pub struct Outside {
     pub started: StdInstant,
     pub now: Now,
+    pub clock: ClockState,
     pub seats: Seats,
     pub peers: Peers,
     pub gateway: Option<Gateway>,
@@ -29,6 +31,10 @@ pub struct Outside {
 impl Clock for Outside {
     fn now(&self) -> Now {
         self.now
+    }
+
+    fn clock_state(&self) -> Option<ClockState> {
+        Some(self.clock)
     }
 }
 
@@ -74,9 +80,17 @@ impl LoopIo for Outside {
     }
 }
 
-/// Reads both clocks. Monotonic time counts from the start of the main loop.
+/// Monotonic time, which counts from the start of the main loop.
+pub fn monotonic(started: StdInstant) -> Instant {
+    Instant(0).after(started.elapsed())
+}
+
+/// Reads both clocks, with what is known about the node's time.
+pub fn read_time(started: StdInstant) -> (Now, ClockState) {
+    let (wall, state) = super::clock::read();
+    (Now { mono: monotonic(started), wall }, state)
+}
+
 pub fn read_clocks(started: StdInstant) -> Now {
-    let mono = Instant(u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX));
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now { mono, wall: UnixNanos(u64::try_from(wall.as_nanos()).unwrap_or(u64::MAX)) }
+    read_time(started).0
 }

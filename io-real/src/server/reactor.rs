@@ -18,6 +18,7 @@ use tigerchat_core::node::{Node, NodeEvent};
 use tigerchat_core::types::{Now, TenantId};
 
 use super::admin::SharedReport;
+use super::clock::Timekeeper;
 use super::control::Control;
 use super::control::on_loop::{Job, OnLoop};
 use super::edge_options::EdgeOptions;
@@ -25,7 +26,7 @@ use super::health::Observer;
 use super::hosting::seats::{self, Seats};
 use super::hosting::{AgentPlan, Hosting};
 use super::metrics;
-use super::outside::{Outside, REPORT_AFTER, REPORT_EVERY, read_clocks};
+use super::outside::{Outside, REPORT_AFTER, REPORT_EVERY, monotonic, read_time};
 use super::startup::Opened;
 use crate::gateway::turn::{ClientEvent, Turn};
 use crate::gateway::{self, Gateway, Listeners};
@@ -129,6 +130,7 @@ pub struct Reactor {
     outside: Outside,
     handle: Handle,
     hosting: Hosting,
+    pub timekeeper: Timekeeper,
     arrived: Vec<Arrived>,
     events: Vec<NodeEvent<'static>>,
     turn: Turn,
@@ -152,15 +154,16 @@ impl Reactor {
         let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
         let peers = Peers::new(peers, poll.registry(), PEERS, Arc::clone(&waker))?;
         let started = StdInstant::now();
-        let now = read_clocks(started);
+        let (now, clock) = read_time(started);
         let seats = Seats::new(Arc::clone(&waker), (poll.registry().try_clone()?, WAKE));
         Ok(Self {
             poll,
             node: Node::new(),
             webhooks: Senders::new(Arc::clone(&waker)),
-            outside: Outside { started, now, seats, peers, gateway: None },
+            outside: Outside { started, now, clock, seats, peers, gateway: None },
             hosting: Hosting::new(Arc::clone(&waker)),
             handle: Handle { stop: Arc::default(), abort: Arc::default(), pending: Arc::default(), waker },
+            timekeeper: Timekeeper::default(),
             control: None,
             arrived: Vec::new(),
             events: Vec::new(),
@@ -295,7 +298,7 @@ impl Reactor {
         if self.reported.is_none() || !self.hosting.may_sleep() {
             return Duration::ZERO;
         }
-        let mono = read_clocks(self.outside.started).mono;
+        let mono = monotonic(self.outside.started);
         let node = self
             .node
             .deadline()
@@ -357,13 +360,14 @@ impl Reactor {
 
     /// Hands everything that arrived to the node, and carries out its effects.
     fn one_turn(&mut self, jobs: Vec<Job>, is_stopping: bool) -> Result<(), LoopError> {
-        self.outside.now = read_clocks(self.outside.started);
+        (self.outside.now, self.outside.clock) = read_time(self.outside.started);
         self.run_jobs(jobs, is_stopping);
         let is_draining = is_stopping || self.control.as_ref().is_some_and(OnLoop::is_draining);
         let Self { node, outside, hosting, arrived, events, .. } = self;
         hosting.take_messages(node, outside)?;
         outside.seats.completions(events);
         outside.peers.take_arrived(arrived);
+        self.timekeeper.turn(hosting.agent().as_deref(), arrived, &mut outside.peers);
         arrived.drain(..).for_each(|arrived| hosting.dispatch(arrived, outside, events));
         hosting.tick(is_draining, node, outside);
         hosting.post();

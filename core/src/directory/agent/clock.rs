@@ -29,6 +29,10 @@ impl Agent {
         // A frame between agents announces a directory. Without one, a node has the address of its only replica.
         let shard = if directory.exists() || self.config.shards.is_some() { NODES } else { FIRST_SHARD };
         let address = |id: NodeId| Address::Replica { shard, replica: ReplicaId(id.0) };
-        clock.compare((self.config.cluster, shard), self.node().map_or(self.config.address, address), &references)
+        clock.compare(
+            (self.config.cluster, shard),
+            self.node().map_or(self.config.address, address),
+            &references,
+        )
     }
 }

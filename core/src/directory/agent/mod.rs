@@ -5,6 +5,7 @@
 //!
 //! Its driver passes in frames, notices and time, and carries out every [`Output`] after each [`Agent::tick`].
 
+mod clock;
 mod continuity;
 mod coordinator;
 mod copies;

@@ -2,8 +2,9 @@
 
 use alloc::format;
 use alloc::string::String;
+use core::time::Duration;
 
-use super::{Finding, State};
+use super::{Finding, State, clocks};
 use crate::directory::codec::variants;
 use crate::types::ShardId;
 
@@ -31,6 +32,19 @@ pub enum Fact {
     Outdated,
     /// A peer runs on the files of another beginning of the cluster.
     OtherBeginning,
+    /// The system clock is this far from the node's time.
+    ClockStep {
+        by: Duration,
+        is_ahead: bool,
+    },
+    ClockDisputed,
+    /// The time of a shard that the node leads is ahead of the node's.
+    TimeAhead {
+        shard: ShardId,
+        by: Duration,
+        refuses_keys: bool,
+        can_reset: bool,
+    },
     /// A recommendation. The same one from several nodes is shown once.
     Advice {
         text: String,
@@ -46,6 +60,9 @@ variants!(Fact:
     6 => Outdated {},
     7 => Advice { text, remedy },
     10 => OtherBeginning {},
+    20 => ClockStep { by, is_ahead },
+    21 => ClockDisputed {},
+    22 => TimeAhead { shard, by, refuses_keys, can_reset },
 );
 
 pub(super) const FREE_SPACE: &str = "delete other files there, or enlarge the volume";
@@ -95,6 +112,11 @@ impl Fact {
                 "some nodes run on the files of another beginning of this cluster, so writes may go to the wrong history",
                 "stop all nodes, and start them on their real volumes",
             ),
+            Self::ClockStep { by, is_ahead } => clocks::step(node, *by, *is_ahead),
+            Self::ClockDisputed => clocks::dispute(),
+            &Self::TimeAhead { shard, by, refuses_keys, can_reset } => {
+                clocks::ahead(shard, by, refuses_keys, can_reset)
+            }
             Self::Advice { text, remedy } => Finding::new(State::Healthy, "advice", text, remedy),
         }
     }

@@ -6,10 +6,11 @@
 //! | module | job |
 //! |---|---|
 //! | `view`, `watch` | what a node reports, and how that is read from a replica |
-//! | `facts` | further observations, and what each means |
+//! | `facts`, `clocks` | further observations, and what each means |
 //! | `nodes` | whether a node is ready |
 //! | `shards` | whether a shard takes writes, and which of its replicas count |
 
+mod clocks;
 mod facts;
 mod nodes;
 mod shards;
@@ -22,6 +23,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
+pub use self::clocks::roughly;
 pub use self::facts::Fact;
 pub use self::nodes::unready;
 use self::shards::Shard;

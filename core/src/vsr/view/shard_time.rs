@@ -30,6 +30,11 @@ impl<M: Machine> Replica<M> {
         self.lead_of(self.applied.header()).filter(|_| is_known)
     }
 
+    /// The shard's time at the last executed op, in Unix nanoseconds.
+    pub(crate) fn shard_time(&self) -> u64 {
+        self.applied.header().shard_time()
+    }
+
     fn lead_of(&self, entry: &EntryHeader) -> Option<Duration> {
         let lead = Duration::from_nanos(entry.shard_time().saturating_sub(self.now.wall.0));
         (lead > AHEAD_MAX).then_some(lead)

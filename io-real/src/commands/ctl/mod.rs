@@ -4,6 +4,7 @@
 
 mod backup;
 mod clients;
+mod clock;
 pub mod fleet;
 mod health;
 mod maintenance;
@@ -25,8 +26,13 @@ use tigerchat_core::types::ReplicaId;
 
 use self::fleet::Fleet;
 use super::{Failure, admin, audit};
+<<<<<<< Updated upstream
 use crate::cli::ctl::{Ctl, CtlCommand as Command};
 use crate::cli::placement::{ConfigCommand, NodeCommand, ShardCommand, TenantCommand};
+=======
+use crate::cli::ctl::{ClockCommand, Ctl, CtlCommand as Command};
+use crate::cli::placement::{NodeCommand, ShardCommand, TenantCommand};
+>>>>>>> Stashed changes
 use crate::cli::{self, RetentionCommand};
 
 pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
@@ -53,6 +59,8 @@ pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
         Command::Config(ConfigCommand::Import) => roster::import(&mut fleet()?)?,
         Command::Rebalance(args) => rebalance::run(&mut fleet()?, &args)?,
         Command::Backup(args) => backup::run(&mut fleet()?, &args)?,
+        Command::Clock(ClockCommand::Confirm) => clock::confirm(&mut fleet()?, yes)?,
+        Command::Clock(ClockCommand::Reset) => clock::reset(&mut fleet()?)?,
         Command::Rooms(args) => admin::rooms::list(&shard, &args)?,
         Command::Connections(args) => clients::list(&mut fleet()?, &shard, &args)?,
         Command::Tail(args) => admin::rooms::tail(&shard, &args)?,
@@ -110,6 +118,7 @@ fn question(command: &Command) -> Option<String> {
         Command::Capacity(args) if admin::capacity::wanted(args).is_some() => {
             "Raise the sizes permanently?".into()
         }
+        Command::Clock(ClockCommand::Reset) => "Set back every shard that is ahead of the clocks?".into(),
         Command::Remove(args) => format!("Remove replica {} permanently?", args.replica),
         Command::ReplaceReplica(args) => format!("Remove replica {} permanently?", args.lost),
         Command::Retention(cli::Retention { what: RetentionCommand::Set(args) }) => {

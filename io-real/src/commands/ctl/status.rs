@@ -68,10 +68,12 @@ fn text(health: &Verdict, directory: &Directory, nodes: &[Seen]) -> Vec<String> 
     lines.extend(health.advice.iter().map(|advice| format!("advice: {advice}")));
     lines.push(String::new());
     lines.extend(if directory.exists() {
-        let heading = ["node", "state", "zone", "replicas", "leaders", "clients", "version", "address"];
+        let heading =
+            ["node", "state", "zone", "replicas", "leaders", "clients", "version", "clock", "address"];
         table(&heading, nodes.iter().map(|node| row_with_shards(health, directory, node)).collect())
     } else {
-        let heading = ["node", "state", "replica", "role", "view", "commit", "clients", "version", "address"];
+        let heading =
+            ["node", "state", "replica", "role", "view", "commit", "clients", "version", "clock", "address"];
         table(&heading, nodes.iter().map(|node| row(health, node).into()).collect())
     });
     lines.iter().map(|line| printable(line)).collect()
@@ -83,14 +85,24 @@ fn cell(value: Option<impl ToString>) -> String {
 
 /// The counts leave out the directory's own group.
 fn row_with_shards(health: &Verdict, directory: &Directory, node: &Seen) -> Vec<String> {
-    let [name, state, .., clients, version, address] = row(health, node);
+    let [name, state, .., clients, version, clock, address] = row(health, node);
     let hosted = node.report.as_ref().map(|report| report.replicas.iter().filter(|it| it.shard != DIRECTORY));
     let zone = directory.node_named(&node.name).map(|entry| &entry.zone).filter(|zone| !zone.is_empty());
     let leaders = hosted.clone().map(|all| all.filter(|it| it.leads_for.is_some()).count());
-    vec![name, state, cell(zone), cell(hosted.map(Iterator::count)), cell(leaders), clients, version, address]
+    vec![
+        name,
+        state,
+        cell(zone),
+        cell(hosted.map(Iterator::count)),
+        cell(leaders),
+        clients,
+        version,
+        clock,
+        address,
+    ]
 }
 
-fn row(health: &Verdict, node: &Seen) -> [String; 9] {
+fn row(health: &Verdict, node: &Seen) -> [String; 10] {
     let (status, replica) = (node.status.as_ref(), node.replica());
     let edge = status.and_then(|status| status.edge.as_ref());
     let state = match status {
@@ -115,6 +127,7 @@ fn row(health: &Verdict, node: &Seen) -> [String; 9] {
         cell(replica.map(|replica| replica.commit)),
         cell(edge.map(|edge| edge.connections)),
         cell(status.map(|status| &status.version)),
+        cell(super::clock::offset(node)),
         node.error.as_ref().map_or(node.address.clone(), |error| format!("{} ({error})", node.address)),
     ]
 }

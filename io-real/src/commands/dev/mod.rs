@@ -69,6 +69,8 @@ pub enum DevError {
 
 pub fn run(args: &cli::Dev) -> Result<(), Failure> {
     let signals = Signals::without_reload()?;
+    // In a virtual machine, a laptop's suspension looks like a step of the clock.
+    crate::server::clock::locked().trust_system();
     let started = Instant::now();
     let temporary = args.ephemeral.then(temporary_folder).transpose()?;
     let folder = temporary.as_ref().map_or(args.dir.as_path(), TempDir::path);

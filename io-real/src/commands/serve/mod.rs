@@ -25,6 +25,7 @@ use crate::net::peers::{Identity, PeerOptions};
 use crate::net::redis::RedisBus;
 use crate::net::tls::Credentials;
 use crate::server::admin::{self, Report, SharedReport};
+use crate::server::clock::Timekeeper;
 use crate::server::control::Control;
 use crate::server::control::configuration::check_tenants;
 use crate::server::data_file::superblock_of;
@@ -60,7 +61,9 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let report = SharedReport::new(Report { host: Host::of(&config), ..Report::default() }.into());
     let versions = Versions::new(known.into());
     let (on_change, changes) = reload::watch(&versions);
+    let timekeeper = Timekeeper::resume(&config.state_folder());
     let mut reactor = start(loaded, log, on_change, Arc::clone(&report))?;
+    reactor.timekeeper = timekeeper;
     let mut systemd = Notifier::from_environment(Arc::clone(&report));
     if let Some(options) = redis {
         reactor.set_bus(Arc::new(RedisBus::start(options, reactor.waker())?));

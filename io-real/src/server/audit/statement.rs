@@ -22,6 +22,11 @@ pub enum Action {
         force: bool,
     },
     Undrain,
+    /// Follows the system clock, which is this far ahead of the node's time.
+    ClockConfirm {
+        step_ms: i64,
+    },
+    ClockReset,
     Connections {
         tenant: Option<u32>,
         user: Option<String>,
@@ -171,6 +176,7 @@ impl Action {
     pub fn commands(&self) -> &'static [&'static str] {
         match self {
             Self::Drain { .. } => &["drain"],
+            Self::ClockConfirm { .. } | Self::ClockReset => &["clock"],
             Self::Undrain => &["undrain"],
             Self::Connections { .. } => &["connections"],
             Self::Disconnect { .. } => &["disconnect"],

@@ -15,6 +15,7 @@ use crate::config::nodes::Node;
 use crate::crypto::signing::PublicKey;
 use crate::server::audit::line::{OPERATOR, OPERATOR_REFUSED};
 use crate::server::audit::statement::{Action, SignedStatement};
+use crate::server::clock;
 
 /// Bytes of a statement, which a real command stays far below.
 const STATEMENT_MAX: usize = 4096;
@@ -51,6 +52,15 @@ impl Control {
                 self.record(&signed)?;
                 let is_done = self.on_loop(|turn| turn.undrain())?;
                 is_done.then_some(Value::Null).ok_or_else(|| Refusal::failed("the node is stopping"))
+            }
+            Action::ClockConfirm { step_ms } => {
+                self.record(&signed)?;
+                clock::confirm(step_ms).map(|()| Value::Null)
+            }
+            Action::ClockReset => {
+                self.record(&signed)?;
+                clock::locked().reset_shards();
+                Ok(Value::Null)
             }
             Action::Connections { tenant, user } => {
                 self.record(&signed)?;

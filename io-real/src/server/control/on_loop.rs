@@ -171,6 +171,7 @@ impl Turn<'_> {
                 connections: stats.connections,
                 subscriptions: stats.subscriptions,
             }),
+            clock: Some(crate::server::clock::status()),
             ..NodeStatus::default()
         }
     }

@@ -14,6 +14,7 @@ use crate::crypto::keys::BackupKey;
 use crate::error::numbered;
 use crate::server::audit::line::Head;
 use crate::server::audit::statement::SignedStatement;
+use crate::server::clock::ClockStatus;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -101,9 +102,15 @@ pub struct NodeStatus {
     /// It takes requests that change the directory, or that create it.
     #[serde(default)]
     pub coordinates: bool,
+<<<<<<< Updated upstream
     /// What is wrong with its configuration file, each with the remedy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configuration_problems: Vec<String>,
+=======
+    /// Releases before 0.1.2 send none.
+    #[serde(default)]
+    pub clock: Option<ClockStatus>,
+>>>>>>> Stashed changes
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

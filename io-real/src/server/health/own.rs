@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::directory::agent::Agent;
-use tigerchat_core::directory::health::{self, EdgeState, NodeView, Presence, Surveyed, Watch};
+use tigerchat_core::directory::health::{self, EdgeState, Fact, NodeView, Presence, Surveyed, Watch};
 use tigerchat_core::directory::{Directory, NodeId};
 use tigerchat_core::node::Node;
 use tigerchat_core::types::Instant;
 
 use crate::cli::stdout::printable;
 use crate::server::admin::Report;
+use crate::server::clock;
 
 /// How long a starting edge waits for release 2. A new shard gets there within a round of pings, and a held one never.
 const UPGRADE_MAX: Duration = Duration::from_secs(2);
@@ -70,6 +71,7 @@ impl Observer {
             let (replica, facts) = self.watch.look(now, replica);
             (id, view.replicas, view.facts) = (Some(NodeId(replica.id.0)), vec![replica], facts);
         }
+        view.facts.extend(Fact::of_clock(clock::locked().state()));
         view.facts.extend(report.facts.values().flatten().cloned());
         report.edge_not_ready = view.refuses_clients();
         let node = Surveyed::new(&report.host.name, id, Presence::Up(view));

@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token, Waker};
+use tigerchat_core::clock::ClockState;
 use tigerchat_core::directory::Order;
 use tigerchat_core::io::{Clients, Clock, DiskOp, Event, Fatal, FileId, Io, Network, Storage};
 use tigerchat_core::node::{Node, NodeEvent};
@@ -19,7 +20,7 @@ use super::mailbox::{Item, Mailbox};
 use super::seats::{self, LoopIo, Seats};
 use crate::server::control::recorder::Recorder;
 use crate::server::metrics::Monitor;
-use crate::server::outside::{REPORT_AFTER, REPORT_EVERY, read_clocks};
+use crate::server::outside::{REPORT_AFTER, REPORT_EVERY, monotonic, read_clocks, read_time};
 use crate::server::startup::Opened;
 use crate::server::status_log::StatusLog;
 
@@ -74,6 +75,7 @@ impl Loop {
             node: Node::new(),
             io: Relay {
                 now: read_clocks(started),
+                clock: ClockState::default(),
                 seats: Seats::new(waker, (poll.registry().try_clone()?, Token(0))),
                 batch: Vec::new(),
                 main,
@@ -107,6 +109,7 @@ impl Loop {
 #[derive(Debug)]
 struct Relay {
     now: Now,
+    clock: ClockState,
     seats: Seats,
     batch: Vec<Message>,
     main: Arc<Mailbox<Message>>,
@@ -115,6 +118,10 @@ struct Relay {
 impl Clock for Relay {
     fn now(&self) -> Now {
         self.now
+    }
+
+    fn clock_state(&self) -> Option<ClockState> {
+        Some(self.clock)
     }
 }
 
@@ -181,7 +188,7 @@ impl Running {
     fn run(mut self, mut poll: Poll) {
         let mut events = Events::with_capacity(1);
         while !self.has_ended {
-            let mono = read_clocks(self.started).mono;
+            let mono = monotonic(self.started);
             let timeout = self.deadline.map_or(REPORT_EVERY, |at| at.since(mono).min(REPORT_EVERY));
             if !timeout.is_zero()
                 && self.inputs.is_empty()
@@ -213,7 +220,7 @@ impl Running {
             self.mailbox.take(&mut self.inputs);
             self.inputs.reverse();
         }
-        self.io.now = read_clocks(self.started);
+        (self.io.now, self.io.clock) = read_time(self.started);
         self.io.seats.completions(&mut self.events);
         while let Some(input) = self.inputs.pop() {
             self.take(input);

@@ -74,6 +74,13 @@ impl Monitor {
         out.loops = hosting.metrics();
         node.edge().into_iter().for_each(|it| edge::collect(&mut out, it));
         links(&mut out, &outside.peers, hosting.dropped());
+        let offset = snapshot::Value::Seconds(super::clock::locked().offset_ms() as f64 / 1e3);
+        out.add(
+            "clock_offset_seconds",
+            "How far the system clock is ahead of the cluster's time.",
+            &[],
+            offset,
+        );
         let help = "Log lines lost because standard error blocked.";
         out.add("log_lines_dropped_total", help, &[], logging::dropped_lines());
         out

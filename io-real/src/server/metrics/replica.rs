@@ -1,6 +1,6 @@
 //! The metrics of one replica. Each has the label `shard`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use tigerchat_core::chat::Chat;
 use tigerchat_core::directory::health::silence_max;
@@ -59,6 +59,8 @@ fn position(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>) {
     let commits = replica.measures().commit.counts.iter().sum();
     add("replica_commits_total", "Log entries that this replica committed as the primary.", commits);
     add("replica_requests_total", "Requests of edges that it put into entries.", stages.requests);
+    let ahead = replica.time_ahead().unwrap_or_default().as_secs();
+    add("replica_time_ahead_seconds", "How far the shard's time is ahead of the cluster's.", ahead);
     add(
         "replica_clocks_agree",
         "1 if a quorum of the replicas' clocks agree.",
@@ -160,7 +162,7 @@ fn capacity(out: &mut Snapshot, shard: Label<'_>, replica: &Replica<Chat>) {
     out.add("storage_limit_bytes", help, labels, usage.blocks_max * block);
     let is_full = chat.forest().admits() != Admits::Anything;
     out.add("storage_full", "1 while the data file has no space for new messages.", labels, is_full);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = crate::server::clock::unix_time();
     let since_eviction = now.saturating_sub(Duration::from_millis(usage.key_horizon_ms));
     let horizon = since_eviction.min(Duration::from_millis(chat.limits().key_horizon_ms));
     out.add(
