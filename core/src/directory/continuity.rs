@@ -71,13 +71,9 @@ impl Directory {
         self.last_recovery(DIRECTORY).map_or(1, |it| it.version)
     }
 
-    /// Whether the shard may hold data, so that it must not bootstrap again.
+    /// Whether the replica has had a data file that counted, so that it must not get an empty one.
     #[must_use]
-    pub fn has_begun(&self, shard: ShardId) -> bool {
-        self.continuity.established.contains_key(&shard)
-    }
-
-    pub(super) fn is_established(&self, shard: ShardId, replica: ReplicaId) -> bool {
+    pub fn is_established(&self, shard: ShardId, replica: ReplicaId) -> bool {
         self.continuity.established.get(&shard).is_some_and(|through| replica <= *through)
     }
 

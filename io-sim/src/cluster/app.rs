@@ -224,6 +224,7 @@ impl App {
             }
             Output::State(State::Connected(connected)) => {
                 self.is_connected = true;
+                self.events.push(ClientEvent::Cluster { id: connected.cluster.to_string() });
                 self.events.push(ClientEvent::Connected { machine: self.edges[connected.edge] });
             }
             Output::State(state @ (State::Closed(_) | State::Reconnecting(Cause::Protocol))) => {
@@ -260,6 +261,10 @@ impl App {
         let subscribed = self.rooms.iter_mut().find(|(_, room)| room.subscription == Some(ticket));
         let (name, state) = subscribed.expect("only live subscriptions report");
         let room = name.clone();
+        if matches!(update, Ok(Update::Discontinuity(_)) | Err(_)) {
+            self.events.push(ClientEvent::Interrupted { room: room.clone() });
+            (state.subscription, state.position) = (update.is_ok().then_some(ticket), None);
+        }
         let event = match update {
             Ok(Update::Subscribed { next, .. }) => ClientEvent::Subscribed { room, next },
             Ok(Update::Entry(entry)) => {

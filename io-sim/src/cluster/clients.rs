@@ -95,7 +95,7 @@ impl Cluster<'_> {
                 Phase::Faults | Phase::Healing if client.steps < STEPS_MAX => {
                     client.steps += client.app.step(now);
                 }
-                Phase::Outage(_) => client.steps += client.app.step(now),
+                Phase::Outage(_) | Phase::Accident => client.steps += client.app.step(now),
                 _ => {}
             }
         }

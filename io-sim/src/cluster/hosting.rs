@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tigerchat_core::chat::Chat;
 use tigerchat_core::directory::NodeId;
-use tigerchat_core::directory::agent::Output;
+use tigerchat_core::directory::agent::{IfMissing, Output};
 use tigerchat_core::io::{DiskOp, Effects, Fatal, FileId};
 use tigerchat_core::pool::Pool;
 use tigerchat_core::shard::membership::Members;
@@ -65,20 +65,24 @@ impl Cluster<'_> {
                     process.routes = directory;
                     if let Some((edge, mut map)) = process.node.edge_mut().zip(process.agent.shard_map()) {
                         map.tenants = wrong.unwrap_or(map.tenants);
+                        edge.set_lineage(io.now, process.routes.lineage());
                         edge.set_shard_map(io.now, map);
                     }
                 });
             }
             Output::Store(log) => {
                 self.observe_log(place, &log);
-                self.machines[place].cached = log;
+                let machine = &mut self.machines[place];
+                let position = machine.agent().expect("it runs").directory().position();
+                (machine.cached, machine.reached) = (log, position.max(machine.reached));
             }
             Output::Start { config, .. } if self.faults.fails_to_start(self.now, config.shard) => {
                 self.with_io(place, |process, _| {
                     process.agent.replica_stopped(config.shard, config.replica, None);
                 });
             }
-            Output::Start { config, members } => self.open_replica(place, config, members),
+            Output::Start { config, members } => self.start_replica(place, config, members),
+            Output::SetAside { shard, replica } => drop(self.machines[place].files.remove(&(shard, replica))),
             Output::Stop { shard, replica, deletes } => {
                 self.close_replica(place, (shard, replica));
                 if deletes && self.machines[place].files.remove(&(shard, replica)).is_some() {
@@ -89,6 +93,18 @@ impl Cluster<'_> {
             Output::Note { text, .. } => self.record(Record::Note(format!("node {place} warns: {text}"))),
             other => panic!("the simulator cannot carry out {other:?}"),
         }
+    }
+
+    fn start_replica(&mut self, place: Place, config: ShardConfig, members: Members) {
+        let (key, machine) = ((config.shard, config.replica), &self.machines[place]);
+        let if_missing = machine.agent().expect("it runs").if_missing(key.0, key.1);
+        if let (IfMissing::Fork(plan), false) = (if_missing, machine.files.contains_key(&key)) {
+            self.fork_file(place, &plan);
+        }
+        if if_missing == IfMissing::Format || self.machines[place].files.contains_key(&key) {
+            return self.open_replica(place, config, members);
+        }
+        self.with_io(place, |process, _| _ = process.agent.replica_missing(key.0, key.1));
     }
 
     /// Opens a replica's data file, after formatting it if there is none.
@@ -112,7 +128,7 @@ impl Cluster<'_> {
             assert!(process.seats.iter().all(|seat| seat.key != key), "node {place} starts {key:?} twice");
             let (pool, mut effects) = (Pool::lazy(&pool_classes(&config, INCOMING)), Effects::new());
             let machine = Chat::new(config.limits, &config.layout);
-            let replica = Replica::open_with(
+            let mut replica = Replica::open_with(
                 &zone,
                 machine,
                 pool.clone(),
@@ -122,6 +138,7 @@ impl Cluster<'_> {
                 &mut effects,
             )
             .unwrap_or_else(|error| panic!("node {place} cannot open {key:?}: {error}"));
+            replica.identify_history();
             process.seats.push(Seat { file, key, pool });
             process.node.add_replica(file, replica, effects, io);
         });

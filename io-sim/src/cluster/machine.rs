@@ -42,6 +42,8 @@ pub(super) struct Machine {
     pub(super) skew: Skew,
     pub(super) files: BTreeMap<Key, Disk>,
     pub(super) cached: Vec<u8>,
+    /// The position of the directory that is recorded beside its configuration.
+    pub(super) reached: (u64, u64),
     pub(super) process: Option<Process>,
     /// The number of starts.
     pub(super) life: u64,
@@ -86,7 +88,16 @@ pub(super) enum Input {
 impl Machine {
     pub(super) fn new(random: &mut Random) -> Self {
         let (skew, files) = (Skew::draw(Some(&CLOCKS), random), BTreeMap::new());
-        Self { skew, files, cached: Vec::new(), process: None, life: 0, is_installed: false, is_dead: false }
+        Self {
+            skew,
+            files,
+            cached: Vec::new(),
+            reached: (0, 0),
+            process: None,
+            life: 0,
+            is_installed: false,
+            is_dead: false,
+        }
     }
 
     pub(super) fn agent(&self) -> Option<&Agent> {
@@ -182,7 +193,7 @@ impl Cluster<'_> {
         let (now, edge) = (machine.skew.read(self.now), EdgeId(self.random.u64() | 1));
         let log = DirectoryLog::decode(&machine.cached).expect("the cached log is replaced atomically");
         let (id, routes) = (self.setup.node_id(place), log.directory().clone());
-        let has_first = !routes.exists() && (place < REPLICAS || self.setup.joins_first_shard);
+        let has_first = machine.reached == (0, 0) && (place < REPLICAS || self.setup.joins_first_shard);
         let first = id.filter(|_| has_first).map(|id| ReplicaId(id.0));
         let config = self.setup.agent_config(place, id.map_or(Address::Edge(edge), |id| id.address()), first);
         let pool =
@@ -206,6 +217,7 @@ impl Cluster<'_> {
             trap: None,
             pool,
         });
+        machine.process.iter_mut().for_each(|process| process.agent.set_reached(machine.reached));
         self.record(Record::Note(format!("machine {place} starts")));
         if let Some(id) = first {
             let voters = Members::first(REPLICAS as u8, 2).filter(|members| members.get(id).is_some());

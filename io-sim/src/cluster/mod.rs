@@ -3,8 +3,9 @@
 //! Invariant: as in an ordinary run, everything is an event in one queue, and the run is a function of its seed.
 //!
 //! A run has these [`Phase`]s: faults and an operator's changes, healing, an outage of one shard in an otherwise
-//! healthy cluster, healing again, and a quiet time in which nothing may change.
+//! healthy cluster, healing again, and a quiet time in which nothing may change. Some runs then have an accident.
 
+mod accident;
 mod app;
 mod clients;
 mod faults;
@@ -202,6 +203,7 @@ impl<'a> Cluster<'a> {
         if !self.is_stopped {
             self.record(Record::End(Box::new(self.snapshot())));
         }
+        self.run_accident();
     }
 
     fn enter(&mut self, phase: Phase) {

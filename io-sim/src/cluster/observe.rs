@@ -77,10 +77,12 @@ impl Cluster<'_> {
 
     pub(super) fn observe_log(&mut self, machine: Place, log: &[u8]) {
         self.record(Record::Cached { machine, log: log.into() });
-        if log.len() > self.seen.log.len() {
-            self.seen.log = log.into();
-            self.seen.directory =
-                DirectoryLog::decode(log).expect("an agent stores a valid log").directory().clone();
+        if self.seen.log.starts_with(log) {
+            return;
+        }
+        let directory = DirectoryLog::decode(log).expect("an agent stores a valid log").directory().clone();
+        if directory.position() > self.seen.directory.position() {
+            (self.seen.log, self.seen.directory) = (log.into(), directory);
             self.record(Record::Directory(self.seen.directory.clone()));
         }
     }

@@ -22,6 +22,17 @@ pub enum Phase {
     Quiet,
     /// Every client lists its rooms for the last time.
     Listing,
+    /// After the end of some runs, volumes are missing or a quorum is lost.
+    Accident,
+    /// Clients complete what they have begun, and the run ends a second time.
+    Aftermath,
+}
+
+impl Phase {
+    #[must_use]
+    pub fn is_accident(self) -> bool {
+        matches!(self, Self::Accident | Self::Aftermath)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +52,8 @@ pub enum Fault {
     StaleDirectory,
     WrongMap,
     Disconnect,
+    MissingVolume,
+    LostQuorum,
 }
 
 /// A user of a tenant. Each has one client.
@@ -107,6 +120,14 @@ pub struct Intact {
 pub enum ClientEvent {
     Connected {
         machine: usize,
+    },
+    /// The cluster id of its new connection.
+    Cluster {
+        id: String,
+    },
+    /// Its subscription has reported that what it has received may no longer hold.
+    Interrupted {
+        room: String,
     },
     Queued {
         room: String,

@@ -26,10 +26,13 @@ pub(super) enum Count {
     Transfers,
     RemovedNodes,
     Refusals,
+    MissingVolumes,
+    LostQuorums,
+    Interruptions,
 }
 
 /// In the order of [`Count`]: its name, and its minimum in 100 runs, which is about a third of the usual number.
-const ROWS: [(&str, u64); 15] = [
+const ROWS: [(&str, u64); 18] = [
     ("runs", 0),
     ("acknowledged messages", 7_500),
     ("messages acknowledged during an outage", 1_400),
@@ -45,6 +48,9 @@ const ROWS: [(&str, u64); 15] = [
     ("leader transfers", 80),
     ("removed nodes", 13),
     ("rooms refused by the wrong shard", 200),
+    ("starts without volumes", 2),
+    ("lost quorums", 8),
+    ("subscriptions that lost entries", 2),
 ];
 
 /// The counts of one run, taken from its records.
@@ -73,12 +79,15 @@ impl Activity {
                     &[Count::Acknowledged, Count::DuringOutage]
                 }
                 ClientEvent::Acknowledged { .. } => &[Count::Acknowledged],
+                ClientEvent::Interrupted { .. } => &[Count::Interruptions],
                 ClientEvent::Received { .. } => &[Count::Delivered],
                 ClientEvent::Listed { is_partial: true, .. } => &[Count::PartialLists],
                 _ => &[],
             },
             Record::Fault { fault, .. } => match fault {
                 Fault::Crash | Fault::PowerLoss | Fault::CrashInAgent => &[Count::Faults, Count::Crashes],
+                Fault::MissingVolume => &[Count::Faults, Count::MissingVolumes],
+                Fault::LostQuorum => &[Count::Faults, Count::LostQuorums],
                 Fault::Death => &[Count::Faults, Count::Deaths],
                 Fault::LostDisk => &[Count::Faults, Count::LostDisks],
                 _ => &[Count::Faults],

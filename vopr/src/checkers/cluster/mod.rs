@@ -3,6 +3,7 @@
 //! Invariant: they read only the run's records. Of the directory they use its fields, and none of its methods.
 
 mod delivery;
+mod history;
 mod inbox;
 mod isolation;
 mod moves;
@@ -26,6 +27,10 @@ const BUCKETS: usize = 4096;
 trait Checker: fmt::Debug {
     /// The name in reports.
     fn name(&self) -> &'static str;
+
+    fn covers_accidents(&self) -> bool {
+        false
+    }
 
     /// Checks the next record, which `run` has taken in already. The error describes the violation.
     fn check(&mut self, run: &Run, record: &Record) -> Result<(), String>;
@@ -74,6 +79,7 @@ impl Suite {
                 Box::new(placement::Placement),
                 Box::new(delivery::Delivery::default()),
                 Box::new(inbox::Inbox::default()),
+                Box::new(history::History::default()),
                 Box::new(verdict::Verdict::default()),
             ],
         }
@@ -86,8 +92,11 @@ impl Suite {
             Record::Directory(directory) => self.run.directory = directory.clone(),
             _ => {}
         }
-        self.checkers.iter_mut().try_for_each(|checker| {
-            checker.check(&self.run, record).map_err(|what| Violation { checker: checker.name(), what })
-        })
+        let is_ordinary = !self.run.phase.is_accident();
+        self.checkers.iter_mut().filter(|checker| is_ordinary || checker.covers_accidents()).try_for_each(
+            |checker| {
+                checker.check(&self.run, record).map_err(|what| Violation { checker: checker.name(), what })
+            },
+        )
     }
 }
