@@ -26,13 +26,8 @@ use tigerchat_core::types::ReplicaId;
 
 use self::fleet::Fleet;
 use super::{Failure, admin, audit};
-<<<<<<< Updated upstream
-use crate::cli::ctl::{Ctl, CtlCommand as Command};
-use crate::cli::placement::{ConfigCommand, NodeCommand, ShardCommand, TenantCommand};
-=======
 use crate::cli::ctl::{ClockCommand, Ctl, CtlCommand as Command};
-use crate::cli::placement::{NodeCommand, ShardCommand, TenantCommand};
->>>>>>> Stashed changes
+use crate::cli::placement::{ConfigCommand, NodeCommand, ShardCommand, TenantCommand};
 use crate::cli::{self, RetentionCommand};
 
 pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {

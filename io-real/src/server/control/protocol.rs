@@ -102,15 +102,12 @@ pub struct NodeStatus {
     /// It takes requests that change the directory, or that create it.
     #[serde(default)]
     pub coordinates: bool,
-<<<<<<< Updated upstream
     /// What is wrong with its configuration file, each with the remedy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configuration_problems: Vec<String>,
-=======
     /// Releases before 0.1.2 send none.
     #[serde(default)]
     pub clock: Option<ClockStatus>,
->>>>>>> Stashed changes
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
