@@ -15,6 +15,7 @@ use tigerchat_core::store::superblock::Superblock;
 
 use super::Failure;
 use crate::cli::{Key, KeyCommand, Rotate};
+use crate::crypto::jwt::key_file;
 use crate::crypto::keys::{self, KeyError, MasterKey};
 use crate::crypto::signing::Signer;
 use crate::disk::{self, Mode};
@@ -45,12 +46,21 @@ pub fn key(args: &Key) -> Result<(), Failure> {
         }
         KeyCommand::MakeSigning { file } => make_signing(file),
         KeyCommand::Public { file } => {
-            println!("{}", Signer::read(file)?.public());
+            println!("{}", public_key(file)?);
             Ok(())
         }
         KeyCommand::Rotate(args) => rotate(args),
         KeyCommand::RotateMaster(args) => super::rotate_master::run(args),
     }
+}
+
+/// An edge's `token.key` holds the public key itself.
+fn public_key(file: &Path) -> Result<String, Failure> {
+    let pem = key_file::read_text(file).ok().filter(|(text, _)| text.contains("PUBLIC KEY"));
+    Ok(match pem.and_then(|(text, _)| key_file::parse_public(&text, jsonwebtoken::Algorithm::EdDSA)) {
+        Some(key) => data_encoding::HEXLOWER.encode(key.try_get_as_bytes()?),
+        None => Signer::read(file)?.public().to_string(),
+    })
 }
 
 fn make(file: &Path) -> Result<(), Failure> {

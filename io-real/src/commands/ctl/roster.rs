@@ -133,7 +133,7 @@ pub fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Result<()
     await_adoption(fleet, timeout)?;
     match &args.to {
         Some(file) => {
-            println!("install {} as the key file of node {name}, and send it SIGHUP", file.display())
+            println!("install {} as the key file of node {name}, and send it SIGHUP", file.display());
         }
         None if is_own => {
             switch_key(&fleet.config)?;
