@@ -65,7 +65,7 @@ pub struct Restore {
 }
 
 // The flags of every command that reads a backup.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct BackupKeys {
     /// The file of the key that the backup is encrypted with: the operator's `backup.key`, or the master key of each node that
     /// wrote a shard into its own folder. Repeatable.

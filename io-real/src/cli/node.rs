@@ -14,8 +14,10 @@ use crate::net::endpoint::Endpoint;
 use crate::server::data_file::Size;
 use crate::server::logging::{Format, Level};
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("hosts").args(["nodes", "edges"]).multiple(true).required(true)))]
+#[command(group(clap::ArgGroup::new("sharded").args(["shards", "restore"])))]
+#[command(group(clap::ArgGroup::new("opening").args(["backup_key", "signed_by", "unverified"]).multiple(true).requires("restore")))]
 pub struct Init {
     /// The folder in which the nodes' folders are created.
     pub dir: PathBuf,
@@ -40,7 +42,7 @@ pub struct Init {
     pub shards: Option<u32>,
     /// The replicas of each shard. Further nodes share the load, and take over from a dead one [default: 3, or one per node if
     /// there are fewer].
-    #[arg(long, value_name = "NUMBER", requires = "shards", value_parser = clap::value_parser!(u8).range(1..=7))]
+    #[arg(long, value_name = "NUMBER", requires = "sharded", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub replicas: Option<u8>,
     /// The zone of a --node, such as a rack or data center. A shard's replicas are kept in different zones. Repeatable.
     #[arg(long = "zone", value_name = "NODE=ZONE", value_parser = zone)]
@@ -48,6 +50,18 @@ pub struct Init {
     /// Add nodes to the cluster in DIR, which must have the operator's folder.
     #[arg(long, conflicts_with_all = ["size", "timeouts", "cluster", "shards", "replicas"])]
     pub add: bool,
+    /// Fill the nodes' folders with the data of this backup. It decides the sizes and the shards.
+    #[arg(long, value_name = "BACKUP", conflicts_with_all = ["add", "size", "shards"])]
+    pub restore: Option<PathBuf>,
+    /// With --restore: the operator's folder of the old cluster. Its keys open the backup, and its tenants and token keys
+    /// are carried over.
+    #[arg(long, value_name = "DIR", requires = "restore")]
+    pub old_operator: Option<PathBuf>,
+    /// With --restore: accept a backup that lacks some of its cluster's shards. Their rooms are lost.
+    #[arg(long, requires = "restore")]
+    pub partial: bool,
+    #[command(flatten)]
+    pub keys: super::BackupKeys,
 }
 
 impl Init {

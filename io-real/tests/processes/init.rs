@@ -33,7 +33,10 @@ fn each_node_gets_a_private_folder_that_works_anywhere_and_no_secret_is_printed(
         ["master.key", "node.key", "tigerchat.toml", "tls.key", "tls.pem", "token.key", "tokens"]
     );
     assert_eq!(of("e/"), ["node.key", "tigerchat.toml", "tls.key", "tls.pem", "token.key", "tokens"]);
-    assert_eq!(of("operator/"), ["ca.key", "ca.pem", "node.key", "tigerchat.toml", "token.key"]);
+    assert_eq!(
+        of("operator/"),
+        ["backup.key", "ca.key", "ca.pem", "node.key", "tigerchat.toml", "token.key"]
+    );
     for step in [
         "tigerchat token ada --append-to cluster/a/tokens",
         "tigerchat serve --config cluster/c/tigerchat.toml",

@@ -107,7 +107,7 @@ fn restore_node(config: &Config, old: &Directory, backups: &[(ShardId, Backup)])
         let path = config.replica_file(shard.id, replica);
         match backups.iter().find(|(id, _)| *id == shard.id) {
             Some((_, backup)) => {
-                drafts.push(backup.draft(Some((config.cluster, replica)), key.as_ref(), path)?)
+                drafts.push(backup.draft(Some((config.cluster, replica)), key.as_ref(), path)?);
             }
             None => empty.push((
                 path,

@@ -5,6 +5,7 @@
 
 mod certificates;
 mod instructions;
+mod restore;
 mod template;
 mod tenants;
 
@@ -21,6 +22,7 @@ use self::certificates::Authority;
 use self::template::Shared;
 use crate::cli;
 use crate::commands::Failure;
+use crate::commands::backup;
 use crate::commands::ctl::fleet::Fleet;
 use crate::commands::ctl::roster;
 use crate::config::nodes::Node;
@@ -52,21 +54,26 @@ pub enum InitError {
     Certificate(#[from] rcgen::Error),
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error("{0}")]
+    Restore(Failure),
     #[error(transparent)]
     TokenKey(#[from] KeyFileError),
 }
 
 pub fn run(args: &cli::Init) -> Result<(), InitError> {
+    let source = restore::Source::open(args).map_err(InitError::Restore)?;
+    let args = source.as_ref().map_or(args, |source| &source.args);
     let operator_file = args.dir.join(OPERATOR).join(FILE_NAME);
     let mut existing = args.add.then(|| Config::load(&operator_file, &Overrides::default())).transpose()?;
     let directory = existing.as_mut().map(adopt_directory).unwrap_or_default();
-    let (shared, known) = match &existing {
+    let (mut shared, known) = match &existing {
         Some(config) => (Shared::of(config, &directory)?, config.nodes.as_slice()),
         None => {
             let cluster = args.cluster.unwrap_or_else(|| ClusterId(u128::from_le_bytes(entropy())));
             (Shared::new(cluster, args), &[][..])
         }
     };
+    source.iter().try_for_each(|source| source.carry_over(&mut shared))?;
     // The ids of removed nodes are never used again.
     let unused = directory.nodes.keys().last().map_or(0, |id| id.0.saturating_add(1));
     let mut new = plan(args, known, existing.as_ref().map_or(0, Config::next_replica).max(unused))?;
@@ -79,7 +86,8 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
     let others = if args.add { configurations(&args.dir, shared.cluster, &new) } else { Vec::new() };
 
     let mut created = Vec::new();
-    let written = write(&args.dir, &shared, known, &mut new, &mut created);
+    let written = write(&args.dir, &shared, known, &mut new, &mut created)
+        .and_then(|()| source.iter().try_for_each(|source| source.write(&new)).map_err(InitError::Restore));
     if written.is_err() {
         created.iter().for_each(|folder| drop(fs::remove_dir_all(folder)));
     }
@@ -193,6 +201,9 @@ fn write(
         node.keys.push(Signer::make_file(&folder.join("node.key")).map_err(InitError::Secret)?.public());
         if node.replica.is_some() {
             keys::make_file(&folder.join("master.key")).map_err(InitError::Secret)?;
+        }
+        if node.operator {
+            keys::make_file(&folder.join(backup::trust::KEY_FILE)).map_err(InitError::Secret)?;
         }
         if node.edge {
             keys::write_secret(&folder.join("tokens"), template::TOKENS).map_err(InitError::Secret)?;

@@ -30,7 +30,7 @@ const SHARED: [(&str, &str); 3] = [
 pub struct Shared {
     pub cluster: ClusterId,
     pub tenants: Tenants,
-    settings: BTreeMap<&'static str, String>,
+    pub settings: BTreeMap<&'static str, String>,
 }
 
 impl Shared {
@@ -100,7 +100,7 @@ impl Shared {
                 let _ = write!(text, "\n{comment}[{section}]\n{lines}");
             }
         }
-        text += &self.tenants.toml;
+        text += self.tenants.tables(node.operator);
         let roles: BTreeSet<String> = all.iter().filter_map(|node| node.role.as_ref()?.to_toml()).collect();
         text.extend(roles.iter().map(|table| format!("\n{table}")));
         text += if self.has_shards() {

@@ -27,6 +27,8 @@ pub struct Tenants {
     copied: Vec<(PathBuf, Option<Algorithm>)>,
     tokens_files: Vec<PathBuf>,
     is_new: bool,
+    /// The operator's folder of a former cluster, and all of its tenants.
+    inherited: Option<Box<(PathBuf, Self)>>,
 }
 
 impl Tenants {
@@ -38,6 +40,7 @@ impl Tenants {
             copied: vec![(KEY_FILE.into(), Some(Algorithm::EdDSA))],
             tokens_files: Vec::new(),
             is_new: true,
+            inherited: None,
         }
     }
 
@@ -73,12 +76,36 @@ impl Tenants {
                 .collect(),
             tokens_files: tokens_files.filter_map(relative).collect(),
             is_new: false,
+            inherited: None,
+        })
+    }
+
+    /// The tenants of a restored cluster. Its operator gets all tables and keys of the old one.
+    pub fn inherited(old: &Config, directory: &Directory) -> Result<Self, InitError> {
+        let all = (old.values.folder().into(), Self::of(old, &Directory::default())?);
+        Ok(Self { inherited: Some(Box::new(all)), ..Self::of(old, directory)? })
+    }
+
+    pub fn tables(&self, for_operator: bool) -> &str {
+        self.inherited.as_deref().filter(|_| for_operator).map_or(&self.toml, |(_, all)| &all.toml)
+    }
+
+    fn inherit(&self, operator: &Path) -> Result<(), InitError> {
+        let Some((old, all)) = self.inherited.as_deref() else { return Ok(()) };
+        all.copied.iter().try_for_each(|(file, _)| {
+            let path = operator.join(file);
+            let folder = crate::disk::create_private_folder(path.parent().unwrap_or(operator));
+            let copied = folder.and_then(|()| fs::copy(old.join(file), &path));
+            copied
+                .and_then(|_| fs::File::open(&path)?.sync_all())
+                .map_err(|error| InitError::Write(path, error))
         })
     }
 
     /// Writes the files of the edges in these folders.
     pub fn write(&self, dir: &Path, edges: &[PathBuf]) -> Result<(), InitError> {
         let operator = dir.join(OPERATOR);
+        self.inherit(&operator)?;
         if self.is_new {
             Signer::make_file(&operator.join(KEY_FILE)).map_err(InitError::Secret)?;
         }

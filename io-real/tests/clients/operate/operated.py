@@ -32,7 +32,8 @@ class Site(contextlib.ExitStack):
         first = free_ports(4 * len(names))
         ports = {name: first + 4 * at for at, name in enumerate(names)}
         hosts = [f"--{'edge' if name[0] == 'e' else 'node'}={name}=127.0.0.1:{port}" for name, port in ports.items()]
-        self.id = re.search(r"cluster (\w+)", tigerchat("init", folder, "--size", size, *flags, *hosts))[1]
+        flags = ["--size", size, *flags] if size else flags
+        self.id = re.search(r"cluster (\w+)", tigerchat("init", folder, *flags, *hosts))[1]
         settings = {**NO_RATE_LIMITS, **dict(settings)}
         self.folder, self.settings = folder, settings
         self.nodes = {name: Member(folder, name, port, settings) for name, port in ports.items()}
