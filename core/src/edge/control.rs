@@ -1,4 +1,4 @@
-//! What an operator can do to a running edge: list and close connections, and end a drain.
+//! What an operator can do to a running edge: list and close connections, name new replicas, and end a drain.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use core::time::Duration;
@@ -7,7 +7,7 @@ use super::Edge;
 use super::rate::Source;
 use crate::errors::ErrorCode;
 use crate::io::{CloseCode, EdgeEffects, Transport};
-use crate::types::{ConnectionId, Now, TenantId};
+use crate::types::{ConnectionId, Now, ReplicaId, TenantId};
 
 /// An open client connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +57,15 @@ impl Edge {
             self.close(connection, CloseCode::GOING_AWAY, effects);
         }
         stays_open
+    }
+
+    /// Replaces the configured replicas of an edge without a directory. It learns the members only from a replica that it
+    /// knows, and all of those may have been replaced while it was cut off.
+    pub fn set_replicas(&mut self, now: Now, replicas: &[ReplicaId]) {
+        self.now = now;
+        if self.shards.map.is_none() {
+            self.shard.session.on_configured(replicas, now.mono);
+        }
     }
 
     /// Reverses [`Self::begin_drain`]: the remaining connections stay, and new ones are accepted.

@@ -474,6 +474,14 @@ impl Session {
         }
     }
 
+    /// Adopts configured replicas if one of them is new, until a replica reports the members again.
+    pub(super) fn on_configured(&mut self, configured: &[ReplicaId], now: Instant) {
+        if configured.iter().any(|id| !self.replicas.contains(id)) {
+            self.members = 0;
+            self.on_placement(configured, now);
+        }
+    }
+
     /// The newest session that the edge has had.
     pub(super) fn last(&self) -> u64 {
         self.session.max(self.lost)

@@ -22,7 +22,7 @@ pub enum AuditCommand {
     ///
     /// Exits with 0 if all are intact, 1 if one is not, and 2 if they cannot be checked.
     Verify(AuditVerify),
-    /// Copies the audit logs of all running nodes. Run again, it appends what is new.
+    /// Copies the audit logs of all running nodes, and the actions of all nodes that ever ran. Run again, it appends what is new.
     Fetch {
         /// The folder for the copies, which gets a subfolder for each node.
         dir: PathBuf,
@@ -36,10 +36,11 @@ pub struct AuditVerify {
     /// Use only the given folders.
     #[arg(long, requires = "dirs")]
     pub offline: bool,
-    /// Also trust this key, of a node or an operator that is no longer configured with it. Repeatable.
+    /// Also trust this key, of a node or an operator whose former key the cluster does not know. Repeatable.
     #[arg(long, value_name = "NAME=PUBLIC KEY", value_parser = named_key)]
     pub key: Vec<(String, PublicKey)>,
-    /// Accept that earlier logs of this node are gone. `tigerctl replace` implies it. Repeatable.
+    /// Accept that earlier logs of this node are gone. Without --offline the cluster records that, so it is needed once.
+    /// `tigerctl replace` and `node remove` imply it. Repeatable.
     #[arg(long, value_name = "NODE")]
     pub lost: Vec<String>,
     /// Accept logs whose oldest files were removed.

@@ -11,6 +11,7 @@ pub mod directory;
 mod edge;
 mod error;
 mod file;
+pub mod known_keys;
 pub mod nodes;
 mod redis;
 #[cfg(test)]

@@ -69,8 +69,12 @@ impl Config {
         self.assign(&ids.map_err(unreadable)?).map(drop)
     }
 
+    /// Replaces a file of one line in the state folder, atomically.
+    pub fn write_state(&self, name: &str, line: &str) -> io::Result<()> {
+        replace_file(&self.state_folder(), name, format!("{line}\n").as_bytes())
+    }
+
     pub fn write_assigned(&self) -> io::Result<()> {
-        let line = serde_json::to_string(&self.assigned)? + "\n";
-        replace_file(&self.state_folder(), FILE, line.as_bytes())
+        self.write_state(FILE, &serde_json::to_string(&self.assigned)?)
     }
 }

@@ -15,8 +15,10 @@ use tigerchat_core::errors::ErrorCode;
 use super::health::all_silent;
 use super::shards::{NO_COORDINATOR, reported};
 use super::terminal::Progress;
+use super::trust::remembered_keys;
 use crate::cli::stdout::printable;
 use crate::commands::Failure;
+use crate::config::known_keys::KnownKeys;
 use crate::config::nodes::Node;
 use crate::config::{Config, Overrides};
 use crate::error::{joined, numbered};
@@ -94,6 +96,7 @@ pub fn primary(nodes: &[Seen]) -> Option<(&Seen, &ReplicaStatus)> {
 pub struct Fleet {
     pub config: Config,
     pub remotes: Vec<Remote>,
+    pub keys: KnownKeys,
     credentials: Arc<Credentials>,
     log: DirectoryLog,
 }
@@ -106,9 +109,16 @@ impl Fleet {
             let cause = "this command needs the nodes' keys, which peers.security = \"plain\" does not use";
             config.values.conflict(&["peers.security"], cause)
         })?;
+        let keys = remembered_keys(&config);
         learn_replica_ids(&mut config, &credentials);
         let log = learn_directory(&mut config, &mut credentials);
-        Ok(Self { remotes: Remote::all(&config, &credentials, |_| true), config, credentials, log })
+        let mut fleet =
+            Self { remotes: Remote::all(&config, &credentials, |_| true), keys, config, credentials, log };
+        // A new key must be confirmed while the replicas with the known ones still run.
+        if !fleet.config.nodes.iter().all(|node| fleet.keys.has(node)) {
+            fleet.learn_keys();
+        }
+        Ok(fleet)
     }
 
     pub fn node(&self, name: &str) -> Result<&Node, FleetError> {

@@ -17,6 +17,7 @@ mod shards;
 mod status;
 mod tenants;
 mod terminal;
+pub mod trust;
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -11,7 +11,7 @@ use super::shards::{NO_COORDINATOR, reported};
 use super::{roster, terminal};
 use crate::cli;
 use crate::cli::placement::{NodeChange, ShardAdd};
-use crate::commands::{Failure, admin};
+use crate::commands::{Failure, admin, audit};
 use crate::error::joined;
 use crate::server::audit::statement::Action;
 
@@ -116,6 +116,7 @@ pub fn add_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), Failure> {
 pub fn remove_node(fleet: &mut Fleet, args: &NodeChange) -> Result<(), FleetError> {
     let name = &args.node;
     fleet.require_directory()?;
+    audit::save_log(fleet, name);
     if roster::is_peer(fleet, name) {
         return roster::remove_peer(fleet, name);
     }

@@ -1,8 +1,9 @@
 //! The check of a receipt against the replicas' public keys, and against an export.
 //!
-//! Invariant: a signature counts only for a key that the caller names, and each node counts once. The keys in the receipt
-//! prove nothing by themselves.
+//! Invariant: a signature counts only for a key that the caller names or that its cluster has listed, and each node counts
+//! once. The keys in the receipt prove nothing by themselves.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -19,6 +20,9 @@ use super::VerifyError;
 use crate::cli::parse::parse_hex;
 use crate::cli::stdout::printable;
 use crate::cli::{Verify, text};
+use crate::commands::ctl::fleet::Fleet;
+use crate::commands::ctl::trust::remembered_keys;
+use crate::config::known_keys::KnownKeys;
 use crate::config::{Config, ConfigError, Overrides};
 use crate::crypto::signing::PublicKey;
 use crate::error::numbered;
@@ -117,6 +121,35 @@ impl<'a> Receipt<'a> {
         };
         replicas.iter().filter(|keys| keys.iter().any(has_signed)).count()
     }
+
+    /// The same with all keys that the cluster has listed. Its nodes are asked only if the stored keys leave one unknown.
+    fn known_signers(&self, config: &Path, args: &Verify, needed: usize) -> Result<usize, ReceiptError> {
+        let count = |known: &KnownKeys| {
+            let mut replicas = BTreeMap::<&str, Vec<PublicKey>>::new();
+            for (key, owner) in known.0.iter().filter(|(_, owner)| owner.replica) {
+                replicas.entry(&owner.name).or_default().extend(key.parse::<PublicKey>());
+            }
+            self.signers(&with_given_keys(replicas.into_values().collect(), args))
+        };
+        let mut known = remembered_keys(&Config::load(config, &Overrides::default())?);
+        if count(&known) < needed
+            && self.signatures.iter().any(|it| !known.0.contains_key(&it.key))
+            && let Ok(mut fleet) = Fleet::load(config)
+        {
+            fleet.learn_keys();
+            known = fleet.keys;
+        }
+        Ok(count(&known))
+    }
+}
+
+fn with_given_keys(mut replicas: Vec<Vec<PublicKey>>, args: &Verify) -> Vec<Vec<PublicKey>> {
+    for key in &args.replica_keys {
+        if !replicas.iter().flatten().any(|known| known == key) {
+            replicas.push(vec![*key]);
+        }
+    }
+    replicas
 }
 
 /// The receipt in a file, alone or in its reply.
@@ -145,7 +178,11 @@ pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
     let (nodes, replicas) = trusted_keys(args)?;
     let receipt = Receipt::read(&json)?;
     let statement = receipt.statement;
-    let (found, needed) = (receipt.signers(&nodes), replicas / 2 + 1);
+    let (listed, needed) = (receipt.signers(&nodes), replicas / 2 + 1);
+    let found = match &args.config {
+        Some(path) if listed < needed => receipt.known_signers(path, args, needed)?,
+        _ => listed,
+    };
     let result = match args.chain.filter(|chain| chain.0 != statement.chain) {
         _ if found < needed => Err(ReceiptError::NoQuorum { needed, replicas, found }.into()),
         Some(expected) => Err(VerifyError::Chain { expected: expected.0, found: statement.chain }),
@@ -157,7 +194,8 @@ pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
     if args.json {
         let what = result.as_ref().err().map(ToString::to_string);
         let row = json!({"whole": result.is_ok(), "what": what, "cluster": cluster.to_string(), "tenant": statement.tenant.0, "room": room,
-            "epoch": epoch.to_string(), "seq": seq.to_string(), "chain": chain.to_string(), "signers": found, "replicas": replicas});
+            "epoch": epoch.to_string(), "seq": seq.to_string(), "chain": chain.to_string(), "signers": found,
+            "listed_signers": listed, "replicas": replicas});
         println!("{row}");
     } else if result.is_ok() {
         println!(
@@ -165,6 +203,9 @@ pub(super) fn check(json: Value, args: &Verify) -> Result<(), VerifyError> {
         );
         let export = if args.export.is_some() { "; the export is intact and has that value" } else { "" };
         println!("signed by {found} of {replicas} replicas{export}");
+        if found > listed {
+            println!("{} of them used former keys, or others that the file does not list", found - listed);
+        }
     }
     result
 }
@@ -186,13 +227,9 @@ fn trusted_keys(args: &Verify) -> Result<(Vec<Vec<PublicKey>>, usize), ReceiptEr
         per_shard = placed.map(|count| count.max(config.values.parsed("shard.replicas")));
         replicas.extend(config.nodes.into_iter().filter(|node| node.replica.is_some()).map(|node| node.keys));
     }
-    for key in &args.replica_keys {
-        if !replicas.iter().flatten().any(|known| known == key) {
-            replicas.push(vec![*key]);
-        }
-    }
+    let replicas = with_given_keys(replicas, args);
     let count = per_shard.unwrap_or(replicas.len());
-    if replicas.is_empty() { Err(ReceiptError::NoKeys) } else { Ok((replicas, count)) }
+    if count == 0 { Err(ReceiptError::NoKeys) } else { Ok((replicas, count)) }
 }
 
 /// Checks that an intact export has the statement's chain value. Every earlier entry of it is then proved too.

@@ -4,7 +4,7 @@
 //! cut off. If the last line is damaged, the writer leaves that log as evidence and begins another.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -59,6 +59,16 @@ pub fn list(folder: &Path) -> io::Result<Vec<FileName>> {
     Ok(names)
 }
 
+/// Visits each line with its newline. An unfinished line has none, and nor has a piece of one that is too long.
+pub fn each_line(path: &Path, visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+    let (mut reader, mut line) = (BufReader::new(File::open(path)?), Vec::new());
+    while reader.by_ref().take(LINE_MAX).read_until(b'\n', &mut line)? > 0 {
+        visit(&line);
+        line.clear();
+    }
+    Ok(())
+}
+
 #[derive(Debug)]
 pub struct Event {
     pub name: &'static str,
@@ -69,6 +79,8 @@ pub struct Event {
 #[derive(Debug)]
 pub struct Writer {
     pub signer: Signer,
+    /// The lines of the last append that hold actions.
+    pub actions: String,
     folder: PathBuf,
     cluster: String,
     node: String,
@@ -98,11 +110,12 @@ impl Open {
 
 impl Writer {
     pub fn new(folder: PathBuf, cluster: String, node: String, signer: Signer, file_bytes: u64) -> Self {
-        Self { signer, folder, cluster, node, file_bytes, open: None }
+        Self { signer, actions: String::new(), folder, cluster, node, file_bytes, open: None }
     }
 
     /// Writes and flushes the events. Returns the last head.
     pub fn append(&mut self, events: Vec<Event>) -> Result<Option<Head>, FileError> {
+        self.actions.clear();
         let result = self.try_append(events);
         result.map_err(cannot("append", &self.folder))
     }
@@ -131,6 +144,9 @@ impl Writer {
             };
             let (line, head) = body.seal(&self.signer);
             text += &line;
+            if line::is_action(event) {
+                self.actions += &line;
+            }
             open.last = Some(head);
         }
         let (mut file, len) = match open.file.take() {

@@ -19,6 +19,9 @@ pub const KEY_ROTATED: &str = "key_rotated";
 /// An action that an operator signed, and one that the node refused.
 pub const OPERATOR: &str = "operator";
 pub const OPERATOR_REFUSED: &str = "operator_refused";
+/// An operator's acknowledgement of lost logs. It is no `operator` event, because earlier releases reject one whose command
+/// they do not know.
+pub const LOSS_ACKNOWLEDGED: &str = "loss_acknowledged";
 /// The longest line, in bytes. It exceeds any configuration and any message of the control channel.
 pub const LINE_MAX: u64 = 4 << 20;
 
@@ -49,6 +52,11 @@ pub struct Head {
     pub hash: String,
     pub key: String,
     pub signature: String,
+}
+
+/// Whether the event holds an operator's statement.
+pub fn is_action(event: &str) -> bool {
+    matches!(event, OPERATOR | OPERATOR_REFUSED | LOSS_ACKNOWLEDGED)
 }
 
 /// The `prev` of a log's first line.

@@ -1,10 +1,12 @@
 //! The audit log: signed, hash-chained JSON lines, written by a thread of their own.
 //!
-//! `line` is the format, `statement` what an operator signs, `files` the writer, and `verify` the checker.
+//! `line` is the format, `statement` what an operator signs, `files` the writer, `actions` the copies of all nodes'
+//! actions, and `verify` the checker.
 //!
 //! Invariant: the event loop never waits for this log. [`Audit::note`] drops an event rather than block, and the log
 //! records how many were dropped. Only [`Audit::commit`] waits, until its line is on disk.
 
+pub mod actions;
 pub mod files;
 pub mod line;
 pub mod statement;
@@ -31,7 +33,7 @@ const QUEUE_MAX: usize = 1024;
 #[error("cannot write the audit log: {0}")]
 pub struct Unavailable(String);
 
-type Done = SyncSender<Result<(), Unavailable>>;
+type Done = SyncSender<Result<String, Unavailable>>;
 
 #[derive(Debug)]
 enum Message {
@@ -73,8 +75,8 @@ impl Audit {
         }
     }
 
-    /// Records an event, and returns when it is durable.
-    pub fn commit(&self, name: &'static str, data: Value) -> Result<(), Unavailable> {
+    /// Records an event, and waits until it is durable. Returns the lines of the actions in the same flush.
+    pub fn commit(&self, name: &'static str, data: Value) -> Result<String, Unavailable> {
         let (done, result) = sync_channel(1);
         let _ = self.queue.send(Message::Event(Event { name, data, time: SystemTime::now() }, Some(done)));
         result.recv().unwrap_or_else(|_| Err(Unavailable("its thread has ended".into())))
@@ -132,7 +134,7 @@ fn write(
             on_head();
         }
         for done in waiting {
-            let _ = done.send(result.clone().map(drop));
+            let _ = done.send(result.clone().map(|_| writer.actions.clone()));
         }
     }
 }

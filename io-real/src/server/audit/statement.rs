@@ -22,6 +22,11 @@ pub enum Action {
         force: bool,
     },
     Undrain,
+    /// Accepts that these logs of a node are gone.
+    AcknowledgeLoss {
+        node: String,
+        logs: Vec<String>,
+    },
     /// Follows the system clock, which is this far ahead of the node's time.
     ClockConfirm {
         step_ms: i64,
@@ -177,6 +182,7 @@ impl Action {
         match self {
             Self::Drain { .. } => &["drain"],
             Self::ClockConfirm { .. } | Self::ClockReset => &["clock"],
+            Self::AcknowledgeLoss { .. } => &["replace", "node-remove"],
             Self::Undrain => &["undrain"],
             Self::Connections { .. } => &["connections"],
             Self::Disconnect { .. } => &["disconnect"],

@@ -11,7 +11,7 @@ use tigerchat_core::types::ClusterId;
 use super::files::{self, Event, Writer};
 use super::line::{Body, Head, OPERATOR, WITNESS};
 use super::statement::{Action, SignedStatement};
-use super::verify::{self, Fault, Log, Trust};
+use super::verify::{self, Copied, Fault, Log, Trust};
 use crate::cli::parse::SIGNING_KEY_WORD;
 use crate::crypto::signing::Signer;
 use crate::net::tls::Credentials;
@@ -146,7 +146,7 @@ fn a_witness_reveals_a_cut_or_rewritten_tail() {
     let compared = |lines: &[String]| {
         let mut logs = [a.read(lines, &trust()), b.log()];
         assert_eq!(logs[0].fault, None, "alone, it looks intact");
-        verify::compare(&mut logs, &trust());
+        verify::compare(&mut logs, &Copied::default(), &trust());
         logs[0].fault.clone()
     };
     let lines = a.lines();
@@ -161,9 +161,9 @@ fn a_witness_reveals_a_cut_or_rewritten_tail() {
 fn a_log_may_vanish_only_with_a_replaced_node() {
     let (mut old, new, mut b) = (Folder::new("a", 1, 0), Folder::new("a", 1, 1), Folder::new("b", 2, 1));
     b.write(WITNESS, json!(old.write("view", json!({}))));
-    assert_eq!(verify::compare(&mut [new.log(), b.log()], &trust()).missing.len(), 1);
+    assert_eq!(verify::compare(&mut [new.log(), b.log()], &Copied::default(), &trust()).missing.len(), 1);
     b.write(OPERATOR, statement("b", Action::Replace { lost: "a".into(), node: "a".into(), replica: 3 }));
-    let result = verify::compare(&mut [new.log(), b.log()], &trust());
+    let result = verify::compare(&mut [new.log(), b.log()], &Copied::default(), &trust());
     assert_eq!((result.missing.len(), result.lost.len()), (0, 1));
 }
 

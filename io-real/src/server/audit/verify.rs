@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize as _;
 use tigerchat_core::errors::ErrorCode;
 
-use super::line::{self, Body, Head, KEY_ROTATED, OPERATOR, OPERATOR_REFUSED, WITNESS};
+use super::line::{self, Body, Head, KEY_ROTATED, OPERATOR_REFUSED, WITNESS};
 use super::statement::{Action, SignedStatement};
 
 /// What the verifier takes as true.
@@ -18,12 +18,107 @@ pub struct Trust {
     pub cluster: String,
     /// The names of nodes and operators, with their keys.
     pub keys: BTreeSet<(String, String)>,
+    /// The keys that they had earlier.
+    pub former: BTreeSet<(String, String)>,
+    /// The nodes that the cluster has today.
+    pub current: BTreeSet<String>,
     /// A log may begin after its first line, because older files were archived.
     pub allows_missing_start: bool,
     /// Nodes whose earlier logs are known to be lost.
     pub lost: BTreeSet<String>,
     /// Nodes that have handed over all their logs, even if that was none.
     pub fetched: BTreeSet<String>,
+}
+
+impl Trust {
+    pub fn knows(&self, name: &str, key: &str) -> bool {
+        let named = (name.into(), key.into());
+        self.keys.contains(&named) || self.former.contains(&named)
+    }
+}
+
+/// What a set of operator actions tells the verifier.
+#[derive(Debug, Default)]
+pub struct Statements {
+    /// The actions that were not refused.
+    pub count: u64,
+    /// The operators whose key is not trusted today.
+    pub unlisted_operators: BTreeSet<(String, String)>,
+    /// Nodes that were removed or replaced.
+    retired: BTreeSet<String>,
+    /// By node and log id: the logs whose loss an operator has accepted.
+    lost: BTreeSet<(String, String)>,
+}
+
+impl Statements {
+    /// `witnessed` are the heads before the line in its log. A replacement accepts the loss of those logs.
+    fn read(&mut self, body: &Body, witnessed: &[Head], trust: &Trust) -> Result<(), Fault> {
+        let signed = SignedStatement::deserialize(&body.data).ok();
+        let signed = signed.filter(|signed| signed.is_signed_for(&trust.cluster, &body.node));
+        let SignedStatement { statement, key, .. } = signed.ok_or(Fault::OperatorSignature)?;
+        let (is_known, operator) = (trust.knows(&statement.operator, &key), (statement.operator, key));
+        if !trust.keys.contains(&operator) {
+            self.unlisted_operators.insert(operator);
+        }
+        if body.event == OPERATOR_REFUSED {
+            return Ok(());
+        }
+        self.count += 1;
+        match statement.action {
+            Action::Replace { lost, .. } => {
+                let logs = witnessed.iter().filter(|head| head.node == lost);
+                self.lost.extend(logs.map(|head| (lost.clone(), head.log.clone())));
+                self.retired.extend(is_known.then_some(lost));
+            }
+            Action::NodeRemove { node } | Action::PeerRemove { node } if is_known => {
+                self.retired.insert(node);
+            }
+            Action::AcknowledgeLoss { node, logs } if is_known => {
+                self.lost.extend(logs.into_iter().map(|log| (node.clone(), log)));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The copied actions that none of the logs has.
+#[derive(Debug, Default)]
+pub struct Copied {
+    /// By node and log id.
+    pub logs: BTreeMap<(String, String), Statements>,
+    /// The nodes whose lines have a key that is not known as theirs.
+    pub unknown_nodes: BTreeSet<(String, String)>,
+    hashes: BTreeSet<String>,
+}
+
+impl Copied {
+    /// Checks a line, which includes its newline, and counts it unless one of the finished logs has it.
+    pub fn push(&mut self, line: &[u8], logs: &[Log], trust: &Trust) -> Result<(), Fault> {
+        let (body, head) = signed_line(line, trust)?;
+        let has_it = |log: &Log| {
+            let at = head.seq.checked_sub(log.first).and_then(|at| usize::try_from(at).ok());
+            log.fault.is_none() && at.and_then(|at| log.hashes.get(at)) == Some(&head.hash)
+        };
+        if logs.iter().any(has_it) || !self.hashes.insert(head.hash) {
+            return Ok(());
+        }
+        if !trust.knows(&head.node, &head.key) {
+            self.unknown_nodes.insert((head.node.clone(), head.key));
+        }
+        self.logs.entry((head.node, head.log)).or_default().read(&body, &[], trust)
+    }
+}
+
+fn signed_line(line: &[u8], trust: &Trust) -> Result<(Body, Head), Fault> {
+    let (body, head) = Body::parse(line).ok_or(Fault::Malformed)?;
+    if !head.is_signed(&body.cluster) {
+        return Err(Fault::Signature);
+    }
+    if body.cluster != trust.cluster {
+        return Err(Fault::OtherCluster(body.cluster));
+    }
+    Ok((body, head))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -73,15 +168,11 @@ pub struct Log {
     pub first: u64,
     /// The first bad line, counted from 0 over all files, and what is wrong with it.
     pub fault: Option<(usize, Fault)>,
-    /// Operator actions, and those among them whose key is not trusted today.
-    pub actions: u64,
-    pub unlisted_operators: BTreeSet<(String, String)>,
+    pub actions: Statements,
     hashes: Vec<String>,
     /// Each key with the line from which it signs.
     keys: Vec<(usize, String)>,
     witnessed: Vec<Head>,
-    /// Nodes that an operator replaced, each with the logs of it that were witnessed until then.
-    replaced: BTreeSet<(String, String)>,
 }
 
 impl Log {
@@ -93,6 +184,10 @@ impl Log {
         self.hashes.len()
     }
 
+    pub fn last_key(&self) -> Option<&String> {
+        self.keys.last().map(|(_, key)| key)
+    }
+
     /// Checks the next line, which includes its newline. Lines after a bad one are ignored.
     pub fn push(&mut self, line: &[u8], trust: &Trust) {
         if self.fault.is_none() {
@@ -101,13 +196,7 @@ impl Log {
     }
 
     fn accept(&mut self, line: &[u8], trust: &Trust) -> Result<(), Fault> {
-        let (body, head) = Body::parse(line).ok_or(Fault::Malformed)?;
-        if !head.is_signed(&body.cluster) {
-            return Err(Fault::Signature);
-        }
-        if body.cluster != trust.cluster {
-            return Err(Fault::OtherCluster(body.cluster));
-        }
+        let (body, head) = signed_line(line, trust)?;
         if self.hashes.is_empty() {
             self.node.clone_from(&body.node);
             self.first = if trust.allows_missing_start { body.seq } else { 1 };
@@ -141,20 +230,7 @@ impl Log {
                 let head = Head::deserialize(&body.data).ok().filter(|head| head.is_signed(&trust.cluster));
                 self.witnessed.push(head.ok_or(Fault::Malformed)?);
             }
-            OPERATOR | OPERATOR_REFUSED => {
-                let signed = SignedStatement::deserialize(&body.data).ok();
-                let signed = signed.filter(|signed| signed.is_signed_for(&trust.cluster, &body.node));
-                let SignedStatement { statement, key, .. } = signed.ok_or(Fault::OperatorSignature)?;
-                let operator = (statement.operator, key);
-                if !trust.keys.contains(&operator) {
-                    self.unlisted_operators.insert(operator);
-                }
-                self.actions += u64::from(body.event == OPERATOR);
-                if let (OPERATOR, Action::Replace { lost, .. }) = (body.event.as_str(), statement.action) {
-                    let logs = self.witnessed.iter().filter(|head| head.node == lost);
-                    self.replaced.extend(logs.map(|head| (lost.clone(), head.log.clone())));
-                }
-            }
+            event if line::is_action(event) => self.actions.read(body, &self.witnessed, trust)?,
             _ => {}
         }
         Ok(())
@@ -162,7 +238,7 @@ impl Log {
 
     /// Call it after the last line.
     pub fn finish(&mut self, trust: &Trust) {
-        let is_trusted = |key: &String| trust.keys.contains(&(self.node.clone(), key.clone()));
+        let is_trusted = |key: &String| trust.knows(&self.node, key);
         if let (None, Some((_, last))) = (&self.fault, self.keys.last())
             && !is_trusted(last)
         {
@@ -175,8 +251,8 @@ impl Log {
     /// Compares it with a head that `witness` holds.
     fn compare(&self, head: &Head, witness: &str, trust: &Trust) -> Option<(usize, Fault)> {
         // A witness cannot accuse a node with a head that it signed itself.
-        let is_its_key = self.keys.iter().any(|(_, key)| *key == head.key)
-            || trust.keys.contains(&(head.node.clone(), head.key.clone()));
+        let is_its_key =
+            self.keys.iter().any(|(_, key)| *key == head.key) || trust.knows(&head.node, &head.key);
         let at = usize::try_from(head.seq.checked_sub(self.first).filter(|_| is_its_key)?).ok()?;
         match self.hashes.get(at) {
             Some(hash) if *hash == head.hash => None,
@@ -193,23 +269,41 @@ pub struct Comparison {
     pub witnessed: BTreeMap<(String, String), u64>,
     /// Witnessed logs that are absent, although the logs of their node were given or fetched.
     pub missing: BTreeMap<(String, String), Fault>,
-    /// Absent logs of nodes that an operator replaced or declared lost.
+    /// Logs that are absent or end early, of nodes that an operator replaced, removed or declared lost.
     pub lost: BTreeSet<(String, String)>,
+    /// Those among them that only [`Trust::lost`] accounts for.
+    pub unacknowledged: BTreeSet<(String, String)>,
 }
 
 /// Compares finished logs with the heads in the others, and records in each log the first line that differs.
-pub fn compare(logs: &mut [Log], trust: &Trust) -> Comparison {
+pub fn compare(logs: &mut [Log], copied: &Copied, trust: &Trust) -> Comparison {
     let (mut result, mut faults) = (Comparison::default(), Vec::new());
     let sound = || logs.iter().filter(|log| log.fault.is_none());
+    let is_acknowledged = |id: &(String, String)| {
+        let mut actions = sound().map(|log| &log.actions).chain(copied.logs.values());
+        actions
+            .any(|it| it.lost.contains(id) || (it.retired.contains(&id.0) && !trust.current.contains(&id.0)))
+    };
     for (witness, head) in sound().flat_map(|log| log.witnessed.iter().map(|head| (&log.node, head))) {
         let id = (head.node.clone(), head.log.clone());
         // A log whose first line is bad, or that has no line left, has no node.
         let is_it = |log: &Log| log.id == head.log && (log.node == head.node || log.node.is_empty());
+        let may_be_lost = || trust.lost.contains(&head.node) || is_acknowledged(&id);
+        // A copy of a log that has ended may be older than its last head. The log that a node still writes may not.
+        let has_ended = || {
+            !trust.current.contains(&head.node)
+                || sound().any(|log| log.node == head.node && log.id > head.log)
+        };
         for (at, log) in logs.iter().enumerate().filter(|(_, log)| is_it(log) && log.fault.is_none()) {
-            faults.extend(log.compare(head, witness, trust).map(|fault| (at, fault)));
+            match log.compare(head, witness, trust) {
+                Some((_, Fault::Truncated { .. })) if has_ended() && may_be_lost() => {
+                    result.lost.insert(id.clone());
+                }
+                fault => faults.extend(fault.map(|fault| (at, fault))),
+            }
         }
         if !logs.iter().any(is_it) {
-            if trust.lost.contains(&head.node) || sound().any(|log| log.replaced.contains(&id)) {
+            if may_be_lost() {
                 result.lost.insert(id.clone());
             } else if trust.fetched.contains(&head.node) || logs.iter().any(|log| log.node == head.node) {
                 result.missing.insert(id.clone(), Fault::Missing { witness: witness.clone(), seq: head.seq });
@@ -218,6 +312,7 @@ pub fn compare(logs: &mut [Log], trust: &Trust) -> Comparison {
         let highest = result.witnessed.entry(id).or_default();
         *highest = head.seq.max(*highest);
     }
+    result.unacknowledged = result.lost.iter().filter(|id| !is_acknowledged(id)).cloned().collect();
     for (at, fault) in faults {
         if logs[at].fault.as_ref().is_none_or(|(line, _)| fault.0 <= *line) {
             logs[at].fault = Some(fault);

@@ -13,7 +13,7 @@ use super::service::authorize;
 use super::{Control, drain, locked};
 use crate::config::nodes::Node;
 use crate::crypto::signing::PublicKey;
-use crate::server::audit::line::{OPERATOR, OPERATOR_REFUSED};
+use crate::server::audit::line::{LOSS_ACKNOWLEDGED, OPERATOR, OPERATOR_REFUSED};
 use crate::server::audit::statement::{Action, SignedStatement};
 use crate::server::clock;
 
@@ -62,6 +62,9 @@ impl Control {
                 clock::locked().reset_shards();
                 Ok(Value::Null)
             }
+            Action::AcknowledgeLoss { .. } => {
+                self.commit_action(LOSS_ACKNOWLEDGED, json!(signed)).map(|()| Value::Null)
+            }
             Action::Connections { tenant, user } => {
                 self.record(&signed)?;
                 self.list_connections(&Filter { tenant, user }, progress)
@@ -97,15 +100,14 @@ impl Control {
     }
 
     pub(super) fn record(&self, signed: &SignedStatement) -> Result<(), Refusal> {
-        let written = self.audit.commit(OPERATOR, json!(signed));
-        written.map_err(|problem| Refusal::new(ErrorCode::AuditUnavailable, problem))
+        self.commit_action(OPERATOR, json!(signed))
     }
 
     pub(super) fn refuse(&self, signed: &SignedStatement, refusal: Refusal) -> Refusal {
         let mut data = json!(signed);
         data["refusal"] = json!(refusal.message);
         // The refusal stands whether or not it can be recorded.
-        let _ = self.audit.commit(OPERATOR_REFUSED, data);
+        let _ = self.commit_action(OPERATOR_REFUSED, data);
         refusal
     }
 

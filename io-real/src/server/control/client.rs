@@ -108,7 +108,7 @@ impl Remote {
     ) -> Result<T, LinkError> {
         self.channel = None;
         let signed = SignedStatement::new(&self.credentials, &self.name, shard, action);
-        self.call(&Request::Act(signed), ACT, progress)
+        self.call(&Request::Act(signed), ACT, progress).inspect(|_| self.warn_if_uncopied())
     }
 
     /// Continues the upload that the last action announced.

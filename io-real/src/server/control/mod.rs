@@ -14,12 +14,15 @@
 //! | `survey` | asking all nodes for their status |
 //! | `recorder` | the replicas' views, members and commit heads, for the audit log |
 //! | `witness` | sending the audit head to the other nodes |
+//! | `copies`, `catch_up` | the actions and keys that nodes keep for each other, and fetching what was missed |
 
 mod actions;
 mod backup;
+mod catch_up;
 mod changes;
 pub mod client;
 pub mod configuration;
+pub mod copies;
 mod directory;
 mod drain;
 pub mod frames;
@@ -45,6 +48,7 @@ use mio::Waker;
 use serde_json::{Value, json};
 
 use self::configuration::InForce;
+use self::copies::Copies;
 use self::on_loop::{Job, OnLoop, Turn};
 use self::permits::Permits;
 use self::protocol::Refusal;
@@ -75,6 +79,7 @@ struct Current {
 pub struct Control {
     audit: Audit,
     audit_folder: PathBuf,
+    copies: Copies,
     current: Mutex<Arc<Current>>,
     in_force: Mutex<InForce>,
     permits: Mutex<Permits>,
@@ -127,6 +132,7 @@ impl Control {
         let control = Arc::new(Self {
             audit,
             audit_folder,
+            copies: Copies::new(&config),
             current: Mutex::new(Arc::new(Current { config, credentials })),
             in_force: Mutex::default(),
             permits: Mutex::default(),
@@ -142,6 +148,9 @@ impl Control {
         });
         let sender = Arc::clone(&control);
         std::thread::Builder::new().name("witness".into()).spawn(move || sender.send_heads(&new_heads))?;
+        control.update_keys(&|keys| keys.add_nodes(&control.current().config.nodes));
+        let fetcher = Arc::clone(&control);
+        std::thread::Builder::new().name("catch-up".into()).spawn(move || fetcher.catch_up())?;
         Ok((control, on_loop))
     }
 
@@ -156,6 +165,7 @@ impl Control {
         locked(&self.report).host.set_nodes(&config.nodes);
         // A reload must work without the log, because it may be what revokes a stolen key.
         let _ = self.audit.commit("configuration", describe(&config));
+        self.update_keys(&|keys| keys.add_nodes(&config.nodes));
         let mut permits = locked(&self.permits);
         permits.retain(|signed| {
             let owner =
@@ -212,9 +222,11 @@ impl Control {
         let (for_links, targets) = (Some(Arc::clone(&credentials)), config.targets());
         tracing::info!(ids = ?config.assigned, "replica ids changed");
         let (nodes, tenants) = config.founding();
+        let replicas: Vec<_> = config.nodes.iter().filter_map(|node| node.replica).collect();
         self.reconfigure(config, credentials);
-        self.on_loop(|turn| {
+        self.on_loop(move |turn| {
             turn.peers.reconfigure(for_links, targets);
+            turn.set_replicas(&replicas);
             // A directory that is created later must list the node under its new id.
             if let Some(agent) = turn.agent() {
                 agent.reconfigure(nodes, tenants);

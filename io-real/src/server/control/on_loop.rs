@@ -150,6 +150,12 @@ impl Filter {
 }
 
 impl Turn<'_> {
+    pub(super) fn set_replicas(&mut self, replicas: &[ReplicaId]) {
+        if let Some(edge) = self.node.edge_mut() {
+            edge.set_replicas(self.now, replicas);
+        }
+    }
+
     /// The node's agent. Its outputs are carried out after the jobs.
     pub fn agent(&mut self) -> Option<&mut Agent> {
         self.agent.as_deref_mut()

@@ -8,6 +8,7 @@ use serde_json::Value;
 use tigerchat_core::directory::NodeReport;
 use tigerchat_core::errors::ErrorCode;
 
+use super::copies::CopyRequest;
 use crate::commands::backup::stream::Piece;
 use crate::config::replica_ids::ReplicaIds;
 use crate::crypto::keys::BackupKey;
@@ -29,6 +30,8 @@ pub enum Request {
     AuditFiles,
     /// Gives a part of an audit file, in Base64.
     AuditRead { file: String, offset: u64 },
+    /// Concerns what nodes keep for each other.
+    Copies(CopyRequest),
     /// Gives the directory's log from this offset, as `Progress` replies in Base64, and then whether all were sent.
     Directory { from: usize },
     /// Gives the coordinator's `Observed` in the same way.

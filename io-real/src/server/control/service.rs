@@ -122,6 +122,7 @@ impl Control {
             Request::AuditRead { file, offset } => {
                 authorize(caller, &["audit"]).and_then(|()| self.audit_read(&file, offset))
             }
+            Request::Copies(request) => self.answer_copies(request, caller),
             Request::Directory { from } => self.send_log(from, progress),
             Request::Observed => self.send_observed(progress),
             Request::BackedUp { name } => {

@@ -19,7 +19,7 @@ const RETRY: Duration = Duration::from_secs(2);
 const LAST: Duration = Duration::from_millis(300);
 
 impl Control {
-    fn witnesses(&self) -> Vec<Remote> {
+    pub(super) fn witnesses(&self) -> Vec<Remote> {
         let current = self.current();
         let own = &current.config.node.name;
         Remote::all(&current.config, &current.credentials, |node| node.replica.is_some() && node.name != *own)
@@ -32,14 +32,9 @@ impl Control {
             let mut behind = self.witnesses();
             behind.retain(|witness| held.get(&witness.name) != Some(&head));
             let request = Request::Witness(head.clone());
-            let answers = each(&mut behind, |witness| witness.ask::<ReplicaIds>(&request));
-            for (witness, answer) in behind.into_iter().zip(answers) {
-                let Ok(ids) = answer else { continue };
+            let answers = each(&mut behind, |witness| witness.ask::<ReplicaIds>(&request).is_ok());
+            for (witness, _) in behind.into_iter().zip(answers).filter(|(_, holds)| *holds) {
                 held.insert(witness.name, head.clone());
-                // This is how a node that was cut off during `tigerctl replace` catches up.
-                if let Err(error) = self.assign(&ids) {
-                    tracing::warn!("{error}");
-                }
             }
             std::thread::sleep(PAUSE);
         }
