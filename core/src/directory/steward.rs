@@ -19,6 +19,7 @@ use super::observed::{Condition, ReplicaReport};
 use super::state::{Directory, ShardEntry};
 use crate::chat::Chat;
 use crate::io::{Effects, Event};
+use crate::shard::lineage::HISTORY_RELEASE;
 use crate::shard::map::{DIRECTORY, DIRECTORY_ROOM, FIRST_SHARD, RANGES_ROOM, SYSTEM};
 use crate::shard::membership::Change;
 use crate::types::{Address, EdgeId, Instant, Now, ReplicaId, ShardId};
@@ -143,7 +144,9 @@ impl Steward {
             (self.ranges_through, self.append) = (0, None);
         }
         let (wanted, stored) = (directory.shards.get(&shard), self.stored(replica));
-        if let Some(wanted) = wanted.filter(|_| is_primary) {
+        // A new group for the directory first passes its upgrades, which a member on a lost node would block.
+        let upgrades = shard == DIRECTORY && self.base > 1 && replica.machine().release() < HISTORY_RELEASE;
+        if let Some(wanted) = wanted.filter(|_| is_primary && !upgrades) {
             change_members(now, wanted, replica, effects);
         }
         self.renew_acknowledgements(now.mono, replica);

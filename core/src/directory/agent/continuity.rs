@@ -65,14 +65,14 @@ impl Agent {
         fork.map_or(IfMissing::Format, IfMissing::Fork)
     }
 
-    /// The directory's group starts empty after a recovery, because every node has its log.
+    /// The directory's group starts empty after a recovery, because every node has its log. Its steward adds the others.
     pub(super) fn first_members(&self, shard: &ShardEntry, replica: ReplicaId) -> Members {
         match self
             .directory()
             .pending_fork(shard.id)
             .filter(|plan| (shard.id, plan.first) == (DIRECTORY, replica))
         {
-            Some(plan) => Members::forked(plan.first, plan.replicas, 1),
+            Some(plan) => Members::forked(plan.first, 1, 1),
             None => shard.first_members(replica),
         }
     }
