@@ -1,4 +1,5 @@
-//! The stored form of the directory's log. `golden-1.log` has every kind of change, and is never edited.
+//! The stored form of the directory's log. `golden-1.log` has every kind of change of release 0.1.1, and
+//! `golden-roster.log` continues it with those of the configuration. Neither is ever edited.
 
 mod health;
 
@@ -42,4 +43,22 @@ fn the_golden_log_gives_its_directory_and_is_written_the_same_way() {
     assert_eq!((&*acme.name, acme.is_dedicated, acme.range_on(ShardId(3))), ("acme", true, Some(2048..4096)));
     let config = directory.shards[&ShardId(3)].sizes.config(ClusterId(1), ShardId(3), ReplicaId(0)).unwrap();
     assert_eq!((config.limits, config.layout.wal_slots, config.sessions), (Limits::dev(), 256, 64));
+}
+
+#[test]
+fn the_golden_roster_withdraws_replaced_keys_and_keeps_them_known() {
+    let bytes = [GOLDEN, &include_bytes!("golden-roster.log")[..]].concat();
+    let (log, mut reader) = (DirectoryLog::decode(&bytes).unwrap(), Reader::new(&bytes));
+    while let Ok(entry) = reader.long() {
+        assert_eq!(Change::decode(entry).unwrap().encode(), entry);
+    }
+    let (directory, roster, id) = (log.directory(), &log.directory().roster, TenantId(2));
+    assert!(directory.is_extended() && roster.peers.len() == 1);
+    assert_eq!(roster.peers["ada"].role, Some(("on-call".to_owned(), vec!["drain".to_owned()])));
+    assert!(roster.withdrawn.iter().eq(&[[11_u8; 32], [13; 32]]));
+    let peers = roster.known.iter().filter(|known| known.node.is_none());
+    let known: Vec<_> = peers.map(|known| (known.name.as_str(), known.key[0])).collect();
+    assert_eq!(known, [("ada", 12), ("operator", 14), ("x", 11), ("x", 13)]);
+    assert_eq!((&*directory.tenant(id).unwrap().name, &*roster.tenants[&id].settings), ("apex", "second"));
+    assert!(roster.withdrawn_digests.iter().eq(&[(id, [15_u8; 32])]));
 }

@@ -80,8 +80,8 @@ impl Node {
     /// The directory lists keys from old to new. It adds those that are newer than all of the file's, so that a key which
     /// was deleted from the file does not return. An operator may run what both allow.
     fn join(&mut self, held: &Self) {
-        if self.keys.iter().all(|key| held.keys.contains(key)) {
-            let newest = held.keys.iter().rposition(|key| self.keys.contains(key));
+        let newest = held.keys.iter().rposition(|key| self.keys.contains(key));
+        if newest.is_some() || self.keys.is_empty() {
             self.keys.extend(&held.keys[newest.map_or(0, |at| at + 1)..]);
         }
         if let Some(mut role) = held.role.clone().filter(|_| self.operator) {

@@ -205,10 +205,12 @@ impl Cluster<'_> {
             edge.align_ticks();
             node.set_edge(edge);
         }
+        let mut agent = Agent::new(config, log, pool.clone(), now);
+        agent.set_profile(self.setup.profile(place, self.now));
         machine.life += 1;
         machine.process = Some(Process {
             node,
-            agent: Agent::new(config, log, pool.clone(), now),
+            agent,
             routes,
             seats: Vec::new(),
             connections: BTreeSet::new(),

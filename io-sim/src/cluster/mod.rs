@@ -17,6 +17,7 @@ mod operator;
 mod probe;
 pub mod record;
 mod rolling;
+mod roster;
 mod setup;
 
 use std::collections::BTreeMap;
@@ -233,7 +234,12 @@ impl<'a> Cluster<'a> {
         };
         let plan = balancer::plan(agent.directory(), &agent.observed());
         let requests = self.open_requests(agent).into_iter().map(|request| format!("{request:?}"));
-        plan.waits.into_iter().chain(plan.next.map(|step| step.reason)).chain(requests).collect()
+        plan.waits
+            .into_iter()
+            .chain(plan.next.map(|step| step.reason))
+            .chain(requests)
+            .chain(self.extension_wait(agent.directory()))
+            .collect()
     }
 
     fn run_for(&mut self, time: Duration) {

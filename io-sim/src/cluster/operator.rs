@@ -141,6 +141,7 @@ impl Cluster<'_> {
         requests.extend(unknown.map(|place| Request::AddNode(setup.entry(*place))));
         let retired = operator.retired.filter(|place| state_of(*place) == Some(NodeState::Active));
         requests.extend(retired.map(|place| Request::RetireNode(NodeId(place as u16))));
+        requests.extend(setup.key_request(directory).filter(|_| operator.creates_tenants));
         requests
     }
 
@@ -159,6 +160,7 @@ impl Cluster<'_> {
         self.after(INTERVAL, Event::Operator);
         self.operator.turns += 1;
         self.follow_directory();
+        self.follow_hold();
         if self.operator.turns.is_multiple_of(STATUS_EVERY) {
             self.record_verdict();
         }

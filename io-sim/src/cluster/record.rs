@@ -194,6 +194,8 @@ pub enum Record {
         machine: usize,
         log: Vec<u8>,
     },
+    /// This node must still be able to go back to the previous release.
+    ReleaseHeld(NodeId),
     /// A version that no machine had before.
     Directory(Arc<Directory>),
     /// A configuration that no replica of the shard had before.

@@ -45,8 +45,8 @@ pub(super) fn await_adoption(fleet: &mut Fleet, timeout: Duration) -> Result<(),
 /// Names the nodes whose files need an edit after a change.
 pub(super) fn print_problems(fleet: &mut Fleet) -> Result<(), FleetError> {
     await_adoption(fleet, ADOPTED_WITHIN)?;
-    for (name, node) in in_force(&mut fleet.remotes) {
-        node.problems.iter().for_each(|problem| println!("node {name}: {}", printable(problem)));
+    for (_, node) in in_force(&mut fleet.remotes) {
+        node.problems.iter().for_each(|problem| println!("{}", printable(problem)));
     }
     Ok(())
 }

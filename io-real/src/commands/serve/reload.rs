@@ -208,10 +208,9 @@ impl Live {
         disputes.retain(|(id, _)| !config.disputed.contains(id));
         config.disputed.extend(disputes.iter().map(|(id, _)| *id));
         config.adopt(&directory);
-        let problem = self
-            .apply_adopted(config)
-            .err()
-            .map(|error| format!("it cannot apply the cluster's tenants: {error}"));
+        let problem = self.apply_adopted(config).err().map(|error| {
+            format!("it cannot apply the cluster's tenants ({error}): correct that, and send SIGHUP")
+        });
         problem.iter().for_each(|problem| error!("{problem}"));
         for (id, error) in disputes {
             error!("a table under [tenants] no longer applies: {error}");
@@ -281,6 +280,7 @@ impl Live {
                  [nodes] from `tigerctl config show`".into(),
             );
         }
+        let problems = problems.iter().map(|it| format!("node {}: {it}", config.node.name)).collect();
         let listed =
             config.listed_tenants().iter().map(|tenant| (tenant.id.0, tenant.name.clone())).collect();
         control.set_in_force(InForce {

@@ -20,6 +20,9 @@ pub fn presence(directory: &Directory, answer: &Result<NodeStatus, LinkError>) -
     let mut view = view.unwrap_or_else(|| of_older_release(directory, status));
     (view.is_draining, view.is_stopping) = (status.draining, status.stopping);
     view.facts.extend(status.audit_problem.clone().map(|cause| Fact::AuditUnavailable { cause }));
+    for (text, remedy) in status.configuration_problems.iter().filter_map(|it| it.rsplit_once(": ")) {
+        view.facts.push(Fact::Advice { text: text.into(), remedy: remedy.into() });
+    }
     Presence::Up(view)
 }
 

@@ -17,7 +17,7 @@ def test_a_wiped_node_and_edge_return_after_the_first_nodes_have_left(tmp_path):
             printed = site.ctl("node", "remove", name, "--yes", "--timeout", f"{2 * PATIENCE}s")
             assert printed.count("lists no current node") == printed.count("node e2:") == (name == "c")
             site.stop(name)
-        assert "lists no current node" in str(site.status())
+        assert "lists no current node" in site.ctl("wait") + site.ctl("status")
 
         tables = without(site.ctl("config", "show"), "tenants")
         edit(site, "e2", lambda text: without(text, "nodes") + tables)

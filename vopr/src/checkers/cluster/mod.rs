@@ -9,6 +9,7 @@ mod isolation;
 mod moves;
 mod ownership;
 mod placement;
+mod roster;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -78,6 +79,7 @@ impl Suite {
                 Box::new(moves::Moves::default()),
                 Box::new(placement::Placement),
                 Box::new(delivery::Delivery::default()),
+                Box::new(roster::Roster::default()),
                 Box::new(inbox::Inbox::default()),
                 Box::new(history::History::default()),
                 Box::new(verdict::Verdict::default()),

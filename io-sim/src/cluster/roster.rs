@@ -1,0 +1,87 @@
+//! The configuration in the directory: a held release, the nodes' files, and the operator's changes of keys.
+
+use tigerchat_core::directory::agent::Profile;
+use tigerchat_core::directory::{
+    Directory, KnownKey, NodeEntry, NodeId, NodeState, PeerEntry, Request, TenantKeys,
+};
+use tigerchat_core::types::{Instant, TenantId};
+
+use super::Cluster;
+use super::record::Record;
+use super::setup::Setup;
+use crate::world::network::Place;
+use crate::world::random::Random;
+
+/// The node that may hold the release, and whose key is rotated.
+const NODE: Place = 0;
+const EDGE_KEY: [u8; 32] = [1; 32];
+const OPERATOR_KEY: [u8; 32] = [2; 32];
+const NODE_KEYS: [[u8; 32]; 2] = [[3; 32], [4; 32]];
+const TENANT: TenantId = TenantId(1);
+
+fn tenant_keys(number: u8) -> TenantKeys {
+    let mut keys = TenantKeys::default();
+    (keys.settings, keys.digests) = (format!("key {number}"), vec![[number; 32]]);
+    keys
+}
+
+impl Setup {
+    /// Some clusters get their directory in the middle of an upgrade.
+    fn holds_release(&self, now: Instant) -> bool {
+        let is_early = now.since(Instant(0)) < self.fault_time * 3 / 4;
+        self.migrates() && is_early && Random::new(self.seed, "held release", 0).chance(500_000)
+    }
+
+    pub(super) fn profile(&self, place: Place, now: Instant) -> Profile {
+        let mut profile = Profile::default();
+        (profile.name, profile.holds_release) =
+            (format!("n{place}"), place == NODE && self.holds_release(now));
+        profile.keys = vec![KnownKey { name: "operator".into(), node: None, key: OPERATOR_KEY }];
+        profile.tenants = Some(self.configured().map(|tenant| (tenant, tenant_keys(1))).collect());
+        profile
+    }
+
+    /// The next step in adding and removing an edge, rotating a node's key, and replacing a tenant's key.
+    pub(super) fn key_request(&self, directory: &Directory) -> Option<Request> {
+        let roster = &directory.roster;
+        if !directory.is_extended() || !Random::new(self.seed, "keys", 0).chance(500_000) {
+            return None;
+        }
+        if roster.peers.contains_key("edge") {
+            return Some(Request::RemovePeer { name: "edge".into(), keys: Vec::new() });
+        }
+        if !roster.withdrawn.contains(&EDGE_KEY) {
+            let mut edge = PeerEntry::default();
+            (edge.name, edge.keys, edge.is_edge) = ("edge".into(), vec![EDGE_KEY], true);
+            return Some(Request::SetPeer(edge));
+        }
+        let node = &directory.nodes[&NodeId(NODE as u16)];
+        if node.state == NodeState::Active && node.keys.len() != 1 {
+            let keys = NODE_KEYS[usize::from(!node.keys.is_empty())..].into();
+            return Some(Request::AddNode(NodeEntry { keys, ..node.clone() }));
+        }
+        let (name, keys) = (directory.tenant(TENANT)?.name.clone(), tenant_keys(2));
+        (roster.tenants.get(&TENANT) != Some(&keys)).then_some(Request::SetTenant { id: TENANT, name, keys })
+    }
+}
+
+impl Cluster<'_> {
+    /// Records that the release is held, or reloads the node once it is not.
+    pub(super) fn follow_hold(&mut self) {
+        let profile = self.setup.profile(NODE, self.now);
+        if profile.holds_release {
+            self.record(Record::ReleaseHeld(NodeId(NODE as u16)));
+        } else if let Some(process) = &mut self.machines[NODE].process {
+            process.agent.set_profile(profile);
+        }
+    }
+
+    /// A dead node holds the upgrade back until it is removed, and nothing else may.
+    pub(super) fn extension_wait(&self, directory: &Directory) -> Option<String> {
+        let is_dead = |node: &NodeEntry| {
+            node.state != NodeState::Removed && self.machines[usize::from(node.id.0)].is_dead
+        };
+        (!directory.is_extended() && !directory.nodes.values().any(is_dead))
+            .then(|| "the directory is not extended".into())
+    }
+}
