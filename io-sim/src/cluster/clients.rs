@@ -177,7 +177,8 @@ impl Cluster<'_> {
     pub(super) fn connect(&mut self, index: usize, place: Place) -> Option<ConnectionId> {
         self.connections += 1;
         let connection = self.last_connection(index);
-        self.machines[place].process.as_mut()?.connections.insert(connection);
+        let machine = Some(&mut self.machines[place]).filter(|machine| !machine.clock.is_unverified())?;
+        machine.process.as_mut()?.connections.insert(connection);
         self.inform(place, Input::Opened(connection));
         Some(connection)
     }

@@ -48,7 +48,7 @@ impl Faults {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, "cluster faults", 0);
         let mut kinds: Vec<Fault> = KINDS.into_iter().filter(|_| random.chance(650_000)).collect();
-        kinds.extend([Fault::WrongMap, Fault::Death, Fault::Death]);
+        kinds.extend([Fault::ClockStep, Fault::WrongMap, Fault::Death, Fault::Death]);
         let interval = Duration::from_millis(*random.pick(&[250, 500, 1_000]));
         Self { random, kinds, interval, lost: BTreeSet::new(), unstartable: None, wrong_tenants: None }
     }
@@ -87,6 +87,7 @@ impl Cluster<'_> {
             (Fault::Pause, _) => process.paused_until = until,
             (Fault::StaleDirectory, _) => self.network.stale_until[place] = until,
             (Fault::Partition, _) => what = format!("{}, for {time:?}", self.partition(place, until)),
+            (Fault::ClockStep, _) => what = self.step_clocks(),
             (Fault::Disconnect, _) => self.break_connections(place),
             (Fault::ShardDown, Some((shard, _))) => what = self.take_down(shard, until),
             (Fault::StuckDisk, Some(key)) => {
@@ -207,6 +208,7 @@ impl Cluster<'_> {
             if let Some(process) = &mut self.machines[place].process {
                 (process.paused_until, process.trap) = (Instant(0), None);
             }
+            self.machines[place].clock.heal();
             self.set_draining(place, false);
             self.start(place);
         }

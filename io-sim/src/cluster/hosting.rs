@@ -29,8 +29,8 @@ const INCOMING: usize = 32;
 impl Cluster<'_> {
     /// Passes the node's notices to the agent, and carries out all that the agent wants.
     pub(super) fn run_agent(&mut self, place: Place) {
-        let Machine { process: Some(process), skew, .. } = &mut self.machines[place] else { return };
-        let now = skew.read(self.now);
+        let Machine { process: Some(process), clock, .. } = &mut self.machines[place] else { return };
+        let now = clock.read(self.now);
         process.node.take_notices().for_each(|notice| process.agent.on_notice(now, notice));
         process.agent.set_clients(process.connections.len() as u64);
         process.agent.tick(now);

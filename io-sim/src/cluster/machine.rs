@@ -1,11 +1,12 @@
 //! One machine: its files, its process with a node and an agent, and that process's turn.
 //!
-//! Invariant: only the data files and the cached directory survive the end of a process.
+//! Invariant: only the data files, the cached directory and the clock's anchor survive the end of a process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tigerchat_core::clock::ClockState;
 use tigerchat_core::directory::agent::Agent;
 use tigerchat_core::directory::{Directory, DirectoryLog};
 use tigerchat_core::edge::Edge;
@@ -21,12 +22,11 @@ use tigerchat_core::types::{Address, ConnectionId, EdgeId, Instant, Now, Replica
 use tigerchat_core::wire::frame::Frame;
 
 use super::clients::ToClient;
+use super::clocks::MachineClock;
 use super::record::Record;
 use super::setup::{REPLICAS, edge_config};
 use super::{Cluster, Event};
 use crate::disk::Disk;
-use crate::faults::Clocks;
-use crate::world::clock::Skew;
 use crate::world::network::Place;
 use crate::world::process::{Bytes, checked};
 use crate::world::random::Random;
@@ -36,10 +36,9 @@ pub(super) type Key = (ShardId, ReplicaId);
 
 /// The longest time from an input to its turn.
 const TURN: Duration = Duration::from_micros(300);
-const CLOCKS: Clocks = Clocks { offset: Duration::from_millis(20), drift: 200, steps: None };
 
 pub(super) struct Machine {
-    pub(super) skew: Skew,
+    pub(super) clock: MachineClock,
     pub(super) files: BTreeMap<Key, Disk>,
     pub(super) cached: Vec<u8>,
     /// The position of the directory that is recorded beside its configuration.
@@ -87,9 +86,9 @@ pub(super) enum Input {
 
 impl Machine {
     pub(super) fn new(random: &mut Random) -> Self {
-        let (skew, files) = (Skew::draw(Some(&CLOCKS), random), BTreeMap::new());
+        let (clock, files) = (MachineClock::new(random), BTreeMap::new());
         Self {
-            skew,
+            clock,
             files,
             cached: Vec::new(),
             reached: (0, 0),
@@ -190,7 +189,7 @@ impl Cluster<'_> {
         if !machine.is_installed || machine.process.is_some() {
             return;
         }
-        let (now, edge) = (machine.skew.read(self.now), EdgeId(self.random.u64() | 1));
+        let (now, edge) = (machine.clock.start_process(self.now), EdgeId(self.random.u64() | 1));
         let log = DirectoryLog::decode(&machine.cached).expect("the cached log is replaced atomically");
         let (id, routes) = (self.setup.node_id(place), log.directory().clone());
         let has_first = machine.reached == (0, 0) && (place < REPLICAS || self.setup.joins_first_shard);
@@ -235,6 +234,7 @@ impl Cluster<'_> {
         let edge = machine.edge_address();
         let Some(process) = machine.process.take() else { return };
         machine.files.values_mut().for_each(if power { Disk::power_lost } else { Disk::process_ended });
+        machine.clock.end_process(power);
         self.queue.forget_turn(place);
         for connection in process.connections {
             self.send_to_client(connection, ToClient::Closed);
@@ -272,20 +272,21 @@ impl Cluster<'_> {
         if self.machines[place].process.as_ref().is_none_or(|process| process.paused_until > self.now) {
             return self.plan_turn(place, self.now);
         }
+        self.compare_clocks(place);
         self.with_io(place, Process::turn);
         self.observe_replicas(place);
         self.run_agent(place);
-        let Machine { process: Some(process), skew, .. } = &self.machines[place] else { return };
+        let Machine { process: Some(process), clock, .. } = &self.machines[place] else { return };
         let agent = process.agent.deadline();
-        let deadline = skew.world(process.node.deadline().map_or(agent, |node| node.min(agent)));
+        let deadline = clock.skew.world(process.node.deadline().map_or(agent, |node| node.min(agent)));
         // A deadline that stays in the past must not stop virtual time.
         self.plan_turn(place, deadline.max(self.now.after(Duration::from_micros(20))));
     }
 
     /// Calls into a process, and carries out the effects.
     pub(super) fn with_io(&mut self, place: Place, call: impl FnOnce(&mut Process, &mut Outside)) {
-        let Machine { process: Some(process), skew, .. } = &mut self.machines[place] else { return };
-        let mut io = Outside { now: skew.read(self.now), acts: Vec::new() };
+        let Machine { process: Some(process), clock, .. } = &mut self.machines[place] else { return };
+        let mut io = Outside { now: clock.read(self.now), clock: clock.node.state(), acts: Vec::new() };
         call(process, &mut io);
         let mut stops = Vec::new();
         for act in io.acts {
@@ -315,12 +316,16 @@ enum Act {
 /// The IO of a process, which only collects effects.
 pub(super) struct Outside {
     pub(super) now: Now,
+    clock: ClockState,
     acts: Vec<Act>,
 }
 
 impl Clock for Outside {
     fn now(&self) -> Now {
         self.now
+    }
+    fn clock_state(&self) -> Option<ClockState> {
+        Some(self.clock)
     }
 }
 

@@ -8,6 +8,7 @@
 mod accident;
 mod app;
 mod clients;
+mod clocks;
 mod faults;
 mod hosting;
 mod machine;
@@ -171,6 +172,7 @@ impl<'a> Cluster<'a> {
 
     fn run_phases(&mut self) {
         self.enter(Phase::Faults);
+        self.set_up_clocks();
         for place in (0..self.setup.probe()).filter(|place| !self.setup.is_late(*place)).collect::<Vec<_>>() {
             self.install(place);
         }
@@ -181,6 +183,7 @@ impl<'a> Cluster<'a> {
         self.heal();
         self.enter(Phase::Healing);
         self.settle();
+        self.correct_time();
         if self.setup.rests {
             self.run_for(REST);
             (0..self.setup.probe()).for_each(|place| self.break_connections(place));

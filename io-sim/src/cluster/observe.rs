@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tigerchat_core::chat::Chat;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
 use tigerchat_core::shard::map::SYSTEM;
-use tigerchat_core::types::{ShardId, TenantId};
+use tigerchat_core::types::{Instant, ShardId, TenantId};
 use tigerchat_core::vsr::replica::{Replica, Status};
 use tigerchat_core::wire::chat::KIND_MESSAGE;
 
@@ -14,6 +14,7 @@ use super::Cluster;
 use super::machine::Key;
 use super::record::{Entry, FinalNode, FinalReplica, Record, Snapshot};
 use crate::observe::observer::{DiskBlocks, read_room};
+use crate::world::clock::wall;
 use crate::world::network::Place;
 
 /// The newest of everything that any machine has had.
@@ -33,11 +34,12 @@ struct SeenShard {
     config: Option<u32>,
     view: Option<u64>,
     commit: u64,
+    ahead_s: i64,
     rooms: BTreeSet<(TenantId, String)>,
 }
 
 impl Seen {
-    fn look(&mut self, node: NodeId, replica: &Replica<Chat>, records: &mut Vec<Record>) {
+    fn look(&mut self, now: Instant, node: NodeId, replica: &Replica<Chat>, records: &mut Vec<Record>) {
         let (state, members, shard) = (replica.observe(), replica.members(), replica.config().shard);
         if state.status != Status::Normal || state.state_lost || members.is_unknown() {
             return;
@@ -55,6 +57,13 @@ impl Seen {
         }
         let is_newer = state.commit > seen.commit;
         seen.commit = seen.commit.max(state.commit);
+        if let Some(header) = replica.header(state.commit).filter(|_| is_newer) {
+            let ahead_s =
+                ((header.shard_time().saturating_sub(wall(now).0) + 500_000_000) / 1_000_000_000) as i64;
+            if std::mem::replace(&mut seen.ahead_s, ahead_s) != ahead_s {
+                records.push(Record::ShardTime { shard, ahead_s });
+            }
+        }
         // No room is ever deleted.
         if is_newer && replica.machine().usage().rooms as usize > seen.rooms.len() {
             for room in replica.machine().rooms() {
@@ -70,7 +79,7 @@ impl Cluster<'_> {
     pub(super) fn observe_replicas(&mut self, place: Place) {
         let mut records = Vec::new();
         for (_, replica) in self.machines[place].process.iter().flat_map(|process| process.node.replicas()) {
-            self.seen.look(NodeId(place as u16), replica, &mut records);
+            self.seen.look(self.now, NodeId(place as u16), replica, &mut records);
         }
         records.into_iter().for_each(|record| self.record(record));
     }

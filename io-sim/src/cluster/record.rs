@@ -52,6 +52,7 @@ pub enum Fault {
     StaleDirectory,
     WrongMap,
     Disconnect,
+    ClockStep,
     MissingVolume,
     LostQuorum,
 }
@@ -209,6 +210,15 @@ pub enum Record {
         shard: ShardId,
         node: NodeId,
         view: u64,
+    },
+    /// The cluster begins this far ahead of the true time, or its operator has set it and its shards to that.
+    ClusterTime {
+        ahead_s: i64,
+    },
+    /// A shard has executed an entry that is this far ahead of the true time. Only changes are recorded.
+    ShardTime {
+        shard: ShardId,
+        ahead_s: i64,
     },
     /// An agent has deleted a data file.
     Deleted {

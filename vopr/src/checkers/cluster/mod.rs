@@ -12,6 +12,7 @@ mod placement;
 mod roster;
 #[cfg(test)]
 mod tests;
+mod time;
 mod verdict;
 
 use std::fmt;
@@ -75,6 +76,7 @@ impl Suite {
             run: Run { now: Instant(0), phase: Phase::Faults, directory: Arc::default() },
             checkers: vec![
                 Box::new(ownership::Ownership::default()),
+                Box::new(time::Time::default()),
                 Box::new(isolation::Isolation::default()),
                 Box::new(moves::Moves::default()),
                 Box::new(placement::Placement),
