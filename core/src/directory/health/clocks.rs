@@ -7,6 +7,7 @@ use core::time::Duration;
 use super::{Fact, Finding, State};
 use crate::chat::Chat;
 use crate::clock::{ClockState, Standing};
+use crate::shard::map::DIRECTORY;
 use crate::types::ShardId;
 use crate::vsr::replica::Replica;
 use crate::wire::entry::RESET_RELEASE;
@@ -24,7 +25,9 @@ impl Fact {
 
     pub(super) fn of_shard_time(replica: &Replica<Chat>) -> Option<Self> {
         let (shard, by) = (replica.config().shard, replica.time_ahead()?);
-        let refuses_keys = replica.machine().refuses_keys_made(by, replica.shard_time());
+        // The keys of the directory have no time.
+        let refuses_keys =
+            shard != DIRECTORY && replica.machine().refuses_keys_made(by, replica.shard_time());
         Some(Self::TimeAhead { shard, by, refuses_keys, can_reset: replica.release() >= RESET_RELEASE })
     }
 }

@@ -38,7 +38,7 @@ pub enum Fact {
         is_ahead: bool,
     },
     ClockDisputed,
-    /// The time of a shard that the node leads is ahead of the node's.
+    /// The time of a shard that the node hosts is ahead of the node's.
     TimeAhead {
         shard: ShardId,
         by: Duration,

@@ -72,7 +72,7 @@ impl Watch {
             replica.has_foreign_member().then_some(Fact::OtherBeginning),
             replica.lacks_disk_space().then_some(Fact::DiskFull { shard }),
             (view.leads && replica.machine().forest().is_full()).then_some(Fact::DataFileFull { shard }),
-            Fact::of_shard_time(replica).filter(|_| view.leads),
+            Fact::of_shard_time(replica).filter(|_| view.leads || view.state == ReplicaState::CaughtUp),
         ];
         (view, facts.into_iter().flatten().collect())
     }

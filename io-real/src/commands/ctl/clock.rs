@@ -95,7 +95,7 @@ pub fn confirm(fleet: &mut Fleet, yes: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The shards that are ahead according to their leaders.
+/// The shards that are ahead according to their replicas.
 fn shards_ahead(nodes: &[Seen]) -> Result<BTreeSet<ShardId>, FleetError> {
     let mut shards = BTreeSet::new();
     for node in nodes {
