@@ -115,7 +115,9 @@ fn plan(fleet: &mut Fleet, preferred: Option<&str>) -> BTreeMap<ShardId, Vec<Sou
             plan.insert(FIRST_SHARD, of_sole_shard(&nodes, preferred));
         }
         let is_electing = |sources: &[Source]| {
-            let answering = sources.iter().filter(|it| it.commit.is_some()).count();
+            // An empty replica can vote only in a shard that has yet to begin.
+            let least = u64::from(sources.iter().any(|it| it.commit > Some(0)));
+            let answering = sources.iter().filter(|it| it.commit >= Some(least)).count();
             answering > (sources.len() / 2).max(1) && !sources.iter().any(|it| it.leads)
         };
         match plan.iter().find(|(_, sources)| is_electing(sources)) {
