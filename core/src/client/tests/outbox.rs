@@ -76,6 +76,17 @@ fn keys_follow_the_shard_once_the_edges_clock_has_turned_out_to_be_ahead() {
 }
 
 #[test]
+fn keys_do_not_follow_a_frozen_timestamp() {
+    let mut client = Harness::connected(Config::default());
+    client.publish("a", "one");
+    client.publish("a", "two");
+    let (first, time) = (client.command("publish"), (SERVER_TIME + 3_600_000) * 1_000_000);
+    client.answer(&first, json!({"seq": "1", "epoch": "3", "op": "9", "shard": 1, "time": time}));
+    let key = client.command("publish")["key"].clone();
+    assert!(key.as_str().unwrap().starts_with(&format!("{SERVER_TIME:012x}")));
+}
+
+#[test]
 fn a_pipeline_sends_up_to_its_size() {
     let mut client = Harness::connected(Config { pipeline: 2, ..Config::default() });
     for body in ["one", "two", "three"] {

@@ -1,4 +1,4 @@
-//! Golden files of release 2: grown tables, managed rooms and their entries.
+//! Golden files of releases 2 and 3: grown tables, managed rooms and their entries, and a time that was reset.
 
 use std::path::Path;
 
@@ -52,6 +52,18 @@ fn files_of_release_2_keep_their_content_and_serve() {
     let words = ["restore", "--unverified", "--from", &backup, "--cluster", cluster, "--replica", "0"];
     done(&[&words[..], &["--out", &restored, "--unsealed"]].concat());
     assert_serves_managed_rooms(&Shard::start(&folder, cluster, &restored, None));
+}
+
+#[test]
+fn a_file_of_release_3_whose_time_was_reset_keeps_its_content_and_takes_current_keys() {
+    let folder = Folder::new("reset");
+    let file = folder.unpacked("v2-reset/data");
+    let found = inspected(&file, None);
+    assert_rows_kept(&std::fs::read_to_string(golden().join("v2-reset/data.json")).unwrap(), &found);
+    done(&["moved", "--stopped-before-copying", &file]);
+    let shard = Shard::start(&folder, &cluster_of(&found), &file, None);
+    assert_serves_managed_rooms(&shard);
+    assert_eq!(shard.publish("general", 1)["seq"], "64");
 }
 
 /// See `golden/README.md`.
