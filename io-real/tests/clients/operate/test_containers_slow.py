@@ -12,14 +12,14 @@ import tempfile
 import pytest
 
 from clients import Chat
-from servers import BINARY, PATIENCE, free_ports
+from servers import BINARY, PATIENCE, free_ports, wait_until
 
 USER = 65532
 ROOMS = [f"room-{number}" for number in range(6)]
 # The restrictions of deploy/docker/compose.yaml. The nodes listen on loopback only.
 CONFINED = [
     *(f"--user={USER}:{USER}", "--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL"),
-    *("--security-opt=no-new-privileges", "--network=host", "--pull=never", "--cgroups=disabled"),
+    *("--security-opt=no-new-privileges", "--network=host", "--pull=never"),
     *("--ulimit=nofile=20000:20000", "--ulimit=nproc=4096:4096"),
 ]
 
@@ -43,6 +43,9 @@ class Engine(contextlib.ExitStack):
             for library in re.findall(r"/\S+", linked):
                 image.add(library)
         self.podman("import", folder / "image.tar", "localhost/tigerchat")
+        # Podman cleans up after a container in the background, and writes to its store meanwhile.
+        users = ["pgrep", "--full", state]
+        self.callback(wait_until, "Podman is idle", lambda: not subprocess.run(users, capture_output=True).stdout)
         self.callback(self.remove_nodes)
 
     def podman(self, *arguments):
