@@ -68,6 +68,11 @@ impl Control {
                 Ok(Value::Null)
             }
             (Request::Upload(UploadStep::Finish(key)), Some(begun)) => begun.finish(config, key, progress),
+            // A command asks after each action whether it was copied.
+            (Request::Copies(request), begun) => {
+                *upload = begun;
+                self.answer_copies(request, caller)
+            }
             (request, _) => {
                 let announced = announced(&request);
                 let answer = self.answer(request, caller, key, progress)?;
