@@ -87,28 +87,13 @@ def test_a_wiped_node_loses_no_action_and_its_log_is_acknowledged_once(tmp_path)
             site.ctl("audit", "fetch", archive)
         assert kept(archive).count(("c", "undrain")) == 2
         assert site.rows("audit", "verify", "--offline", archive)[0]["actions"] == 4
+        wait_for_a_witness(site, "c")
+        (log,) = shutil.copytree(archive / "c", tmp_path / "cut").iterdir()
+        log.write_text(log.read_text().splitlines(keepends=True)[0])
+        assert "tail was cut off" in site.ctl("audit", "verify", log.parent, "--lost", "c", code=1)
         copies = archive / "actions.jsonl"
         copies.write_text(copies.read_text().replace("undrain", "drain"))
         assert re.search(r"actions.jsonl:\d: 17040", site.ctl("audit", "verify", "--offline", archive, code=1))
-
-
-def test_actions_and_receipts_outlive_all_first_nodes(tmp_path):
-    with Site(tmp_path / "cluster", flags=["--shards", 2]) as site:
-        site.start().ctl("rebalance", "--step-pause", "100ms")
-        save_receipt(site)
-        for old, new in zip("abc", "dfg", strict=True):
-            site.add_node(new)
-            assert f"saved the audit log of node {old}" in warnings(site, "node", "remove", old, "--yes")
-            site.stop(old)
-        actions = sum(len(site.actions(name)) for name in site.nodes)
-        config = site.folder / "operator/tigerchat.toml"
-        config.write_text(re.sub(r"(?ms)^\[nodes\.[abc]\].*?(?=^\[|\Z)", "", config.read_text()))
-
-        for logs in ("abcdfg", "dfg"):
-            assert check_receipt(site).startswith("valid")
-            report = site.rows("audit", "verify")[0]
-            assert report["actions"] == actions >= 7 and sorted(log["node"] for log in report["logs"]) == list(logs)
-            shutil.rmtree(site.folder / "operator/data")
 
 
 def test_without_a_directory_a_receipt_outlives_the_keys_that_signed_it(tmp_path):

@@ -81,6 +81,6 @@ def test_a_loaded_cluster_is_upgraded_goes_back_and_is_upgraded_again(tmp_path, 
         actions = sum(len(site.actions(name)) for name in site.nodes)
         assert site.rows("audit", "verify")[0]["actions"] == actions
         for node in site.nodes.values():
-            assert Rest(node, revoked).request("GET", "/rooms")[2]["error"]["name"] == "token_revoked"
+            assert Rest(node, revoked).request("GET", "/rooms/load")[2]["error"]["name"] == "token_revoked"
             copies = node.folder / "data/actions.jsonl"
             wait_until("it has all actions", lambda it=copies: it.read_text().count('"event":"operator"') == actions)
