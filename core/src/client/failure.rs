@@ -56,6 +56,7 @@ impl ServerError {
         use ErrorCode::{KeyTooOld, RateLimited, RoomChanged, SlowMode, TooManyInFlight, UpgradePending};
         match self.kind() {
             Some(RateLimited | RoomChanged | SlowMode | TooManyInFlight | UpgradePending) => false,
+            Some(ErrorCode::ClockUncertain) => false,
             Some(KeyTooOld) => self.committed != Some(false),
             _ => self.temporary,
         }

@@ -107,6 +107,8 @@ impl Item {
         let is_absent = error.committed == Some(false);
         match self.write.key.filter(|_| is_forgotten && !self.has_own_key && self.search.is_none()) {
             Some(_) if is_absent => self.rekey(cx, error),
+            // The room does not exist, so it has no history to search.
+            Some(_) if self.write.method == "room_create" && !self.is_in_doubt => self.rekey(cx, error),
             Some(key) => {
                 (self.search, self.is_in_doubt) = (Some(KeySearch::new(Key(key))), true);
                 self.retry(cx, &error)
