@@ -1,8 +1,9 @@
-"""Copies of many operator actions, and the removal of all first nodes."""
+"""Copies of many operator actions, nodes that hang, and the removal of all first nodes."""
 
 import os
 import re
 import shutil
+import signal
 
 from operated import Site
 from servers import wait_until
@@ -22,6 +23,17 @@ def test_damaged_copies_of_several_pages_are_fetched_again(tmp_path):
         os.truncate(folder / "actions.jsonl", 1500)
         wait_until("it has all again", lambda: len(kept(folder)) == count)
         assert sorted((folder / "actions.jsonl").read_text().split()) == sorted(whole.split())
+
+
+def test_an_action_proceeds_while_the_other_nodes_hang(tmp_path):
+    with Site(tmp_path / "cluster") as site:
+        site.start()
+        for name in "bc":
+            site[name].process.send_signal(signal.SIGSTOP)
+        assert "only in the audit log of node a" in warnings(site, "undrain", "a")
+        site["b"].process.send_signal(signal.SIGCONT)
+        wait_until("it is copied", lambda: kept(site["b"].folder / "data") == [("a", "undrain")])
+        assert warnings(site, "undrain", "a") == ""
 
 
 def test_actions_and_receipts_outlive_all_first_nodes(tmp_path):

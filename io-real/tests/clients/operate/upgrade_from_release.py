@@ -73,6 +73,10 @@ def test_a_loaded_cluster_is_upgraded_goes_back_and_is_upgraded_again(tmp_path, 
         upgrade.operate_with(NEW)
         upgrade.roll(NEW, "bca")
         wait_until("every shard runs the new release", lambda: upgrade.releases() == {release_of(NEW)})
+        if shards:
+            # The directory now takes changes that the old binary cannot read.
+            for name in "ab":
+                site.ctl("node", "rotate-key", name)
         upgrade.roll(NEW, "abc")
         upgrade.load.finish()
 
