@@ -23,7 +23,6 @@ pub(super) fn request(
     directory: &Directory,
 ) -> Result<Option<Request>, Refusal> {
     let find = |name: &str| config.nodes.iter().find(|node| node.name == name);
-    let unknown = |name: &str| invalid(format!("the directory has no node {name:?}"));
     Ok(Some(match statement.action.clone() {
         Action::PeerAdd { node: name, address, keys, edge, operator, role } => {
             check_name(&name, "a node's name")?;
@@ -60,27 +59,7 @@ pub(super) fn request(
             }
             Request::RemovePeer { name, keys }
         }
-        Action::NodeKeys { node: name, keys } => {
-            let keys = own_keys(config, &name, &keys)?;
-            match directory.node_named(&name) {
-                Some(node) if node.state == NodeState::Active => {
-                    Request::AddNode(NodeEntry { keys, ..node.clone() })
-                }
-                Some(_) => return Err(invalid(format!("node {name} is being removed"))),
-                None => {
-                    let listed = || find(&name).and_then(Node::peer);
-                    let mut peer = directory
-                        .roster
-                        .peers
-                        .get(&name)
-                        .cloned()
-                        .or_else(listed)
-                        .ok_or_else(|| unknown(&name))?;
-                    peer.keys = keys;
-                    Request::SetPeer(peer)
-                }
-            }
-        }
+        Action::NodeKeys { node, keys } => node_keys(config, directory, &node, &keys)?,
         Action::TenantKeys { tenant, name, settings } => {
             tenant_keys(config, TenantId(tenant), name, &settings).map_err(|error| Refusal {
                 code: ErrorCode::ConfigConflict.code(),
@@ -89,6 +68,32 @@ pub(super) fn request(
         }
         _ => return Ok(None),
     }))
+}
+
+fn unknown(name: &str) -> Refusal {
+    invalid(format!("the directory has no node {name:?}"))
+}
+
+fn node_keys(
+    config: &Config,
+    directory: &Directory,
+    name: &str,
+    keys: &[String],
+) -> Result<Request, Refusal> {
+    let keys = own_keys(config, name, keys)?;
+    match directory.node_named(name) {
+        Some(node) if node.state == NodeState::Active => {
+            Ok(Request::AddNode(NodeEntry { keys, ..node.clone() }))
+        }
+        Some(_) => Err(invalid(format!("node {name} is being removed"))),
+        None => {
+            let listed = || config.nodes.iter().find(|node| node.name == name).and_then(Node::peer);
+            let mut peer =
+                directory.roster.peers.get(name).cloned().or_else(listed).ok_or_else(|| unknown(name))?;
+            peer.keys = keys;
+            Ok(Request::SetPeer(peer))
+        }
+    }
 }
 
 /// Reads keys, which no other name may have.

@@ -1,5 +1,6 @@
 """Tenants, edges, operators and keys in the directory, and files that contradict the cluster."""
 
+import json
 import os
 import pty
 import re
@@ -12,6 +13,7 @@ from configured import accepts, add_host, config, edit, key_table, list_tenant, 
 from issuers import Key
 from operated import Load, Site, make_key, tigerchat
 from servers import PATIENCE, wait_until
+from transports import Rest
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +73,7 @@ def test_tenants_in_files_are_checked_against_the_directory_and_revoked_by_delet
         site.ctl("tenant", "create", name, "--shards", 1)
     token = site["a"].mint("ada", "--tenant", "north")
     site.stop("e")
-    shutil.rmtree(site["e"].folder / "data")
+    (site["e"].folder / "data/directory.cache").unlink()
     (site["e"].folder / "e.directory").unlink()
     for name in ("e", "operator"):
         edit(site, name, swap_ids)
@@ -126,6 +128,9 @@ def test_an_operator_is_added_limited_and_removed(site):
 
 def test_one_command_rotates_a_key_while_the_cluster_serves(site):
     load, old = Load(site, site.rooms_by_shard().values()), (site["e"].folder / "node.key").read_text()
+    load.advances()
+    receipt = Rest(site["a"], site["a"].mint("ada"))("GET", f"/rooms/{site.rooms_by_shard()[1]}/receipt")
+    (site.folder / "receipt.json").write_text(json.dumps(receipt))
     for name in ("a", "b", "c", "e", "operator"):
         file = site.folder / name / "node.key"
         before = tigerchat("key", "public", file).strip()
@@ -135,6 +140,7 @@ def test_one_command_rotates_a_key_while_the_cluster_serves(site):
     load.finish()
     site.ctl("node", "add", "a")
     assert site.ctl("audit", "verify").startswith("intact")
+    assert "of 3 replicas" in tigerchat("verify", site.folder / "receipt.json", "--config", config(site, "operator"))
 
     rotate = ("node", "rotate-key", "e", "--to", site.folder / "new.key")
     site.ctl(*rotate, "--no-wait")
@@ -145,6 +151,17 @@ def test_one_command_rotates_a_key_while_the_cluster_serves(site):
     (site.folder / "new.key").write_text(old)
     stale = ("--config", config(site, "e"), f"--set=node.key_file={site.folder / 'new.key'}")
     assert "withdrawn" in refused("check-config", *stale) and "withdrawn" in site.ctl(*rotate, code=1)
+
+
+def test_a_restored_cluster_has_the_public_keys_of_the_directory(site, tmp_path):
+    site.ctl("tenant", "create", "kept")
+    site.ctl("backup", "--to", tmp_path / "backup")
+    signer = tigerchat("key", "public", site.folder / "operator/node.key").strip()
+    flags = ["--restore", tmp_path / "backup", "--backup-key", site.folder / "operator/backup.key"]
+    with Site(tmp_path / "new", "a", size=None, flags=[*flags, "--signed-by", signer]) as new:
+        new.start()
+        for token in (site["a"].mint("ada"), site["a"].mint("ada", "--tenant", "kept"), new["a"].mint("ada")):
+            accepts(new["a"], token)
 
 
 def test_after_an_import_the_files_need_only_their_own_node(site):
