@@ -38,7 +38,7 @@ use crate::commands::{
     Failure, admin, audit, bench, chat, ctl, dev, export, format, init, inspect, key, moved, serve, sign,
     start, token, verify,
 };
-use crate::server::logging;
+use crate::server::{logging, restart};
 
 fn main() -> ExitCode {
     disk::ignore_file_size_signal();
@@ -49,6 +49,10 @@ fn main() -> ExitCode {
         tracing::error!("{error}");
     }
     logging::finish();
+    let result = result.and_then(|code| match restart::is_wanted() {
+        true => Err(format!("cannot restart, so start the node again: {}", restart::execute()).into()),
+        false => Ok(code),
+    });
     result.unwrap_or_else(|error| {
         if !logging::is_json() {
             let _ = writeln!(std::io::stderr(), "{}: {error}", program());

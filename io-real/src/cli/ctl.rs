@@ -70,6 +70,8 @@ pub enum CtlCommand {
     /// Start the node with an empty disk, before or after this command. No configuration has to change. An interrupted
     /// replacement continues when the command is repeated.
     Replace(ReplaceNode),
+    /// Bring back shards that have lost their quorum, from the survivors or from a backup.
+    Recover(super::recover::Recover),
     /// Shows each shard with its leader, replicas, load and tenants, and each node with what it hosts.
     Shards(Listing),
     /// Adds or removes shards.

@@ -9,6 +9,7 @@ pub mod ctl;
 mod node;
 pub mod parse;
 pub mod placement;
+pub mod recover;
 #[cfg(test)]
 mod reference;
 #[macro_use]

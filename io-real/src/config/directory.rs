@@ -2,7 +2,7 @@
 //!
 //! Invariant: the cache is replaced atomically, so it is always a prefix of the directory's log.
 
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use tigerchat_core::chat::Limits;
@@ -156,14 +156,10 @@ pub fn write_cache(folder: &Path, cluster: ClusterId, log: &[u8]) -> io::Result<
     replace_file(folder, FILE, &encode(log, cluster))
 }
 
-/// Replaces a file atomically and durably.
+/// Replaces a file, in a folder that may not exist yet.
 pub(super) fn replace_file(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     disk::create_private_folder(folder)?;
-    let (mut file, path) = (tempfile::NamedTempFile::new_in(folder)?, folder.join(name));
-    file.write_all(bytes)?;
-    file.as_file().sync_all()?;
-    file.persist(&path)?;
-    disk::flush_folder_of(&path)
+    disk::replace_file(&folder.join(name), bytes)
 }
 
 /// The directory's group has one room and one author, and every replica is its own only client.

@@ -7,6 +7,7 @@
 //! directory of a cluster with many shards, and `roster` and `tenant_keys` join the file with it. `tenant_names` checks the
 //! file's tenants against the cluster.
 
+mod begun;
 pub mod directory;
 mod edge;
 mod error;
@@ -54,6 +55,7 @@ use crate::cli::FormatLimits;
 use crate::cli::parse::parse_cluster;
 use crate::net::dialer::Target;
 use crate::net::endpoint::Endpoint;
+use crate::server::recovery::order::Order;
 use crate::server::{capacity, data_file};
 
 /// The name of the configuration file in a folder that `init` writes.
@@ -73,6 +75,8 @@ pub struct Config {
     pub values: Values,
     /// The replica ids in `nodes` that are not those of the file.
     pub assigned: ReplicaIds,
+    /// The recoveries from before the cluster had a directory, as a starting node has learned them.
+    pub recoveries: Vec<Order>,
     /// SHA-256 of the file's text.
     pub digest: Digest,
     /// The number of replicas that the adopted directory places on this node.
@@ -124,6 +128,7 @@ impl Config {
             timeouts,
             values,
             assigned: ReplicaIds::new(),
+            recoveries: Vec::new(),
             digest,
             placed: 0,
         };

@@ -19,6 +19,7 @@ use tigerchat_core::store::sealing::{
 };
 use tigerchat_core::store::superblock::{OpenError, ShardConfig, Superblock};
 use tigerchat_core::types::ClusterId;
+use tigerchat_core::types::ReplicaId;
 use zeroize::Zeroizing;
 
 use crate::cli::parse::{MASTER_KEY_WORD, parse_secret};
@@ -246,8 +247,19 @@ impl MasterKey {
 
     /// Wraps the same file keys with another master key.
     pub fn rewrap(&self, to: &Self, config: &ShardConfig, envelope: &Envelope) -> Result<Envelope, KeyError> {
+        self.rewrap_for(to, config.replica, config, envelope)
+    }
+
+    /// The same for a file that gets another replica id.
+    pub fn rewrap_for(
+        &self,
+        to: &Self,
+        replica: ReplicaId,
+        config: &ShardConfig,
+        envelope: &Envelope,
+    ) -> Result<Envelope, KeyError> {
         self.check_id(envelope.master, Subject::new("file", config))?;
-        let bound = identity(config);
+        let bound = identity(&ShardConfig { replica, ..config.clone() });
         let again = |check: &[u8; 8], wrapped: &[u8; WRAPPED]| {
             let key = self.file_key(config, check, wrapped)?;
             Ok::<_, KeyError>(to.wrap(FOR_FILE, &bound, &key))

@@ -129,6 +129,16 @@ fn busy(temporary: &Path) -> io::Error {
     io::Error::new(ErrorKind::ResourceBusy, what)
 }
 
+/// Replaces a small file atomically and durably.
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))?;
+    io::Write::write_all(&mut file, bytes)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    flush_folder_of(path)
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs::Permissions;

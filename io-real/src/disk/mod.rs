@@ -43,7 +43,9 @@ pub use self::data_file::{
     CreateError, Mode, OpenError, begin_format, finish_format, format, ignore_file_size_signal, open,
 };
 use self::fault_log::FaultLog;
-pub use self::files::{NewFile, create_private_folder, flush_folder_of, private_file, private_folder};
+pub use self::files::{
+    NewFile, create_private_folder, flush_folder_of, private_file, private_folder, replace_file,
+};
 pub use self::reader::{DirectReader, open_read_only};
 use self::ring::Ring;
 use self::threads::Task;

@@ -15,6 +15,8 @@ pub mod logging;
 pub mod metrics;
 mod outside;
 pub mod reactor;
+pub mod recovery;
+pub mod restart;
 pub mod signals;
 pub mod startup;
 pub mod status_log;

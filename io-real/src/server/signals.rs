@@ -41,6 +41,7 @@ impl Signals {
                     _ if is_stopping => std::process::exit(INTERRUPTED),
                     _ => {
                         is_stopping = true;
+                        super::restart::cancel();
                         loops.iter().for_each(Handle::stop);
                     }
                 }

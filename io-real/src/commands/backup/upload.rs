@@ -17,7 +17,6 @@ use crate::server::control::client::Remote;
 use crate::server::control::protocol::UploadStep;
 
 /// Has the node turn the backup into its `Config::recovered_file`. Returns that file's last op.
-#[allow(dead_code, reason = "`tigerctl recover` calls it")]
 pub fn send(remote: &mut Remote, backup: &Backup, show: &mut dyn FnMut(&str)) -> Result<u64, Failure> {
     let (shard, node) = (backup.superblock().config.shard, remote.name.clone());
     backup.verify()?;

@@ -222,8 +222,16 @@ impl Fleet {
     /// Fetches what a node has of the directory beyond our copy, and adopts its nodes.
     fn follow(&mut self, node: &str) {
         let remote = self.remotes.iter_mut().find(|remote| remote.name == node);
-        let log = remote.and_then(|remote| remote.directory(&self.log).ok());
-        let Some(log) = log.filter(|log| log.directory().version > self.directory().version) else { return };
+        if let Some(log) = remote.and_then(|remote| remote.directory(&self.log).ok()) {
+            self.assume(log);
+        }
+    }
+
+    /// Adopts a copy of the directory, if it is newer than ours.
+    pub fn assume(&mut self, log: DirectoryLog) {
+        if !log.directory().supersedes(self.directory()) {
+            return;
+        }
         let has_other_nodes = log.directory().nodes != self.directory().nodes
             || log.directory().roster != self.directory().roster;
         adopt_directory(&mut self.config, &mut self.credentials, &log);

@@ -11,6 +11,7 @@ mod maintenance;
 mod manual;
 mod placement;
 mod rebalance;
+mod recover;
 mod replace;
 pub mod roster;
 mod shards;
@@ -42,6 +43,7 @@ pub fn run(Ctl { yes, config, command }: Ctl) -> Result<ExitCode, Failure> {
         Command::Undrain(args) => maintenance::undrain(&mut fleet()?, &args.node)?,
         Command::Wait(args) => maintenance::wait(&mut fleet()?, args.node.as_deref(), *args.timeout)?,
         Command::Replace(args) => replace::run(&mut fleet()?, &shard, &args)?,
+        Command::Recover(args) => recover::run(&mut fleet()?, &args, yes)?,
         Command::Shards(args) => shards::show(&mut fleet()?, args.json)?,
         Command::Shard(ShardCommand::Add(args)) => placement::add_shards(&mut fleet()?, &shard, &args, yes)?,
         Command::Shard(ShardCommand::Remove(args)) => placement::remove_shard(&mut fleet()?, args.shard)?,

@@ -17,7 +17,7 @@ use crate::config::tenants::DEFAULT;
 use crate::crypto::keys::MasterKey;
 use crate::disk::Mode;
 use crate::server::data_file::{Size, shard_config};
-use crate::server::hosting::{AgentPlan, Store};
+use crate::server::hosting::{AgentPlan, Past, Store};
 use crate::server::startup::ReplicaPlan;
 use crate::server::{SHARD, capacity};
 
@@ -97,5 +97,12 @@ pub(super) fn agent(
         memory_mib: capacity::default_budget_mib(),
         chunk: AgentPlan::CHUNK,
     };
-    AgentPlan { config, log: DirectoryLog::default(), store: None, loops: 1, on_change: None }
+    AgentPlan {
+        config,
+        log: DirectoryLog::default(),
+        past: Past::default(),
+        store: None,
+        loops: 1,
+        on_change: None,
+    }
 }

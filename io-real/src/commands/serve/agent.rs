@@ -1,10 +1,11 @@
 //! The agent of a configured node, and the directory that it starts with.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tigerchat_core::directory::agent::{AgentConfig, Profile};
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeId};
+use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
 use tigerchat_core::types::{Address, EdgeId, ReplicaId, ShardId};
 
@@ -12,7 +13,8 @@ use crate::commands::Failure;
 use crate::config::{Config, Overrides};
 use crate::crypto::keys::MasterKey;
 use crate::server::control::client::{fetch_directory, learn_replica_ids};
-use crate::server::hosting::{AgentPlan, OnChange, Store};
+use crate::server::hosting::{AgentPlan, OnChange, Past, Store};
+use crate::server::recovery::{files, single_shard};
 use crate::server::startup::ReplicaPlan;
 use crate::server::{SHARD, capacity, data_file};
 
@@ -23,7 +25,13 @@ impl Store for Config {
 
     fn store_directory(&self, log: &[u8]) -> io::Result<()> {
         self.write_spare_directory(log);
-        self.write_directory(log)
+        self.write_directory(log)?;
+        DirectoryLog::decode(log).iter().for_each(|log| super::volume::record(self, log));
+        Ok(())
+    }
+
+    fn fork(&self, plan: &ForkPlan, target: &Path) -> Result<(), Failure> {
+        files::fork(self, plan, target)
     }
 
     fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure> {
@@ -46,20 +54,24 @@ impl Store for Config {
     }
 }
 
-/// The cached directory or, without one, that of the other nodes. `config` gets its nodes.
+/// The cached directory, or that of the other nodes if it is newer: a recovery may have given up this node's replicas.
+/// `config` gets its nodes.
 pub(super) fn find_directory(config: &mut Config, overrides: &Overrides) -> Result<DirectoryLog, Failure> {
     let mut log = config.read_directory();
     config.adopt(config.last_directory().directory());
-    if let Some(credentials) = config.unlisted_credentials(overrides)?.filter(|_| !log.directory().exists()) {
+    let credentials = config.unlisted_credentials(overrides)?;
+    if let Some(credentials) = &credentials {
         let asked = config.clone();
-        log = std::thread::scope(|scope| {
-            let fetching = scope.spawn(|| fetch_directory(&asked, &credentials));
-            learn_replica_ids(config, &credentials);
+        let fetched = std::thread::scope(|scope| {
+            let fetching = scope.spawn(|| fetch_directory(&asked, credentials));
+            if !log.directory().exists() {
+                learn_replica_ids(config, credentials);
+            }
             fetching.join().expect("a call does not panic")
         });
-        if log.directory().exists()
-            && let Err(error) = config.write_directory(log.bytes())
-        {
+        let is_newer = fetched.directory().supersedes(log.directory());
+        log = if is_newer { fetched } else { log };
+        if is_newer && let Err(error) = config.write_directory(log.bytes()) {
             let cause = format!("cannot store the directory in {}: {error}", config.state_folder().display());
             match config.node.replica {
                 Some(_) => return Err(cause.into()),
@@ -67,6 +79,7 @@ pub(super) fn find_directory(config: &mut Config, overrides: &Overrides) -> Resu
             }
         }
     }
+    single_shard::learn(config, credentials.as_ref().filter(|_| !log.directory().spreads))?;
     if log.directory().exists() {
         config.write_spare_directory(log.bytes());
         config.adopt(log.directory());
@@ -122,6 +135,17 @@ pub(super) fn plan(
         memory_mib: config.memory_mib(),
         chunk: AgentPlan::CHUNK,
     };
+    let past = Past {
+        reached: config.begun().map_or((0, 0), |begun| begun.directory),
+        forks: single_shard::plans(&config.recoveries).iter().map(|plan| plan.fork).collect(),
+    };
     let store: Box<dyn Store> = Box::new(config.clone());
-    AgentPlan { config: agent, log, store: Some(store), loops: config.loops(), on_change: Some(on_change) }
+    AgentPlan {
+        config: agent,
+        log,
+        past,
+        store: Some(store),
+        loops: config.loops(),
+        on_change: Some(on_change),
+    }
 }

@@ -62,7 +62,11 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         println!("  Redis      {}", redis.address);
     }
     if let Some((file, replica)) = file.zip(config.node.replica) {
-        let state = if file.superblock.is_some() { "exists" } else { "is formatted on the first start" };
+        let state = match file.superblock {
+            Some(_) => "exists",
+            None if config.expects_file(replica) => "is missing, although the cluster has begun",
+            None => "is formatted on the first start",
+        };
         let shard = file.superblock.map_or_else(|| config.shard(replica), |superblock| superblock.config);
         println!("  data file  {} {state}", file.path.display());
         println!("  memory     up to {} for the replica", capacity::memory_shown(&shard));
@@ -129,6 +133,9 @@ fn print_shards(config: &Config, directory: &Directory) {
         let path = config.replica_file(shard.id, placed.id);
         match superblock_of(&path) {
             Ok(_) => println!("  data file  {} exists", path.display()),
+            Err(_) if is_absent(&path) && directory.is_established(shard.id, placed.id) => {
+                println!("  data file  {} is missing, although its shard has begun", path.display());
+            }
             Err(_) if is_absent(&path) => {
                 println!("  data file  {} is formatted on the next start", path.display());
             }

@@ -1,6 +1,7 @@
 //! The data file of a configured node: checked against the configuration, formatted on the first start, and replaced if lost.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
@@ -11,15 +12,18 @@ use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::sealing::KeyId;
 use tigerchat_core::store::superblock::Superblock;
 use tigerchat_core::types::ReplicaId;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
+use super::volume;
 use crate::commands::Failure;
 use crate::config::Config;
 use crate::crypto::keys::{self, MasterKey};
 use crate::disk;
 use crate::error::{InFileExt as _, cannot, numbered};
+use crate::net::tls::Credentials;
 use crate::server::hosting::Store as _;
 use crate::server::reactor::LoopError;
+use crate::server::recovery::single_shard;
 use crate::server::{capacity, data_file};
 
 /// What is at the configured path.
@@ -86,13 +90,25 @@ pub fn describe(config: &Config) -> Value {
 /// key is reported now.
 pub fn prepare_first(
     config: &Config,
+    credentials: Option<&Arc<Credentials>>,
     log: &DirectoryLog,
 ) -> Result<Option<(PathBuf, Option<MasterKey>)>, Failure> {
     let first = super::agent::first_replica(config, log);
     if first.is_none() && config.node.replica.is_some() {
         config.key(None)?;
     }
-    first.map(|replica| prepare(config, replica)).transpose()
+    if let Some(replica) = first {
+        single_shard::fork_own_file(config)?;
+        if volume::is_missing(config, replica) && volume::must_wait(config, credentials, replica)? {
+            error!("{}", volume::describe(config));
+            return Ok(None);
+        }
+    }
+    let prepared = first.map(|replica| prepare(config, replica)).transpose()?;
+    if prepared.is_some() || log.directory().exists() {
+        volume::record(config, log);
+    }
+    Ok(prepared)
 }
 
 /// Formats the file if there is none. Returns its path and master key.
@@ -119,7 +135,8 @@ fn prepare(config: &Config, replica: ReplicaId) -> Result<(PathBuf, Option<Maste
         let fail = |error| numbered(ErrorCode::CannotCreate, format_args!("{}: {error}", folder.display()));
         disk::create_private_folder(folder).map_err(fail)?;
     }
-    let founders = Some(config.founders()?).filter(|founders| founders.get(replica).is_some());
+    let founders = Some(config.founders()?)
+        .filter(|founders| founders.get(replica).is_some() && !config.expects_file(replica));
     info!(%file, bytes = shard.layout.hot_size(), "formatting a new data file");
     if founders.is_none() {
         info!(

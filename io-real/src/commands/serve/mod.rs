@@ -4,6 +4,7 @@ mod agent;
 pub mod check;
 mod data_file;
 mod reload;
+mod volume;
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -72,6 +73,7 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
         .clone()
         .map(|credentials| start_control(&config, credentials, &report, &mut reactor))
         .transpose()?;
+    let mut volume = volume::Watch::start(&config, credentials.clone(), &report, reactor.handle())?;
     let live = Live {
         path: args.config.clone(),
         overrides,
@@ -90,6 +92,7 @@ pub fn run(args: &cli::Serve) -> Result<(), Failure> {
     let mut status = StatusLog::new(config.timeouts.replica.ping);
     let result = reactor.run(|node| {
         status.check(node);
+        volume.after_turn(node);
         systemd.iter_mut().for_each(Notifier::tick);
     });
     if let Some(control) = control {
@@ -139,7 +142,7 @@ fn start(
     let (admin, admin_address) =
         startup::bind(&listen.admin.expect("a node has an address"), "admin requests")?;
     admin::spawn(admin, Arc::clone(&report)).map_err(StartError::from)?;
-    let data_file = data_file::prepare_first(&config, &log)?;
+    let data_file = data_file::prepare_first(&config, credentials.as_ref(), &log)?;
 
     let peers = peers.or_else(|| credentials.as_ref().and_then(|_| bind_for_operators(&config)));
 

@@ -11,6 +11,7 @@ use tigerchat_core::types::ShardId;
 use super::line;
 use crate::crypto::entropy;
 use crate::net::tls::Credentials;
+use crate::server::recovery::order::Order;
 
 /// An operator's action with all of its arguments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +62,11 @@ pub enum Action {
     /// Announces the backup that follows on the same connection, by the digest of its checksum file.
     BackupUpload {
         sums_sha256: String,
+    },
+    /// Gives a shard a new group. For the directory's own, `directory` is the digest of the log that it continues.
+    Recover {
+        order: Order,
+        directory: Option<String>,
     },
 
     // Actions that the coordinator turns into a change of the directory.
@@ -200,6 +206,7 @@ impl Action {
             | Self::KeyPrepare
             | Self::KeySwitch => &["node-add"],
             Self::NodeRemove { .. } | Self::PeerRemove { .. } => &["node-remove"],
+            Self::Recover { .. } => &["recover"],
             Self::Rebalance { .. } => &["rebalance"],
             Self::Standby { .. } => &["standby"],
             Self::Promote { .. } => &["promote"],

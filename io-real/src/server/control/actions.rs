@@ -84,6 +84,7 @@ impl Control {
             Action::KeyPrepare => self.prepare_key(&signed),
             Action::KeySwitch => self.switch_key(&signed),
             Action::AwaitUpgrade => self.await_upgrade(),
+            Action::Recover { order, directory } => self.recover(&signed, order, directory.as_deref()),
             Action::CreateDirectory
             | Action::TenantKeys { .. }
             | Action::PeerAdd { .. }

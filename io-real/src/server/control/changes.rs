@@ -78,7 +78,7 @@ impl Control {
         self.with_agent(|agent| Ok(agent.require_extended()?)).map(|()| Value::Bool(false))
     }
 
-    fn with_agent<T: Send + 'static>(
+    pub(super) fn with_agent<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Agent) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
@@ -138,6 +138,7 @@ fn request(agent: &Agent, action: &Action, given: Option<Request>) -> Result<Opt
         {
             return Ok(None);
         }
+        Action::Recover { order, .. } => Request::Recover(order.recovery(directory)?),
         Action::ShardRemove { shard } => Request::RemoveShard(ShardId(shard)),
         Action::TenantCreate { tenant, name, shards, dedicated } => {
             check_name(&name, "a tenant's name")?;

@@ -171,7 +171,7 @@ pub fn fetch_directory(config: &Config, credentials: &Arc<Credentials>) -> Direc
     let (mut end, mut longest) = (Instant::now() + CONNECT, DirectoryLog::default());
     while let Ok(log) = answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
         end = end.min(Instant::now() + if log.directory().exists() { OTHER_IDS } else { AFTER_NO_LOG });
-        if log.bytes().len() > longest.bytes().len() {
+        if log.directory().supersedes(longest.directory()) {
             longest = log;
         }
     }

@@ -9,6 +9,7 @@
 //! | `service`, `actions`, `backup`, `upload` | a thread per connection, and the actions that it carries out |
 //! | `directory`, `changes` | reading the directory and the coordinator's view, and the actions that change it |
 //! | `configuration`, `roster` | what is in force and the node's own key, and the actions on edges, operators and keys |
+//! | `recover` | assessing survivors, and ordering a recovery |
 //! | `frames`, `permits` | the action of a frame, and the actions whose frames may pass |
 //! | `on_loop`, `drain` | the work on the event loop, and whether a drain is safe |
 //! | `survey` | asking all nodes for their status |
@@ -30,6 +31,7 @@ pub mod on_loop;
 pub mod permits;
 pub mod protocol;
 pub mod recorder;
+mod recover;
 mod roster;
 mod service;
 mod survey;
@@ -58,6 +60,7 @@ use super::audit::Audit;
 use super::audit::files::Writer;
 use super::audit::line::Head;
 use super::audit::statement::Statement;
+use super::recovery::order::Order;
 use crate::config::Config;
 use crate::config::nodes::Node;
 use crate::config::replica_ids::ReplicaIds;
@@ -94,6 +97,9 @@ pub struct Control {
     backing_up: Mutex<()>,
     /// A drain is being checked. Other nodes see it as begun, so that two drains cannot count on each other.
     intends_drain: AtomicBool,
+    /// Those that the node knew at its start, and the log that an operator offers for the next.
+    recoveries: Vec<Order>,
+    offered: Mutex<Vec<u8>>,
     jobs: SyncSender<Job>,
     waker: Arc<Waker>,
     report: SharedReport,
@@ -133,6 +139,8 @@ impl Control {
             audit,
             audit_folder,
             copies: Copies::new(&config),
+            recoveries: config.recoveries.clone(),
+            offered: Mutex::default(),
             current: Mutex::new(Arc::new(Current { config, credentials })),
             in_force: Mutex::default(),
             permits: Mutex::default(),
@@ -204,6 +212,9 @@ impl Control {
 
     /// Applies replica ids that are higher than the known ones, to the links and on disk.
     fn assign(&self, ids: &ReplicaIds) -> Result<(), Refusal> {
+        if self.has_missed_recovery(ids) {
+            return Ok(());
+        }
         let (_changing, current) = (locked(&self.changing), self.current());
         let mut config = current.config.clone();
         let mut ids = ids.clone();

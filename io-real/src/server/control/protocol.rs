@@ -40,6 +40,12 @@ pub enum Request {
     BackedUp { name: String },
     /// Gives [`InForce`](super::configuration::InForce).
     Configuration,
+    /// Gives the orders of the recoveries from before the cluster had a directory.
+    Recoveries,
+    /// Gives what each of the node's data files of a shard has, after any number of empty `Progress` replies.
+    Survivors { shard: u32 },
+    /// Sends a piece of the log from which the directory is to be recovered, in Base64.
+    OfferDirectory { offset: usize, piece: String },
     /// Records an action, and carries it out or permits its frames.
     Act(SignedStatement),
     /// Continues the action `BackupUpload` of this connection.

@@ -11,6 +11,7 @@ use data_encoding::BASE64;
 use serde_json::{Value, json};
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::link::Peer;
+use tigerchat_core::types::ShardId;
 use tigerchat_core::wire::frame::Frame;
 
 use super::protocol::{NodeStatus, Refusal, Reply, Request};
@@ -131,6 +132,13 @@ impl Control {
             }
             Request::Upload(_) => Err(Refusal::failed("no upload has begun on this connection")),
             Request::Configuration => self.describe_in_force(),
+            Request::Recoveries => Ok(json!(self.recoveries)),
+            Request::Survivors { shard } => {
+                authorize(caller, &["recover"]).and_then(|()| self.survivors(ShardId(shard), progress))
+            }
+            Request::OfferDirectory { offset, piece } => {
+                authorize(caller, &["recover"]).and_then(|()| self.take_offer(offset, &piece))
+            }
             Request::Act(signed) => self.act(signed, caller, key, progress),
         }
     }

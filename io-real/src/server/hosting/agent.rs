@@ -11,6 +11,7 @@ use tigerchat_core::directory::{Directory, DirectoryLog, NodeId, Notice};
 use tigerchat_core::io::{Fatal, FileId};
 use tigerchat_core::node::Node;
 use tigerchat_core::pool::{Class, Pool};
+use tigerchat_core::shard::lineage::Fork;
 use tigerchat_core::types::{Instant, Now};
 use tracing::{error, info, warn};
 
@@ -34,12 +35,22 @@ pub struct AgentPlan {
     pub config: AgentConfig,
     /// The cached log.
     pub log: DirectoryLog,
+    pub past: Past,
     /// `None` for an edge without a folder.
     pub store: Option<Box<dyn Store>>,
     /// The most event loops, the main one included.
     pub loops: usize,
     /// It is called with each version of the directory.
     pub on_change: Option<OnChange>,
+}
+
+/// What a node knows of its cluster's history, apart from the directory.
+#[derive(Debug, Default)]
+pub struct Past {
+    /// See [`Agent::set_reached`].
+    pub reached: (u64, u64),
+    /// The forks from before the cluster had a directory.
+    pub forks: Vec<Fork>,
 }
 
 impl AgentPlan {
@@ -50,6 +61,7 @@ impl AgentPlan {
 pub(super) struct Driver {
     agent: Agent,
     files: Option<Files>,
+    forks: Vec<Fork>,
     on_change: Option<OnChange>,
     /// The agent has had input since its last tick that cannot wait for its deadline.
     has_news: bool,
@@ -72,7 +84,7 @@ impl Driver {
 impl Hosting {
     /// Call it after the edge and the first replica have been added.
     pub fn set_agent(&mut self, plan: AgentPlan, node: &mut Node, outside: &mut Outside) -> io::Result<()> {
-        let AgentPlan { config, log, store, loops, on_change } = plan;
+        let AgentPlan { config, log, past, store, loops, on_change } = plan;
         let (cluster, address, needs_cache) =
             (config.cluster, config.address, NodeId::of(config.address).is_some());
         let pool = Pool::lazy(&[4096, 64 * 1024, PAYLOAD_MAX].map(|size| Class { size, count: FRAMES }));
@@ -89,8 +101,17 @@ impl Hosting {
             .transpose()?;
         let mut agent = Agent::new(config, log, pool, outside.now);
         agent.set_profile(profile);
+        agent.set_reached(past.reached);
         self.loops_max = loops;
-        self.driver = Some(Driver { agent, files, on_change, has_news: true, is_retired: false, steps: 0 });
+        self.driver = Some(Driver {
+            agent,
+            files,
+            forks: past.forks,
+            on_change,
+            has_news: true,
+            is_retired: false,
+            steps: 0,
+        });
         // The links need the cached directory before the first frame arrives.
         self.tick(false, node, outside);
         Ok(())
@@ -146,7 +167,8 @@ impl Hosting {
             Some(Fatal::FormattedAnew | Fatal::FileOlder) => {
                 error!(
                     shard,
-                    replica, "a replica's data file was lost or is an older copy: the directory replaces it"
+                    replica,
+                    "a replica's data file was lost or is an older copy: it is replaced if its shard has a quorum"
                 );
             }
             Some(why) => error!(shard, replica, "a replica stopped, the others continue: {why}"),
@@ -158,6 +180,18 @@ impl Hosting {
         self.remove(key, node, outside);
         self.agent().into_iter().for_each(|agent| agent.replica_stopped(key.0, key.1, why));
         Ok(())
+    }
+
+    pub(super) fn on_missing(&mut self, file: FileId, node: &mut Node, outside: &mut Outside) {
+        let Some(key @ (shard, replica)) = self.key_of(file) else { return };
+        self.remove(key, node, outside);
+        if self.agent().is_some_and(|agent| agent.replica_missing(shard, replica)) {
+            error!(
+                shard = shard.0,
+                replica = replica.0,
+                "a replica's data file is missing: it is replaced if its shard has a quorum, and opened if it comes back first"
+            );
+        }
     }
 
     /// Lets the agent act on this turn's input. The node's turn must follow.
@@ -187,6 +221,10 @@ impl Hosting {
                 seats::contain(node, outside, &mut |node, outside| node.obey(&order, outside));
             }
             Output::Changed(directory) => {
+                if let Some(edge) = node.edge_mut() {
+                    let lineage = driver.forks.iter().chain(directory.lineage().forks()).copied().collect();
+                    edge.set_lineage(outside.now, lineage);
+                }
                 if let Some((edge, map)) = node.edge_mut().zip(driver.agent.shard_map()) {
                     edge.set_shard_map(outside.now, map);
                 }
@@ -201,9 +239,11 @@ impl Hosting {
                 }
             }
             Output::Start { config, members } => {
+                let if_missing = driver.agent.if_missing(config.shard, config.replica);
                 let file = self.reserve((config.shard, config.replica));
-                self.push(Task::Start(file, config, members));
+                self.push(Task::Start(file, config, members, if_missing));
             }
+            Output::SetAside { shard, replica } => self.push(Task::SetAside(shard, replica)),
             Output::Stop { shard, replica, deletes } => {
                 self.remove((shard, replica), node, outside);
                 if deletes {

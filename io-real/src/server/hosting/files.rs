@@ -11,9 +11,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use tigerchat_core::directory::agent::IfMissing;
 use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::errors::ErrorCode;
 use tigerchat_core::io::FileId;
+use tigerchat_core::shard::lineage::ForkPlan;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
@@ -27,7 +29,7 @@ use crate::disk;
 use crate::error::numbered;
 use crate::server::outside::read_clocks;
 use crate::server::startup::{self, Opened, ReplicaPlan};
-use crate::server::{capacity, data_file};
+use crate::server::{capacity, data_file, recovery};
 
 /// The pause before the cache is written again after a failure.
 const STORE_RETRY: Duration = Duration::from_secs(1);
@@ -40,6 +42,10 @@ pub trait Store: Debug + Send {
     fn key(&self, is_encrypted: Option<bool>) -> Result<Option<MasterKey>, Failure>;
     /// The plan without its key.
     fn plan(&self) -> ReplicaPlan<'static>;
+    /// Makes the plan's source the file at `target`, if the node has it.
+    fn fork(&self, _plan: &ForkPlan, _target: &Path) -> Result<(), Failure> {
+        Ok(())
+    }
     fn profile(&self) -> Profile {
         Profile::default()
     }
@@ -47,8 +53,9 @@ pub trait Store: Debug + Send {
 
 #[derive(Debug)]
 pub(super) enum Task {
-    /// It is answered with [`Message::Opened`].
-    Start(FileId, ShardConfig, Members),
+    /// It is answered with [`Message::Opened`] or [`Message::Missing`].
+    Start(FileId, ShardConfig, Members, IfMissing),
+    SetAside(ShardId, ReplicaId),
     Delete(ShardId, ReplicaId),
 }
 
@@ -145,16 +152,24 @@ impl Worker {
             let Some(task) = queue.tasks.pop_front().filter(|_| !queue.is_ending) else { return };
             drop(queue);
             match task {
-                Task::Start(file, config, members) => self.start(file, &config, members),
+                Task::Start(file, config, members, if_missing) => {
+                    self.start(file, &config, members, if_missing);
+                }
+                Task::SetAside(shard, replica) => {
+                    recovery::files::set_aside(&self.store.path(shard, replica));
+                }
                 Task::Delete(shard, replica) => self.delete(shard, replica),
             }
         }
     }
 
-    fn start(&self, file: FileId, config: &ShardConfig, members: Members) {
+    fn start(&self, file: FileId, config: &ShardConfig, members: Members, if_missing: IfMissing) {
         let (shard, replica) = (config.shard.0, config.replica.0);
-        let opened = catch_unwind(AssertUnwindSafe(|| self.open(config, members)));
+        let opened = catch_unwind(AssertUnwindSafe(|| self.open(config, members, if_missing)));
         let opened = opened.unwrap_or_else(|_| Err("opening its data file panicked".into()));
+        let Some(opened) = opened.transpose() else {
+            return self.main.post(&mut vec![Message::Missing(file)]);
+        };
         match &opened {
             Ok(opened) => info!(shard, "{}", opened.line),
             Err(error) => error!(shard, replica, "cannot start a replica, the others continue: {error}"),
@@ -163,9 +178,20 @@ impl Worker {
             .post(&mut vec![Message::Opened(file, opened.map(Box::new).map_err(|error| error.to_string()))]);
     }
 
-    fn open(&self, config: &ShardConfig, members: Members) -> Result<Opened, Failure> {
+    fn open(
+        &self,
+        config: &ShardConfig,
+        members: Members,
+        if_missing: IfMissing,
+    ) -> Result<Option<Opened>, Failure> {
         let path = &self.store.path(config.shard, config.replica);
+        if let (IfMissing::Fork(plan), true) = (&if_missing, data_file::is_absent(path)) {
+            self.store.fork(plan, path)?;
+        }
         if data_file::is_absent(path) {
+            if if_missing != IfMissing::Format {
+                return Ok(None);
+            }
             let key = self.store.key(None)?;
             capacity::check(path, config)?;
             info!(file = %path.display(), bytes = config.layout.hot_size(), "formatting a new data file");
@@ -178,7 +204,7 @@ impl Worker {
         }
         let key = self.store.key(Some(superblock.envelope.is_some()))?;
         let plan = ReplicaPlan { key: key.as_ref(), ..self.store.plan() };
-        Ok(startup::open_replica(path, &plan, &|| read_clocks(self.started))?)
+        Ok(Some(startup::open_replica(path, &plan, &|| read_clocks(self.started))?))
     }
 
     fn mismatch(

@@ -31,7 +31,7 @@ use tigerchat_core::wire::frame::Frame;
 use tigerchat_core::wire::receipt::ReceiptKey;
 
 use self::agent::Driver;
-pub use self::agent::{AgentPlan, OnChange};
+pub use self::agent::{AgentPlan, OnChange, Past};
 pub use self::files::Store;
 use self::loops::{Input, Loop};
 use self::mailbox::{Item, Mailbox};
@@ -59,6 +59,8 @@ enum Message {
     Metrics(usize, Arc<Snapshot>),
     /// The replica, or why it could not be started.
     Opened(FileId, Result<Box<Opened>, String>),
+    /// The replica has no data file, and may not get an empty one.
+    Missing(FileId),
     Stopped(FileId, Option<Fatal>),
     /// A loop has no leader transfer in progress any more.
     Left,
@@ -228,6 +230,7 @@ impl Hosting {
                         agent.explain_failure(shard, replica, cause);
                     }
                 }
+                Message::Missing(file) => self.on_missing(file, node, outside),
                 Message::Stopped(file, why) => self.on_stopped(file, why, node, outside)?,
                 Message::Left => self.leaving = self.leaving.saturating_sub(1),
                 Message::Failed(error) => return Err(LoopError::Poll(error)),

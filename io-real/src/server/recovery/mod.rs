@@ -1,0 +1,11 @@
+//! A node's part in `tigerctl recover`.
+//!
+//! | module | job |
+//! |---|---|
+//! | `order` | a recovery as the operator signs it, and the survivors that it is planned from |
+//! | `files` | assessing, forking and setting aside data files |
+//! | `single_shard` | the list of recoveries that takes the place of a directory |
+
+pub mod files;
+pub mod order;
+pub mod single_shard;

@@ -1,0 +1,92 @@
+"""What can happen to a node's data, and what an application sees of it."""
+
+import shutil
+import signal
+
+from operated import Site
+
+from clients import Chat
+from servers import wait_until
+
+
+class Fragile(Site):
+    """With `shards`, a cluster that has a directory."""
+
+    def __init__(self, folder, shards=0, **options):
+        super().__init__(folder, flags=["--shards", shards] if shards else [], **options)
+        self.is_sharded = shards > 0
+
+    def begin(self):
+        """Starts the nodes, and publishes twice to a room on each shard."""
+        self.start()
+        self.rooms = self.rooms_by_shard() if self.is_sharded else {1: "room"}
+        if self.is_sharded:
+            self.ctl("rebalance", "--step-pause", "500ms")
+        self.publish_everywhere("one", 1)
+        self.publish_everywhere("two", 2)
+        return self
+
+    def call(self, node, method, **parameters):
+        """The first reply that is not a temporary error."""
+        replies = []
+
+        def is_answered():
+            chat = Chat(f"ws://127.0.0.1:{self[node].port}/v1/ws")
+            with chat.socket:
+                first = parameters if method == "connect" else {}
+                replies.append(chat.call("connect", token=self[node].mint("ada"), **first))
+                if method != "connect" and "connect" in replies[-1]:
+                    replies.append(chat.call(method, **parameters))
+            return not replies[-1].get("error", {}).get("temporary")
+
+        wait_until(f"{method} is answered", is_answered)
+        return replies[-1]
+
+    def publish(self, room, body, node="a"):
+        self.call(node, "room_open", room=room)
+        return int(self.call(node, "publish", room=room, body=body, idempotency_key=room + body)["publish"]["seq"])
+
+    def publish_everywhere(self, body, seq, node="a"):
+        assert {self.publish(room, body, node) for room in self.rooms.values()} == {seq}
+
+    def expect(self, *bodies):
+        for room in self.rooms.values():
+            assert self.history(room) == list(enumerate(bodies, 1))
+
+    def kill(self, names):
+        for name in names:
+            self.stop(name, signal.SIGKILL)
+
+    def resume(self, names):
+        for name in names:
+            self.spawn(name)
+        for name in names:
+            wait_until("the node answers", lambda name=name: self.answers(name))
+
+    def answers(self, name):
+        return any(node["name"] == name and node["status"] for node in self.status()["nodes"])
+
+    def unmount(self, names):
+        for name in names:
+            (self[name].folder / "data").rename(self[name].folder / "volume")
+
+    def mount(self, names):
+        for name in names:
+            (self[name].folder / "data").rename(self[name].folder / "hidden")
+            (self[name].folder / "volume").rename(self[name].folder / "data")
+
+    def wipe(self, names):
+        for name in names:
+            shutil.rmtree(self[name].folder / "data")
+
+    def files(self, name, pattern="*.tigerchat"):
+        return sorted((self[name].folder / "data").glob(pattern))
+
+    def reports(self, text):
+        """Waits until `status` has this text, and returns the state."""
+        seen = []
+        wait_until(f"status says {text!r}", lambda: seen.append(self.status()) or text in str(seen[-1]))
+        return seen[-1]["state"]
+
+    def heals(self):
+        self.ctl("wait", "--timeout", "100s")

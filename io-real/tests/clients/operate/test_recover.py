@@ -1,0 +1,69 @@
+"""`tigerctl recover`, by the procedures of docs/operating/recovery.md."""
+
+import pytest
+from accidents import Fragile
+
+from servers import wait_until
+
+
+@pytest.mark.parametrize("shards", [0, 2])
+def test_the_survivor_continues_and_old_replicas_are_refused(tmp_path, shards):
+    with Fragile(tmp_path / "cluster", shards) as site:
+        site.begin()
+        assert "17031" in site.ctl("recover", "--yes", code=1)
+        site.kill("a")
+        site.publish_everywhere("lost", 3, node="b")
+        site.kill("bc")
+        site.resume("a")
+        assert site.reports("tigerctl recover") == "unavailable"
+        plan = site.ctl("recover", code=1)
+        assert all(text in plan for text in ["continues from node a", "is lost", "No answer from b, c", "--yes"])
+
+        assert "shard 1 is recovered, with 1 of 3 copies" in site.ctl("recover", "--yes")
+        assert site.call("a", "connect", cluster=site.id)["error"]["code"] == 14008
+        cluster = site.call("a", "connect")["connect"]["cluster"]
+        site.publish_everywhere("three", 3)
+        assert site.status()["state"] == "degraded"
+        assert any(action["command"] == "recover" for action in site.actions("a"))
+
+        site.resume("bc")
+        site.heals()
+        wait_until("the old files are set aside", lambda: len(site.files("b", "*.abandoned")) == len(site.rooms))
+        site.kill("a")
+        assert "connect" in site.call("b", "connect", cluster=cluster)
+        site.publish_everywhere("four", 4, node="b")
+        site.expect("one", "two", "three", "four")
+
+
+def test_one_shard_is_recovered_while_the_others_serve(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+        site.begin()
+        assert "17031" in site.ctl("recover", "--shard", 1, "--yes", code=1)
+        site.kill("bc")
+        for path in site.files("b", "shard-2-*") + site.files("c", "shard-2-*"):
+            path.unlink()
+        site.resume("bc")
+        assert site.publish(site.rooms[1], "three") == 3
+        untouched = site.files("a", "replica-*")
+        assert site.ctl("recover", "--yes").count("is recovered") == 1
+        assert site.publish(site.rooms[2], "three", node="c") == 3
+        site.heals()
+        site.expect("one", "two", "three")
+        assert site.files("a", "replica-*") == untouched
+
+
+@pytest.mark.parametrize("shards", [0, 2])
+def test_a_cluster_without_any_data_is_recovered_from_a_backup(tmp_path, shards):
+    with Fragile(tmp_path / "cluster", shards) as site:
+        site.begin().ctl("backup", "--to", tmp_path / "backup")
+        site.publish_everywhere("lost", 3)
+        site.kill("abc")
+        site.wipe("abc")
+        site.resume("abc")
+        assert "17032" in site.ctl("recover", "--dry-run", code=1)
+        (site.folder / "operator/data/directory.cache").unlink(missing_ok=True)
+        assert "continues from the backup" in site.ctl("recover", "--from", tmp_path / "backup", "--yes")
+        site.heals()
+        assert site.call("c", "connect", cluster=site.id)["error"]["code"] == 14008
+        site.publish_everywhere("three", 3, node="c")
+        site.expect("one", "two", "three")
