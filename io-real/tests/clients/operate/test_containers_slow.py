@@ -60,10 +60,12 @@ class Engine(contextlib.ExitStack):
     def start_nodes(self, cluster):
         for name in "abc":
             volume = f"--volume={self.files / cluster / name}:/etc/tigerchat"
-            self.run(["--detach", volume], "serve --config /etc/tigerchat/tigerchat.toml")
+            self.run(["--detach", "--log-driver=k8s-file", volume], "serve --config /etc/tigerchat/tigerchat.toml")
         self.cli(f"ctl wait --timeout {PATIENCE}s --config {cluster}/operator/tigerchat.toml")
 
     def remove_nodes(self):
+        for container in self.podman("ps", "--all", "--quiet").split():
+            self.podman("logs", container)
         self.podman("rm", "--all", "--force", "--time=0")
 
 
