@@ -54,6 +54,9 @@ spec:
       containers:
         - name: tigerchat
           image: tigerchat
+          envFrom:
+            # Created after the first start, so that pods with empty volumes wait, and do not begin an empty cluster.
+            - configMapRef: { name: tigerchat-begun, optional: true }
           env:
             - name: POD_NAME
               valueFrom:
