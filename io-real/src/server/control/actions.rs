@@ -29,17 +29,7 @@ impl Control {
         key: &PublicKey,
         progress: &mut dyn FnMut(Value) -> bool,
     ) -> Result<Value, Refusal> {
-        let config = &self.current().config;
-        let is_own = signed.statement.operator == caller.name && signed.key == key.to_string();
-        if !is_own || !signed.is_signed_for(&config.cluster.to_string(), &config.node.name) {
-            return Err(Refusal::new(
-                ErrorCode::SignatureWrong,
-                "expected the caller's signature for this node",
-            ));
-        }
-        if json!(signed).to_string().len() > STATEMENT_MAX {
-            return Err(Refusal::failed(format!("expected arguments of at most {STATEMENT_MAX} bytes")));
-        }
+        self.check_statement(&signed, caller, key)?;
         let action = signed.statement.action.clone();
         authorize(caller, action.commands()).map_err(|refusal| self.refuse(&signed, refusal))?;
         if action.changes_members() && self.directory()?.is_some() {
@@ -98,6 +88,26 @@ impl Control {
             | Action::Rebalance { .. } => self.change_directory(&signed),
             _ => self.require_shard(&signed).and_then(|()| self.permit(signed, key)),
         }
+    }
+
+    fn check_statement(
+        &self,
+        signed: &SignedStatement,
+        caller: &Node,
+        key: &PublicKey,
+    ) -> Result<(), Refusal> {
+        let config = &self.current().config;
+        let is_own = signed.statement.operator == caller.name && signed.key == key.to_string();
+        if !is_own || !signed.is_signed_for(&config.cluster.to_string(), &config.node.name) {
+            return Err(Refusal::new(
+                ErrorCode::SignatureWrong,
+                "expected the caller's signature for this node",
+            ));
+        }
+        if json!(signed).to_string().len() > STATEMENT_MAX {
+            return Err(Refusal::failed(format!("expected arguments of at most {STATEMENT_MAX} bytes")));
+        }
+        Ok(())
     }
 
     pub(super) fn record(&self, signed: &SignedStatement) -> Result<(), Refusal> {
