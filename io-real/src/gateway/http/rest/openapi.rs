@@ -115,10 +115,10 @@ impl Schemas {
             if is_list {
                 schema = json!({ "type": "array", "items": schema });
             }
-            // An empty list of reactions or ops is omitted, and a new room needs no members.
+            // An empty list of reactions, ops or forks is omitted, and a new room needs no members.
             let is_omitted = matches!(
                 (field.name(), direction),
-                ("reactions" | "ops", _) | ("members", Direction::Request)
+                ("reactions" | "ops" | "forks", _) | ("members", Direction::Request)
             );
             if !field.proto3_optional() && !is_omitted && (is_list || field.r#type() != Type::Message) {
                 required.push(field.name());
