@@ -88,6 +88,7 @@ impl Cluster<'_> {
         let (keeps_cache, mut volumes) = (random.chance(400_000), Vec::new());
         for &place in places {
             let machine = &mut self.machines[place];
+            self.faults.lost.extend(machine.files.keys());
             volumes.push((std::mem::take(&mut machine.files), machine.cached.clone()));
             machine.cached.retain(|_| keeps_cache);
             self.start(place);

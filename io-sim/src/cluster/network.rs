@@ -102,7 +102,7 @@ impl Cluster<'_> {
             Address::Edge(_) => self.machines.iter().position(|machine| machine.edge_address() == Some(to)),
             Address::Replica { .. } => host_of(&process.routes, to).map(|node| usize::from(node.0)),
         };
-        let Some(to) = to.filter(|to| self.trusts(from, *to)) else { return };
+        let Some(to) = to.filter(|to| *to < self.machines.len() && self.trusts(from, *to)) else { return };
         let bytes: Bytes = [frame.header.as_bytes(), frame.body()].concat().into();
         for at in self.network.arrivals(self.now, from, to).into_iter().flatten() {
             self.queue.push(at, Event::Frame { from, to, bytes: bytes.clone() });

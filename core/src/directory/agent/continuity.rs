@@ -59,7 +59,10 @@ impl Agent {
             || directory.shards.get(&shard).is_some_and(|it| !self.first_members(it, replica).is_unknown());
         let fork = directory.pending_fork(shard).filter(|plan| plan.first == replica && shard != DIRECTORY);
         let is_behind = directory.position() < self.continuity.reached;
-        if directory.is_established(shard, replica) || (is_behind && (founds() || fork.is_some())) {
+        // A lost generation may never come back, and the node must still be able to take new replicas.
+        let will_catch_up = directory.position().0 == self.continuity.reached.0;
+        let is_doubtful = is_behind && (will_catch_up || founds() || fork.is_some());
+        if is_doubtful || directory.is_established(shard, replica) {
             return IfMissing::Report;
         }
         fork.map_or(IfMissing::Format, IfMissing::Fork)
