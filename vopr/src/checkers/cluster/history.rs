@@ -1,4 +1,4 @@
-//! One history: no position of a room has two values, unless its clients were notified.
+//! The `cluster-history` checker (I65): no position of a room has two values, unless its clients were notified.
 //!
 //! It is the only checker that continues through an accident, in which acknowledged messages may be lost.
 
