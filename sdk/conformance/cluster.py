@@ -104,11 +104,12 @@ def request(port, method, path, body=None, headers=()):
 class Cluster(contextlib.AbstractContextManager):
     """Three nodes with a replica and an edge each, and further nodes with only an edge."""
 
-    def __init__(self, folder, edges=("d", "e")):
+    def __init__(self, folder, edges=("d", "e"), shards=None):
         self.folder, self.operator = folder, folder / "operator/tigerchat.toml"
         names = [*REPLICAS, *edges]
         ports = dict(zip(names, itertools.count(free_ports(5 * len(names)), 5)))
         flags = [f"--{'node' if name in REPLICAS else 'edge'}={name}=127.0.0.1:{ports[name]}" for name in names]
+        flags += [f"--shards={shards}"] if shards else []
         self.id = tigerchat("init", folder, "--size", "dev", *flags).split()[2].rstrip(".")
         self.nodes = [Node(folder / name, ports[name]) for name in names]
         self.replicas, self.edges = self.nodes[:3], self.nodes[3:]
@@ -157,6 +158,9 @@ class Cluster(contextlib.AbstractContextManager):
             source = ["--from", backup, "--backup-key", backup_key, "--unverified"]
             target = ["--key", node.folder / "master.key", "--out", node.folder / f"data/replica-{number}.tigerchat"]
             tigerchat("restore", *source, "--cluster", self.id, "--replica", str(number), *target)
+
+    def ctl(self, *arguments):
+        return tigerchat("ctl", "--config", self.operator, *arguments)
 
     def retain(self, room, messages):
         """Removes old entries of a room, and returns the first that is left."""

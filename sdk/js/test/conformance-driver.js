@@ -26,7 +26,7 @@ async function follow(room, subscribing) {
       await paused;
       if (subscriptions.get(room) !== subscribing) return;
       if (update.type === "event") report("event", { room, ...update.event });
-      else report(update.type, { room, reason: update.reason });
+      else report(update.type, { room, reason: update.reason, first: update.first });
     }
   } catch (error) {
     report("ended", { room, code: error.reason === "chain_mismatch" ? "chain" : codeOf(error) });
