@@ -146,7 +146,7 @@ registry! {
     NotConfirmed = 16021, "not_confirmed", false, "a destructive command was not confirmed", "run it on a terminal and answer yes, or give --yes";
     WaitTimedOut = 16022, "wait_timed_out", true, "the node or cluster did not reach the state in time", "run `tigerctl status`, and repeat the command";
     NoDirectory = 16023, "no_directory", false, "the cluster has a single shard and no directory", "run `tigerctl shard add` first";
-    DirectoryUnavailable = 16024, "directory_unavailable", true, "the directory has no leader, or cannot make this change yet; chat is not affected", "retry, and run `tigerctl shards` if it persists";
+    DirectoryUnavailable = 16024, "directory_unavailable", true, "the directory has no leader, or cannot make this change yet", "retry, and run `tigerctl shards` if it persists";
     PlacementInvalid = 16025, "placement_invalid", false, "the request contradicts the directory's nodes, shards or tenants", "correct the cause that is named";
     PlacementImpossible = 16026, "placement_impossible", false, "the cluster has too few nodes, shards or memory for the request", "add what is named";
     PlacedByDirectory = 16027, "placed_by_directory", false, "the balancer manages the members of every shard of this cluster", "use `tigerctl node add` and `tigerctl node remove`";

@@ -183,6 +183,11 @@ impl Balancer<'_> {
             let (title, newest) =
                 (title(shard.id), shard.replicas.last().map(|placed| self.name(placed.node)));
             let wait = match observed.leader(shard) {
+                None if shard.replicas.iter().any(|it| directory.is_established(shard.id, it.id)) => {
+                    format!(
+                        "{title} has no leader. Start its nodes, or if they are lost run `tigerctl recover`"
+                    )
+                }
                 None => format!("{title} has no leader. A new shard starts once all of its nodes are up"),
                 Some(_) if self.stalled(shard).is_some() => {
                     let node = self.stalled(shard).map_or("", |placed| self.name(placed.node));

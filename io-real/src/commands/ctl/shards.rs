@@ -12,7 +12,7 @@ use super::fleet::{Fleet, FleetError, Seen};
 use super::terminal::table;
 use crate::cli::stdout::printable;
 
-pub const NO_COORDINATOR: &str = "the directory has no leader, so changes wait: chat is not affected";
+pub const NO_COORDINATOR: &str = "the directory has no leader, so changes wait: see `tigerctl status`";
 
 /// The nodes' own reports, in the form in which the coordinator has them.
 pub fn reported(directory: &Directory, nodes: &[Seen]) -> Observed {
