@@ -3,4 +3,4 @@ kind: Kustomization
 resources: [replicas.yaml, edges.yaml]
 images:
   # Set these to where you pushed the image of deploy/docker/Dockerfile.
-  - { name: tigerchat, newName: example.com/tigerchat, newTag: 0.1.0 }
+  - { name: tigerchat, newName: example.com/tigerchat, newTag: 0.1.2 }
