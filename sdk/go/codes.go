@@ -92,6 +92,8 @@ const (
 	ErrWrongShard Code = 12007
 	// ErrTenantUnplaced: the tenant has no shards yet.
 	ErrTenantUnplaced Code = 12008
+	// ErrClockUncertain: the server's time is in doubt, or has just been corrected.
+	ErrClockUncertain Code = 12009
 	// ErrRoomUnknown: no room of that name exists.
 	ErrRoomUnknown Code = 13001
 	// ErrKeyConflict: the idempotency key was already used with different content; seq is the original message.
@@ -205,6 +207,7 @@ var registry = map[Code]registryEntry{
 	ErrUpgradePending:       {"upgrade_pending", true, "the shard does not run release 2 yet, or has no space for its tables"},
 	ErrWrongShard:           {"wrong_shard", true, "the room belongs to another shard than the one that the edge chose; nothing was done"},
 	ErrTenantUnplaced:       {"tenant_unplaced", true, "the tenant has no shards yet"},
+	ErrClockUncertain:       {"clock_uncertain", true, "the server's time is in doubt, or has just been corrected"},
 	ErrRoomUnknown:          {"room_unknown", false, "no room of that name exists"},
 	ErrKeyConflict:          {"key_conflict", false, "the idempotency key was already used with different content; seq is the original message"},
 	ErrKeyTooOld:            {"key_too_old", false, "the idempotency key is older than the shard's deduplication window; a key must begin with the time (UUIDv7), so a random UUIDv4 does not work"},

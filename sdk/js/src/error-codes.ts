@@ -90,6 +90,8 @@ export const ErrorCode = {
   wrong_shard: 12007,
   /** Temporary: the tenant has no shards yet. */
   tenant_unplaced: 12008,
+  /** Temporary: the server's time is in doubt, or has just been corrected. */
+  clock_uncertain: 12009,
   /** Permanent: no room of that name exists. */
   room_unknown: 13001,
   /** Permanent: the idempotency key was already used with different content; seq is the original message. */
