@@ -15,7 +15,7 @@ use crate::disk;
 pub struct Begun {
     cluster: String,
     /// The node's replica id when it last had data.
-    replica: u16,
+    pub replica: u16,
     /// The position of its copy of the directory.
     pub directory: (u64, u64),
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use tigerchat_core::chat::Limits;
 use tigerchat_core::directory::agent::Profile;
 use tigerchat_core::directory::{Directory, DirectoryLog, NodeEntry, Sizes};
+use tigerchat_core::shard::lineage::Lineage;
 use tigerchat_core::shard::map::{DIRECTORY, FIRST_SHARD};
 use tigerchat_core::store::superblock::ShardConfig;
 use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
@@ -71,14 +72,23 @@ impl Config {
             .unwrap_or_else(|| self.read_spare_directory())
     }
 
-    /// Updates the spare copy if the nodes or tenants have changed, and the configuration's folder is writable.
+    /// The spare copy, if it shows that the volume with `cached` is from before a recovery.
+    pub fn spare_after_recovery(&self, cached: &Directory) -> Option<DirectoryLog> {
+        let is_later =
+            |spare: &Directory| spare.supersedes(cached) && recoveries(spare) != recoveries(cached);
+        Some(self.read_spare_directory()).filter(|spare| cached.exists() && is_later(spare.directory()))
+    }
+
+    /// Updates the spare copy if the configuration's folder is writable: when the nodes or tenants have changed, and always
+    /// once there has been a recovery.
     pub fn write_spare_directory(&self, log: &[u8]) {
         let (spare, (folder, name)) = (self.read_spare_directory(), self.spare_copy());
         let Some(new) = DirectoryLog::decode(log).ok().filter(|_| !spare.bytes().starts_with(log)) else {
             return;
         };
         let (old, new) = (spare.directory(), new.directory());
-        if (&old.nodes, &old.tenants, &old.roster) != (&new.nodes, &new.tenants, &new.roster)
+        let has_changed = (&old.nodes, &old.tenants, &old.roster) != (&new.nodes, &new.tenants, &new.roster);
+        if (has_changed || recoveries(new) != recoveries(&Directory::default()))
             && let Err(error) = replace_file(&folder, &name, &encode(log, self.cluster))
         {
             tracing::debug!("cannot keep a copy of the directory beside the configuration: {error}");
@@ -128,6 +138,10 @@ impl Config {
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         self.values.optional("node.loops").unwrap_or_else(cores)
     }
+}
+
+fn recoveries(directory: &Directory) -> (u64, Lineage) {
+    (directory.position().0, directory.lineage())
 }
 
 pub fn replica_file_name(shard: ShardId, replica: ReplicaId) -> String {

@@ -36,7 +36,7 @@ pub(super) fn await_adoption(fleet: &mut Fleet, timeout: Duration) -> Result<(),
     let mut look = |fleet: &mut Fleet| {
         let behind = in_force(&mut fleet.remotes).into_iter().find(|(_, node)| node.version < version);
         Ok(behind.map(|(name, node)| {
-            format!("node {name} has not applied the change. {}", node.problems.join(". "))
+            format!("waiting for node {name} to apply the change. {}", node.problems.join(". "))
         }))
     };
     fleet.poll(timeout, &mut look).map(drop)
@@ -149,10 +149,13 @@ pub fn rotate_key(fleet: &mut Fleet, path: &Path, args: &RotateKey) -> Result<()
         let has_changed =
             is_own || in_force(&mut fleet.remotes).iter().any(|(_, it)| it.key == new.to_string());
         Ok((!has_changed)
-            .then(|| format!("node {name} does not use its new key yet: its log shows a failed reload")))
+            .then(|| format!("node {name} does not use its new key yet. If that lasts, see its log")))
     })?;
     set_keys(fleet, &Node { keys: vec![new], ..node })?;
-    println!("{name} has the key {new}. Its old key is withdrawn, and still verifies what it has signed");
+    println!(
+        "{name} has the key {new}. Its old key is withdrawn, and still verifies receipts and audit logs"
+    );
+    println!("a backup that the old key has signed now needs --signed-by with that key");
     Ok(print_problems(fleet)?)
 }
 

@@ -58,6 +58,13 @@ impl Store for Config {
 /// `config` gets its nodes.
 pub(super) fn find_directory(config: &mut Config, overrides: &Overrides) -> Result<DirectoryLog, Failure> {
     let mut log = config.read_directory();
+    if let Some(spare) = config.spare_after_recovery(log.directory()) {
+        tracing::warn!(
+            "the data folder is from before a recovery, so the replicas that it gave up do not start"
+        );
+        config.write_directory(spare.bytes())?;
+        log = spare;
+    }
     config.adopt(config.last_directory().directory());
     let credentials = config.unlisted_credentials(overrides)?;
     if let Some(credentials) = &credentials {

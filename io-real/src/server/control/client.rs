@@ -184,7 +184,9 @@ pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) 
     let (mut wider, cached) = (config.clone(), config.last_directory());
     wider.adopt(cached.directory());
     let log = fetch_directory(&wider, &trusting(&wider, credentials));
-    adopt_directory(config, credentials, &log);
+    // Nodes that have lost their volumes have an older copy or none, and still use the keys of the newest.
+    let newest = if cached.directory().supersedes(log.directory()) { &cached } else { &log };
+    adopt_directory(config, credentials, newest);
     log
 }
 

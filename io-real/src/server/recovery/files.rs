@@ -33,11 +33,21 @@ fn sealer(store: &dyn Store, path: &Path) -> Result<Sealer, Failure> {
 
 /// The data files of this cluster that a node has, with their shards and replica ids.
 pub fn list(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
+    Vec::from_iter(list_with_abandoned(config).into_iter().filter(|(path, ..)| !is_abandoned(path)))
+}
+
+fn is_abandoned(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "abandoned")
+}
+
+/// A file that one recovery has left behind may be all that remains for the next.
+fn list_with_abandoned(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
     let all =
         std::fs::read_dir(config.state_folder()).into_iter().flatten().flatten().map(|entry| entry.path());
     let configured = config.values.path("storage.data_file");
     let is_data = |path: &PathBuf| {
-        path.extension().is_some_and(|it| it == "tigerchat")
+        is_abandoned(path)
+            || path.extension().is_some_and(|it| it == "tigerchat")
             || configured.as_ref().is_some_and(|it| it.file_name() == path.file_name())
     };
     let described = all.filter(is_data).filter_map(|path| {
@@ -48,7 +58,7 @@ pub fn list(config: &Config) -> Vec<(PathBuf, ShardId, u16)> {
             config.data_file(found.replica),
             config.recovered_file(found.shard),
         ];
-        let is_own = own.iter().any(|own| own.file_name() == path.file_name());
+        let is_own = is_abandoned(&path) || own.iter().any(|own| own.file_name() == path.file_name());
         (is_own && found.cluster == config.cluster).then_some((path, found.shard, found.replica.0))
     });
     described.collect()
@@ -59,7 +69,7 @@ pub fn assess(config: &Config, shard: ShardId) -> Vec<Assessed> {
         let mut file = DirectReader::open(path).in_file(path)?;
         Ok(fork::assess(sealer(config, path)?, &mut |offset, into| file.read_exact_at(into, offset).is_ok())?)
     };
-    let files = list(config).into_iter().filter(|(_, of, _)| *of == shard);
+    let files = list_with_abandoned(config).into_iter().filter(|(_, of, _)| *of == shard);
     files
         .map(|(path, ..)| {
             let result = read(&path).map_err(|error| error.to_string());
@@ -75,7 +85,8 @@ pub fn fork(config: &Config, plan: &ForkPlan, target: &Path) -> Result<(), Failu
         Some(source) => *of == shard && [source.0, plan.first.0].contains(id) && *path != upload,
         None => *path == upload,
     };
-    let Some((source, ..)) = list(config).into_iter().find(is_source) else { return Ok(()) };
+    let sources = list_with_abandoned(config).into_iter().filter(is_source);
+    let Some((source, ..)) = sources.min_by_key(|(path, ..)| is_abandoned(path)) else { return Ok(()) };
     let (began, sealing) = (Instant::now(), sealer(config, &source)?);
     let (file, _) = loop {
         match disk::open(&source, Mode::Buffered) {

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use tigerchat_core::shard::lineage::ForkPlan;
+use tigerchat_core::shard::lineage::{ForkPlan, ID_STRIDE};
 
 use super::files;
 use super::order::Order;
@@ -66,8 +66,13 @@ pub fn learn(config: &mut Config, credentials: Option<&Arc<Credentials>>) -> Res
         }
         config.recoveries = newer;
     }
-    if let Some(ids) = config.recoveries.last().map(Order::replica_ids)
-        && config.assign(&ids)?
+    let mut ids = config.recoveries.last().map(Order::replica_ids).unwrap_or_default();
+    // A volume from before a recovery does not know of it, but the record beside the configuration has the new id.
+    let own = ids.get(&config.node.name).copied().max(config.node.replica.map(|id| id.0)).unwrap_or(0);
+    if let Some(begun) = config.begun().filter(|begun| begun.replica / ID_STRIDE > own / ID_STRIDE) {
+        ids.insert(config.node.name.clone(), begun.replica);
+    }
+    if config.assign(&ids)?
         && let Err(error) = config.write_assigned()
     {
         tracing::debug!("cannot store the replica ids: {error}");

@@ -3,9 +3,8 @@
 import shutil
 import signal
 
-from operated import Site
-
 from clients import Chat
+from operated import Site
 from servers import wait_until
 
 

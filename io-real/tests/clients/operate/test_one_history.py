@@ -1,6 +1,7 @@
 """A cluster that has begun never begins again by accident."""
 
 import pytest
+
 from accidents import Fragile
 
 
@@ -56,3 +57,12 @@ def test_replicas_of_two_beginnings_refuse_each_other(tmp_path, shards):
         site.kill("abc")
         site.mount("bc")
         site.start().expect("one", "two")
+
+
+def test_the_operator_reaches_a_node_with_a_rotated_key_while_all_volumes_are_missing(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=1) as site:
+        site.start().ctl("node", "rotate-key", "c", "--yes")
+        site.kill("abc")
+        site.unmount("abc")
+        site.resume("abc")
+        assert site.reports("missing") == "unavailable"

@@ -119,7 +119,7 @@ fn warn_of_loss(nodes: &[Seen], has_rooms: bool) {
     if !silent.is_empty() {
         println!(
             "No answer from {}. If they can return with their data, start them instead, which loses nothing. If they still \
-             run out of reach, stop them first: what they acknowledge is lost too.",
+             run out of reach, or are only paused, stop them first: what they acknowledge is lost too.",
             silent.join(", ")
         );
     }

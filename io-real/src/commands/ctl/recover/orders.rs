@@ -16,7 +16,7 @@ use crate::commands::ctl::fleet::{Fleet, FleetError, Seen};
 use crate::commands::ctl::shards::reported;
 use crate::crypto::entropy;
 use crate::server::audit::statement::Action;
-use crate::server::control::protocol::Request;
+use crate::server::control::protocol::{NodeStatus, Request};
 use crate::server::recovery::order::Order;
 
 /// Bytes of the directory's log in one request.
@@ -121,7 +121,15 @@ pub(super) fn wait(
             Some(leader) if leader.voters.len() < copies => {
                 Some(format!("{} serves, and has {} of {copies} copies", title(shard), leader.voters.len()))
             }
-            Some(_) => None,
+            // Without a directory the nodes restart, and their edges need a new session.
+            Some(_) => {
+                let lacks_session =
+                    |it: &NodeStatus| !it.is_leaving() && it.edge.as_ref().is_some_and(|edge| !edge.ready);
+                let waiting = nodes.iter().find(|node| node.status.as_ref().is_some_and(lacks_session));
+                waiting
+                    .filter(|_| !fleet.directory().exists())
+                    .map(|node| format!("the edge of node {} connects", node.name))
+            }
         })
     })?;
     Ok(order.nodes.iter().filter(|name| !was_up(name)).cloned().collect())
