@@ -52,7 +52,8 @@ pub(super) fn lost_shards(
     let (began, mut is_final) = (Instant::now(), false);
     let all = lost.clone();
     loop {
-        let nodes = fleet.survey();
+        // Silent nodes delay a survey, but the others answer at its start.
+        let (asked_after, nodes) = (began.elapsed(), fleet.survey());
         if nodes.iter().all(|node| node.replica_id.is_none() || node.status.is_none()) {
             let cause =
                 "no node with replicas answers: start the nodes that are left, also those without data";
@@ -62,7 +63,7 @@ pub(super) fn lost_shards(
         if !is_final {
             lost.clone_from(&all);
         }
-        is_final = began.elapsed() >= OBSERVED_FOR / 2;
+        is_final = asked_after >= OBSERVED_FOR / 2;
         lost.retain(|shard| !quorum_answers(reports(fleet, &nodes, *shard).into_iter()));
         let serving = absent(&lost).map(title).or_else(|| lost.is_empty().then(|| "every shard".into()));
         if let Some(serving) = serving.filter(|_| is_final) {
@@ -70,7 +71,7 @@ pub(super) fn lost_shards(
                 format!("a quorum of {serving} answers, so nothing was changed: see `tigerctl status`");
             return Err(FleetError::Refused(ErrorCode::QuorumAnswers, cause));
         }
-        if began.elapsed() >= OBSERVED_FOR {
+        if asked_after >= OBSERVED_FOR {
             return Ok((lost, nodes));
         }
         std::thread::sleep(LOOK_EVERY);

@@ -1,0 +1,36 @@
+"""Recoveries that follow each other, or that begin while the lost nodes only hang."""
+
+import signal
+
+from accidents import Fragile
+from servers import wait_until
+
+
+def test_a_second_recovery_from_a_stale_survivor_keeps_what_the_operator_knows(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+        site.begin().kill("ab")
+        site.ctl("recover", "--yes")
+        site.ctl("tenant", "create", "acme")
+        site.publish_everywhere("lost", 3, node="c")
+        site.kill("c")
+        site.resume("a")
+        site.ctl("recover", "--yes")
+        assert len(site.files("a", "*-replica-200.tigerchat")) == 3
+        site.resume("bc")
+        site.heals()
+        assert "acme" in site.ctl("tenant", "list")
+        wait_until("the first fork is set aside", lambda: len(site.files("c", "*-100.tigerchat.abandoned")) == 2)
+        site.expect("one", "two")
+
+
+def test_all_shards_are_recovered_right_after_two_nodes_freeze(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=2) as site:
+        site.begin()
+        for name in "bc":
+            site[name].process.send_signal(signal.SIGSTOP)
+        assert site.ctl("recover", "--yes").count("is recovered") == 3
+        site.publish_everywhere("three", 3)
+        for name in "bc":
+            site[name].process.send_signal(signal.SIGCONT)
+        site.heals()
+        site.expect("one", "two", "three")
