@@ -314,6 +314,7 @@ fn heads(file: &Path) -> (u64, u64) {
 fn a_single_replica_with_a_damaged_entry_is_backed_up_to_the_damage_and_restored() {
     let mut shard = Shard::formatted_of("damaged-log", 1);
     shard.begin(0);
+    shard.await_upgrades();
     shard.start_edge();
     shard.open_room();
     (1..=8).for_each(|number| shard.publish(&json!({"number": number})));

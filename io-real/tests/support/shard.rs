@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use tigerchat_core::types::RELEASE;
 
 use super::Folder;
 use super::port::free_port;
@@ -152,6 +153,14 @@ impl Shard {
     /// The edge's response to a GET request.
     pub fn get(&self, path: &str) -> Value {
         ask(self.edge.as_ref().expect("started").0, &self.token, &format!("GET {path}"), "").unwrap()
+    }
+
+    /// Waits until a new shard runs the newest release, so that no upgrade comes between a test's ops.
+    pub fn await_upgrades(&self) {
+        let newest = format!("voters, release {RELEASE}");
+        wait_until("the shard has upgraded", || {
+            self.operate("members", &[]).is_ok_and(|shown| shown.contains(&newest))
+        });
     }
 
     pub fn open_room(&self) {

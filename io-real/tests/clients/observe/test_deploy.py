@@ -136,6 +136,7 @@ def test_a_cluster_runs_on_the_files_and_variables_that_the_pods_get(tmp_path, s
                 pod.wait()
             for edge in pods[3:]:
                 Writer(edge).publish()
-            # A node works without this record, and root can write it anywhere.
-            written = [path for path in tmp_path.glob("tigerchat-*/*") if path.suffix != ".begun"]
-            assert sorted(written) == mounted, "a pod cannot write beside its configuration"
+        # Root can write these optional records anywhere. A pod must restart without them.
+        for record in [*tmp_path.glob("tigerchat-*/*.begun"), *tmp_path.glob("tigerchat-*/*.directory")]:
+            record.unlink()
+        assert sorted(tmp_path.glob("tigerchat-*/*")) == mounted, "a pod cannot write beside its configuration"
