@@ -197,8 +197,10 @@ pub fn adopt_directory(config: &mut Config, credentials: &mut Arc<Credentials>, 
     }
     config.adopt(log.directory());
     *credentials = trusting(config, credentials);
-    // The copy in a node's folder belongs to the running node.
-    let is_new = config.node.address.is_none() && config.read_directory().bytes() != log.bytes();
+    // The copy in a node's folder belongs to the running node. An operator's may be newer than any that is left.
+    let is_outdated =
+        |own: DirectoryLog| own.bytes() != log.bytes() && !own.directory().supersedes(log.directory());
+    let is_new = config.node.address.is_none() && is_outdated(config.read_directory());
     if is_new && let Err(error) = config.write_directory(log.bytes()) {
         tracing::debug!("cannot store the directory: {error}");
     }
