@@ -67,24 +67,3 @@ def test_a_cluster_without_any_data_is_recovered_from_a_backup(tmp_path, shards)
         assert site.call("c", "connect", cluster=site.id)["error"]["code"] == 14008
         site.publish_everywhere("three", 3, node="c")
         site.expect("one", "two", "three")
-
-
-@pytest.mark.parametrize("shards", [0, 1])
-def test_volumes_from_before_a_recovery_serve_only_after_another(tmp_path, shards):
-    with Fragile(tmp_path / "cluster", shards) as site:
-        site.begin().ctl("backup", "--to", tmp_path / "backup")
-        site.publish_everywhere("three", 3)
-        site.kill("abc")
-        site.unmount("abc")
-        site.resume("abc")
-        site.ctl("recover", "--from", tmp_path / "backup", "--yes")
-        site.publish_everywhere("other", 3)
-        cluster = site.call("a", "connect")["connect"]["cluster"]
-        site.kill("abc")
-        site.mount("abc")
-        site.resume("abc")
-        assert site.reports("missing") == "unavailable"
-        site.ctl("recover", "--yes")
-        site.heals()
-        assert site.call("a", "connect", cluster=cluster)["error"]["code"] == 14008
-        site.expect("one", "two", "three")

@@ -2,6 +2,8 @@
 
 import signal
 
+import pytest
+
 from accidents import Fragile
 from servers import wait_until
 
@@ -33,4 +35,25 @@ def test_all_shards_are_recovered_right_after_two_nodes_freeze(tmp_path):
         for name in "bc":
             site[name].process.send_signal(signal.SIGCONT)
         site.heals()
+        site.expect("one", "two", "three")
+
+
+@pytest.mark.parametrize("shards", [0, 1])
+def test_volumes_from_before_a_recovery_serve_only_after_another(tmp_path, shards):
+    with Fragile(tmp_path / "cluster", shards) as site:
+        site.begin().ctl("backup", "--to", tmp_path / "backup")
+        site.publish_everywhere("three", 3)
+        site.kill("abc")
+        site.unmount("abc")
+        site.resume("abc")
+        site.ctl("recover", "--from", tmp_path / "backup", "--yes")
+        site.publish_everywhere("other", 3)
+        cluster = site.call("a", "connect")["connect"]["cluster"]
+        site.kill("abc")
+        site.mount("abc")
+        site.resume("abc")
+        assert site.reports("missing") == "unavailable"
+        site.ctl("recover", "--yes")
+        site.heals()
+        assert site.call("a", "connect", cluster=cluster)["error"]["code"] == 14008
         site.expect("one", "two", "three")

@@ -1,6 +1,6 @@
 """Nodes whose system clocks are wrong, and the procedures of docs/operating/clocks.md.
 
-libfaketime works only with a dynamically linked binary, so pytest runs this file only when it is named.
+libfaketime works only with a dynamically linked binary, which the nightly run uses.
 """
 
 import contextlib
