@@ -31,7 +31,26 @@ jobs:
           go-version: stable
           cache: false
       - run: rustup component add clippy
+      - name: Restore the newest fuzz corpus
+        uses: actions/cache/restore@v4
+        with:
+          path: fuzz/target/fuzz/corpus
+          key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: fuzz-corpus-
       - run: .ci/nightly
+      - name: Save the fuzz corpus
+        if: always()
+        uses: actions/cache/save@v4
+        with:
+          path: fuzz/target/fuzz/corpus
+          key: fuzz-corpus-${{ github.run_id }}-${{ github.run_attempt }}
+      - name: Keep the failing fuzz inputs
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz-artifacts
+          path: fuzz/artifacts
+          if-no-files-found: ignore
       - name: Keep the report and the traces of failed seeds
         if: always()
         uses: actions/upload-artifact@v4

@@ -78,11 +78,11 @@ fn main() -> io::Result<()> {
     let (mut reply, mut feed) = (Vec::new(), Vec::new());
     let at = At { op: 1, index: 0, time: 1_700_000_000_000_000_000 };
     chat.apply(at, 1, &commands, &mut reply, &mut feed);
-    save("chat_state", "as-it-was", &[])?;
+    save("chat_state", "unchanged", &[])?;
     save("chat_state", "a-bit-in-each-table", &[0, 0, 0, 9, 0, 1, 1, 0, 0, 9, 0, 1, 2, 0, 0, 9, 0, 1])?;
     save("chat_event", "all", &feed)?;
     save("chat_event", "outcome", &reply[..80])?;
-    save("export", "whole", &exported(&chat))?;
+    save("export", "intact", &exported(&chat))?;
     save("export", "of-each-kind", EXPORT.replace('0', &"0".repeat(32)).as_bytes())?;
     let span = Span::Around(5);
     let page = PageQuery { tenant: TenantId(1), room: "general", thread: 3, span, limit: 9 };
@@ -135,7 +135,7 @@ fn disks() -> io::Result<()> {
     }
     save("block", "root", &root)?;
     save("block", "records", &[&[3][..], &[0x5a; 200]].concat())?;
-    save("checkpoint", "as-it-was", &[])?;
+    save("checkpoint", "unchanged", &[])?;
     let each: Vec<u8> = (0..8).flat_map(|block| [block, 40, 0, 1]).collect();
     save("checkpoint", "a-bit-in-each-block", &each)?;
     (0..8_u8).try_for_each(|block| save("checkpoint", &format!("block-{block}"), &[block, 12, 0, 2]))
@@ -187,7 +187,7 @@ fn streams() -> io::Result<()> {
         said.extend([frame.header.as_bytes(), frame.body()].concat());
     }
     link_streams()?;
-    save("peer_stream", "as-it-was", &[&[99, 1], &said[..]].concat())?;
+    save("peer_stream", "unchanged", &[&[99, 1], &said[..]].concat())?;
     save("peer_stream", "with-new-digests", &[&[0, 0], &said[..]].concat())
 }
 
