@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_ascend_and_lead_back_to_their_entries() {
+    fn error_numbers_ascend_and_map_to_their_entries() {
         assert!(REGISTRY.windows(2).all(|pair| pair[0].code < pair[1].code));
         for entry in REGISTRY {
             assert_eq!(ErrorCode::from_code(entry.code).unwrap().entry(), entry);

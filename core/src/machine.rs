@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_the_same_in_whatever_it_is_written() {
+    fn an_answer_is_the_same_in_every_kind_of_buffer() {
         let (mut bytes, pool) = (Vec::new(), Pool::new(&[Class { size: 32, count: 1 }]));
         let mut draft = pool.draft(10).unwrap();
         assert_eq!((write(&mut bytes), write(&mut draft)), (10, 10));

@@ -383,7 +383,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_class_is_an_answer_and_the_last_reader_refills_it() {
+    fn an_exhausted_class_refuses_until_the_last_reader_drops_a_buffer() {
         let pool = Pool::new(&[Class { size: 64, count: 1 }, Class { size: 8192, count: 1 }]);
         let mut draft = pool.draft(10).unwrap();
         assert!(pool.draft(64).is_none(), "the small class is used up and the large one is not touched");
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lazy_pool_has_as_many_buffers_as_another_and_makes_those_that_are_used() {
+    fn a_lazy_pool_has_the_same_capacity_and_allocates_on_demand() {
         let pool = Pool::lazy(&[Class { size: 64, count: 2 }]);
         assert!(pool.is_full() && pool.free(64) == 2);
         drop(pool.draft(64).unwrap());

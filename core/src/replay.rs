@@ -170,7 +170,7 @@ mod tests {
     proptest! {
         /// The model is a list of all counters received.
         #[test]
-        fn each_counter_counts_once_and_none_that_is_no_older_than_the_window_is_lost(
+        fn each_counter_within_the_window_is_accepted_exactly_once(
             steps in prop::collection::vec((0..3_000_u64, 0..1_200_u64), 1..200)
         ) {
             let (mut windows, mut heard, mut newest) = (Windows::new(1), Vec::new(), 0);

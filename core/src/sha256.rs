@@ -148,7 +148,7 @@ mod tests {
 
     /// Covers updates both aligned and unaligned to the 64-byte block.
     #[test]
-    fn the_values_are_those_of_the_other_library() {
+    fn digests_match_the_other_library() {
         let bytes: Vec<u8> = (0..300_u16).map(|n| n.to_le_bytes()[0]).collect();
         for len in 0..=bytes.len() {
             let expected: [u8; 32] = sha2::Sha256::digest(&bytes[..len]).into();
@@ -162,7 +162,7 @@ mod tests {
     }
     /// Covers inputs that overflow the buffer, in one piece or in many.
     #[test]
-    fn pieces_have_the_value_of_all_their_bytes() {
+    fn incremental_hashing_matches_one_shot_hashing() {
         let bytes: Vec<u8> = (0..2 * TOGETHER + 9).map(|n| n as u8).collect();
         for len in [0, 1, TOGETHER - 1, TOGETHER, TOGETHER + 1, bytes.len()] {
             for part in [1, 7, TOGETHER - 1, TOGETHER, TOGETHER + 1] {

@@ -32,7 +32,7 @@ fn targets() -> impl Iterator<Item = &'static (&'static str, Target)> {
 }
 
 #[test]
-fn every_input_of_every_corpus_keeps_the_promise_of_its_target() {
+fn every_corpus_input_passes_its_target() {
     for (name, target) in targets() {
         inputs(name).iter().for_each(|input| target(input));
     }
@@ -40,7 +40,7 @@ fn every_input_of_every_corpus_keeps_the_promise_of_its_target() {
 
 /// The corpora seed the fuzzers, so each holds valid input to mutate.
 #[test]
-fn truncated_and_flipped_inputs_keep_it_too() {
+fn truncated_and_flipped_inputs_pass_their_target() {
     for (name, target) in targets() {
         for input in inputs(name) {
             for end in (0..input.len()).step_by(input.len() / 32 + 1) {
@@ -83,14 +83,14 @@ proptest! {
 
     /// Each target has a second client, which must be unaffected.
     #[test]
-    fn whatever_a_client_says_over_whatever_transport_the_others_are_served(bytes in said()) {
+    fn arbitrary_client_input_does_not_affect_other_clients(bytes in said()) {
         for (_, target) in CLIENT_TARGETS {
             target(&bytes);
         }
     }
 
     #[test]
-    fn a_replica_bears_any_sequence_of_events(bytes in prop::collection::vec(any::<u8>(), 0..3000)) {
+    fn a_replica_survives_any_sequence_of_events(bytes in prop::collection::vec(any::<u8>(), 0..3000)) {
         replica::replica(&bytes);
     }
 }

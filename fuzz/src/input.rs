@@ -72,7 +72,7 @@ mod tests {
 
     /// A new version of `arbitrary` may decode differently.
     #[test]
-    fn the_layouts_are_those_of_the_corpus() {
+    fn input_layouts_match_the_corpus() {
         let edits: Vec<(u8, u16, bool)> = list(&[1, 2, 3, 5, 6, 7, 8, 10, 11]).collect();
         assert_eq!(edits, [(1, 0x0302, true), (6, 0x0807, false)]);
         let input = &mut Unstructured::new(&[9, 9, 190, 3, 7, 8]);

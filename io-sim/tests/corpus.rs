@@ -8,7 +8,7 @@ mod corpus;
 mod worlds;
 
 #[test]
-fn every_input_of_every_corpus_keeps_the_promise_of_its_target() {
+fn every_corpus_input_passes_its_target() {
     for (name, target) in worlds::WORLD_TARGETS {
         corpus::inputs(name).iter().for_each(|input| target(input));
     }

@@ -39,7 +39,7 @@ fn every_plan_becomes_quiet_and_leaks_no_buffer() {
 }
 
 #[test]
-fn h33_logs_of_long_worlds_wrap_dozens_of_times_before_the_healing() {
+fn h33_logs_of_long_runs_wrap_dozens_of_times_before_healing() {
     let wraps = [0, 1, 2, 3, 4, 5, 6].map(|seed| {
         let mut executed = 0;
         run(&Plan::LONG, seed, &mut |seen| {
@@ -57,7 +57,7 @@ fn h33_logs_of_long_worlds_wrap_dozens_of_times_before_the_healing() {
 
 /// Without faults there must be no view change (H17, H18, H19).
 #[test]
-fn calm_worlds_stay_in_their_first_view() {
+fn calm_runs_stay_in_their_first_view() {
     for seed in 0..30 {
         assert_eq!(ran(&Plan::CALM, seed).view_changes, 0, "seed {seed}");
     }
@@ -87,7 +87,7 @@ fn h60_signed_links_reject_every_attack_and_carry_all_honest_frames() {
 }
 
 #[test]
-fn an_observer_who_has_had_enough_ends_the_run() {
+fn an_observer_can_stop_the_run() {
     let mut seen = 0;
     let report = run(&Plan::CALM, 1, &mut |_| {
         seen += 1;
@@ -120,7 +120,7 @@ fn tracing_changes_nothing_and_shows_every_frame_and_crash() {
 }
 
 #[test]
-fn trouble_that_a_recipe_leaves_out_does_not_happen() {
+fn a_fault_that_a_recipe_omits_is_not_injected() {
     let of = |sights: &[Sight]| -> Vec<u32> {
         let numbers = sights.iter().filter_map(|sight| match sight {
             Sight::Trouble { number, .. } => Some(*number),
@@ -139,7 +139,7 @@ fn trouble_that_a_recipe_leaves_out_does_not_happen() {
 /// Disk contents do not affect events, so encryption changes nothing except through the writes of key
 /// rotation.
 #[test]
-fn sealing_changes_no_event_of_a_world() {
+fn encryption_changes_no_event_of_a_run() {
     let switch = |name| OFF.iter().position(|switch| switch.name == name).expect("a switch");
     let sealed =
         (0..60).map(|seed| Recipe { off: [switch("rotations")].into(), ..Recipe::of(&Plan::STORAGE, seed) });

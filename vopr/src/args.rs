@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swarm_is_a_thousand_seeds_unless_told_otherwise() {
+    fn a_swarm_has_a_thousand_seeds_by_default() {
         assert_eq!(parse("vopr").unwrap().range(), 0..1000);
         assert_eq!(parse("vopr --seeds 5 --start 7").unwrap().range(), 7..12);
         assert_eq!(parse("vopr --minutes 3").unwrap().range(), 0..u64::MAX);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_arguments_are_refused() {
         for line in [
             "vopr --seeds 0",
             "vopr --seed 1 --seeds 2",

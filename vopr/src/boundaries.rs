@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn points_that_few_worlds_pass_are_judged_later() {
+    fn rare_crash_points_are_required_only_in_larger_swarms() {
         let seldom = |pair: &Pair| SELDOM_PASSED.contains(&pair.0);
         let most = pairs().into_iter().filter(|pair| !seldom(pair)).map(|pair| (pair, 1));
         let lacking = Boundaries::new(most.collect());

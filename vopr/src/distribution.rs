@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_are_values_that_were_there() {
+    fn quantiles_are_observed_values() {
         let hundred = Distribution::of((1..=100).rev());
         assert_eq!((hundred.median, hundred.p90, hundred.p99, hundred.most), (50, 90, 99, 100));
         let one = Distribution::of([7]);

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_a_failure_says_the_document_stays_xml() {
+    fn any_failure_text_gives_valid_xml() {
         let document = document(&report(&[(17, "<b> & \"c\" 'd'\n\u{1}\u{7f}é")]));
         let said = "&lt;b&gt; &amp; &quot;c&quot; &apos;d&apos;&#10;\u{FFFD}\u{7f}é";
         assert!(
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn failing_seeds_and_what_the_swarm_lacks_are_cases() {
+    fn failing_seeds_and_missing_coverage_are_test_cases() {
         let mut report = report(&[(3, "two logs"), (9, "two logs")]);
         report.missed = vec!["no crash before lead a view".into(), "no mark".into()];
         let document = document(&report);

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_few_seeds_reach_is_told_where_many_should() {
+    fn a_common_mark_that_few_seeds_reach_is_reported() {
         let mut reached = all_but(None);
         let sentence = "reached by 1 seeds, not 330 of 1000: transfer: a peer's state is installed";
         assert_eq!(reached.rare(JUDGED_FROM), [sentence]);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_seldom_reached_is_judged_later() {
+    fn rare_marks_are_required_only_in_larger_swarms() {
         for (mark, from) in SELDOM_REACHED {
             let lacking = all_but(Some(*mark));
             assert_eq!(lacking.missing(from - 1), [""; 0]);

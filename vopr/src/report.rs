@@ -349,7 +349,7 @@ mod tests {
     };
 
     #[test]
-    fn a_failure_is_told_with_its_events_and_the_command_that_replays_it() {
+    fn a_failure_is_printed_with_its_events_and_replay_command() {
         let report = report(&[17], BUSY);
         let told = report.to_string();
         assert!(
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swarm_that_did_too_little_fails_and_says_so() {
+    fn a_swarm_with_too_little_activity_fails_with_the_reason() {
         let report = report(&[], Stats { view_changes: 1, ..BUSY });
         assert!(!report.passed());
         assert!(
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn distributions_are_told_and_in_the_json() {
+    fn distributions_are_in_the_text_and_the_json() {
         let args = Args::parse_from(["vopr"]);
         let harvest = Harvest {
             runs: vec![BUSY; 2],

@@ -360,7 +360,7 @@ mod tests {
 
     /// Scripts provoke rejections on purpose, and no checker may mistake those for violations.
     #[test]
-    fn no_scenario_breaks_a_promise() {
+    fn no_scenario_violates_an_invariant() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
         for file in fs::read_dir(folder).unwrap() {
             let file = file.unwrap().path();
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_outsider_brought_about_is_found() {
+    fn an_effect_of_an_injected_frame_is_found() {
         let report = RunReport { harm: Some("a ping moved replica 1".into()), ..RunReport::default() };
         let violation = Violation { checker: "outsider", what: "a ping moved replica 1".into() };
         assert_eq!(simulator_checks(&report), Err(violation));
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn h60_a_failure_that_does_not_come_again_is_one_of_determinism() {
+    fn h60_an_unreproducible_failure_is_reported_as_nondeterminism() {
         assert_eq!(blame("view", "it went back", "it went back").0, "view");
         let (checker, what) = blame("view", "it went back", "no failure");
         assert_eq!(checker, "determinism");

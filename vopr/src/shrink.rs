@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failure_does_not_need_is_taken_away() {
+    fn shrinking_removes_everything_that_a_failure_does_not_need() {
         let mut judge = |recipe: &Recipe| {
             let drawn = recipe.drawn();
             // Without frame faults it fails differently, which must not be mistaken for the original failure.
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_tells_where_it_comes_from_and_is_read_again() {
+    fn a_shrunk_recipe_names_its_origin_and_parses() {
         let shrunk =
             shrink(&busy(), Limits { runs: 1, ..FEW }, &mut |it| Some(broken("x", it)), &mut |_, _, _| {});
         let file = shrunk.unwrap().file("vopr --seed 1");

@@ -198,14 +198,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spread_is_least_median_and_most() {
+    fn a_spread_is_minimum_median_and_maximum() {
         assert_eq!(Spread::of([5, 1, 9].into_iter()), Spread { least: 1, median: 5, most: 9 });
         assert_eq!(Spread::of([4, 1, 9, 5].into_iter()), Spread { least: 1, median: 4, most: 9 });
         assert_eq!(Spread::of(std::iter::empty()), Spread::default());
     }
 
     #[test]
-    fn a_swarm_that_does_too_little_is_told_what_is_missing() {
+    fn a_swarm_with_too_little_activity_lists_the_missed_minimums() {
         let enough = Stats {
             operations: 500,
             faults: 150,

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_story_that_never_gets_to_its_end_is_missing_from_enough_seeds_on() {
+    fn a_drill_that_never_completes_is_missing_in_a_large_swarm() {
         let mut stories = Stories::default();
         drills::names().for_each(|name| stories.merge(&Stories::of_one(Some((name, true)))));
         assert_eq!(stories.missing(JUDGED_FROM), [""; 0]);

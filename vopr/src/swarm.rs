@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swarm_goes_on_after_a_failure_unless_told_to_stop() {
+    fn a_swarm_continues_after_a_failure_unless_set_to_stop() {
         let mut orders = orders(1..500, 4);
         assert_eq!(run(&orders, &sevens, |_, _| {}).failed, 71);
         orders.stop_at_first = true;
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn of_very_many_failures_the_lowest_are_kept() {
+    fn the_lowest_seeds_are_kept_among_many_failures() {
         let all = |seed| SeedResult { seed: seed * 7, ..sevens(seed * 7) };
         let harvest = run(&orders(0..300, 3), &all, |_, _| {});
         assert_eq!(harvest.failed, 300);

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn every_planted_bug_says_what_it_does() {
+    fn every_planted_bug_has_a_description() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../vopr/bugs");
         let bugs = read_bugs(&folder).unwrap();
         assert!(bugs.iter().all(|bug| bug.hazard.starts_with('H') && bug.what.ends_with('.')));
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_bugs_are_looked_for_longer() {
+    fn deep_bugs_get_more_seeds() {
         let seeds = |arguments: &[&str]| {
             let options = parse(arguments.iter().map(|argument| (*argument).to_owned())).unwrap().unwrap();
             (options.deep, options.seeds)

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_and_errors_are_found_among_what_cargo_says() {
+    fn executables_and_errors_are_parsed_from_cargo_output() {
         let output = br#"{"reason":"compiler-artifact","target":{"name":"vopr"},"executable":"/b/vopr"}
 not json
 {"reason":"compiler-artifact","target":{"name":"core"},"executable":null}

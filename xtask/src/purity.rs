@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_attributes_are_missed_and_std_is_noticed() {
+    fn missing_attributes_and_uses_of_std_are_reported() {
         assert_eq!(attributes("#![no_std]\n#![forbid(unsafe_code)]\n"), Vec::<String>::new());
         assert_eq!(attributes("// #![no_std]\n#![deny(unsafe_code)]\n").len(), 2);
         assert_eq!(attributes("#![no_std]\n#![forbid(unsafe_code)]\nextern crate std;\n").len(), 1);

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_repository_knows_its_own_files() {
+    fn tracked_files_are_listed() {
         let files = files(&root()).unwrap();
         assert!(files.iter().any(|file| file == "xtask/src/repository.rs"));
         assert!(files.iter().all(|file| !file.starts_with("target/")));

@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_survive_the_superblock_and_insane_ones_are_refused() {
+    fn limits_round_trip_and_invalid_ones_are_refused() {
         let merging = Limits { fan_out: 7, erasures: 1, ..Limits::dev() };
         for limits in [Limits::default(), Limits::dev(), Limits::tiny(), merging] {
             assert!(limits.is_sane());

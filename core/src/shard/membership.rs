@@ -420,7 +420,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_read_back_as_they_were_written_and_nothing_else_is_read() {
+    fn members_round_trip_and_other_bytes_are_rejected() {
         let mut members = Members::first(3, 2).unwrap();
         members.list[1].address = b"127.0.0.1:4001".to_vec();
         members.bind(ReplicaId(2), DiskId::new(77));
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn h57_a_change_keeps_the_primary_that_makes_it_and_never_gives_an_id_twice() {
+    fn h57_a_change_keeps_its_primary_and_never_reuses_an_id() {
         let three = Members::first(3, 2).unwrap();
         for view in 0..12 {
             let leader = three.primary_of(view);
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_read_back_as_they_were_written() {
+    fn changes_round_trip() {
         let (id, lost, address) = (ReplicaId(3), ReplicaId(1), b"127.0.0.1:4004".to_vec());
         let all = [
             Change::Standby { id, address: address.clone() },

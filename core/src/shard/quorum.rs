@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn h16_only_safe_quorums_are_made() {
+    fn h16_unsafe_quorums_are_rejected() {
         let numbers = || (0..=9_u8).chain([127, 128, 255]);
         for n in numbers() {
             for r in numbers() {
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn majorities_tolerate_what_they_should() {
+    fn majorities_tolerate_a_failed_minority() {
         for (replicas, tolerated) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2), (6, 2), (7, 3)] {
             let quorums = Quorums::majority(replicas).unwrap();
             assert_eq!(quorums.tolerated(), tolerated);

@@ -423,7 +423,7 @@ mod tests {
     /// Crashes after every sector write, before and after its flush, with several patterns of
     /// surviving sectors.
     #[test]
-    fn h41_a_crash_anywhere_in_a_rotation_leaves_a_file_that_opens_and_that_can_be_rotated_to_the_end() {
+    fn h41_a_rotation_resumes_after_a_crash_at_any_point() {
         let old = Toy::new(1);
         let before = file(&old);
         let expected = seen(&before, &old);
@@ -468,7 +468,7 @@ mod tests {
     /// The replica is killed before its superblock is flushed, and then power fails during the
     /// rotation.
     #[test]
-    fn h41_what_was_read_of_a_killed_replica_is_made_durable_before_it_is_relied_on() {
+    fn h41_a_killed_replicas_file_is_flushed_before_rotation_relies_on_it() {
         let old = Toy::new(1);
         let mut file = Memory::new(file(&old));
         let durable = Superblock::open(&file.durable).unwrap();
@@ -489,7 +489,7 @@ mod tests {
     /// Only the first pair of copies has the new key. A resumed rotation must update the other pair
     /// first.
     #[test]
-    fn h41_no_single_copy_of_the_superblock_is_needed_to_read_a_file_half_way_to_its_new_key() {
+    fn h41_a_half_rotated_file_survives_the_loss_of_any_superblock_copy() {
         let old = Toy::new(1);
         let before = file(&old);
         let expected = seen(&before, &old);
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_key_writes_nothing_and_a_disk_that_keeps_nothing_keeps_both_keys() {
+    fn a_wrong_key_writes_nothing_and_lost_writes_keep_both_keys() {
         let both = Toy::after(Toy::new(1));
         let mut file = Memory::new(file(&Toy::new(1)));
         let before = file.durable.clone();

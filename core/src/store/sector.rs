@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_is_found() {
+    fn a_sector_round_trips() {
         let image = sealed();
         assert_eq!(open(PLACE, 8192, &image[..SECTOR]), Found::Valid(STAMP));
         assert_eq!(open(PLACE, 8192 + 4096, &image[SECTOR..]), Found::Valid(Stamp { index: 1, ..STAMP }));
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_under_a_key_is_found_under_that_key_alone() {
+    fn an_encrypted_sector_opens_only_with_its_key() {
         let (key, other) = (Toy::new(1), Toy::new(2));
         let payload = [9; PAYLOAD + 10];
         let image = under_key(&key, &payload);
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn h41_each_write_has_a_salt_of_its_own_and_each_sector_of_it_a_nonce() {
+    fn h41_each_write_has_its_own_salt_and_each_sector_its_own_nonce() {
         let key = Toy::new(1);
         let (one, again) = (under_key(&key, &[9; 2 * PAYLOAD]), under_key(&key, &[9; 2 * PAYLOAD]));
         let salt = |sector: &[u8]| sector[SALT..OP].to_vec();
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn h42_a_sealed_sector_that_was_moved_or_whose_stamp_was_changed_is_corrupt() {
+    fn h42_a_moved_or_restamped_encrypted_sector_is_corrupt() {
         let key = Toy::new(1);
         let image = under_key(&key, &[9; PAYLOAD + 10]);
         let (place, sector) = (PLACE.under(Some(&key)), &image[..SECTOR]);
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn h28_every_flipped_bit_of_a_sealed_sector_is_found() {
+    fn h28_every_flipped_bit_of_an_encrypted_sector_is_found() {
         let key = Toy::new(1);
         let mut image = under_key(&key, &[9; 100]);
         // Flip every bit of the trailer, the data and some of the padding.
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn the_superblock_is_never_sealed() {
+    fn the_superblock_is_never_encrypted() {
         let key = Toy::new(1);
         let place = Place { zone: Zone::Superblock, ..PLACE }.under(Some(&key));
         let mut image = vec![0; SECTOR];

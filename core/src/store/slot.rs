@@ -201,7 +201,7 @@ mod tests {
     /// Checks all 4^4 combinations of old entry, new entry, blank and garbage sectors against an
     /// independent statement of the module's table.
     #[test]
-    fn h24_every_mixture_of_sectors_is_decided_by_the_table() {
+    fn h24_every_mix_of_sectors_is_classified_as_in_the_table() {
         for (old_sectors, new_sectors) in [(1, 1), (1, 4), (4, 1), (3, 2), (2, 3), (4, 4)] {
             for pattern in 0..256_usize {
                 let kinds: Vec<usize> = (0..4).map(|sector| pattern >> (2 * sector) & 3).collect();

@@ -642,7 +642,7 @@ mod tests {
 
     /// Tries every way to tear consecutive updates, each in its first or its second pair.
     #[test]
-    fn torn_replacements_leave_the_old_or_the_new_superblock_however_often() {
+    fn repeated_torn_writes_leave_the_old_or_the_new_superblock() {
         fn tear_again(zone: &[u8], sequence: u64, depth: u32) {
             let opened = Superblock::open(zone).unwrap();
             assert!(opened.sequence == sequence || opened.sequence + 1 == sequence);
@@ -664,7 +664,7 @@ mod tests {
     }
 
     #[test]
-    fn h32_any_two_damaged_copies_are_survived_and_three_of_them_too() {
+    fn h32_the_superblock_survives_two_or_three_damaged_copies() {
         let zone = superblock(5).zone();
         for damaged in 0..16_u32 {
             let mut bytes = zone.clone();
@@ -678,7 +678,7 @@ mod tests {
 
     /// The disk loses the write of one copy in each pair, and then the next update is torn.
     #[test]
-    fn h32_copies_that_the_disk_lost_bring_no_older_superblock_back_though_they_agree() {
+    fn h32_lost_writes_do_not_bring_back_an_older_superblock() {
         let (older, newer) = (superblock(5).zone(), superblock(6).zone());
         for lost in [[0, 2], [0, 3], [1, 2], [1, 3]] {
             let mut zone = newer.clone();
@@ -699,7 +699,7 @@ mod tests {
     /// An encrypted file's identity and envelope are readable without a key, and its version shows
     /// that it is encrypted.
     #[test]
-    fn h42_the_superblock_of_a_sealed_file_is_read_without_a_key() {
+    fn h42_the_superblock_of_an_encrypted_file_is_read_without_a_key() {
         let mut envelope = Envelope { master: [1; 8], check: [2; 8], wrapped: [3; WRAPPED], before: None };
         let sealed = Superblock { envelope: Some(envelope), ..superblock(5) };
         envelope.before = Some(NodeKeyBefore { check: [4; 8], wrapped: [5; WRAPPED] });

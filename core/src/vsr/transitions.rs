@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_the_protocol_draws_the_stages_as_they_are_declared() {
+    fn the_documented_state_diagrams_match_the_declared_transitions() {
         assert_eq!(drawn("status"), declared(replica::Status::ALL, replica::Status::leads_to));
         assert_eq!(
             drawn("rollback check"),

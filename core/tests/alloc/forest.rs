@@ -36,7 +36,7 @@ static ALLOCATOR: Counting = Counting;
 const ROOMS: u32 = 16;
 
 #[test]
-fn what_an_op_does_to_a_warm_forest_allocates_nothing() {
+fn an_op_on_a_warm_forest_allocates_nothing() {
     let mut forest = Forest::new(ForestShape {
         grid: GridShape { offset: 0, block_sectors: 2, blocks_max: 5000, step: 8 },
         rooms: ROOMS,

@@ -75,7 +75,7 @@ fn a_big_room_gets_presence_and_pings_without_disconnects() {
 /// A few clients with many requests each, or many with few, hold the page buffers until the edge closes those
 /// that do not read.
 #[test]
-fn h55_clients_that_do_not_read_take_no_service_from_others() {
+fn h55_clients_that_do_not_read_do_not_starve_others() {
     for (greedy, pages) in [(2, 340), (60, 32)] {
         let mut world = world();
         let bob = world.client(0, 2, "bob");
@@ -185,7 +185,7 @@ fn an_idle_client_is_not_taken_for_a_slow_consumer() {
 /// The followed replica crashes under load, and the next one cannot replay all missed ops. Every cursor catches
 /// up from history, and there are more cursors than read slots.
 #[test]
-fn h51_more_subscribers_than_questions_catch_up_without_a_word() {
+fn h51_subscribers_beyond_the_query_limit_catch_up_without_errors() {
     let mut world = world();
     let crowd = crowd(&mut world, 1_100);
     let bob = world.client(0, 1, "bob");
@@ -210,7 +210,7 @@ fn h51_more_subscribers_than_questions_catch_up_without_a_word() {
 
 /// No replica can answer these reads, so each occupies a slot until it times out.
 #[test]
-fn questions_of_one_client_take_no_answer_from_another() {
+fn queries_of_one_client_do_not_starve_another() {
     let mut world = world();
     let (ada, greedy) = (world.client(EDGE, 1, "ada"), world.client(EDGE, 2, "greedy"));
     for id in 100..1_200 {
@@ -232,7 +232,7 @@ fn questions_of_one_client_take_no_answer_from_another() {
 /// All of the shard's sessions are in use when another edge arrives. It must not evict an active session, which
 /// would start an endless chain of evictions.
 #[test]
-fn an_edge_for_which_there_is_no_session_waits_until_another_one_goes() {
+fn an_edge_without_a_session_waits_for_a_free_one() {
     let mut world = World::new();
     let sessions = usize::from(world.cluster.config.sessions);
     for id in 503.. {
@@ -270,7 +270,7 @@ fn an_edge_for_which_there_is_no_session_waits_until_another_one_goes() {
 }
 
 #[test]
-fn h55_one_of_a_thousand_subscribers_stops_reading_delays_nobody_and_misses_nothing() {
+fn h55_one_stalled_subscriber_of_a_thousand_delays_no_other_and_misses_nothing() {
     let mut world = world();
     let crowd = crowd(&mut world, 1_000);
     let (slow, bob) = (crowd[500], world.client(0, 1, "bob"));

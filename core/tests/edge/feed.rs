@@ -9,7 +9,7 @@ use tigerchat_core::wire::frame::Command;
 
 /// A long idle period between two feed frames must not count as a failure of the replica.
 #[test]
-fn h51_a_message_comes_at_once_however_long_nothing_was_said() {
+fn h51_a_message_is_delivered_at_once_after_any_idle_time() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     world.cluster.crash(2);
@@ -50,7 +50,7 @@ fn h51_a_replica_that_lags_or_hangs_is_left_within_a_second() {
 }
 
 #[test]
-fn h53_a_cursor_of_another_epoch_or_beyond_the_head_is_refused_by_number() {
+fn h53_a_cursor_of_another_epoch_or_beyond_the_head_gets_a_numbered_error() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     let late = world.open(1, 2, Transport::WebSocket);
@@ -92,7 +92,7 @@ fn h53_positions_of_another_cluster_are_refused_when_the_client_connects() {
 
 /// A room's first page arrives late, after the client has joined another room.
 #[test]
-fn what_is_said_by_lines_goes_to_the_room_that_was_joined_last() {
+fn a_line_client_sends_to_the_room_joined_last() {
     let mut world = World::new();
     let bob = world.client(1, 2, "bob");
     let ada = world.open(0, 1, Transport::Line);
@@ -113,7 +113,7 @@ fn what_is_said_by_lines_goes_to_the_room_that_was_joined_last() {
 /// Each HTTP command has its own connection, and the backups of an idle shard learn of a commit only with the
 /// next heartbeat.
 #[test]
-fn what_was_just_said_over_http_can_be_erased() {
+fn a_message_just_published_over_http_can_be_erased() {
     let mut world = World::new();
     world.client(0, 1, "ada");
     for number in 1..=6 {

@@ -142,7 +142,7 @@ fn a_shard_stays_awake_while_a_member_is_missing_or_does_not_agree() {
 }
 
 #[test]
-fn an_idle_primary_hands_over_at_once() {
+fn an_idle_primary_transfers_leadership_at_once() {
     let mut world = world();
     world.client(0, 1, "ada");
     world.pass(2_450);

@@ -243,7 +243,7 @@ fn switch_leaves_the_current_room() {
 }
 
 #[test]
-fn timestamps_are_shown_to_those_who_ask() {
+fn timestamps_are_shown_on_request() {
     let mut world = World::new();
     let (plain, timed) = (guest(&mut world, 1), guest(&mut world, 2));
     run(&mut world, plain, "join r");

@@ -116,7 +116,7 @@ fn h52_history_and_live_stream_join_without_gap_or_duplicate_wherever_a_subscrip
 }
 
 #[test]
-fn h52_who_connects_anew_reads_no_less_than_it_has_seen() {
+fn h52_reads_are_monotonic_across_a_reconnect() {
     let mut world = World::new();
     world.client(0, 1, "ada");
     let late = world.open(1, 2, Transport::WebSocket);
@@ -134,7 +134,7 @@ fn h52_who_connects_anew_reads_no_less_than_it_has_seen() {
 }
 
 #[test]
-fn h48_who_asks_over_http_or_by_lines_reads_no_less_than_it_has_seen() {
+fn h48_reads_are_monotonic_over_http_and_lines() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     let key = world.key(1);
@@ -176,7 +176,7 @@ fn h48_who_asks_over_http_or_by_lines_reads_no_less_than_it_has_seen() {
 }
 
 #[test]
-fn h48_a_floor_that_no_replica_reaches_holds_up_no_other_question() {
+fn h48_an_unreachable_floor_blocks_no_other_query() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     let floor = u64::MAX;
@@ -190,7 +190,7 @@ fn h48_a_floor_that_no_replica_reaches_holds_up_no_other_question() {
 }
 
 #[test]
-fn h55_a_client_that_reads_nothing_loses_nothing_and_holds_nobody_up() {
+fn h55_a_stalled_client_loses_nothing_and_blocks_no_other() {
     let mut world = World::new();
     let (ada, slow) = (world.client(0, 1, "ada"), world.client(0, 2, "slow"));
     world.stuck.push(slow);
@@ -340,7 +340,7 @@ fn an_oversized_frame_gets_an_error_and_closes_the_connection_only_if_unreadable
 }
 
 #[test]
-fn a_join_that_is_refused_does_not_stand_in_the_way_of_the_next() {
+fn a_refused_join_does_not_block_the_next() {
     let mut world = World::new();
     let line = world.open(0, 1, Transport::Line);
     world.say(0, line, "join no,comma");
@@ -352,7 +352,7 @@ fn a_join_that_is_refused_does_not_stand_in_the_way_of_the_next() {
 }
 
 #[test]
-fn h60_presence_follows_connections_and_an_edge_that_dies_leaves_no_ghosts() {
+fn h60_presence_follows_connections_and_ends_with_a_crashed_edge() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     world.pass(5);
@@ -374,7 +374,7 @@ fn h60_presence_follows_connections_and_an_edge_that_dies_leaves_no_ghosts() {
 }
 
 #[test]
-fn who_leaves_while_the_edge_has_no_room_for_the_report_is_no_ghost_afterwards() {
+fn a_leave_during_overload_leaves_no_stale_presence() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(0, 2, "bob"));
     // Nothing is answered while ada fills the queue, finally with commands as small as a presence report.
@@ -447,7 +447,7 @@ fn h60_an_evicted_session_is_replaced_and_nothing_is_lost_or_doubled() {
 }
 
 #[test]
-fn a_line_client_may_join_and_speak_in_one_breath() {
+fn a_line_client_may_pipeline_join_and_send() {
     let mut world = World::new();
     let bob = world.client(1, 2, "bob");
     let line = world.open(0, 1, Transport::Line);
@@ -542,7 +542,7 @@ fn h57_clients_miss_nothing_while_every_replica_is_replaced_by_another() {
 /// The feed delivered messages before this edge subscribed to their room, and the answering replica is behind
 /// it.
 #[test]
-fn h52_a_subscription_does_not_begin_behind_what_the_feed_has_brought() {
+fn h52_a_subscription_does_not_start_behind_the_feed() {
     for behind in [1, 2] {
         let mut world = World::new();
         let ada = world.client(0, 1, "ada");
@@ -572,7 +572,7 @@ fn h52_a_subscription_does_not_begin_behind_what_the_feed_has_brought() {
 }
 
 #[test]
-fn an_author_erases_what_they_said_and_everybody_hears_of_it() {
+fn an_authors_erasure_reaches_all_subscribers() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     let line = world.open(1, 3, Transport::Line);
@@ -641,7 +641,7 @@ fn an_author_erases_what_they_said_and_everybody_hears_of_it() {
 /// A quorum's disks are full: publishes get a numbered error, and reads continue. Once space is free, requests
 /// in flight are answered. Rejected ones have had no effect.
 #[test]
-fn h35_where_no_quorum_has_room_what_is_new_is_refused_by_number_until_there_is() {
+fn h35_writes_get_a_numbered_error_until_a_quorum_has_space() {
     // A replica that is down contributes no space.
     for (full, away) in [(vec![2], None), (vec![1, 2], None), (vec![0, 1, 2], None), (vec![2], Some(1))] {
         let mut world = World::new();

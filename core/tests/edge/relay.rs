@@ -46,7 +46,7 @@ fn session(world: &World, edge: u64) -> Option<u64> {
 }
 
 #[test]
-fn h18_an_edge_that_the_primary_alone_does_not_reach_is_served_through_a_backup() {
+fn h18_an_edge_cut_off_from_the_primary_is_served_through_a_backup() {
     for directions in DIRECTIONS {
         let mut world = World::new();
         let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
@@ -67,7 +67,7 @@ fn h18_an_edge_that_the_primary_alone_does_not_reach_is_served_through_a_backup(
 }
 
 #[test]
-fn h18_the_session_of_an_edge_lives_as_long_as_a_backup_passes_on_its_pings() {
+fn h18_relayed_pings_keep_a_session_alive() {
     for directions in DIRECTIONS {
         let mut world = World::new();
         let ada = world.client(0, 1, "ada");
@@ -80,7 +80,7 @@ fn h18_the_session_of_an_edge_lives_as_long_as_a_backup_passes_on_its_pings() {
 }
 
 #[test]
-fn h18_an_edge_whose_session_is_gone_is_told_through_a_backup_and_has_a_new_one() {
+fn h18_an_evicted_edge_is_notified_through_a_backup_and_registers_again() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     let before = session(&world, 501);
@@ -93,7 +93,7 @@ fn h18_an_edge_whose_session_is_gone_is_told_through_a_backup_and_has_a_new_one(
 }
 
 #[test]
-fn h18_an_edge_that_never_reached_the_primary_is_let_in_through_a_backup_or_told_that_there_is_no_room() {
+fn h18_an_edge_registers_or_is_refused_through_a_backup() {
     let mut world = World::new();
     let mut newcomers = 503..;
     for (id, has_room) in newcomers.by_ref().zip([true, true, false]) {
@@ -109,7 +109,7 @@ fn h18_an_edge_that_never_reached_the_primary_is_let_in_through_a_backup_or_told
 
 /// Regression: a refused edge waited for the primary's next frame even when no route was left for it.
 #[test]
-fn h18_an_edge_that_was_refused_and_then_cut_off_is_let_in_when_there_is_room() {
+fn h18_a_refused_edge_that_is_then_cut_off_registers_once_a_session_is_free() {
     let mut world = World::new();
     (503..=505).for_each(|id| world.add_edge(id));
     world.pass(500);
@@ -123,7 +123,7 @@ fn h18_an_edge_that_was_refused_and_then_cut_off_is_let_in_when_there_is_room() 
 }
 
 #[test]
-fn h18_when_a_backup_that_passes_on_dies_another_one_does() {
+fn h18_another_backup_relays_when_the_first_crashes() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     cut(&mut world, 0, (true, true));
@@ -138,7 +138,7 @@ fn h18_when_a_backup_that_passes_on_dies_another_one_does() {
 }
 
 #[test]
-fn h18_an_edge_finds_the_next_primary_through_the_only_one_that_it_reaches() {
+fn h18_an_edge_finds_the_next_primary_through_its_only_reachable_replica() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     cut(&mut world, 0, (true, true));
@@ -156,7 +156,7 @@ fn h18_an_edge_finds_the_next_primary_through_the_only_one_that_it_reaches() {
 }
 
 #[test]
-fn h43_what_is_said_by_both_ways_and_again_has_one_effect() {
+fn h43_a_request_sent_directly_and_by_relay_executes_once() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     let (mut acknowledged, mut seen) = (Vec::new(), Vec::new());
@@ -183,7 +183,7 @@ fn h43_what_is_said_by_both_ways_and_again_has_one_effect() {
 }
 
 #[test]
-fn h48_a_linearizable_read_is_passed_on_and_shows_what_was_acknowledged_before() {
+fn h48_a_relayed_linearizable_read_sees_all_acknowledged_writes() {
     for directions in DIRECTIONS {
         let mut world = World::new();
         let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
@@ -199,7 +199,7 @@ fn h48_a_linearizable_read_is_passed_on_and_shows_what_was_acknowledged_before()
 }
 
 #[test]
-fn h35_that_no_quorum_has_room_is_told_through_a_backup_too() {
+fn h35_a_disk_full_refusal_is_relayed() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     cut(&mut world, 0, (true, true));
@@ -220,7 +220,7 @@ fn h35_that_no_quorum_has_room_is_told_through_a_backup_too() {
 
 /// Two backups that each take the other for the primary would otherwise forward a request forever.
 #[test]
-fn h18_what_was_passed_on_is_never_passed_on_again() {
+fn h18_a_frame_is_relayed_at_most_once() {
     const ASKED: u16 = 4;
     let mut world = World::new();
     world.pass(100);
@@ -244,7 +244,7 @@ fn h18_what_was_passed_on_is_never_passed_on_again() {
 /// A lagging primary sends an eviction for a session that it does not know yet, and the frame arrives late. The
 /// edge's new request numbers must not collide with its old ones, or it would never be answered again.
 #[test]
-fn h45_an_edge_that_is_told_by_mistake_that_its_session_is_gone_is_served_on() {
+fn h45_an_edge_is_still_served_after_a_spurious_eviction() {
     let mut world = World::new();
     world.cluster.hears_once = false;
     world.add_edge(503);
@@ -262,7 +262,7 @@ fn h45_an_edge_that_is_told_by_mistake_that_its_session_is_gone_is_served_on() {
 
 /// A relaying backup learns the outcome of a request by executing it.
 #[test]
-fn h18_a_backup_that_executes_nothing_does_not_offer_its_help() {
+fn h18_a_stalled_backup_does_not_offer_to_relay() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     // Its checkpoint never completes, so the next one cannot start.

@@ -124,7 +124,7 @@ fn a_shorter_ping_applies_to_new_connections_only() {
 }
 
 #[test]
-fn after_a_longer_ping_a_client_is_still_pinged_as_often_as_it_was_told() {
+fn a_longer_ping_interval_does_not_apply_to_open_connections() {
     let mut world = World::new();
     edge(&mut world).set_limits(EdgeLimits { ping: Duration::from_millis(100), ..limits() });
     let (client, _) = log_in(&mut world, 1, "secret");

@@ -42,7 +42,7 @@ fn h50_a_request_that_overtook_another_is_executed_after_it() {
 }
 
 #[test]
-fn h46_a_reply_that_overtook_another_is_not_taken_for_that() {
+fn h46_reordered_replies_match_their_own_requests() {
     let (mut world, ada) = under_way();
     world.cluster.wire.extend(world.edges[0].2.sent.drain(..));
     world.cluster.settle();

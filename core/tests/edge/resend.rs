@@ -41,7 +41,7 @@ fn publish_unheard(world: &mut World, ada: ConnectionId, id: u32) {
 }
 
 #[test]
-fn a_silent_shard_is_asked_who_leads_and_sent_what_is_unanswered_once_somebody_says_so() {
+fn an_edge_searches_a_silent_shard_and_resends_once_it_finds_the_primary() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     world.pass(400);
@@ -62,7 +62,7 @@ fn a_silent_shard_is_asked_who_leads_and_sent_what_is_unanswered_once_somebody_s
 
 /// The primary answers only pings, so the edge resends with increasing backoff.
 #[test]
-fn a_primary_that_does_not_answer_is_sent_again_later_and_later() {
+fn resends_to_a_silent_primary_back_off() {
     let mut world = World::new();
     let ada = world.client(0, 1, "ada");
     publish_unheard(&mut world, ada, 10);
@@ -84,7 +84,7 @@ fn a_primary_that_does_not_answer_is_sent_again_later_and_later() {
 }
 
 #[test]
-fn an_edge_that_nobody_knows_registers_again_later_and_later() {
+fn registration_retries_back_off() {
     let mut world = World::new();
     world.add_edge(503);
     world.turn(2, None);

@@ -7,7 +7,7 @@ use tigerchat_core::edge::EdgeLimits;
 
 /// A client never waits indefinitely: without a quorum it gets `outcome_unknown`, and may retry with its key.
 #[test]
-fn h47_where_there_is_no_quorum_clients_hear_that_the_outcome_is_unknown() {
+fn h47_without_a_quorum_clients_get_an_unknown_outcome() {
     let mut world = World::new();
     let (ada, bob) = (world.client(0, 1, "ada"), world.client(1, 2, "bob"));
     (1..3).for_each(|at| world.cluster.crash(at));
@@ -36,7 +36,7 @@ fn h47_where_there_is_no_quorum_clients_hear_that_the_outcome_is_unknown() {
 
 /// An edge configured for larger entries than the shard's would send requests that are never accepted.
 #[test]
-fn h49_an_edge_keeps_to_the_sizes_of_the_shard_whatever_it_was_started_for() {
+fn h49_an_edge_adopts_the_size_limits_of_its_shard() {
     let mut world = World::new();
     let layout = world.cluster.config.layout;
     let large = EdgeLimits { window: 8, ..EdgeLimits::for_shard(8 * layout.entry_max(), 8) };

@@ -264,7 +264,7 @@ impl Chaos {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_or_doubled_whatever_the_schedule() {
+fn no_schedule_loses_or_duplicates_an_acknowledged_message() {
     let first: u64 = std::env::var("CHAOS_START").map_or(0, |start| start.parse().unwrap());
     let count: u64 = std::env::var("CHAOS_SEEDS").map_or(40, |count| count.parse().unwrap());
     let (mut crashes, mut views, mut acknowledged) = (0, 0, 0);

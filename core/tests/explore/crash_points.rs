@@ -157,7 +157,7 @@ fn until(cluster: &mut Cluster, mut crash: Option<Crash<'_>>, done: impl Fn(&Clu
 
 /// A replica that crashes during bootstrap rejoins, and no disk is mistaken for another.
 #[test]
-fn h23_every_point_of_a_birth() {
+fn h23_a_crash_at_every_point_of_bootstrap() {
     let is_born = |cluster: &Cluster| {
         (0..3).all(|at| cluster.nodes[at].is_some() && cluster.view(at).status == Status::Normal)
     };
@@ -282,7 +282,7 @@ pub(crate) fn without_its_primary() -> Cluster {
 }
 
 #[test]
-fn h37_every_point_of_a_view_change() {
+fn h37_a_crash_at_every_point_of_a_view_change() {
     let story = |crash: Option<Crash<'_>>| {
         let mut cluster = without_its_primary();
         let steps = until(&mut cluster, crash, |cluster| {
@@ -307,7 +307,7 @@ fn h37_every_point_of_a_view_change() {
 }
 
 #[test]
-fn h37_every_point_of_a_checkpoint() {
+fn h37_a_crash_at_every_point_of_a_checkpoint() {
     let story = |crash: Option<Crash<'_>>| {
         // The register and the room are two ops.
         let mut cluster = ready(INTERVAL - 3);
@@ -334,7 +334,7 @@ fn h37_every_point_of_a_checkpoint() {
 }
 
 #[test]
-fn h37_every_point_of_a_state_transfer() {
+fn h37_a_crash_at_every_point_of_a_state_transfer() {
     let story = |crash: Option<Crash<'_>>| {
         let mut cluster = ready(2);
         cluster.crash(2);
@@ -371,7 +371,7 @@ fn h37_every_point_of_a_state_transfer() {
 /// primary with their log, and loses power while overwriting one of its own entries. Only one other replica is
 /// left, and it must not wait for 0 forever.
 #[test]
-fn h32_an_entry_of_the_chosen_log_that_a_power_cut_tore_leaves_nothing_uncertain() {
+fn h32_a_torn_entry_of_the_chosen_log_leaves_the_head_certain() {
     for half in [0, 1] {
         let mut cluster = ready(3);
         for other in [1, 2] {

@@ -160,7 +160,7 @@ fn h01_a_view_change_in_every_order() {
 }
 
 #[test]
-fn h58_a_hand_over_in_every_order() {
+fn h58_a_leader_transfer_in_every_order() {
     let orders = enumerate(|schedule| {
         let mut cluster = ready(3);
         post(&mut cluster, 4);

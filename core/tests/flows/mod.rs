@@ -251,7 +251,7 @@ fn ready(slots: u32) -> Cluster {
 const MS: Duration = Duration::from_millis(1);
 
 #[test]
-fn a_birth_is_as_it_is_drawn() {
+fn bootstrap_matches_its_transcript() {
     let mut flow = Flow::of(Cluster::unborn(3));
     (0..3).for_each(|at| flow.cluster.start(at));
     flow.pass(MS * 5);
@@ -260,7 +260,7 @@ fn a_birth_is_as_it_is_drawn() {
 
 /// Includes a request that is resent because its reply was lost.
 #[test]
-fn the_normal_case_is_as_it_is_drawn() {
+fn the_normal_case_matches_its_transcript() {
     let mut flow = Flow::of(ready(32));
     let request = flow.publish(2);
     flow.pass(MS * 22);
@@ -270,7 +270,7 @@ fn the_normal_case_is_as_it_is_drawn() {
 }
 
 #[test]
-fn a_view_change_is_as_it_is_drawn() {
+fn a_view_change_matches_its_transcript() {
     let mut flow = Flow::of(ready(32));
     flow.cluster.crash(0);
     flow.pass(MS * 260);
@@ -279,7 +279,7 @@ fn a_view_change_is_as_it_is_drawn() {
 }
 
 #[test]
-fn a_hand_over_is_as_it_is_drawn() {
+fn a_leader_transfer_matches_its_transcript() {
     let mut flow = Flow::of(ready(32));
     flow.ask(0, Command::HandOver, |header| (header.a, header.nonce) = (2.into(), 77.into()));
     flow.pass(MS * 5);
@@ -288,7 +288,7 @@ fn a_hand_over_is_as_it_is_drawn() {
 
 /// A backup restarts, passes the rollback check and repairs the entries that it missed.
 #[test]
-fn recall_and_repair_are_as_they_are_drawn() {
+fn rollback_check_and_repair_match_their_transcript() {
     let mut cluster = ready(32);
     cluster.crash(1);
     (2..=12).for_each(|number| assert!(cluster.publish(number).is_some()));
@@ -299,7 +299,7 @@ fn recall_and_repair_are_as_they_are_drawn() {
 }
 
 #[test]
-fn a_checkpoint_is_made_and_compared_as_it_is_drawn() {
+fn a_checkpoint_matches_its_transcript() {
     let mut cluster = ready(16);
     let interval = cluster.config.layout.interval();
     while !(cluster.view(0).op + 1).is_multiple_of(interval) {
@@ -315,7 +315,7 @@ fn a_checkpoint_is_made_and_compared_as_it_is_drawn() {
 
 /// The whole shard restarts, and replays the log above the checkpoint.
 #[test]
-fn a_start_is_as_it_is_drawn() {
+fn startup_matches_its_transcript() {
     let mut cluster = ready(16);
     (2..=18).for_each(|number| assert!(cluster.publish(number).is_some()));
     cluster.pass(MS * 50);
@@ -329,7 +329,7 @@ fn a_start_is_as_it_is_drawn() {
 
 /// Corruption in the log and in a block is detected and repaired from peers.
 #[test]
-fn scrubbing_is_as_it_is_drawn() {
+fn scrubbing_matches_its_transcript() {
     let mut cluster = ready(16);
     (2..=18).for_each(|number| assert!(cluster.publish(number).is_some()));
     cluster.pass(MS * 2_000);
@@ -348,7 +348,7 @@ fn scrubbing_is_as_it_is_drawn() {
 }
 
 #[test]
-fn a_state_transfer_is_as_it_is_drawn() {
+fn a_state_transfer_matches_its_transcript() {
     let mut cluster = ready(16);
     cluster.crash(2);
     (2..=40).for_each(|number| assert!(cluster.publish(number).is_some()));
@@ -360,7 +360,7 @@ fn a_state_transfer_is_as_it_is_drawn() {
 }
 
 #[test]
-fn a_change_of_members_is_as_it_is_drawn() {
+fn a_membership_change_matches_its_transcript() {
     let mut cluster = ready(32);
     let id = cluster.join();
     let mut flow = Flow::of(cluster);
@@ -376,7 +376,7 @@ fn a_change_of_members_is_as_it_is_drawn() {
 
 /// A ping for the primary, a linearizable read and a feed subscription.
 #[test]
-fn what_edges_ask_is_answered_as_it_is_drawn() {
+fn edge_requests_match_their_transcript() {
     let mut flow = Flow::of(ready(32));
     let session = flow.cluster.session;
     flow.ask(0, Command::PingClient, |header| header.a = session.into());

@@ -16,7 +16,7 @@ use super::disk::{Dice, Disk};
 use super::model::{Do, ROOMS, World, shape};
 
 #[test]
-fn a_forest_has_sizes_within_their_borders_and_no_others() {
+fn forest_sizes_are_accepted_only_within_their_bounds() {
     // A body of 4,000 bytes: a third is 1,333, half of it 2,000.
     let is = |change: &dyn Fn(&mut ForestShape)| {
         let mut shape = shape();
@@ -82,7 +82,7 @@ impl Blocks for Named<'_> {
 
 /// A reader that fetches the blocks announced by a page waits once, and fetches nothing unnecessary.
 #[test]
-fn a_page_names_the_blocks_that_it_needs_and_no_others_the_first_of_them_first() {
+fn a_page_requests_exactly_the_blocks_that_it_needs_in_order() {
     let (world, mut dice, mut waited) = (merging(), Dice(5), 0);
     for round in 0..600 {
         let room = dice.roll(ROOMS as usize) as u32;
@@ -124,7 +124,7 @@ fn a_page_names_the_blocks_that_it_needs_and_no_others_the_first_of_them_first()
 
 /// A scrubber lists blocks by address in batches, and visits each once.
 #[test]
-fn h30_blocks_are_listed_by_address_from_anywhere_and_none_is_left_out() {
+fn h30_all_blocks_are_listed_by_address_from_any_start() {
     let world = merging();
     let mut all: Vec<BlockRef> = world.forest.references().copied().collect();
     all.sort_unstable();
@@ -140,7 +140,7 @@ fn h30_blocks_are_listed_by_address_from_anywhere_and_none_is_left_out() {
 
 /// What `restore` does to a checkpoint: the tail changes, and everything else keeps its content and address.
 #[test]
-fn a_checkpoint_with_another_tail_is_the_same_but_for_that() {
+fn a_different_tail_changes_nothing_else_in_a_checkpoint() {
     let mut world = merging();
     // More than a block of the manifest holds.
     let tail: Vec<u8> = (0..9_000_u32).map(|at| (at / 7) as u8).collect();
@@ -187,7 +187,7 @@ fn a_checkpoint_with_another_tail_is_the_same_but_for_that() {
 
 /// The limit on pending erasures includes those of this interval. Repeating a pending one does not count again.
 #[test]
-fn as_many_erasures_wait_as_there_may_be() {
+fn pending_erasures_can_reach_their_limit() {
     let grid = GridShape { blocks_max: 400, ..shape().grid };
     let mut world =
         World::new(ForestShape { erasures_max: 3, erasures_per_work: 0, grid, ..shape() }, 3, 8, false);
@@ -204,7 +204,7 @@ fn as_many_erasures_wait_as_there_may_be() {
 /// Checkpoints are paced by their estimated work, including compactions, tables and wipes. An underestimate
 /// would fill the log first, and an overestimate would delay commits.
 #[test]
-fn the_work_that_is_expected_is_about_what_comes() {
+fn the_work_estimate_is_close_to_the_actual_work() {
     let mut world = World::new(shape(), 3, 0, false);
     world.reads_ahead = true;
     let mut wipes = 0;
@@ -252,7 +252,7 @@ fn make(forest: &mut Forest) -> Result<Checkpoint, WorkError> {
 /// The root is one block, and a 4,000-byte root references at most 98 manifest and free-set blocks. A larger
 /// manifest fails like a full grid and is not truncated.
 #[test]
-fn h35_a_manifest_that_no_root_can_name_is_no_checkpoint() {
+fn h35_a_manifest_too_large_for_the_root_fails_the_checkpoint() {
     for (blocks, is_one) in [(1, true), (96, true), (97, true), (98, false), (120, false)] {
         let mut forest = Forest::new(shape());
         // An empty forest's manifest is less than one block, plus the tail.

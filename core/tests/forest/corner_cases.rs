@@ -13,7 +13,7 @@ use super::model::{Do, ROOMS, World, shape};
 /// With standard sizes this can happen from 32 GiB, if the free blocks are scattered. The test withholds blocks
 /// to scatter a few as widely.
 #[test]
-fn h38_a_free_set_of_several_blocks_is_written_and_opened_whole() {
+fn h38_a_free_set_of_several_blocks_round_trips() {
     let grid = GridShape { blocks_max: 40_000, ..shape().grid };
     let mut world = World::new(ForestShape { grid, fan_out: 16, ..shape() }, 1, 8, false);
     let held = || (1..=grid.blocks_max - 1_000).filter(|address| address % 64 != 0);
@@ -34,7 +34,7 @@ fn h38_a_free_set_of_several_blocks_is_written_and_opened_whole() {
 /// If space was scarce and too many runs are waiting, a compaction gets three quarters of the intervals that it
 /// merges, so the level shrinks. Otherwise its deadline allows three times as many newer runs.
 #[test]
-fn a_merge_is_due_the_sooner_the_more_runs_wait() {
+fn a_merge_is_due_sooner_when_more_runs_wait() {
     for (runs, due) in
         [([0, 4], 48), ([3, 4], 45), ([0, 12], 16), ([3, 12], 13), ([0, 13], 12), ([0, 30], 12)]
     {
@@ -57,7 +57,7 @@ fn two_runs() -> World {
 
 /// Two runs, filtered for checkpoints 1 and 2.
 #[test]
-fn a_sweep_takes_the_runs_that_are_older_than_the_last_cut_until_they_hold_all_that_is_dead() {
+fn a_sweep_selects_runs_older_than_the_last_cut_until_all_dead_records_are_covered() {
     let tree = two_runs().forest.tree().clone();
     let records = tree.records() / 2;
     let swept = |dead, cut| {
@@ -80,7 +80,7 @@ fn merge_of(world: &World) -> Job {
 }
 
 #[test]
-fn h60_a_sweep_of_an_earlier_build_that_was_due_at_once_is_not_done_at_once() {
+fn h60_an_overdue_sweep_of_an_earlier_build_is_still_paced() {
     let job = Job { purpose: Purpose::Sweep { place: 0 }, due: 3, ..merge_of(&two_runs()) };
     assert_eq!((job.quota(4), Job { due: 4, ..job.clone() }.quota(4)), (1, job.remaining()));
 }
@@ -101,7 +101,7 @@ fn h38_a_merge_of_runs_that_have_the_same_message_ends_with_an_error() {
 
 /// A disk read in the meantime would return the address's old contents.
 #[test]
-fn h40_a_block_is_to_be_had_of_the_forest_until_it_is_written() {
+fn h40_the_forest_serves_a_block_until_it_is_written() {
     let mut forest = Forest::new(shape());
     forest.freeze(1, b"tail");
     forest.begin();
@@ -157,7 +157,7 @@ fn h48_a_wipe_leaves_out_no_free_block() {
 /// A digest is longer than a short content, so erasure splits a full block, and then the full index block above
 /// it.
 #[test]
-fn h48_an_erasure_may_make_two_of_a_block_of_the_index() {
+fn h48_an_erasure_may_split_an_index_block() {
     let mut world = World::new(shape(), 1, 8, false);
     (0..3_200).for_each(|_| world.step(Do::Say { room: 0, size: 9 }).unwrap());
     world.checkpoint().unwrap();

@@ -148,7 +148,7 @@ proptest! {
     /// and badly in compaction order, with concurrent erasures, and over any idle period. Cutting rooms frees
     /// space again.
     #[test]
-    fn h35_most_of_a_grid_is_used_and_there_is_always_room_for_another_checkpoint(filling in filling()) {
+    fn h35_most_of_a_grid_is_usable_and_another_checkpoint_always_fits(filling in filling()) {
         filling.check();
     }
 }
@@ -165,7 +165,7 @@ fn h35_nothing_is_refused_before_seven_tenths_of_a_grid_are_in_use() {
 /// A quiet shard keeps gaining LSM levels. Their space is reserved from the start, or a full grid could never
 /// recover, whatever is cut.
 #[test]
-fn h35_levels_that_come_use_up_no_room() {
+fn h35_new_levels_take_no_extra_space() {
     let mut world = World::new(ForestShape { fan_out: 2, ..shape() }, 1, 8, false);
     let mut quiet_interval = || {
         world.step(Do::Say { room: 0, size: 9 }).unwrap();

@@ -85,7 +85,7 @@ impl Pin {
 
 /// Messages, tables, cuts and erasures, with levels of two runs and of three.
 #[test]
-fn h39_checkpoints_are_those_of_other_builds() {
+fn h39_checkpoints_match_other_builds() {
     for (fan_out, expected) in
         [(2, ["49f628504c30473f", "f978f4ac8adf6528"]), (3, ["dbd962b147ea75b5", "830501378c987060"])]
     {
@@ -101,7 +101,7 @@ fn h39_checkpoints_are_those_of_other_builds() {
 /// Multi-level compactions with multi-block indexes, erasures in them, and then retention, which sweeps what no
 /// compaction reaches.
 #[test]
-fn h39_merges_and_sweeps_are_those_of_other_builds() {
+fn h39_merges_and_sweeps_match_other_builds() {
     let mut pin = Pin::new(shape());
     for round in 0..70 {
         (0..60)
@@ -120,7 +120,7 @@ fn h39_merges_and_sweeps_are_those_of_other_builds() {
 
 /// A grid that fills up and recovers after a retention cut.
 #[test]
-fn h35_when_a_grid_is_full_is_the_same_in_all_builds() {
+fn h35_a_grid_becomes_full_at_the_same_op_in_all_builds() {
     let grid = GridShape { blocks_max: 430, ..shape().grid };
     let mut pin = Pin::new(ForestShape { grid, ..shape() });
     for round in 0..80 {
@@ -178,18 +178,18 @@ fn borders(fan_out: u32, sizes: Range<u64>) -> Pin {
 }
 
 #[test]
-fn h35_at_the_borders_of_room_all_builds_decide_alike() {
+fn h35_all_builds_agree_at_the_capacity_boundary() {
     borders(2, 330..354).is(["184a8e9a49496129", "3858f0e919caa040"]);
 }
 
 #[test]
-fn h35_at_the_borders_of_room_all_builds_decide_alike_with_wider_levels() {
+fn h35_all_builds_agree_at_the_capacity_boundary_with_wider_levels() {
     borders(4, 390..414).is(["dfc4c26d47ec3a9a", "5b816be2db7b8178"]);
 }
 
 /// A grid large enough that a wipe takes its share rather than its minimum, with repeatedly rewritten tables.
 #[test]
-fn h39_wipes_and_tables_of_a_large_grid_are_those_of_other_builds() {
+fn h39_wipes_and_tables_of_a_large_grid_match_other_builds() {
     let mut pin = Pin::new(ForestShape { fan_out: 5, ..shape() });
     let mut dice = Dice(5);
     for round in 0..90 {

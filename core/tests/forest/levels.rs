@@ -22,7 +22,7 @@ fn pass(world: &mut World, intervals: usize) {
 
 /// A file written with a smaller fan-out continues to work with a larger one.
 #[test]
-fn levels_of_another_fan_out_are_gone_on_with() {
+fn levels_with_another_fan_out_stay_usable() {
     for (before, after) in [(2, 4), (3, 6)] {
         let mut world = World::new(ForestShape { fan_out: before, ..shape() }, 5, 8, false);
         pass(&mut world, 95);
@@ -71,7 +71,7 @@ proptest! {
     /// Under any load and retention, each compaction gets as many intervals as it merges and ends in time, so
     /// levels stay small.
     #[test]
-    fn merges_end_in_time_whatever_intervals_bring(spells in spells(), fan_out in 2u32..6) {
+    fn merges_end_in_time_for_any_interval_sizes(spells in spells(), fan_out in 2u32..6) {
         let grid = GridShape { blocks_max: 20_000, ..shape().grid };
         let mut world = World::new(ForestShape { fan_out, grid, ..shape() }, 5, 8, false);
         for (intervals, messages, left) in spells {

@@ -22,7 +22,7 @@ impl Blocks for Whole<'_> {
 
 /// During compactions, seeks to just before, at and just after the time of each message.
 #[test]
-fn a_time_is_found_wherever_it_falls() {
+fn a_lookup_by_time_works_at_every_position() {
     let world = merging();
     let mut blocks = Whole(&world.disk, Vec::new());
     for room in 0..ROOMS {
@@ -48,7 +48,7 @@ fn a_time_is_found_wherever_it_falls() {
 
 /// Erases a message in the first and the last block of each index part.
 #[test]
-fn what_is_erased_at_the_border_of_an_index_is_gone_and_nothing_else() {
+fn an_erasure_at_an_index_boundary_removes_only_its_message() {
     let mut world = World::new(shape(), 3, 8, false);
     for _ in 0..8 {
         (0..150).for_each(|say| world.step(Do::Say { room: say % 2, size: 900 }).unwrap());
@@ -99,7 +99,7 @@ fn open_changed(world: &World, checkpoint: Checkpoint, at: usize, bytes: &[u8]) 
 
 /// Pending erasures, a pending wipe and a full grid all survive a restart. Impossible values are rejected.
 #[test]
-fn h38_a_manifest_says_what_can_be_and_is_believed_nothing_else() {
+fn h38_an_inconsistent_manifest_is_rejected() {
     let shape = ForestShape { erasures_per_work: 0, ..shape() };
     let mut world = World::new(shape.clone(), 3, 8, false);
     (0..5).for_each(|_| world.step(Do::Say { room: ROOMS - 1, size: 100 }).unwrap());

@@ -32,7 +32,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_was_said_is_read_again_in_pages_of_any_kind(steps in steps(500), seed: u64, erasures in 0u32..4) {
+    fn messages_are_read_back_through_every_kind_of_page(steps in steps(500), seed: u64, erasures in 0u32..4) {
         let shape = ForestShape { erasures_per_work: erasures * 5, fan_out: 2 + erasures, ..shape() };
         let mut world = World::new(shape, seed, 8, true);
         for part in steps.chunks(97) {
@@ -69,7 +69,7 @@ proptest! {
 
     /// Checkpoint work overlaps with ops, as in production.
     #[test]
-    fn h39_checkpoints_that_are_written_while_ops_go_on_are_the_same(steps in steps(400), seed: u64) {
+    fn h39_concurrent_ops_do_not_change_a_checkpoint(steps in steps(400), seed: u64) {
         let mut worlds = [World::new(shape(), seed, 0, true), World::new(shape(), seed ^ 9, 30, true)];
         for world in &mut worlds {
             world.play(&steps).unwrap();
@@ -113,7 +113,7 @@ fn h36_nothing_of_the_durable_checkpoint_is_overwritten_before_the_next_is_durab
 
 /// Changes any metadata byte and fixes all digests. The checkpoint is rejected or opens, and nothing panics.
 #[test]
-fn h38_metadata_that_lies_under_the_right_digests_ends_nobody() {
+fn h38_invalid_metadata_with_valid_digests_never_panics() {
     let mut world = World::new(shape(), 3, 8, true);
     world.play(&story(8, 500)).unwrap();
     let checkpoint = world.checkpoint().unwrap();
@@ -196,7 +196,7 @@ fn h37_a_crash_at_any_write_of_a_checkpoint_loses_nothing_that_was_durable() {
 }
 
 #[test]
-fn a_checkpoint_can_be_opened_as_often_as_one_likes() {
+fn a_checkpoint_can_be_opened_repeatedly() {
     let mut world = World::new(shape(), 3, 8, true);
     world.play(&story(8, 700)).unwrap();
     let checkpoint = world.checkpoint().unwrap();
@@ -209,7 +209,7 @@ fn a_checkpoint_can_be_opened_as_often_as_one_likes() {
 /// Damages each block that opening reads. It is rejected, never treated as empty, and the intact copy still
 /// opens.
 #[test]
-fn h38_damaged_metadata_is_refused_and_costs_nothing_but_itself() {
+fn h38_damaged_metadata_is_refused_without_further_loss() {
     let mut world = World::new(shape(), 3, 8, true);
     world.play(&story(8, 500)).unwrap();
     let checkpoint = world.checkpoint().unwrap();
@@ -260,7 +260,7 @@ fn a_file_does_not_grow_without_bound_under_steady_retention() {
 /// With a high fan-out, the remains of sweeps share a level with newer runs, and must not starve those of
 /// sweeps.
 #[test]
-fn what_sweeps_leave_keeps_nobody_from_being_swept() {
+fn leftovers_of_a_sweep_do_not_starve_other_sweeps() {
     let mut world = World::new(ForestShape { fan_out: 24, ..shape() }, 3, 8, false);
     for round in 0..150 {
         for say in 0..60 {
@@ -280,7 +280,7 @@ fn what_sweeps_leave_keeps_nobody_from_being_swept() {
 
 /// Compaction never reaches a level's oldest runs, so sweeps clean them.
 #[test]
-fn what_retention_cut_off_leaves_the_disk_though_nothing_is_merged() {
+fn expired_messages_leave_the_disk_without_a_merge() {
     let mut world = World::new(shape(), 3, 8, false);
     for _ in 0..64 {
         (0..24).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 300 }).unwrap());
@@ -303,7 +303,7 @@ fn what_retention_cut_off_leaves_the_disk_though_nothing_is_merged() {
 
 /// Old data may be in a compaction for as many intervals as it spans, and nothing else removes it meanwhile.
 #[test]
-fn what_retention_cut_off_leaves_the_disk_soon_though_it_is_being_merged() {
+fn expired_messages_leave_the_disk_soon_during_a_merge() {
     let mut world = World::new(ForestShape { fan_out: 6, ..shape() }, 3, 8, false);
     let interval = |world: &mut World| {
         (0..24).for_each(|say| world.step(Do::Say { room: say % ROOMS, size: 300 }).unwrap());
@@ -326,7 +326,7 @@ fn what_retention_cut_off_leaves_the_disk_soon_though_it_is_being_merged() {
 
 /// Replicas that restart during expedited work make the same checkpoints as those that do not.
 #[test]
-fn h39_a_hurry_goes_on_after_a_restart() {
+fn h39_expedited_work_resumes_after_a_restart() {
     let made = |restarts: bool| {
         let mut world = World::new(shape(), 3, 8, false);
         world.play(&story(8, 700)).unwrap();
@@ -347,7 +347,7 @@ fn h39_a_hurry_goes_on_after_a_restart() {
 
 /// A nearly full grid reports that in advance. Reads continue, and cuts free space again.
 #[test]
-fn h35_a_full_grid_is_seen_coming_and_freeing_makes_room() {
+fn h35_a_full_grid_is_predicted_and_retention_frees_space() {
     let full = ForestShape { grid: GridShape { blocks_max: 260, ..shape().grid }, ..shape() };
     let mut world = World::new(full, 3, 8, true);
     let interval = 30 * 900;
@@ -453,7 +453,7 @@ fn merges_take_hardly_any_space_of_their_own() {
 /// An erased message is hidden at once, absent from the next checkpoint, and soon gone from the whole disk: old
 /// copies, compaction blocks, short and long messages, and across crashes.
 #[test]
-fn what_is_erased_is_gone_from_the_disk_within_a_bound() {
+fn an_erased_message_leaves_the_disk_within_a_bound() {
     let mut copies = 0;
     for seed in 0..6 {
         let mut world = World::new(shape(), seed, 8, seed % 2 == 0);
@@ -533,7 +533,7 @@ fn in_two_places(world: &World) -> Vec<(u32, u64)> {
 
 /// After the data shrinks, old copies lie beyond the blocks in use.
 #[test]
-fn a_wipe_goes_beyond_what_is_in_use() {
+fn a_wipe_covers_blocks_beyond_those_in_use() {
     let mut world = World::new(shape(), 3, 8, false);
     for round in 0..64 {
         (0..24).for_each(|say| world.step(Do::Say { room: say % 5, size: 500 }).unwrap());
@@ -562,7 +562,7 @@ fn a_wipe_goes_beyond_what_is_in_use() {
 
 /// A message erased in a partly consumed input block is, or will be, in the compaction's output too.
 #[test]
-fn a_message_that_lies_in_two_places_is_erased_in_both_and_shown_from_neither() {
+fn a_message_stored_twice_is_erased_in_both_places() {
     for erasures_per_work in [0, 16] {
         let shape = ForestShape { erasures_per_work, erasures_max: 5000, ..shape() };
         let (mut world, mut erased) = (World::new(shape, 3, 8, false), 0);
@@ -608,7 +608,7 @@ fn a_message_that_lies_in_two_places_is_erased_in_both_and_shown_from_neither() 
 /// step may do nothing else. The position must then stay, whichever blocks were read: a compaction never moves
 /// backward.
 #[test]
-fn h39_a_merge_does_not_go_back_where_an_erasure_made_two_blocks_of_one() {
+fn h39_a_merge_keeps_its_position_when_an_erasure_splits_a_block() {
     let mut stood = 0;
     // This many concurrent erasures need space.
     let grid = GridShape { blocks_max: 9000, ..shape().grid };
@@ -665,7 +665,7 @@ fn partly_handled(world: &World) -> Vec<(u32, u64)> {
 /// its block is partly consumed. Regression: the next wipe skipped such a block, and all replicas reported
 /// clean.
 #[test]
-fn what_is_said_to_be_cleared_is_gone() {
+fn data_reported_as_cleared_is_gone() {
     let mut seen = 0;
     for erasures_per_work in [0, 1, 2] {
         let shape = ForestShape { erasures_per_work, erasures_max: 5000, ..shape() };
@@ -705,7 +705,7 @@ fn contains(bytes: &[u8], needle: &[u8]) -> bool {
 
 /// Other erasures, in lower-numbered rooms, keep arriving faster than a checkpoint handles them.
 #[test]
-fn an_erasure_is_done_within_its_bound_whatever_others_erase() {
+fn an_erasure_meets_its_bound_despite_other_erasures() {
     // Hardly anything is merged.
     let shape = ForestShape { erasures_per_work: 2, fan_out: 60, ..shape() };
     let mut world = World::new(shape, 3, 8, false);

@@ -63,7 +63,7 @@ fn last_copy_is_down() -> Cluster {
 }
 
 #[test]
-fn h23_a_disk_that_was_formatted_anew_votes_nothing_away() {
+fn h23_a_reformatted_disk_cannot_vote_away_committed_ops() {
     let mut cluster = last_copy_is_down();
     cluster.start(1);
     cluster.pass(LONG);
@@ -83,7 +83,7 @@ fn h23_a_disk_that_was_formatted_anew_votes_nothing_away() {
 }
 
 #[test]
-fn h23_a_disk_that_was_formatted_anew_waits_for_whoever_may_know_of_a_history() {
+fn h23_a_reformatted_disk_waits_for_every_peer_that_may_know_a_history() {
     let mut cluster = last_copy_is_down();
     cluster.crash(2);
     cluster.start(1);
@@ -102,7 +102,7 @@ fn h23_a_disk_that_was_formatted_anew_waits_for_whoever_may_know_of_a_history() 
 
 /// Answers that peers sent to the previous disk do not count for its replacement.
 #[test]
-fn h23_an_answer_to_another_disk_is_none() {
+fn h23_an_answer_for_another_disk_is_ignored() {
     let mut cluster = Cluster::unborn(3);
     (0..3).for_each(|at| cluster.start(at));
     let mut said = Vec::new();
@@ -130,7 +130,7 @@ fn h23_an_answer_to_another_disk_is_none() {
 }
 
 #[test]
-fn h23_a_new_shard_begins_when_all_its_voters_have_been_there() {
+fn h23_a_new_shard_starts_once_all_its_voters_have_been_seen() {
     for late in 0..3 {
         let mut cluster = Cluster::unborn(3);
         let others = (0..3).filter(|at| *at != late);
@@ -182,7 +182,7 @@ fn with_disks_of_the_eve() -> (Cluster, [Vec<u8>; 3]) {
 
 /// A snapshot from before bootstrap completed is restored. Message 1 is on replicas 0 and 1, and 0 crashes.
 #[test]
-fn h23_a_disk_from_the_eve_of_its_shard_votes_nothing_away() {
+fn h23_a_snapshot_from_before_bootstrap_cannot_vote_away_committed_ops() {
     let (mut cluster, [_, older, _]) = with_disks_of_the_eve();
     // Replica 2 learns the length of replica 1's log, but not its entries.
     cluster.cut.extend([(replica(0), replica(2)), (replica(2), replica(0))]);
@@ -203,7 +203,7 @@ fn h23_a_disk_from_the_eve_of_its_shard_votes_nothing_away() {
 }
 
 #[test]
-fn h23_a_first_primary_from_the_eve_of_its_shard_does_not_begin_it_again() {
+fn h23_a_first_primary_rolled_back_to_bootstrap_does_not_restart_the_shard() {
     let (mut cluster, [older, ..]) = with_disks_of_the_eve();
     assert_eq!(publish(&mut cluster, 1), 1);
     cluster.pass(MOMENT);
@@ -221,7 +221,7 @@ fn h23_a_first_primary_from_the_eve_of_its_shard_does_not_begin_it_again() {
 
 /// A file that predates the bootstrap field has zero there.
 #[test]
-fn h23_how_far_a_birth_is_reads_back_and_zero_means_born() {
+fn h23_the_bootstrap_state_round_trips_and_zero_means_complete() {
     let disk = &Cluster::unborn(3).outside[1].disk;
     let new = Superblock::open(disk).unwrap();
     assert_eq!(new.birth, Birth::Formatted);
@@ -237,7 +237,7 @@ fn h23_how_far_a_birth_is_reads_back_and_zero_means_born() {
 }
 
 #[test]
-fn h23_a_replica_that_is_alone_is_born_with_its_file() {
+fn h23_a_single_replica_is_bootstrapped_by_format() {
     let mut cluster = started(1);
     assert_eq!(cluster.primary(), Some(0));
     cluster.register();
@@ -248,7 +248,7 @@ fn h23_a_replica_that_is_alone_is_born_with_its_file() {
 /// Frames are lost, duplicated and reordered, and processes crash. Bootstrap still completes and refuses no
 /// replica.
 #[test]
-fn h23_a_shard_is_born_whatever_happens_to_its_frames() {
+fn h23_bootstrap_completes_despite_frame_faults() {
     for seed in 0..100 {
         let mut random = ChaCha8Rng::from_seed([seed; 32]);
         let mut one_in = |of: u32| random.next_u32() % of == 0;
@@ -286,7 +286,7 @@ fn h23_a_shard_is_born_whatever_happens_to_its_frames() {
 }
 
 #[test]
-fn h23_a_first_voter_whose_disk_is_new_is_told_of_members_that_came_later() {
+fn h23_an_initial_voter_on_a_new_disk_learns_of_later_members() {
     let mut cluster = started(3);
     cluster.register();
     cluster.open_room();
@@ -301,7 +301,7 @@ fn h23_a_first_voter_whose_disk_is_new_is_told_of_members_that_came_later() {
 
 /// A file formatted for joining becomes a voter only after it has acknowledged the log.
 #[test]
-fn h23_a_disk_that_was_made_to_join_anew_does_not_vote() {
+fn h23_a_disk_reformatted_to_join_does_not_vote() {
     let mut cluster = started(3);
     cluster.register();
     cluster.open_room();
@@ -335,7 +335,7 @@ fn h23_a_first_voter_that_is_formatted_to_join_exits_although_the_members_never_
 /// A single-replica shard has grown. Its first replica may rejoin, even if its superblock lacks the new
 /// members. A new file under its id may not: that bootstraps alone and knows no peers.
 #[test]
-fn h23_the_first_replica_of_a_shard_that_grew_is_let_in_and_no_new_disk_in_its_place() {
+fn h23_a_grown_shard_admits_its_first_replica_but_no_new_disk_in_its_place() {
     let mut cluster = started(1);
     cluster.register();
     cluster.open_room();
@@ -363,7 +363,7 @@ fn h23_the_first_replica_of_a_shard_that_grew_is_let_in_and_no_new_disk_in_its_p
 /// A restored file has the whole log, and would be trusted to have always had it. A non-voter needs no restore:
 /// it joins.
 #[test]
-fn h23_no_file_of_a_backup_is_made_for_who_has_no_vote() {
+fn h23_a_backup_is_not_restored_for_a_non_voter() {
     let mut cluster = started(3);
     cluster.register();
     let id = cluster.join();
@@ -397,7 +397,7 @@ fn h01_voters_that_were_formatted_with_other_quorums_do_not_begin_a_shard() {
 /// A replica formatted with different sizes would diverge. A starting replica that sees a voter with other
 /// sizes exits; one that already takes part continues.
 #[test]
-fn h39_who_was_formatted_with_other_sizes_is_refused() {
+fn h39_a_replica_formatted_with_other_sizes_is_refused() {
     let mut cluster = started(3);
     cluster.register();
     cluster.open_room();
@@ -417,7 +417,7 @@ fn h39_who_was_formatted_with_other_sizes_is_refused() {
 
 /// A replica that is waiting for bootstrap may have no other way to learn that it completed.
 #[test]
-fn h23_who_takes_part_answers_a_disk_that_does_not() {
+fn h23_a_bootstrapped_replica_answers_a_bootstrapping_one() {
     let mut cluster = started(3);
     cluster.collect();
     cluster.forge(1, 0, Command::Ping, |frame| {
@@ -431,7 +431,7 @@ fn h23_who_takes_part_answers_a_disk_that_does_not() {
 
 /// A standby sends the only voter the membership that it learned from that voter.
 #[test]
-fn h23_the_only_voter_that_hears_of_its_own_members_goes_on() {
+fn h23_a_sole_voter_continues_after_receiving_its_own_configuration() {
     let mut cluster = Cluster::new(1).with_room();
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);

@@ -67,7 +67,7 @@ fn assert_agree(cluster: &Cluster) {
 }
 
 #[test]
-fn h57_a_standby_receives_the_log_counts_for_nothing_and_is_promoted() {
+fn h57_a_standby_replicates_outside_quorums_and_is_promoted() {
     let mut cluster = ready(3);
     let id = cluster.join();
     assert_eq!(cluster.view(3).status, Status::Recovering, "it does not know the shard yet");
@@ -96,7 +96,7 @@ fn h57_a_standby_receives_the_log_counts_for_nothing_and_is_promoted() {
 
 /// Two replicas are lost, and one of their two replacements never starts.
 #[test]
-fn a_successor_that_never_comes_holds_up_no_other() {
+fn an_absent_successor_blocks_no_other() {
     let mut cluster = ready(5);
     let (never, comes) = (cluster.join(), cluster.join());
     cluster.crash(usize::from(never.0));
@@ -110,7 +110,7 @@ fn a_successor_that_never_comes_holds_up_no_other() {
 
 /// A standby has never voted in any view, so a membership change is no reason for it to leave the current one.
 #[test]
-fn h57_members_that_change_while_a_standby_asks_where_the_log_begins_do_not_lead_it_astray() {
+fn h57_a_membership_change_does_not_mislead_a_joining_standby() {
     let mut cluster = ready(3);
     cluster.crash(0);
     cluster.pass(LONG);
@@ -178,7 +178,7 @@ fn h23_a_lost_disk_is_replaced_while_the_shard_serves() {
 }
 
 #[test]
-fn h57_what_can_not_be_safe_is_refused() {
+fn h57_unsafe_changes_are_refused() {
     let mut one = ready(1);
     assert_eq!(one.change(&Change::Remove { id: ReplicaId(0) }), Some(ErrorCode::QuorumsUnsafe));
     assert_eq!(one.change(&replace(0, ReplicaId(1))), Some(ErrorCode::QuorumsUnsafe), "alone");
@@ -205,7 +205,7 @@ fn h57_what_can_not_be_safe_is_refused() {
 }
 
 #[test]
-fn h57_one_change_at_a_time_and_of_the_members_that_were_seen() {
+fn h57_changes_are_serialized_and_must_name_the_current_configuration() {
     let mut cluster = ready(3);
     assert_eq!(cluster.change(&standby(ReplicaId(3))), None);
     let primary = cluster.primary().unwrap();
@@ -226,7 +226,7 @@ fn h57_one_change_at_a_time_and_of_the_members_that_were_seen() {
 }
 
 #[test]
-fn h57_a_primary_that_removes_itself_hands_over() {
+fn h57_a_primary_that_removes_itself_transfers_leadership() {
     let mut cluster = ready(3);
     let primary = cluster.primary().unwrap();
     assert_eq!(cluster.change(&Change::Remove { id: ReplicaId(u16::try_from(primary).unwrap()) }), None);
@@ -240,7 +240,7 @@ fn h57_a_primary_that_removes_itself_hands_over() {
 }
 
 #[test]
-fn h57_members_survive_a_power_loss_and_who_was_away_learns_them() {
+fn h57_members_survive_a_power_loss_and_reach_an_absent_replica() {
     let mut cluster = ready(3);
     let away = (cluster.primary().unwrap() + 1) % 3;
     cluster.crash(away);
@@ -319,7 +319,7 @@ fn h05_the_only_voter_does_not_resume_its_view_before_standbys_that_saw_more_of_
 
 /// A joining replica may receive a membership that does not include it yet. It waits for one that does.
 #[test]
-fn who_joins_waits_for_members_that_it_is_among() {
+fn a_joining_replica_waits_for_a_configuration_that_lists_it() {
     let mut cluster = ready(3);
     let first = cluster.join();
     assert_eq!(cluster.change(&standby(first)), None);
@@ -343,7 +343,7 @@ fn who_joins_waits_for_members_that_it_is_among() {
 /// yet. It is partitioned together with a quorum of the old members, and the rest elect another primary. Its
 /// answers would be stale.
 #[test]
-fn h48_between_members_no_linearizable_read_is_answered() {
+fn h48_no_linearizable_read_is_answered_during_a_reconfiguration() {
     let promote = |id: u16| Change::Promote { id: ReplicaId(id) };
     let remove = Change::Remove { id: ReplicaId(3) };
     for (replicas, change, with) in
@@ -383,7 +383,7 @@ fn h48_between_members_no_linearizable_read_is_answered() {
 /// No entry follows a change until the primary adopts it. While its superblock write is stuck, requests wait
 /// and no entry in flight misses a quorum, although the others could continue.
 #[test]
-fn h19_a_primary_that_never_gets_to_act_by_new_members_is_replaced() {
+fn h19_a_primary_that_never_adopts_the_new_configuration_is_replaced() {
     let mut cluster = ready(3);
     let id = cluster.join();
     assert_eq!(cluster.change(&standby(id)), None);
@@ -404,7 +404,7 @@ fn h19_a_primary_that_never_gets_to_act_by_new_members_is_replaced() {
 /// The replica persisted its removal and was killed during a state transfer. It has no state and no peer to
 /// ask.
 #[test]
-fn h57_who_was_removed_and_lost_its_state_ends_as_one_that_was_removed() {
+fn h57_a_removed_replica_without_state_exits_as_removed() {
     let mut cluster = ready(1);
     let id = cluster.join();
     assert_eq!(cluster.change(&standby(id)), None);
@@ -428,7 +428,7 @@ fn h57_who_was_removed_and_lost_its_state_ends_as_one_that_was_removed() {
 /// which does not apply to standbys. The primary returns just long enough to announce the new members. A view
 /// change now needs three of four votes, and the third is the former standby's.
 #[test]
-fn h17_who_gets_a_vote_while_its_primary_is_silent_asks_for_another_view_too() {
+fn h17_a_replica_promoted_under_a_silent_primary_votes_for_a_view_change() {
     let mut cluster = ready(3);
     let id = cluster.join();
     assert_eq!(cluster.change(&standby(id)), None);

@@ -87,7 +87,7 @@ fn assert_agree(cluster: &mut Cluster) {
 /// view 1: all                  0 learns the members before it learns of the view
 /// ```
 #[test]
-fn h57_a_deposed_primary_commits_nothing_by_what_standbys_had_before_they_were_promoted() {
+fn h57_a_deposed_primary_does_not_count_acknowledgements_from_before_a_promotion() {
     let mut cluster = with_standbys(3, 2);
     cut(&mut cluster, &[0, 3, 4], &[1, 2]);
     let before = cluster.view(0);
@@ -127,7 +127,7 @@ fn h57_a_deposed_primary_commits_nothing_by_what_standbys_had_before_they_were_p
 /// 3                              (durable to n-1, then promoted)
 /// ```
 #[test]
-fn h57_new_members_give_up_nothing_that_the_old_ones_committed() {
+fn h57_a_new_configuration_keeps_all_ops_that_the_old_one_committed() {
     let mut cluster = with_standbys(3, 1);
     cluster.lost = vec![Command::PrepareOk];
     cluster.log_held = vec![2, 3];
@@ -161,7 +161,7 @@ fn h57_new_members_give_up_nothing_that_the_old_ones_committed() {
 /// The disk of 1 is rolled back. Only 0 still has a message and the promotion of 3, which 1 had acknowledged. 2
 /// and 3 use the new membership, in which they would be enough to truncate both.
 #[test]
-fn h57_new_members_give_up_nothing_that_an_older_disk_once_had() {
+fn h57_a_new_configuration_keeps_ops_that_a_rolled_back_disk_once_had() {
     let mut cluster = with_standbys(3, 1);
     let older = cluster.outside[1].disk.clone();
     cut(&mut cluster, &[0], &[2, 3]);
@@ -204,7 +204,7 @@ fn is_acknowledged(cluster: &Cluster) -> bool {
 }
 
 #[test]
-fn h57_what_follows_a_change_is_committed_by_the_new_members_alone() {
+fn h57_only_the_new_configuration_commits_entries_after_a_change() {
     let (mut cluster, _) = with_an_entry_behind_a_promotion(50);
     cluster.crash(1);
     cluster.crash(2);
@@ -223,7 +223,7 @@ fn h57_what_follows_a_change_is_committed_by_the_new_members_alone() {
 }
 
 #[test]
-fn h57_what_old_members_have_of_an_entry_behind_a_change_is_not_lost_with_one_disk() {
+fn h57_an_entry_after_a_change_survives_the_loss_of_one_old_members_disk() {
     let (mut cluster, key) = with_an_entry_behind_a_promotion(50);
     let op = cluster.view(1).op;
     (0..4).for_each(|at| cluster.crash(at));
@@ -292,7 +292,7 @@ fn join_0_as_a_standby(cluster: &mut Cluster) {
 /// primary that does not know it was deposed. When it learns that it is a voter, it also learns of the old
 /// disk.
 #[test]
-fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_ends_when_it_hears_of_its_vote() {
+fn h23_a_voter_on_a_new_disk_that_joins_a_deposed_primary_exits_on_learning_of_its_vote() {
     let mut cluster = with_standbys(4, 1);
     promote_behind_the_back_of_0(&mut cluster);
     cluster.format_to_join(4);
@@ -325,7 +325,7 @@ fn h23_a_vote_belongs_to_the_disk_that_was_promoted() {
 /// A standby's snapshot has the id of the promoted disk. What peers have seen of the voter distinguishes the
 /// two.
 #[test]
-fn h23_a_snapshot_of_a_standby_ends_when_it_hears_of_its_vote() {
+fn h23_a_snapshot_of_a_standby_exits_on_learning_of_its_promotion() {
     let mut cluster = with_standbys(4, 1);
     let older = cluster.outside[4].disk.clone();
     promote_behind_the_back_of_0(&mut cluster);
@@ -357,7 +357,7 @@ fn h57_quorums_that_a_removal_has_left_large_become_majorities_with_the_next_cha
 /// The change that removes 2 was uncommitted when its primary crashed. The next primary must not count 2's copy
 /// either, or only one remaining replica would have the earlier commits.
 #[test]
-fn h57_who_leaves_is_not_counted_by_a_later_primary() {
+fn h57_a_later_primary_does_not_count_a_departing_voter() {
     let mut cluster = ready(3);
     cluster.lost = vec![Command::PrepareOk];
     assert!(cluster.post_change(&Change::Remove { id: ReplicaId(2) }));
@@ -397,7 +397,7 @@ fn h23_a_standby_on_a_new_disk_is_promoted_only_when_it_has_caught_up_again() {
 /// 0, 1 and 2 commit the removal of 3, two of them lose that in a restart, and 0 is down. Under the old
 /// membership they are one vote short.
 #[test]
-fn h57_who_is_removed_tells_the_others_before_it_ends() {
+fn h57_a_removed_replica_notifies_its_peers_before_it_exits() {
     let mut cluster = ready(4);
     cluster.superblock_held = vec![1, 2];
     assert_eq!(cluster.change_once(&Change::Remove { id: ReplicaId(3) }), None);

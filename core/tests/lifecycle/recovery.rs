@@ -27,7 +27,7 @@ fn hold_back(cluster: &mut Cluster, at: usize, op: u64) -> Vec<DiskOp> {
 /// Two replicas recovered intact, so their slots above the head hid no lost entry. The next entry reaches both,
 /// but neither disk, before the primary crashes. Both nack it, and the new view starts without it.
 #[test]
-fn who_came_back_whole_nacks_what_it_never_had() {
+fn a_replica_that_recovered_intact_nacks_ops_that_it_never_had() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
     for number in 1..=21 {
         cluster.publish(number).expect("acknowledged");
@@ -64,7 +64,7 @@ fn who_came_back_whole_nacks_what_it_never_had() {
 /// A long entry fills its slot and the replica restarts, learning the used length from the slot. A short entry
 /// that later takes the slot must leave nothing of the long one.
 #[test]
-fn h41_a_short_entry_leaves_nothing_behind_of_a_long_one_that_lay_there_before_a_restart() {
+fn h41_a_short_entry_fully_overwrites_a_long_one_from_before_a_restart() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
     let body = "long ".repeat(190);
     let long: Vec<_> = (1..=6).map(|number| say(cluster.key(number), &body)).collect();
@@ -91,7 +91,7 @@ fn h41_a_short_entry_leaves_nothing_behind_of_a_long_one_that_lay_there_before_a
 /// The disk lost the head of a replica's log. A delayed earlier frame from the primary would place the end of
 /// the log before acknowledged ops, so only an answer to a request made since then counts.
 #[test]
-fn h24_what_a_primary_said_before_it_was_asked_tells_nobody_where_the_log_ends() {
+fn h24_an_unsolicited_start_view_does_not_resolve_an_uncertain_head() {
     let mut cluster = Cluster::new(3).with_room();
     for number in 1..=4 {
         cluster.publish(number).expect("acknowledged");
@@ -118,7 +118,7 @@ fn h24_what_a_primary_said_before_it_was_asked_tells_nobody_where_the_log_ends()
 
 /// After a start the log is read and replayed, and the disk never idles waiting for execution.
 #[test]
-fn a_log_that_is_executed_again_is_read_ahead() {
+fn log_replay_reads_ahead() {
     let mut cluster = Cluster::with_slots(1, 64).with_room();
     (1..=26).for_each(|number| assert!(cluster.publish(number).is_some()));
     let (head, pipeline) = (cluster.view(0).commit, u64::from(cluster.config.pipeline));
@@ -138,7 +138,7 @@ fn a_log_that_is_executed_again_is_read_ahead() {
 
 /// The reads of a long log complete in any order. However much is in memory, no single turn executes all of it.
 #[test]
-fn a_long_log_is_executed_again_a_little_at_a_time() {
+fn a_long_log_is_replayed_in_small_steps() {
     let mut cluster = Cluster::with_slots(1, 64);
     cluster.config.pipeline = 16;
     let mut cluster = cluster.formatted_anew().with_room();

@@ -65,7 +65,7 @@ fn h24_an_entry_is_read_twice_before_it_counts_as_lost() {
 }
 
 #[test]
-fn h24_what_is_whole_of_a_damaged_log_can_be_read() {
+fn h24_the_intact_part_of_a_damaged_log_is_readable() {
     let mut cluster = ready();
     let (op, layout) = (cluster.view(0).op, cluster.config.layout);
     cluster.crash(0);
@@ -92,7 +92,7 @@ fn h24_what_is_whole_of_a_damaged_log_can_be_read() {
 
 /// A replica that cannot write its superblock can enter no view, so it exits. A full disk may recover.
 #[test]
-fn a_disk_that_refuses_the_superblock_for_good_ends_its_replica() {
+fn a_replica_exits_if_superblock_writes_fail_permanently() {
     for (error, stopped) in [(DiskError::Write, Some(Fatal::SuperblockLost)), (DiskError::Full, None)] {
         let mut cluster = ready();
         cluster.crash(0);

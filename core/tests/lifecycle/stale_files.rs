@@ -60,7 +60,7 @@ fn waits(cluster: &Cluster) -> Vec<usize> {
 }
 
 #[test]
-fn h23_a_file_that_lies_elsewhere_than_its_replica_left_it_is_refused() {
+fn h23_a_moved_data_file_is_refused() {
     let mut cluster = Cluster::new(3);
     let home = |cluster: &Cluster| Superblock::open(&cluster.outside[1].disk).unwrap().home;
     assert_eq!(home(&cluster), None, "a file from before there were homes");
@@ -87,7 +87,7 @@ fn h23_a_file_that_lies_elsewhere_than_its_replica_left_it_is_refused() {
 
 /// Older and newer binaries read each other's superblocks.
 #[test]
-fn h23_a_superblock_without_a_home_is_as_it_was_and_one_with_it_only_longer() {
+fn h23_the_file_identity_only_extends_the_superblock_encoding() {
     let cluster = Cluster::new(1);
     let old = Superblock::open(&cluster.outside[0].disk).unwrap();
     let new = Superblock { home: Some(Home { inode: 1 << 40, made: 9 }), ..old.clone() };
@@ -99,7 +99,7 @@ fn h23_a_superblock_without_a_home_is_as_it_was_and_one_with_it_only_longer() {
 
 /// A rolled-back file has the right file identity, but the peers know of a newer state.
 #[test]
-fn h23_an_older_disk_is_refused_by_those_who_heard_more_of_it() {
+fn h23_a_rolled_back_disk_is_refused_by_peers_that_saw_later_progress() {
     let lead_changes = |cluster: &mut Cluster| {
         assert_eq!(cluster.hand_over(2), None);
         cluster.pass(MOMENT);
@@ -145,7 +145,7 @@ fn h23_an_older_disk_is_refused_by_those_who_heard_more_of_it() {
 /// Message 2 is on replicas 0 and 1. The disk of 1 is rolled back with an unchanged superblock, and 0 crashes.
 /// The remaining replicas wait for 0.
 #[test]
-fn h23_an_older_disk_whose_superblock_is_the_same_votes_nothing_away() {
+fn h23_a_rolled_back_disk_with_the_same_superblock_cannot_vote_away_committed_ops() {
     waits_for_who_has_message_2(ready(3));
     // The same in a later view.
     let mut cluster = ready(3);
@@ -187,7 +187,7 @@ fn waits_for_who_has_message_2(cluster: Cluster) {
 
 /// The same, but replica 2 never learned what replica 1 had. It knows only that message 2 was committed.
 #[test]
-fn h23_no_view_begins_with_a_log_that_ends_before_what_was_committed() {
+fn h23_no_view_starts_with_a_log_that_lacks_committed_ops() {
     let (mut cluster, older) = with_message_2_on_0_and_1();
     cluster.cut = links(1, 2).to_vec();
     cluster.lost = vec![Command::RequestPrepare];
@@ -232,7 +232,7 @@ fn pass_without_word_of_0(cluster: &mut Cluster, time: Duration) -> Vec<Frame> {
 /// Message 2 is on replicas 0 and 1, and the disk of 1 is rolled back. 2, which cannot tell, answers at once; 0
 /// answers after the wait has ended. Then 0 crashes.
 #[test]
-fn h23_what_was_heard_of_an_older_disk_counts_also_if_it_is_told_late() {
+fn h23_a_late_report_of_a_rollback_still_counts() {
     let (mut cluster, older) = with_message_2_on_0_and_1();
     cluster.cut = links(0, 2).to_vec();
     cluster.put_back(1, older);
@@ -299,7 +299,7 @@ fn last_is_on_1() -> (Cluster, u64) {
 /// A quorum truncated replica 1's entries, so it dropped them for the log of view 2. The only replica with all
 /// of that log then crashes, and no view starts with it.
 #[test]
-fn h27_who_gave_up_what_it_had_for_a_newer_log_waits_for_it_no_more() {
+fn h27_a_replica_stops_waiting_for_ops_that_a_newer_log_replaced() {
     let (mut cluster, head) = last_is_on_1();
     cluster.crash(0);
     restart(&mut cluster, 1);
@@ -321,7 +321,7 @@ fn h27_who_gave_up_what_it_had_for_a_newer_log_waits_for_it_no_more() {
 /// Replica 1 lost entries of view 0. Replica 0 learned of an entry of view 2 that only replica 2 had. That
 /// entry cannot be among those that replica 1 lost.
 #[test]
-fn h27_an_older_disk_once_had_nothing_of_a_newer_view_than_its_own() {
+fn h27_remembered_ops_of_a_rolled_back_disk_exclude_newer_views() {
     let older = ready(3).outside[1].disk.clone();
     let (mut cluster, head) = last_is_on_1();
     cluster.cut.extend(links(0, 1));
@@ -347,7 +347,7 @@ fn h27_an_older_disk_once_had_nothing_of_a_newer_view_than_its_own() {
 
 /// No replica remembers its peers' state, and none waits for more than one round of answers.
 #[test]
-fn h23_a_shard_that_restarts_as_a_whole_is_held_up_for_a_round_trip() {
+fn h23_a_full_restart_waits_for_one_round_trip() {
     for replicas in [1, 2, 3, 5] {
         let mut cluster = ready(replicas);
         let all = 0..usize::from(replicas);
@@ -362,7 +362,7 @@ fn h23_a_shard_that_restarts_as_a_whole_is_held_up_for_a_round_trip() {
 }
 
 #[test]
-fn h23_where_somebody_is_away_a_quorum_of_answers_will_do_after_a_heartbeat() {
+fn h23_with_a_peer_down_a_quorum_of_answers_suffices_after_a_heartbeat() {
     let mut cluster = ready(3);
     cluster.crash(2);
     restart(&mut cluster, 1);
@@ -377,7 +377,7 @@ fn h23_where_somebody_is_away_a_quorum_of_answers_will_do_after_a_heartbeat() {
 
 /// Two of five are down and the link between two backups is cut, so a quorum of answers never arrives.
 #[test]
-fn h23_where_a_quorum_does_not_answer_one_will_do_after_a_while() {
+fn h23_without_a_quorum_one_answer_suffices_after_a_timeout() {
     let mut cluster = ready(5);
     [3, 4].into_iter().for_each(|at| cluster.crash(at));
     cluster.cut.extend(links(1, 2));
@@ -393,7 +393,7 @@ fn h23_where_a_quorum_does_not_answer_one_will_do_after_a_while() {
 
 /// A standby may be reformatted any number of times: its earlier state does not count as a rollback.
 #[test]
-fn h23_a_standby_that_begins_anew_is_no_older_disk() {
+fn h23_a_reformatted_standby_is_not_a_rollback() {
     let mut cluster = ready(3);
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
@@ -409,7 +409,7 @@ fn h23_a_standby_that_begins_anew_is_no_older_disk() {
 
 /// Two processes share an id. When the older one sends a frame after the newer one, it is notified and exits.
 #[test]
-fn h23_of_two_processes_under_one_id_the_older_one_ends() {
+fn h23_the_older_of_two_processes_with_one_id_exits() {
     let mut cluster = ready(3);
     restart(&mut cluster, 1);
     cluster.pass(MOMENT);
@@ -439,7 +439,7 @@ fn h23_of_two_processes_under_one_id_the_older_one_ends() {
 /// One peer saw the process that ran on the newer state of the file, and one did not. The second peer's answer
 /// must not let the replica continue.
 #[test]
-fn h23_who_was_told_that_its_file_is_older_waits_for_nobody_who_does_not_know() {
+fn h23_a_replica_notified_of_its_rollback_waits_for_no_other_peer() {
     let mut cluster = Cluster::new(3).with_room();
     cluster.pass(Duration::from_millis(200));
     let older = cluster.outside[1].disk.clone();

@@ -76,7 +76,7 @@ fn publish(cluster: &mut Cluster, number: u64) {
 }
 
 #[test]
-fn h60_a_shard_moves_on_when_all_members_run_the_next_release_and_serves_all_the_while() {
+fn h60_a_shard_upgrades_without_downtime_once_all_members_run_the_next_release() {
     let mut cluster = served(3);
     let last = all_but_one(&mut cluster);
     publish(&mut cluster, 1);
@@ -110,7 +110,7 @@ fn h60_an_op_keeps_its_release_whichever_binary_executes_it() {
 }
 
 #[test]
-fn h60_a_binary_that_is_too_old_for_its_log_ends_and_says_which_it_needs() {
+fn h60_a_binary_too_old_for_its_log_exits_and_names_the_required_release() {
     let mut cluster = upgraded(3);
     publish(&mut cluster, 1);
     let backup = (0..3).find(|at| cluster.primary() != Some(*at)).unwrap();
@@ -211,7 +211,7 @@ fn h60_a_late_downgrade_refuses_the_upgrade_entry_and_exits_when_it_commits() {
 }
 
 #[test]
-fn h60_one_replica_that_holds_keeps_the_shard_where_it_is() {
+fn h60_one_replica_that_holds_its_release_blocks_the_upgrade() {
     let mut cluster = served(3);
     for at in 0..3 {
         restart(&mut cluster, at, Releases { hold: at == 1, ..NEW });
@@ -225,7 +225,7 @@ fn h60_one_replica_that_holds_keeps_the_shard_where_it_is() {
 }
 
 #[test]
-fn h60_the_word_of_a_process_that_is_gone_counts_for_nothing() {
+fn h60_the_release_of_an_exited_process_is_ignored() {
     let mut cluster = served(3);
     for at in 0..3 {
         restart(&mut cluster, at, Releases { hold: at == 0, ..NEW });
@@ -259,7 +259,7 @@ fn h60_a_standby_whose_binary_is_too_old_is_not_promoted() {
 }
 
 #[test]
-fn h60_a_newcomer_whose_binary_is_too_old_ends() {
+fn h60_a_joining_replica_with_too_old_a_binary_exits() {
     let mut cluster = upgraded(3);
     (1..40).for_each(|number| publish(&mut cluster, number));
     cluster.binaries[0] = OLD;
@@ -378,7 +378,7 @@ fn h60_the_log_of_a_view_in_which_a_release_is_skipped_or_goes_back_is_malformed
 }
 
 #[test]
-fn h60_the_primary_proposes_an_upgrade_and_nobody_else() {
+fn h60_only_the_primary_proposes_an_upgrade() {
     let mut cluster = served(3);
     let last = all_but_one(&mut cluster);
     let primary = cluster.primary().unwrap();
@@ -394,7 +394,7 @@ fn h60_the_primary_proposes_an_upgrade_and_nobody_else() {
 /// An upgrade queued behind entries in flight is requested only once. It is dropped if a member goes down
 /// meanwhile, because that member may return with an older binary.
 #[test]
-fn h60_an_upgrade_that_waits_is_asked_for_once_and_not_made_when_a_member_is_gone() {
+fn h60_an_upgrade_is_queued_once_and_dropped_when_a_member_is_gone() {
     let mut cluster = served(3);
     let last = all_but_one(&mut cluster);
     let primary = cluster.primary().unwrap();
@@ -416,7 +416,7 @@ fn h60_an_upgrade_that_waits_is_asked_for_once_and_not_made_when_a_member_is_gon
 }
 
 #[test]
-fn h60_a_binary_that_is_too_old_for_the_log_of_a_view_says_what_the_head_needs() {
+fn h60_a_binary_too_old_for_a_views_log_names_the_release_of_the_head() {
     let mut cluster = served(3);
     let head = cluster.replica(1).header(cluster.view(1).op).unwrap();
     let (header, _) = entry_after(&cluster, 1, 2, &[RequestKind::Upgrade]);
@@ -434,7 +434,7 @@ fn h60_a_binary_that_is_too_old_for_the_log_of_a_view_says_what_the_head_needs()
 
 /// A reformatted disk restarts its incarnation numbers, and its frames must still count.
 #[test]
-fn h60_a_standby_that_was_formatted_anew_holds_no_upgrade_back() {
+fn h60_a_reformatted_standby_does_not_block_an_upgrade() {
     let mut cluster = Cluster::new(3).hearing_once();
     cluster.binaries.fill(OLD);
     cluster.register();
@@ -458,7 +458,7 @@ fn h60_a_standby_that_was_formatted_anew_holds_no_upgrade_back() {
 
 /// A peer claims an impossibly high head op. No replica may iterate up to it.
 #[test]
-fn a_log_that_is_said_to_be_endless_costs_nothing() {
+fn a_claim_of_an_endless_log_causes_no_work() {
     let mut cluster = served(3);
     let (mut header, _) = entry_after(&cluster, 1, 1, &[]);
     header.op = (1 << 61).into();

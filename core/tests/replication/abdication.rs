@@ -45,7 +45,7 @@ fn heartbeats(cluster: &mut Cluster, time: Duration) -> usize {
 
 /// A primary that receives nothing must stop its heartbeats. One with a bad clock serves until it is replaced.
 #[test]
-fn an_abdicating_primary_stops_heartbeats_only_if_they_do_harm() {
+fn an_abdicating_primary_stops_heartbeats_only_if_they_delay_failover() {
     for (why, silent) in [(Abdication::HearsNobody, true), (Abdication::Clock, false)] {
         let mut cluster = ready();
         // Its start_view_change frames are lost, so it keeps sending them.
@@ -72,7 +72,7 @@ fn an_abdicating_primary_stops_heartbeats_only_if_they_do_harm() {
 
 /// Commit latency is attributed to the stage in which it was spent.
 #[test]
-fn the_time_of_an_entry_is_told_by_stages() {
+fn entry_latency_is_measured_by_stage() {
     let mut cluster = ready();
     let before = cluster.replica(0).stages();
     cluster.stalled = vec![1, 2];
@@ -91,7 +91,7 @@ fn the_time_of_an_entry_is_told_by_stages() {
 
 /// Without jitter, two replicas could keep colliding forever.
 #[test]
-fn what_is_asked_again_is_asked_at_irregular_intervals() {
+fn retries_are_jittered() {
     let mut cluster = ready();
     cluster.lost = vec![Command::StartViewChange];
     cluster.crash(0);
@@ -110,7 +110,7 @@ fn what_is_asked_again_is_asked_at_irregular_intervals() {
 
 /// A replica that is still processing a start_view is asked to join the next view change.
 #[test]
-fn who_is_about_to_begin_a_view_comes_along_to_the_next() {
+fn a_replica_about_to_start_a_view_joins_the_next_view_change() {
     let mut cluster = ready();
     let head = cluster.view(2).op;
     cluster.crash(2);
@@ -140,7 +140,7 @@ fn who_is_about_to_begin_a_view_comes_along_to_the_next() {
 /// A new primary also expires sessions that never contacted it, and notifies an edge that uses an unknown
 /// session.
 #[test]
-fn leases_go_on_with_the_next_primary() {
+fn leases_continue_under_the_next_primary() {
     let mut cluster = ready();
     let session = cluster.session;
     assert_eq!(cluster.hand_over(1), None);
@@ -161,7 +161,7 @@ fn leases_go_on_with_the_next_primary() {
 
 /// A deposed primary drops the requests that it had queued.
 #[test]
-fn what_waited_for_a_primary_is_gone_with_its_view() {
+fn requests_queued_at_a_primary_are_dropped_with_its_view() {
     let mut cluster = ready();
     for other in [1, 2] {
         cluster.cut.extend([(replica(0), replica(other)), (replica(other), replica(0))]);
@@ -187,7 +187,7 @@ fn what_waited_for_a_primary_is_gone_with_its_view() {
 
 /// A replica that learns of a newer view asks that view's primary first.
 #[test]
-fn a_newer_view_is_asked_for_at_its_primary_first() {
+fn a_start_view_is_requested_from_its_primary_first() {
     for (view, primary) in [(3, 3), (4, 4), (7, 2)] {
         let mut cluster = Cluster::new(5);
         cluster.pass(Duration::from_millis(200));
@@ -205,7 +205,7 @@ fn a_newer_view_is_asked_for_at_its_primary_first() {
 /// A repair answer shows only that the sender has the entry. Only heartbeats and its own prepares show that it
 /// leads.
 #[test]
-fn h18_an_answer_is_no_sign_of_life_of_a_primary() {
+fn h18_an_answer_does_not_count_as_a_heartbeat() {
     let mut cluster = ready();
     cluster.publish(1).expect("acknowledged");
     let op = cluster.view(0).op;
@@ -226,7 +226,7 @@ fn h18_an_answer_is_no_sign_of_life_of_a_primary() {
 
 /// Otherwise its stale vote would form a quorum with the next replica that briefly misses the primary.
 #[test]
-fn h17_who_hears_its_primary_again_asks_for_no_other_any_more() {
+fn h17_a_backup_withdraws_its_vote_when_its_primary_returns() {
     let mut cluster = ready();
     cluster.cut.push((replica(0), replica(2)));
     cluster.pass(Duration::from_millis(400));
@@ -256,7 +256,7 @@ fn a_start_view_is_sent_for_the_own_view_unless_a_newer_one_is_requested() {
 
 /// A change must wait until an entry of this view is committed. If one is in flight, no extra entry is made.
 #[test]
-fn h57_a_change_waits_for_what_is_in_flight_and_for_nothing_else() {
+fn h57_a_change_waits_only_for_entries_in_flight() {
     for in_flight in [true, false] {
         let mut cluster = ready();
         assert_eq!(cluster.hand_over(1), None);
@@ -274,7 +274,7 @@ fn h57_a_change_waits_for_what_is_in_flight_and_for_nothing_else() {
 
 /// A replica without state serves no reads and reports that. It still forwards requests to the primary.
 #[test]
-fn h36_an_edge_hears_of_a_replica_that_it_has_lost_its_state() {
+fn h36_a_replica_notifies_an_edge_that_it_lost_its_state() {
     let mut cluster = crate::storage::disk_faults::ready(3, 40);
     let is_normal = |cluster: &mut Cluster, at: usize| {
         let mut frame =
@@ -308,7 +308,7 @@ fn h36_an_edge_hears_of_a_replica_that_it_has_lost_its_state() {
 
 /// A primary without a quorum is not stalled by its full disk, and must not report that it is.
 #[test]
-fn h35_who_is_alone_with_a_full_disk_waits_for_the_others_and_not_for_room() {
+fn h35_an_isolated_replica_with_a_full_disk_waits_for_peers_and_not_for_space() {
     let mut cluster = ready();
     (cluster.full, cluster.full_takes_nothing) = (vec![0], true);
     for other in [1, 2] {
@@ -336,7 +336,7 @@ fn h17_an_old_vote_makes_no_quorum_with_a_new_one() {
 
 /// The frame to the transfer target was lost. It is resent well before the transfer times out.
 #[test]
-fn h58_who_is_to_lead_is_told_again() {
+fn h58_a_lost_leader_transfer_request_is_resent() {
     let mut cluster = ready();
     assert_eq!(cluster.hand_over(1), None);
     cluster.wire.retain(|(_, to, _)| *to != replica(1));
@@ -346,7 +346,7 @@ fn h58_who_is_to_lead_is_told_again() {
 
 /// The shard was idle for long. That must not make the first new entry count as stalled.
 #[test]
-fn h19_an_entry_has_its_time_however_long_nothing_was_said() {
+fn h19_an_entry_gets_its_full_timeout_after_any_idle_time() {
     let mut cluster = ready();
     cluster.pass(Duration::from_secs(4));
     cluster.log_held = vec![1, 2];
@@ -360,7 +360,7 @@ fn h19_an_entry_has_its_time_however_long_nothing_was_said() {
 
 /// The logs hold only the initial entry that all replicas start with.
 #[test]
-fn a_shard_to_which_nobody_wrote_anything_changes_its_primary_too() {
+fn an_empty_shard_also_fails_over() {
     let mut cluster = Cluster::new(3);
     cluster.pass(Duration::from_millis(200));
     cluster.crash(0);
@@ -370,7 +370,7 @@ fn a_shard_to_which_nobody_wrote_anything_changes_its_primary_too() {
 
 /// With five replicas and a replication quorum of two, two clocks suffice.
 #[test]
-fn as_many_clocks_do_for_the_first_entry_as_have_to_have_it() {
+fn the_first_entry_needs_a_replication_quorum_of_clocks() {
     let mut cluster = Cluster::with_copies(5, 2);
     for away in 2..5 {
         cluster.cut.extend([(replica(away), replica(0)), (replica(0), replica(away))]);
@@ -383,7 +383,7 @@ fn as_many_clocks_do_for_the_first_entry_as_have_to_have_it() {
 
 /// When clocks disagree, time continues from the last entry at the primary's rate, even across a view change.
 #[test]
-fn h60_the_next_primary_takes_time_on_from_where_the_last_one_was() {
+fn h60_the_next_primary_continues_from_the_last_timestamp() {
     let mut cluster = ready();
     cluster.clocks = vec![(1, -400_000), (2, 400_000)];
     cluster.pass(Duration::from_secs(12));

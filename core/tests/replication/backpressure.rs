@@ -73,7 +73,7 @@ fn about_to_work(replicas: u8) -> Cluster {
 
 /// No commit waits for checkpoint blocks: they are built after the turn's frames and writes have been issued.
 #[test]
-fn what_a_turn_says_leaves_before_blocks_are_made() {
+fn a_turn_sends_its_frames_before_it_builds_blocks() {
     let mut cluster = about_to_work(1);
     let mut made = 0;
     for number in 0..INTERVAL / 2 {
@@ -110,7 +110,7 @@ fn until_held(cluster: &mut Cluster, slow: &[usize]) -> u64 {
 }
 
 #[test]
-fn entries_wait_for_the_work_and_go_on_with_each_part_of_it() {
+fn entries_wait_for_checkpoint_work_and_advance_with_it() {
     let mut cluster = about_to_work(1);
     let mut head = until_held(&mut cluster, &[0]);
     let wall = 2 * INTERVAL;
@@ -133,7 +133,7 @@ fn entries_wait_for_the_work_and_go_on_with_each_part_of_it() {
 }
 
 #[test]
-fn work_that_stands_still_is_waited_for_no_longer() {
+fn stalled_checkpoint_work_stops_holding_back_entries() {
     let mut cluster = about_to_work(1);
     let head = until_held(&mut cluster, &[0]);
     cluster.only_time(Duration::from_millis(300));
@@ -143,7 +143,7 @@ fn work_that_stands_still_is_waited_for_no_longer() {
 }
 
 #[test]
-fn one_slow_backup_holds_nobody_and_two_do() {
+fn one_slow_backup_causes_no_backpressure_but_two_do() {
     let mut cluster = about_to_work(3);
     for _ in 0..INTERVAL - 4 {
         prepare_one(&mut cluster, &[2]);
@@ -162,7 +162,7 @@ fn one_slow_backup_holds_nobody_and_two_do() {
 
 /// Progress is reported once. If the report is lost, entries wait only briefly.
 #[test]
-fn room_of_which_the_word_got_lost_holds_nobody_for_long() {
+fn a_lost_op_limit_update_delays_entries_only_briefly() {
     let mut cluster = about_to_work(3);
     let head = until_held(&mut cluster, &[1, 2]);
     for at in [1, 2] {
@@ -178,7 +178,7 @@ fn room_of_which_the_word_got_lost_holds_nobody_for_long() {
 
 /// A peer's checkpoint number is untrusted input.
 #[test]
-fn h49_a_peer_that_claims_any_checkpoint_stops_nothing() {
+fn h49_an_arbitrary_checkpoint_claim_does_not_stop_the_shard() {
     let mut cluster = Cluster::new(3).with_room();
     // Let their earlier reports expire, so that only the following ones count.
     cluster.only_time(Duration::from_millis(300));
@@ -193,7 +193,7 @@ fn h49_a_peer_that_claims_any_checkpoint_stops_nothing() {
 
 /// A header arrives without its entry, so the sender can put any value in it.
 #[test]
-fn h49_a_peer_whose_headers_count_as_far_as_numbers_go_stops_nothing() {
+fn h49_maximal_numbers_in_a_peers_headers_do_not_stop_the_shard() {
     let mut cluster = Cluster::new(3).with_room();
     let pool = cluster.outside[0].pool.clone();
     let payload = |bytes: &[u8]| {
@@ -217,7 +217,7 @@ fn h49_a_peer_whose_headers_count_as_far_as_numbers_go_stops_nothing() {
 
 /// An entry with the maximum timestamp would leave no time for its successors.
 #[test]
-fn h49_a_peer_that_dates_entries_as_late_as_numbers_go_stops_nothing() {
+fn h49_maximal_timestamps_from_a_peer_do_not_stop_the_shard() {
     let mut cluster = Cluster::new(3).with_room();
     cluster.pass(Duration::from_millis(50));
     let head = cluster.view(1).op;
@@ -247,7 +247,7 @@ fn h49_a_peer_that_dates_entries_as_late_as_numbers_go_stops_nothing() {
 
 /// The initial reads of a compaction of many runs are spread over ops, like its writes.
 #[test]
-fn no_op_waits_for_all_that_a_merge_reads() {
+fn no_op_waits_for_all_reads_of_a_merge() {
     const RUNS: u32 = 8;
     let mut cluster = Cluster::with_slots(1, 512);
     (cluster.config.layout.blocks_max, cluster.config.limits.fan_out) = (8_192, RUNS);

@@ -78,7 +78,7 @@ fn a_silent_primary_is_replaced_within_300_milliseconds() {
 }
 
 #[test]
-fn h18_a_primary_that_only_sends_gives_up() {
+fn h18_a_primary_that_only_sends_abdicates() {
     let mut cluster = ready(3);
     cluster.cut.extend([(replica(1), replica(0)), (replica(2), replica(0))]);
     cluster.pass(LONG);
@@ -87,7 +87,7 @@ fn h18_a_primary_that_only_sends_gives_up() {
 }
 
 #[test]
-fn h18_a_primary_that_only_receives_does_not_stand_in_the_way() {
+fn h18_a_primary_that_only_receives_does_not_block_failover() {
     let mut cluster = ready(3);
     cluster.cut.extend([(replica(0), replica(1)), (replica(0), replica(2))]);
     cluster.pass(LONG);
@@ -98,7 +98,7 @@ fn h18_a_primary_that_only_receives_does_not_stand_in_the_way() {
 
 /// The primary receives from one backup and reaches only the other, so no ping is ever answered.
 #[test]
-fn h18_a_primary_whose_questions_nobody_answers_gives_up() {
+fn h18_a_primary_with_unanswered_pings_abdicates() {
     let mut cluster = ready(3);
     cluster.cut.extend([(replica(0), replica(2)), (replica(1), replica(0))]);
     cluster.pass(LONG);
@@ -107,7 +107,7 @@ fn h18_a_primary_whose_questions_nobody_answers_gives_up() {
 }
 
 #[test]
-fn h18_whose_reason_has_passed_goes_on() {
+fn h18_an_abdication_is_canceled_when_its_cause_ends() {
     let mut cluster = ready(3);
     let others = [
         (replica(1), replica(0)),
@@ -129,7 +129,7 @@ fn h18_whose_reason_has_passed_goes_on() {
 }
 
 #[test]
-fn h19_a_primary_whose_disk_stands_still_while_the_others_go_on_is_replaced() {
+fn h19_a_primary_is_replaced_if_only_its_disk_stalls() {
     let mut cluster = ready(3);
     let mut number = 1;
     busy(&mut cluster, Duration::from_secs(1), &mut number);
@@ -145,7 +145,7 @@ fn h19_a_primary_whose_disk_stands_still_while_the_others_go_on_is_replaced() {
 }
 
 #[test]
-fn h19_when_all_disks_stand_still_nobody_gives_up() {
+fn h19_the_primary_stays_when_all_disks_stall() {
     let mut cluster = ready(3);
     let mut number = 1;
     busy(&mut cluster, Duration::from_secs(1), &mut number);
@@ -160,7 +160,7 @@ fn h19_when_all_disks_stand_still_nobody_gives_up() {
 }
 
 #[test]
-fn h19_what_finds_no_quorum_though_everybody_answers_ends_with_another_primary() {
+fn h19_a_primary_that_cannot_commit_despite_live_peers_is_replaced() {
     let mut cluster = ready(3);
     // The backups' disks stall, and the primary's does not.
     cluster.stalled.extend([1, 2]);
@@ -178,7 +178,7 @@ fn h19_what_finds_no_quorum_though_everybody_answers_ends_with_another_primary()
 /// The log is preallocated, but checkpoint blocks find no space. Only the primary's disk is full, and none of
 /// its entries in flight lacks a quorum.
 #[test]
-fn h35_a_primary_whose_disk_can_not_grow_gives_up_the_lead() {
+fn h35_a_primary_whose_file_cannot_grow_abdicates() {
     let mut cluster = ready(3);
     let mut number = 1;
     cluster.full = vec![0];
@@ -195,7 +195,7 @@ fn h35_a_primary_whose_disk_can_not_grow_gives_up_the_lead() {
 
 /// Any primary would hit the same op limit. Requests wait, and are served as soon as a quorum has space.
 #[test]
-fn h35_where_no_quorum_has_room_nobody_gives_up_and_reads_go_on() {
+fn h35_the_primary_stays_and_serves_reads_when_no_quorum_has_space() {
     for full in [vec![0, 1, 2], vec![1, 2], vec![0, 1]] {
         let mut cluster = ready(3);
         let mut number = 1;
@@ -215,7 +215,7 @@ fn h35_where_no_quorum_has_room_nobody_gives_up_and_reads_go_on() {
 
 /// On file systems that never overwrite in place, a full disk accepts no log entry either.
 #[test]
-fn h35_where_no_quorum_can_write_anything_nobody_gives_up_either() {
+fn h35_the_primary_stays_when_no_quorum_can_write() {
     for (full, away) in [(vec![0, 1, 2], None), (vec![1, 2], None), (vec![0, 1], None), (vec![1], Some(2))] {
         let mut cluster = ready(3);
         let mut number = 1;
@@ -258,13 +258,13 @@ fn replaced_after(told: &[usize]) -> u32 {
 }
 
 #[test]
-fn a_primary_that_refuses_to_be_connected_is_replaced_without_waiting_for_its_silence() {
+fn a_primary_that_refuses_connections_is_replaced_before_the_timeout() {
     let (refused, silent) = (replaced_after(&[1, 2]), replaced_after(&[]));
     assert!(refused <= 10 && silent >= 50, "{refused} ms, and {silent} ms");
 }
 
 #[test]
-fn a_reset_costs_no_view_where_the_primary_is_heard_again() {
+fn a_reset_causes_no_view_change_if_the_primary_returns() {
     let mut cluster = ready(3);
     let reset = |cluster: &mut Cluster, at, peer| cluster.turn(at, Some(Event::PeerReset(replica(peer))));
     // All backups see a reset, but the primary is heard again at once.
@@ -281,7 +281,7 @@ fn a_reset_costs_no_view_where_the_primary_is_heard_again() {
 }
 
 #[test]
-fn h60_a_primary_whose_clock_is_off_gives_up_and_poisons_no_timestamp() {
+fn h60_a_primary_with_a_skewed_clock_abdicates_without_a_wrong_timestamp() {
     for ahead in [-90_000, 90_000, 400 * 24 * 3_600_000_i64] {
         let mut cluster = ready(3);
         cluster.clocks.push((0, ahead));
@@ -304,7 +304,7 @@ fn h60_a_primary_whose_clock_is_off_gives_up_and_poisons_no_timestamp() {
 }
 
 #[test]
-fn h60_a_clock_that_is_off_for_a_moment_does_not_cost_the_lead() {
+fn h60_a_brief_clock_skew_causes_no_abdication() {
     let mut cluster = ready(3);
     cluster.clocks.push((0, 90_000));
     cluster.pass(Duration::from_millis(600));
@@ -314,7 +314,7 @@ fn h60_a_clock_that_is_off_for_a_moment_does_not_cost_the_lead() {
 }
 
 #[test]
-fn h60_two_clocks_far_apart_raise_an_alarm_and_time_goes_on_from_the_last_timestamp() {
+fn h60_two_distant_clocks_raise_an_alarm_and_time_continues_from_the_last_timestamp() {
     for ahead in [-90_000, 90_000, 400 * 24 * 3_600_000_i64] {
         for bad in [0, 1] {
             let mut cluster = ready(3);
@@ -344,7 +344,7 @@ fn h60_two_clocks_far_apart_raise_an_alarm_and_time_goes_on_from_the_last_timest
 }
 
 #[test]
-fn h60_alone_a_clock_is_what_it_is() {
+fn h60_a_single_replica_trusts_its_clock() {
     let mut cluster = ready(1);
     cluster.clocks.push((0, 30_000));
     cluster.pass(LONG);

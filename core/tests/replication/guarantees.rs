@@ -32,7 +32,7 @@ fn ready(replicas: u8) -> Cluster {
 /// The disk completes all of a checkpoint but one part. Until that is durable too, a crash recovers the old
 /// one.
 #[test]
-fn no_superblock_names_a_checkpoint_of_which_a_part_is_not_durable() {
+fn a_superblock_references_only_a_fully_durable_checkpoint() {
     let mut cluster = ready(1);
     let (zone, area) = (SUPERBLOCK_ZONE as u64, cluster.config.layout.hot_size());
     let named = |cluster: &Cluster| Superblock::open(&cluster.outside[0].disk).unwrap().checkpoint.op();
@@ -91,7 +91,7 @@ fn the_first_command_of_an_entry_has_the_time_of_the_entry() {
 
 /// An edge is notified when its lease expires, or it would keep using a dead session.
 #[test]
-fn an_edge_whose_session_expired_is_told() {
+fn an_edge_is_notified_when_its_session_expires() {
     let mut cluster = ready(3);
     let session = cluster.session;
     cluster.to_edge.clear();
@@ -111,7 +111,7 @@ fn an_edge_whose_session_expired_is_told() {
 
 /// A follower that is missing some ops receives them, not a reset.
 #[test]
-fn a_follower_gets_what_it_lacks_from_the_op_that_it_names_on() {
+fn a_follower_catches_up_from_the_op_that_it_names() {
     let mut cluster = ready(3);
     for number in 2..=6 {
         cluster.publish(number).expect("acknowledged");
@@ -143,7 +143,7 @@ fn a_follower_gets_what_it_lacks_from_the_op_that_it_names_on() {
 /// Four voters with a quorum of three, and one is down. No other may be removed, because the leaving replica's
 /// own acknowledgement does not count.
 #[test]
-fn who_is_to_leave_does_not_count_for_its_own_leaving() {
+fn a_departing_voter_does_not_commit_its_own_removal() {
     let mut cluster = ready(3);
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
@@ -177,7 +177,7 @@ fn is_first_hand_prepare(from: &Address, frame: &Frame) -> bool {
 
 /// A primary resends lost prepares without being asked, and stops once it is deposed.
 #[test]
-fn a_primary_sends_again_what_nobody_acknowledged_and_only_while_it_leads() {
+fn a_primary_resends_unacknowledged_entries_only_while_it_leads() {
     let mut cluster = ready(3);
     prepare_unheard(&mut cluster, 2);
     let op = cluster.view(0).op;
@@ -204,7 +204,7 @@ fn a_primary_sends_again_what_nobody_acknowledged_and_only_while_it_leads() {
 
 /// An acknowledgement was lost. The primary's heartbeat shows that, and the backup sends it again.
 #[test]
-fn a_heartbeat_that_lacks_an_acknowledgement_brings_it_again() {
+fn a_heartbeat_triggers_the_resend_of_a_lost_acknowledgement() {
     let mut cluster = ready(3);
     let head = cluster.view(0).op + 1;
     let mut bytes = Vec::new();
@@ -259,7 +259,7 @@ fn told(cluster: &mut Cluster) -> (Vec<(u64, u32, u32)>, Vec<u8>) {
 
 /// A membership query reports each member's progress, including members that lag or are down.
 #[test]
-fn the_list_of_members_says_who_lags_and_who_is_silent() {
+fn the_member_list_shows_lagging_and_silent_replicas() {
     let mut cluster = ready(3);
     cluster.crash(2);
     cluster.pass(MOMENT);
@@ -282,7 +282,7 @@ fn the_list_of_members_says_who_lags_and_who_is_silent() {
 
 /// An acknowledgement counts only within the same configuration.
 #[test]
-fn h57_an_acknowledgement_of_other_members_is_not_counted() {
+fn h57_an_acknowledgement_from_another_configuration_is_not_counted() {
     let mut cluster = ready(3);
     prepare_unheard(&mut cluster, 2);
     while cluster.complete_one(0) {}
@@ -305,7 +305,7 @@ fn h57_an_acknowledgement_of_other_members_is_not_counted() {
 /// Entries truncated by a view change are still on disk and chain to the remaining log. A starting replica must
 /// follow its superblock, before it has heard from any peer.
 #[test]
-fn h25_what_was_cut_off_is_not_taken_from_the_disk_though_it_links() {
+fn h25_a_truncated_entry_is_not_recovered_even_if_it_links() {
     let mut cluster = ready(3);
     let links = [(0, 1), (0, 2), (1, 0), (2, 0)].map(|(from, to)| (replica(from), replica(to)));
     cluster.cut.extend(links);
@@ -328,7 +328,7 @@ fn h25_what_was_cut_off_is_not_taken_from_the_disk_though_it_links() {
 
 /// Another replica may have executed the registration before the primary, and answered the edge.
 #[test]
-fn h45_no_session_is_said_to_be_gone_whose_registration_is_still_to_be_executed() {
+fn h45_a_session_with_a_pending_registration_is_not_evicted() {
     let mut cluster = Cluster::new(3);
     cluster.pass(MOMENT);
     cluster.stalled = vec![0, 1, 2];
@@ -347,7 +347,7 @@ fn h45_no_session_is_said_to_be_gone_whose_registration_is_still_to_be_executed(
 
 /// A follower that does not renew its subscription receives nothing more.
 #[test]
-fn a_following_lapses_after_five_seconds() {
+fn a_feed_expires_after_five_seconds() {
     let mut cluster = ready(3);
     for (renews, hears) in [(true, true), (false, false)] {
         for second in 0..7_u64 {

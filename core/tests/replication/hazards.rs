@@ -95,7 +95,7 @@ fn h03_no_do_view_change_leaves_before_its_view_is_durable() {
 
 /// This process's incarnation is not durable yet, and it has not read its view from the disk.
 #[test]
-fn h03_who_still_reads_its_disk_answers_no_edge() {
+fn h03_a_recovering_replica_answers_no_edge() {
     let mut cluster = ready(3);
     cluster.crash(1);
     cluster.start(1);
@@ -147,7 +147,7 @@ fn h07_a_commit_number_of_a_newer_view_commits_nothing() {
 /// Replica 0 led view 0 alone. It receives a newer view's start_view and commit number before that view is
 /// durable. Its frames still belong to view 0, where other replicas may remain with different entries.
 #[test]
-fn h07_who_is_on_its_way_to_a_newer_view_says_in_the_older_one_nothing_of_its_commits() {
+fn h07_a_replica_entering_a_newer_view_sends_no_commit_number_in_the_older_one() {
     let mut cluster = ready(3);
     for other in [1, 2] {
         cluster.cut.push((replica(0), replica(other)));
@@ -216,7 +216,7 @@ fn digest_of_head(cluster: &Cluster, primary: usize) -> (u64, u128) {
 }
 
 #[test]
-fn h09_one_replica_is_one_voter_however_often_it_is_heard() {
+fn h09_duplicate_votes_of_one_replica_count_once() {
     let mut cluster = ready(5);
     // Only replica 1, primary of view 1, and replica 4 are left: no quorum of five.
     [0, 2, 3].into_iter().for_each(|at| cluster.crash(at));
@@ -234,7 +234,7 @@ fn h09_one_replica_is_one_voter_however_often_it_is_heard() {
 
 /// Three of five are left. The new primary receives one do_view_change three times, and the other never.
 #[test]
-fn h09_a_do_view_change_is_one_vote_however_often_it_comes() {
+fn h09_duplicate_do_view_changes_count_once() {
     let mut cluster = ready(5);
     [0, 3].into_iter().for_each(|at| cluster.crash(at));
     let mut heard: Vec<(u64, Address)> = Vec::new();
@@ -379,7 +379,7 @@ fn h14_an_entry_of_a_deposed_primary_replaces_nothing_and_moves_no_head() {
 ///   2                               normal in view 2, head 6 ◀───────────────────────────────────────────────┘
 /// ```
 #[test]
-fn h14_an_answer_of_somebody_between_views_moves_no_head() {
+fn h14_a_repair_from_a_replica_in_a_view_change_does_not_move_the_head() {
     let mut cluster = ready(3);
     for other in [1, 2] {
         cluster.cut.push((replica(0), replica(other)));
@@ -437,7 +437,7 @@ fn h19_a_primary_whose_entry_finds_no_quorum_is_replaced_though_its_heartbeats_f
 }
 
 #[test]
-fn h21_a_replica_that_is_still_reading_its_disk_votes_for_nothing() {
+fn h21_a_recovering_replica_does_not_vote() {
     let mut cluster = ready(3);
     cluster.crash(1);
     cluster.start(1);
@@ -451,7 +451,7 @@ fn h21_a_replica_that_is_still_reading_its_disk_votes_for_nothing() {
 }
 
 #[test]
-fn h25_what_a_view_change_truncated_never_comes_back_from_the_disk() {
+fn h25_truncated_entries_never_return_from_the_disk() {
     let mut cluster = ready(3);
     for other in [1, 2] {
         cluster.cut.push((replica(0), replica(other)));
@@ -515,7 +515,7 @@ fn h27_a_damaged_entry_is_fetched_from_a_peer_and_never_reported_as_absent() {
 }
 
 #[test]
-fn h31_a_failed_flush_ends_the_replica_and_other_disk_errors_do_not() {
+fn h31_only_a_failed_flush_stops_the_replica() {
     for (error, ends) in [(DiskError::Fsync, true), (DiskError::Write, false), (DiskError::Full, false)] {
         let mut cluster = ready(3);
         prepare_one(&mut cluster, 2);
@@ -535,7 +535,7 @@ fn h31_a_failed_flush_ends_the_replica_and_other_disk_errors_do_not() {
 }
 
 #[test]
-fn h33_a_replica_that_slept_for_about_one_wrap_comes_back_whole() {
+fn h33_a_replica_that_missed_about_one_wrap_catches_up() {
     let slots = u64::from(Cluster::new(3).config.layout.wal_slots);
     for asleep in [slots - 2, slots - 1, slots, slots + 1, slots + slots / 2, 2 * slots] {
         let mut cluster = ready(3);
@@ -554,7 +554,7 @@ fn h33_a_replica_that_slept_for_about_one_wrap_comes_back_whole() {
 
 /// The checkpoint that would free the log never becomes durable. The log grows to its last slot and no further.
 #[test]
-fn h33_the_log_takes_nothing_over_what_is_in_no_durable_checkpoint() {
+fn h33_the_log_overwrites_only_durably_checkpointed_entries() {
     let mut cluster = ready(1);
     let layout = cluster.config.layout;
     let slots = u64::from(layout.wal_slots);
@@ -644,7 +644,7 @@ fn h46_a_reply_names_the_request_that_it_answers() {
 
 /// The link from the primary to one backup is permanently cut. That backup keeps up through the other one.
 #[test]
-fn h18_one_cut_link_from_the_primary_does_not_cost_the_spare() {
+fn h18_one_cut_link_from_the_primary_keeps_fault_tolerance() {
     let mut cluster = ready(3);
     // A view change that it misses, and then the cut.
     let everybody_to_2 = [(replica(0), replica(2)), (replica(1), replica(2))];
@@ -721,7 +721,7 @@ fn h12_a_full_pipeline_that_was_committed_survives_its_primary() {
 
 /// A replica learns of a newer view before it learns that its newest entry is committed. It truncates nothing.
 #[test]
-fn h13_hearing_of_a_newer_view_truncates_nothing() {
+fn h13_learning_of_a_newer_view_truncates_nothing() {
     let mut cluster = ready(3);
     for other in [0, 1] {
         cluster.cut.push((replica(other), replica(2)));

@@ -32,7 +32,7 @@ fn assert_stays(cluster: &mut Cluster, number: u64) {
 }
 
 #[test]
-fn h58_the_lead_goes_to_whom_it_was_meant_for_without_a_pause() {
+fn h58_leadership_moves_to_the_target_without_a_pause() {
     for replicas in [3, 5, 7] {
         let mut cluster = ready(replicas);
         let mut number = 10;
@@ -61,7 +61,7 @@ fn h58_the_lead_goes_to_whom_it_was_meant_for_without_a_pause() {
 }
 
 #[test]
-fn h58_what_is_in_flight_is_committed_first_and_what_comes_meanwhile_waits() {
+fn h58_entries_in_flight_commit_first_and_new_requests_wait() {
     let mut cluster = ready(3);
     let mut bytes = Vec::new();
     say(cluster.key(11), "in flight").encode(&mut bytes).unwrap();
@@ -97,7 +97,7 @@ fn h58_what_is_in_flight_is_committed_first_and_what_comes_meanwhile_waits() {
 }
 
 #[test]
-fn h58_a_hand_over_to_nobody_who_could_lead_is_refused_at_once() {
+fn h58_a_transfer_without_an_eligible_target_is_refused_at_once() {
     let mut cluster = ready(3);
     assert_eq!(cluster.hand_over(0), Some(ErrorCode::ReplicaUnknown), "it leads already");
     assert_eq!(cluster.hand_over(9), Some(ErrorCode::ReplicaUnknown));
@@ -114,7 +114,7 @@ fn h58_a_hand_over_to_nobody_who_could_lead_is_refused_at_once() {
 }
 
 #[test]
-fn h58_to_a_crashed_replica_the_lead_is_not_given() {
+fn h58_leadership_is_not_transferred_to_a_crashed_replica() {
     let mut cluster = ready(3);
     cluster.crash(1);
     // The primary does not know yet, so it attempts the transfer and times out.
@@ -131,7 +131,7 @@ fn h58_to_a_crashed_replica_the_lead_is_not_given() {
 }
 
 #[test]
-fn h58_to_a_lagging_replica_the_lead_is_not_given() {
+fn h58_leadership_is_not_transferred_to_a_lagging_replica() {
     let mut cluster = ready(3);
     cluster.stalled.push(1);
     for number in 11..=20 {
@@ -150,7 +150,7 @@ fn h58_to_a_lagging_replica_the_lead_is_not_given() {
 }
 
 #[test]
-fn h58_to_a_replica_that_takes_a_checkpoint_the_lead_is_not_given() {
+fn h58_leadership_is_not_transferred_during_a_state_transfer() {
     let mut cluster = ready(3);
     cluster.crash(1);
     cluster.pass(Duration::from_millis(500));
@@ -178,7 +178,7 @@ fn h58_to_a_replica_that_takes_a_checkpoint_the_lead_is_not_given() {
 }
 
 #[test]
-fn h58_to_a_replica_whose_disk_refuses_or_whose_clock_is_off_the_lead_is_not_given() {
+fn h58_leadership_is_not_transferred_to_a_failing_disk_or_a_skewed_clock() {
     let mut cluster = ready(3);
     cluster.stalled.push(1);
     cluster.publish(11).expect("acknowledged");
@@ -203,7 +203,7 @@ fn h58_to_a_replica_whose_disk_refuses_or_whose_clock_is_off_the_lead_is_not_giv
 }
 
 #[test]
-fn h58_a_hand_over_that_is_cut_short_loses_nothing() {
+fn h58_an_interrupted_transfer_loses_nothing() {
     for victim in [0, 1] {
         for delivered in 0..12 {
             let mut cluster = ready(3);
@@ -229,7 +229,7 @@ fn h58_a_hand_over_that_is_cut_short_loses_nothing() {
 }
 
 #[test]
-fn h58_only_who_is_to_lead_may_say_that_it_was_planned() {
+fn h58_only_the_target_may_announce_a_planned_view_change() {
     let mut cluster = ready(3);
     for (from, view) in [(2, 1_u64), (1, 2), (2, 4)] {
         cluster.forge(from, 0, Command::StartViewChange, |frame| {
@@ -266,7 +266,7 @@ fn h58_two_balancers_that_disagree_cost_a_view_each_and_no_request() {
 }
 
 #[test]
-fn h58_a_primary_that_is_told_to_stop_gives_the_lead_away_first() {
+fn h58_a_stopping_primary_transfers_leadership_first() {
     let mut cluster = ready(3);
     cluster.shut_down(0);
     assert!(cluster.replica(0).is_handing_over());
@@ -282,7 +282,7 @@ fn h58_a_primary_that_is_told_to_stop_gives_the_lead_away_first() {
 
 /// The target could not enter the next view until its pending superblock write completes.
 #[test]
-fn h58_to_a_replica_whose_superblock_is_on_its_way_the_lead_is_not_given() {
+fn h58_leadership_is_not_transferred_during_a_superblock_write() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
     cluster.superblock_held = vec![1];
     for number in 1..=10 {

@@ -23,7 +23,7 @@ fn ready(wal_slots: u32) -> Cluster {
 
 /// A transferred state covers only committed ops, even for a replica that has seen no commit since.
 #[test]
-fn nothing_is_executed_that_is_not_known_to_be_committed_also_after_a_state_transfer() {
+fn only_committed_ops_execute_even_after_a_state_transfer() {
     let mut cluster = ready(16);
     isolate(&mut cluster, 2);
     assert_eq!(cluster.hand_over(1), None);
@@ -81,7 +81,7 @@ fn with_damaged(damaged: impl Fn(u64) -> bool) -> Cluster {
 /// A replica that is blocked on one entry serves the rest of a long log to peers, without running out of
 /// memory.
 #[test]
-fn a_log_longer_than_memory_is_given_to_whoever_asks() {
+fn a_log_longer_than_memory_is_served_to_peers() {
     let mut cluster = with_damaged(|op| op == 1);
     let view = cluster.view(1).view;
     let mut given = 0;
@@ -103,7 +103,7 @@ fn a_log_longer_than_memory_is_given_to_whoever_asks() {
 /// The next primary has executed little of a long log, all of which is damaged on its disk. It repairs the log
 /// within the normal memory limit.
 #[test]
-fn a_log_longer_than_memory_is_repaired_before_it_is_led() {
+fn a_new_primary_first_repairs_a_log_longer_than_memory() {
     let mut cluster = with_damaged(|_| true);
     cluster.crash(0);
     cluster.lost.clear();
@@ -144,7 +144,7 @@ fn prepare(cluster: &mut Cluster, number: u64) -> Vec<(Address, Address, Frame)>
 
 /// An entry that overtakes its predecessor is buffered, and need not be resent.
 #[test]
-fn entries_that_come_in_another_order_are_all_taken() {
+fn reordered_entries_are_all_accepted() {
     let mut cluster = ready(16);
     cluster.pass(MOMENT);
     let head = cluster.view(1).op;
@@ -159,7 +159,7 @@ fn entries_that_come_in_another_order_are_all_taken() {
 
 /// A replica that lacks a requested entry answers with its position, so that the requester tries another.
 #[test]
-fn who_does_not_have_the_entry_that_it_is_asked_for_answers() {
+fn a_replica_answers_a_request_for_an_entry_that_it_lacks() {
     let mut cluster = ready(16);
     cluster.pass(MOMENT);
     let (op, view) = (cluster.view(1).op, cluster.view(1).view);
@@ -179,7 +179,7 @@ fn who_does_not_have_the_entry_that_it_is_asked_for_answers() {
 
 /// A starting replica knows at once what was committed when its last view began.
 #[test]
-fn the_superblock_of_a_new_view_says_what_is_committed() {
+fn the_superblock_of_a_new_view_records_the_commit_number() {
     let mut cluster = ready(32);
     for number in 1..=5 {
         cluster.publish(number).expect("acknowledged");
@@ -220,7 +220,7 @@ fn an_entry_is_acknowledged_once() {
 /// A checkpoint is durable, but the superblock does not name it yet. Commits continue up to the op limit of the
 /// previous checkpoint, and then the power fails.
 #[test]
-fn h36_what_a_checkpoint_replaces_stays_in_the_log_until_that_is_named() {
+fn h36_entries_stay_in_the_log_until_their_checkpoint_is_in_the_superblock() {
     let mut cluster = Cluster::with_slots(1, 16);
     cluster.register();
     cluster.open_room();

@@ -35,7 +35,7 @@ fn ask_alone(cluster: &mut Cluster, requests: u64) {
 }
 
 #[test]
-fn what_is_executed_is_committed_and_nothing_beyond() {
+fn committed_returns_no_entry_beyond_the_commit_number() {
     let mut cluster = ready(3);
     ask_alone(&mut cluster, 1);
     let view = cluster.view(0);
@@ -49,7 +49,7 @@ fn what_is_executed_is_committed_and_nothing_beyond() {
 /// Two entries are prepared at once. Requests that arrive meanwhile share the next one, unless they fill half
 /// of it.
 #[test]
-fn little_that_waits_makes_no_third_entry_in_flight() {
+fn a_small_batch_does_not_become_a_third_entry_in_flight() {
     let mut cluster = ready(3);
     ask_alone(&mut cluster, 4);
     let view = cluster.view(0);
@@ -57,7 +57,7 @@ fn little_that_waits_makes_no_third_entry_in_flight() {
 }
 
 #[test]
-fn an_answer_to_a_change_says_which_question_it_answers() {
+fn the_reply_to_a_change_names_its_request() {
     let mut cluster = ready(3);
     let mut frame = Frame { header: FrameHeader::new(Command::Reconfigure, CLUSTER, SHARD), payload: None };
     let bytes = Change::Remove { id: tigerchat_core::types::ReplicaId(9) }.encode();
@@ -77,7 +77,7 @@ fn an_answer_to_a_change_says_which_question_it_answers() {
 /// A possibly acknowledged entry is unreadable, and there is no other voter. The replica must not continue
 /// without it.
 #[test]
-fn h24_who_votes_alone_and_does_not_know_its_head_ends() {
+fn h24_a_sole_voter_with_an_uncertain_head_exits() {
     let mut cluster = ready(1);
     let next = cluster.view(0).op + 1;
     cluster.crash(0);
@@ -91,7 +91,7 @@ fn h24_who_votes_alone_and_does_not_know_its_head_ends() {
 
 /// A request for entries without digests refers to one view's log, so a replica in another view has no answer.
 #[test]
-fn who_asks_for_a_range_in_another_view_gets_nothing() {
+fn a_range_request_from_another_view_is_ignored() {
     let mut cluster = ready(3);
     let (view, op) = (cluster.view(0).view, cluster.view(0).op);
     for (asked, given) in [(view, 1), (view + 1, 0)] {
@@ -110,7 +110,7 @@ fn who_asks_for_a_range_in_another_view_gets_nothing() {
 
 /// A primary that lacks entries no longer in any log abdicates, and does a state transfer only as a backup.
 #[test]
-fn h34_who_leads_and_lacks_what_nobody_has_gives_up_the_lead_and_keeps_its_state() {
+fn h34_a_primary_with_an_unrepairable_entry_abdicates_and_keeps_its_state() {
     let mut cluster = ready(3);
     let (view, op) = (cluster.view(0).view, cluster.view(0).op);
     cluster.forge(1, 0, Command::Pong, |frame| {
@@ -123,7 +123,7 @@ fn h34_who_leads_and_lacks_what_nobody_has_gives_up_the_lead_and_keeps_its_state
 
 /// A single replica is its own quorum, so a linearizable read needs no confirmation.
 #[test]
-fn who_is_alone_answers_a_linearizable_read_at_once() {
+fn a_single_replica_answers_a_linearizable_read_at_once() {
     let mut cluster = ready(1);
     let mut query = Vec::new();
     let history = Query::History { tenant: TenantId(1), room: "general", from: 1, limit: 3 };
@@ -144,7 +144,7 @@ fn who_is_alone_answers_a_linearizable_read_at_once() {
 /// A backup that learns of a longer log requests only what it lacks. Requests beyond that would block its next
 /// repair.
 #[test]
-fn who_lacks_three_entries_asks_for_three() {
+fn a_replica_requests_exactly_its_three_missing_entries() {
     let mut cluster = ready(3);
     cluster.cut.push((replica(0), replica(2)));
     for number in 4..=6 {

@@ -22,7 +22,7 @@ fn assert_same_state(cluster: &Cluster) {
 }
 
 #[test]
-fn what_is_published_is_executed_by_all_replicas() {
+fn all_replicas_execute_a_published_message() {
     for replicas in [1, 3, 5] {
         let mut cluster = ready(replicas);
         for number in 1..=20 {
@@ -73,7 +73,7 @@ fn another_primary_takes_over_and_a_retry_is_not_doubled() {
 }
 
 #[test]
-fn h05_a_restarted_primary_does_not_go_on_in_its_old_view() {
+fn h05_a_restarted_primary_does_not_resume_its_old_view() {
     let mut cluster = ready(3);
     cluster.publish(1).unwrap();
     let view = cluster.view(0).view;
@@ -87,7 +87,7 @@ fn h05_a_restarted_primary_does_not_go_on_in_its_old_view() {
 }
 
 #[test]
-fn a_replica_that_slept_through_several_wraps_takes_a_checkpoint() {
+fn a_replica_that_missed_several_wraps_does_a_state_transfer() {
     let mut cluster = ready(3);
     cluster.crash(2);
     // The primary stops waiting for a replica that is silent this long.
@@ -104,7 +104,7 @@ fn a_replica_that_slept_through_several_wraps_takes_a_checkpoint() {
 }
 
 #[test]
-fn h06_what_an_isolated_primary_prepared_alone_is_gone_when_it_comes_back() {
+fn h06_uncommitted_entries_of_an_isolated_primary_are_truncated_on_its_return() {
     let mut cluster = ready(3);
     cluster.publish(1).unwrap();
     for other in [1, 2] {
@@ -123,7 +123,7 @@ fn h06_what_an_isolated_primary_prepared_alone_is_gone_when_it_comes_back() {
 }
 
 #[test]
-fn h22_a_cluster_that_lost_power_as_a_whole_comes_back() {
+fn h22_a_cluster_recovers_from_a_total_power_loss() {
     for replicas in [1, 3, 5] {
         let mut cluster = ready(replicas);
         for round in 0..5_u64 {
@@ -167,7 +167,7 @@ fn h18_every_pattern_of_one_way_links_leads_to_service_after_healing_and_never_t
 }
 
 #[test]
-fn a_stopped_replica_reads_as_it_was_and_its_file_is_not_changed() {
+fn a_stopped_replicas_file_is_read_without_changing_it() {
     let mut cluster = ready(3);
     for number in 1..=77 {
         cluster.publish(number).expect("acknowledged");
@@ -192,7 +192,7 @@ fn a_stopped_replica_reads_as_it_was_and_its_file_is_not_changed() {
 
 /// The primary waits briefly for a backup with a slow disk, so that it stays within reach of the log.
 #[test]
-fn a_slow_backup_is_not_lost_to_a_state_transfer() {
+fn a_slow_backup_needs_no_state_transfer() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
     let mut transfers = 0;
     for number in 1..=120 {
@@ -253,7 +253,7 @@ fn a_backup_that_lags_by_more_than_a_start_view_serves_with_the_next_primary() {
 /// One replica lacks the middle of the log and the other its end, so the primary must fetch many entries that
 /// it cannot execute yet.
 #[test]
-fn h20_two_that_each_lack_another_part_of_a_long_log_make_it_whole() {
+fn h20_two_replicas_with_different_gaps_repair_each_other() {
     let mut cluster = Cluster::with_slots(3, 256).with_room();
     cluster.pass(Duration::from_millis(50));
     cluster.cut.extend([(0, 1), (2, 1), (1, 0), (1, 2)].map(|(from, to)| (replica(from), replica(to))));
@@ -281,7 +281,7 @@ fn h20_two_that_each_lack_another_part_of_a_long_log_make_it_whole() {
 /// Six replicas, with a replication quorum of three and a view-change quorum of four: any two may fail. After a
 /// third failure no view change succeeds, but the current primary continues.
 #[test]
-fn h16_quorums_that_are_no_majorities_bear_the_losses_that_they_should() {
+fn h16_flexible_quorums_tolerate_the_expected_failures() {
     let mut cluster = Cluster::with_copies(6, 3).with_room();
     let publish = |cluster: &mut Cluster, number: u64| {
         cluster.register();
@@ -311,7 +311,7 @@ fn h16_quorums_that_are_no_majorities_bear_the_losses_that_they_should() {
 /// A replica whose disk accepts no checkpoint reaches its op limit and requests nothing beyond it (I23). It
 /// catches up once the disk accepts blocks again.
 #[test]
-fn h20_who_has_no_room_in_its_log_asks_for_nothing_beyond() {
+fn h20_a_replica_requests_nothing_beyond_its_op_limit() {
     let mut cluster = ready(3);
     let behind = (cluster.primary().expect("a primary") + 1) % 3;
     cluster.blocks_held = vec![behind];

@@ -135,7 +135,7 @@ fn requests_in_flight_stay_within_the_windows_of_all_sessions_also_when_one_is_e
 
 /// A lagging backup keeps receiving new entries. The ones that it lacks arrive in any order and take priority.
 #[test]
-fn h20_what_is_new_does_not_crowd_out_what_is_missing() {
+fn h20_new_entries_do_not_starve_repairs() {
     let mut cluster = Cluster::with_slots(3, 64);
     cluster.pass(Duration::from_millis(150));
     cluster.register();
@@ -162,7 +162,7 @@ fn h20_what_is_new_does_not_crowd_out_what_is_missing() {
 
 /// A backup answers with the identity of the primary instead of staying silent.
 #[test]
-fn a_read_for_the_primary_that_comes_to_another_is_answered_with_who_leads() {
+fn a_backup_redirects_a_read_meant_for_the_primary() {
     let mut cluster = Cluster::new(3);
     cluster.pass(Duration::from_millis(150));
     cluster.to_edge.clear();
@@ -180,7 +180,7 @@ fn a_read_for_the_primary_that_comes_to_another_is_answered_with_who_leads() {
 
 /// The requester waits for a block or for a negative answer, which names the missing block.
 #[test]
-fn a_block_that_is_not_here_is_said_to_be_gone_by_its_name() {
+fn a_missing_block_is_reported_by_its_reference() {
     let mut cluster = crate::storage::disk_faults::ready(3, 20);
     cluster.pass(Duration::from_millis(150));
     cluster.collect();
@@ -203,7 +203,7 @@ fn a_block_that_is_not_here_is_said_to_be_gone_by_its_name() {
 
 /// While all sessions are active a newcomer is refused, until one has been silent for half its lease.
 #[test]
-fn h45_a_session_makes_room_once_its_edge_was_silent_for_half_a_lease() {
+fn h45_a_session_can_be_evicted_after_half_a_lease_of_silence() {
     let mut edges = Edges::new();
     edges.cluster.pass(Duration::from_millis(150));
     for edge in 1..=edges.cluster.config.sessions {
@@ -221,7 +221,7 @@ fn h45_a_session_makes_room_once_its_edge_was_silent_for_half_a_lease() {
 
 /// Two edges register at once for the last session. The one executed second is notified that there is none.
 #[test]
-fn h45_who_finds_no_room_any_more_when_its_register_is_executed_is_told() {
+fn h45_an_edge_is_notified_if_sessions_run_out_before_its_registration_executes() {
     let mut edges = Edges::new();
     edges.cluster.pass(Duration::from_millis(150));
     let sessions = u64::from(edges.cluster.config.sessions);
@@ -258,7 +258,7 @@ fn h49_a_request_is_refused_whose_reply_would_be_too_long() {
 
 /// Only a limited number of the blocks that peers request at once are read. The other peers retry.
 #[test]
-fn h55_peers_that_ask_for_many_blocks_take_no_more_buffers_than_there_are_for_them() {
+fn h55_block_requests_of_peers_stay_within_their_buffer_budget() {
     let mut cluster = crate::storage::disk_faults::ready(3, 20);
     cluster.collect();
     for first in (1..=40_u64).step_by(8) {
@@ -276,7 +276,7 @@ fn h55_peers_that_ask_for_many_blocks_take_no_more_buffers_than_there_are_for_th
 
 /// Block writes fail for now, but the log has space and no request is waiting.
 #[test]
-fn h35_disks_that_refuse_what_nobody_waits_for_are_no_reason_to_refuse_anybody() {
+fn h35_failed_background_writes_do_not_refuse_requests() {
     let mut cluster = crate::storage::disk_faults::ready(3, 1);
     cluster.full = vec![0, 1, 2];
     while cluster.view(0).op < 10 {

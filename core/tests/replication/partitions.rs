@@ -32,7 +32,7 @@ fn serves(cluster: &mut Cluster, number: u64) -> bool {
 }
 
 #[test]
-fn h18_one_cut_link_costs_neither_the_service_nor_a_spare() {
+fn h18_one_cut_link_keeps_service_and_fault_tolerance() {
     for (bit, link) in LINKS.into_iter().enumerate() {
         let mut cluster = ready();
         cut(&mut cluster, 1 << bit);
@@ -69,7 +69,7 @@ fn h18_a_replica_that_a_new_primary_does_not_reach_joins_its_view_through_anothe
     assert_eq!((cluster.primary(), cluster.view(0).view), (Some(1), cluster.view(1).view));
 }
 #[test]
-fn h18_wherever_two_replicas_hear_each_other_there_is_service() {
+fn h18_the_shard_serves_whenever_two_replicas_are_connected() {
     for pattern in 0..64_u32 {
         let mut cluster = ready();
         cut(&mut cluster, pattern);

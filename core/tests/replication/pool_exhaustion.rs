@@ -30,7 +30,7 @@ fn take(cluster: &Cluster, at: usize, leaves: usize) -> Vec<Draft> {
 /// The others commit an entry that a backup, or the primary, could not write. One of them then crashes, and the
 /// quorum needs this replica's whole log.
 #[test]
-fn h19_an_entry_for_whose_write_there_was_no_buffer_is_written_later() {
+fn h19_an_entry_write_without_a_buffer_is_retried() {
     for (at, leaves) in [(0, 1), (1, 0)] {
         let mut cluster = ready();
         let taken = take(&cluster, at, leaves);
@@ -48,7 +48,7 @@ fn h19_an_entry_for_whose_write_there_was_no_buffer_is_written_later() {
 
 /// A new view has entries that a backup lacks. They arrive while it has no buffer to write them.
 #[test]
-fn h19_an_entry_that_was_missing_and_came_when_there_was_no_buffer_is_written_later() {
+fn h19_a_repair_write_without_a_buffer_is_retried() {
     let mut cluster = ready();
     cluster.cut.extend([(replica(0), replica(2)), (replica(1), replica(2))]);
     (2..=4).for_each(|number| assert!(cluster.publish(number).is_some(), "two are a quorum"));
@@ -96,7 +96,7 @@ fn refuse_log(cluster: &mut Cluster, at: usize) {
 /// The entries are never written again, whether the disk fails them before or after the checkpoint. Regression:
 /// a backup leaked all its buffers.
 #[test]
-fn h19_entries_that_a_disk_refused_are_let_go_of_once_a_checkpoint_holds_them() {
+fn h19_entries_with_failed_writes_are_released_once_checkpointed() {
     for (late, end) in [(1, 103), (25, 90)] {
         let mut cluster = ready();
         cluster.log_held = vec![1];
@@ -132,7 +132,7 @@ fn say_no_room(cluster: &mut Cluster) {
 /// Buffers were briefly scarce. The request then waits for a quorum's disks, which would be no faster under
 /// another primary.
 #[test]
-fn h35_who_was_short_of_buffers_for_a_moment_does_not_give_up_for_want_of_room() {
+fn h35_a_brief_buffer_shortage_is_not_treated_as_a_full_disk() {
     let mut cluster = ready();
     let taken = take(&cluster, 0, 0);
     assert!(cluster.publish(2).is_none(), "there is no buffer");

@@ -47,7 +47,7 @@ fn restart(cluster: &mut Cluster, at: usize) {
 ///  ✕                                │─ the same ────────▶│ every 50 ms: the primary seems alive, so no view change
 /// ```
 #[test]
-fn h60_what_a_dead_primary_said_does_not_keep_its_place() {
+fn h60_replayed_frames_of_a_dead_primary_do_not_prevent_failover() {
     for hears_once in [true, false] {
         let mut cluster = ready(hears_once);
         let mut said = Vec::new();
@@ -69,7 +69,7 @@ fn h60_what_a_dead_primary_said_does_not_keep_its_place() {
 
 /// Replaying a dead edge's last ping must not keep its users present.
 #[test]
-fn h60_what_a_dead_edge_said_does_not_keep_its_session() {
+fn h60_replayed_frames_do_not_keep_a_dead_edges_session() {
     for hears_once in [true, false] {
         let mut cluster = ready(hears_once);
         let (from, to) = (Address::Edge(EDGE), replica(0));
@@ -85,7 +85,7 @@ fn h60_what_a_dead_edge_said_does_not_keep_its_session() {
 
 /// A standby may be reformatted under its id, which restarts its incarnation and frame counters.
 #[test]
-fn h60_a_standby_that_begins_anew_is_heard() {
+fn h60_frames_of_a_reformatted_standby_are_accepted() {
     for starts in [1, 5] {
         let mut cluster = ready(true);
         let id = cluster.join();
@@ -105,7 +105,7 @@ fn h60_a_standby_that_begins_anew_is_heard() {
 /// An old image of a disk was started more often than the current one, and was refused. The current disk is
 /// still accepted.
 #[test]
-fn h60_a_disk_is_heard_after_an_older_one_ran_in_its_place() {
+fn h60_frames_of_a_disk_are_accepted_after_an_older_copy_ran_in_its_place() {
     let mut cluster = ready(true);
     let older = cluster.outside[1].disk.clone();
     assert_eq!(cluster.hand_over(2), None);
@@ -124,7 +124,7 @@ fn h60_a_disk_is_heard_after_an_older_one_ran_in_its_place() {
 /// A reformatted standby reuses an incarnation number. Frames recorded from the old disk must not count for the
 /// new one, whose log is empty.
 #[test]
-fn h60_what_was_said_from_a_disk_that_is_gone_does_not_speak_for_the_next_one() {
+fn h60_replayed_frames_of_a_lost_disk_do_not_count_for_its_replacement() {
     let mut cluster = ready(true);
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);

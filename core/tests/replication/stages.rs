@@ -101,7 +101,7 @@ fn an_entry_waits_for_its_requests_to_be_read() {
 
 /// Replicas 1 and 2 elect replica 1, which lacks a committed entry.
 #[test]
-fn a_replica_goes_into_a_view_stage_by_stage() {
+fn a_replica_enters_a_view_stage_by_stage() {
     let mut cluster = ready(3, 1);
     cluster.cut.push((replica(0), replica(1)));
     cluster.publish(2).expect("two are a quorum");
@@ -147,7 +147,7 @@ fn a_replica_goes_into_a_view_stage_by_stage() {
 /// Replica 1 leaves view 2 after installing that view's log but before becoming normal. It must report that log
 /// as view 2's, as it would after a restart.
 #[test]
-fn h02_a_log_that_was_installed_is_called_by_its_view_though_the_next_one_has_begun() {
+fn h02_an_installed_log_keeps_its_log_view_when_the_next_view_change_starts() {
     let mut cluster = ready(3, 1);
     cluster.superblock_held = vec![1];
     assert_eq!(cluster.hand_over(2), None);

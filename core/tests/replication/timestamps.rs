@@ -33,7 +33,7 @@ const ROUND: u128 = 1 << 127;
 
 /// The pings of a read's confirmation round are lost. They are resent with each heartbeat until they arrive.
 #[test]
-fn a_read_whose_question_is_lost_is_asked_again_with_each_heartbeat() {
+fn a_lost_read_confirmation_is_retried_with_each_heartbeat() {
     let mut cluster = Cluster::new(3);
     cluster.pass(Duration::from_millis(200));
     let mut frame = Frame { header: FrameHeader::new(Command::Query, CLUSTER, SHARD), payload: None };
@@ -69,7 +69,7 @@ fn a_read_whose_question_is_lost_is_asked_again_with_each_heartbeat() {
 
 /// A read that arrives during an earlier round needs its own round: the answers to the first may predate it.
 #[test]
-fn h48_a_read_is_not_answered_by_a_question_that_was_asked_before_it_came() {
+fn h48_a_read_is_not_confirmed_by_an_earlier_round() {
     let mut cluster = Cluster::new(3);
     cluster.pass(Duration::from_millis(200));
     let ask = |cluster: &mut Cluster, nonce: u64| {

@@ -10,7 +10,7 @@ use tigerchat_core::shard::release::Releases;
 use tigerchat_core::wire::frame::Command;
 
 #[test]
-fn a_stranger_learns_nothing_of_a_private_room() {
+fn a_non_member_learns_nothing_of_a_private_room() {
     let world = &mut world();
     let (mut ada, mut eve) = (team(world).0, world.user(1, "eve"));
     ada.ok(world, "subscribe", json!({"room": "team"}));

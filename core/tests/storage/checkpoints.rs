@@ -77,7 +77,7 @@ fn blocks_on_their_way(cluster: &Cluster, at: usize) -> usize {
 /// The superblock that names a checkpoint also records the known commit number, so a replica that restarts
 /// alone executes that far without its peers.
 #[test]
-fn who_names_a_checkpoint_says_what_is_committed_above_it() {
+fn a_checkpoint_is_recorded_with_the_commit_number_above_it() {
     let mut cluster = ready(3, 60);
     for at in 0..3 {
         let superblock = superblock(&cluster, at);
@@ -95,7 +95,7 @@ fn who_names_a_checkpoint_says_what_is_committed_above_it() {
 /// A checkpoint is built in small steps, with commits in between. Under load, a turn builds at most one op's
 /// share, sized to finish in seven eighths of the interval. An idle turn builds a few blocks.
 #[test]
-fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
+fn checkpoint_work_per_turn_is_bounded() {
     let mut cluster = ready(1, 20);
     let body = "long ".repeat(190);
     // Such entries end an interval by their bytes.
@@ -147,7 +147,7 @@ fn no_turn_makes_more_of_a_checkpoint_than_a_commit_can_wait_for() {
 
 /// Besides the machine's state, a checkpoint holds the membership as of the log that it replaces.
 #[test]
-fn a_checkpoint_says_who_the_members_are() {
+fn a_checkpoint_records_the_members() {
     let mut cluster = ready(3, 1);
     let id = cluster.join();
     assert_eq!(cluster.change(&Change::Standby { id, address: Vec::new() }), None);
@@ -166,7 +166,7 @@ fn a_checkpoint_says_who_the_members_are() {
 
 /// A cycle reads each block of the checkpoint once, and counts it once.
 #[test]
-fn h30_scrubbing_reads_each_block_once_in_a_cycle_and_all_of_them_in_the_time_of_one() {
+fn h30_scrubbing_reads_every_block_once_per_cycle() {
     let mut cluster = ready(3, 120);
     cluster.crash(1);
     cluster.start(1);
@@ -211,7 +211,7 @@ fn is_message(cluster: &Cluster, block: &BlockRef) -> bool {
 
 /// No replica had an intact copy of a block. Repair succeeds once one disk can read it again.
 #[test]
-fn a_block_that_nobody_had_is_asked_for_again_by_who_wants_it_later() {
+fn an_unavailable_block_is_requested_again_when_it_is_next_needed() {
     let mut cluster = ready(3, 120);
     let messages: Vec<BlockRef> =
         references(&cluster, 0).into_iter().filter(|block| is_message(&cluster, block)).collect();
@@ -230,7 +230,7 @@ fn a_block_that_nobody_had_is_asked_for_again_by_who_wants_it_later() {
 /// The only block that a transfer lacks is damaged on all peers too. After exactly `IN_VAIN` requests the
 /// replica asks for a checkpoint offer, and takes one as soon as a peer has it intact.
 #[test]
-fn a_checkpoint_of_which_nobody_has_a_block_is_given_up() {
+fn a_checkpoint_with_an_unavailable_block_is_abandoned() {
     let mut cluster = ready(3, 120);
     cluster.crash(2);
     let root = superblock(&cluster, 2).checkpoint.root;
@@ -265,7 +265,7 @@ fn a_checkpoint_of_which_nobody_has_a_block_is_given_up() {
 /// Blocks of the replica's own checkpoint are in flight to a slow disk when a state transfer is due. They could
 /// overwrite transferred blocks (H37), so the replica keeps its checkpoint until they complete.
 #[test]
-fn h37_a_transfer_waits_for_blocks_that_are_on_their_way_to_the_disk() {
+fn h37_a_transfer_waits_for_block_writes_in_flight() {
     let mut cluster = ready(3, 20);
     let mut last = 20;
     while blocks_on_their_way(&cluster, 2) == 0 {
@@ -308,7 +308,7 @@ fn h37_a_transfer_waits_for_blocks_that_are_on_their_way_to_the_disk() {
 /// Scrubbing requests a corrupted block, and a checkpoint completes before it arrives. If that checkpoint still
 /// references the block, it is repaired. Otherwise its address may be reused, and nothing is written.
 #[test]
-fn h34_a_rotten_block_that_comes_after_another_checkpoint_is_written_if_it_is_still_named() {
+fn h34_a_block_repair_after_another_checkpoint_is_written_if_still_referenced() {
     for (is_named, expected, other) in [
         (true, Mark::BlockRepaired, Mark::ScrubOvertaken),
         (false, Mark::ScrubOvertaken, Mark::BlockRepaired),
@@ -353,7 +353,7 @@ fn h34_a_rotten_block_that_comes_after_another_checkpoint_is_written_if_it_is_st
 /// Listing block references scans all of them. Scrubbing does that once per batch, and for newer blocks, but
 /// not for every checkpoint.
 #[test]
-fn h30_checkpoints_do_not_make_scrubbing_look_up_names_anew() {
+fn h30_checkpoints_do_not_restart_the_scrubbers_lookup() {
     let mut cluster = ready(3, 20);
     let before = cluster.replica(1).scrubbed();
     let generation = cluster.replica(1).machine().forest().generation();
@@ -370,7 +370,7 @@ fn h30_checkpoints_do_not_make_scrubbing_look_up_names_anew() {
 
 /// No peer has the block. Exiting with a reason is better than letting the log fill up.
 #[test]
-fn h34_who_is_alone_and_lacks_a_block_that_its_checkpoint_needs_ends() {
+fn h34_a_single_replica_exits_if_its_checkpoint_lacks_a_block() {
     let mut cluster = ready(1, 60);
     let messages: Vec<BlockRef> =
         references(&cluster, 0).into_iter().filter(|block| is_message(&cluster, block)).collect();
@@ -387,7 +387,7 @@ fn h34_who_is_alone_and_lacks_a_block_that_its_checkpoint_needs_ends() {
 
 /// A replica that asks for a checkpoint and gets no offer continues with its own, which the others may need.
 #[test]
-fn h20_a_replica_that_asks_for_a_checkpoint_goes_on_with_its_own() {
+fn h20_a_replica_that_requests_a_checkpoint_continues_building_its_own() {
     let mut cluster = ready(3, 20);
     cluster.blocks_held = vec![2];
     let mut last = 20;
@@ -416,7 +416,7 @@ fn h20_a_replica_that_asks_for_a_checkpoint_goes_on_with_its_own() {
 
 /// The network duplicates some frames, and a peer may offer its checkpoint unasked.
 #[test]
-fn h60_an_offer_that_comes_again_or_unasked_changes_nothing() {
+fn h60_a_duplicate_or_unsolicited_offer_is_ignored() {
     let mut cluster = ready(3, 20);
     cluster.crash(2);
     publish(&mut cluster, 21..=80);

@@ -92,7 +92,7 @@ fn h26_one_damaged_sector_anywhere_costs_nothing() {
 
 /// Replicas 0 and 1 have an entry, replica 2 never had it; the disk of 1 reported it as durable and lost it.
 #[test]
-fn h32_a_write_that_was_lost_is_not_taken_for_one_that_never_was() {
+fn h32_a_lost_write_is_not_treated_as_never_written() {
     for behind_it in [2, 4] {
         let mut cluster = ready(3, 4);
         isolate(&mut cluster, 2);
@@ -122,7 +122,7 @@ fn h32_a_write_that_was_lost_is_not_taken_for_one_that_never_was() {
 /// The same for an entry that the superblock names because a view started with it: the replica knows that it
 /// existed.
 #[test]
-fn h32_an_entry_that_a_view_began_with_and_the_disk_lost_is_not_voted_away() {
+fn h32_a_lost_entry_from_the_start_of_a_view_is_not_nacked() {
     let mut cluster = ready(3, 1);
     isolate(&mut cluster, 2);
     let before = cluster.outside[1].disk.clone();
@@ -183,7 +183,7 @@ fn h24_a_replica_that_is_not_certain_of_its_head_does_not_vote() {
 }
 
 #[test]
-fn h24_who_left_the_shard_ends_though_it_is_not_certain_of_its_head() {
+fn h24_a_removed_replica_exits_even_with_an_uncertain_head() {
     let mut cluster = ready(3, 4);
     let left = (cluster.primary().unwrap() + 1) % 3;
     let head = cluster.view(left).op;
@@ -241,7 +241,7 @@ fn one_read_lands_on_blank_sectors(which: usize) {
 /// The disk lost an acknowledged entry, and briefly fails reads of the later entries that witness it. The reads
 /// are retried; otherwise the entry would count as never written and be truncated.
 #[test]
-fn h32_witnesses_that_are_refused_once_are_read_again() {
+fn h32_failed_reads_of_witnesses_are_retried() {
     // A slot's first sector is read, and then all of it.
     (0..2).for_each(witnesses_are_refused);
 }
@@ -283,7 +283,7 @@ fn witnesses_are_refused(which: usize) {
 /// later old entry witnesses as durable. A quorum had abandoned the old log, so nothing is lost or uncertain.
 /// Regression: two of three replicas waited for each other forever.
 #[test]
-fn h32_what_the_log_of_a_newer_view_was_written_over_was_not_lost_by_the_disk() {
+fn h32_entries_overwritten_by_a_newer_view_do_not_count_as_lost() {
     let mut cluster = ready(3, 4);
     let head = cluster.view(1).op;
     cluster.crash(1);
@@ -304,7 +304,7 @@ fn h32_what_the_log_of_a_newer_view_was_written_over_was_not_lost_by_the_disk() 
 /// Only 2 enters the next view, crashes, and restarts uncertain of its head. The others never left their view.
 /// Regression: the older view's primary did not answer, and 2 waited forever.
 #[test]
-fn h24_an_uncertain_replica_that_alone_entered_a_newer_view_is_fetched_by_the_others() {
+fn h24_an_uncertain_replica_that_alone_entered_a_newer_view_rejoins() {
     let mut cluster = ready(3, 4);
     let (head, newer) = (cluster.view(2).op, cluster.view(2).view + 1);
     cluster.cut = vec![(replica(2), replica(0)), (replica(2), replica(1)), (replica(0), replica(2))];
@@ -389,7 +389,7 @@ fn a_write_is_lost_past_the_head(cut_off_lies_there: bool) {
 
 /// The checkpoint of 1 is damaged while 2 is down: 1 votes, so that 0 can lead, and takes the state from it.
 #[test]
-fn h36_who_lost_its_state_votes_and_acknowledges_nothing_until_it_has_another() {
+fn h36_a_replica_without_state_votes_but_does_not_acknowledge() {
     let mut cluster = ready(3, 20);
     assert!(cluster.view(1).checkpoint > 0);
     cluster.crash(2);
@@ -423,7 +423,7 @@ fn h36_who_lost_its_state_votes_and_acknowledges_nothing_until_it_has_another() 
 
 /// A primary finds its own entry damaged at execution and repairs it from a backup.
 #[test]
-fn h34_a_primary_with_a_damaged_entry_goes_on() {
+fn h34_a_primary_with_a_damaged_entry_keeps_serving() {
     for damaged in 1..=6_u64 {
         let mut cluster = ready(3, 6);
         let primary = cluster.primary().unwrap();
@@ -455,7 +455,7 @@ fn h34_a_primary_with_a_damaged_entry_goes_on() {
 /// Lagging peers request more old entries than can be read at once. Entries needed for execution are still
 /// read, and no peer takes another's read slots.
 #[test]
-fn h34_entries_that_peers_ask_for_keep_no_commit_waiting() {
+fn h34_serving_repairs_does_not_delay_commits() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 28);
     cluster.crash(1);
     cluster.start(1);
@@ -528,7 +528,7 @@ fn h35_a_backup_whose_disk_is_full_lags_and_returns() {
 
 /// The disk refuses a superblock write. No frame that depends on it is sent until the write succeeds.
 #[test]
-fn h02_a_superblock_that_the_disk_refuses_is_written_again_and_nothing_is_said_before() {
+fn h02_a_failed_superblock_write_is_retried_before_anything_is_announced() {
     let mut cluster = ready(3, 2);
     cluster.crash(0);
     let mut refused = 0;
@@ -641,7 +641,7 @@ fn h28_every_flipped_bit_of_every_superblock_copy_is_survived() {
 
 /// A lagging replica crashes during a state transfer, and does not request the received blocks again.
 #[test]
-fn a_state_transfer_goes_on_where_a_crash_ended_it() {
+fn a_state_transfer_resumes_after_a_crash() {
     let blocks_until_whole = |crash_after: Option<usize>| {
         let mut cluster = ready(3, 2);
         cluster.crash(2);
@@ -688,7 +688,7 @@ fn a_state_transfer_goes_on_where_a_crash_ended_it() {
 /// Replica 2 lacks everything and starts to fetch the newest checkpoint, of which the only holder has lost a
 /// part. The holder waits for a newer checkpoint, which is made once replica 2 takes the older, intact one.
 #[test]
-fn h20_a_checkpoint_that_nobody_has_whole_is_given_up_for_an_older_one() {
+fn h20_a_checkpoint_damaged_on_all_peers_is_abandoned_for_an_older_one() {
     let mut cluster = ready(3, 2);
     cluster.crash(2);
     cluster.pass(Duration::from_millis(100));

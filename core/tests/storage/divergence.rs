@@ -28,7 +28,7 @@ fn differs(cluster: &mut Cluster, from: usize, op: u64, root: u128) {
 }
 
 #[test]
-fn h39_whose_state_is_another_one_than_that_of_a_majority_ends() {
+fn h39_a_replica_that_diverges_from_the_majority_exits() {
     let (mut cluster, op) = ready(3);
     differs(&mut cluster, 0, op, 7);
     assert_eq!(cluster.outside[2].stopped, None, "one against one: nobody knows who is right");
@@ -41,7 +41,7 @@ fn h39_whose_state_is_another_one_than_that_of_a_majority_ends() {
 
 /// Replicas that are ahead may report a checkpoint before this one reaches it.
 #[test]
-fn h39_what_others_said_of_a_later_op_is_held_against_it_when_it_comes() {
+fn h39_peer_digests_of_a_later_op_are_compared_on_reaching_it() {
     let (mut cluster, op) = ready(3);
     let next = op + u64::from(SLOTS / 2);
     [0, 1].iter().for_each(|from| differs(&mut cluster, *from, next, 7));
@@ -57,7 +57,7 @@ fn h39_what_others_said_of_a_later_op_is_held_against_it_when_it_comes() {
 
 /// Five replicas, of which the other four do not all agree either.
 #[test]
-fn h39_of_several_other_states_that_of_the_majority_counts() {
+fn h39_the_majority_decides_among_several_differing_states() {
     let (mut cluster, op) = ready(5);
     let next = op + u64::from(SLOTS / 2);
     [(0, 9), (1, 7), (3, 7), (4, 7)]
@@ -73,7 +73,7 @@ fn h39_of_several_other_states_that_of_the_majority_counts() {
 
 /// A diverged replica learns of it from the answers to its own report.
 #[test]
-fn h39_who_tells_of_another_state_is_answered_once() {
+fn h39_a_peer_that_reports_another_state_is_answered_once() {
     let (mut cluster, op) = ready(3);
     cluster.collect();
     differs(&mut cluster, 0, op, 7);
@@ -93,7 +93,7 @@ fn h39_who_tells_of_another_state_is_answered_once() {
 }
 
 #[test]
-fn equal_states_are_told_and_nothing_comes_of_it() {
+fn equal_state_digests_have_no_effect() {
     let (mut cluster, _) = ready(3);
     cluster.crash(2);
     cluster.start(2);

@@ -69,7 +69,7 @@ fn until_clean(cluster: &mut Cluster, op: u64, most: u64) -> u64 {
 }
 
 #[test]
-fn a_replica_that_says_it_is_clean_is() {
+fn a_replica_that_reports_clean_has_no_erased_bytes() {
     for (before, behind, restart) in
         [(0, 0, None), (3, 1, None), (0, 7, None), (5, 30, None), (2, 60, None), (4, 20, Some(1))]
     {
@@ -110,7 +110,7 @@ fn is_sent(cluster: &mut Cluster) -> bool {
 }
 
 #[test]
-fn who_follows_is_not_sent_what_was_erased_since() {
+fn a_follower_is_not_sent_messages_erased_since() {
     let (mut cluster, of, epoch, seq) = with_secret(3);
     cluster.pass(Duration::from_millis(50));
     assert!(is_sent(&mut cluster), "it is there before");
@@ -122,7 +122,7 @@ fn who_follows_is_not_sent_what_was_erased_since() {
 }
 
 #[test]
-fn without_a_hurry_it_is_gone_within_the_bound() {
+fn an_erasure_completes_within_the_bound_without_expediting() {
     let (mut cluster, of, epoch, seq) = with_secret(3);
     for number in 0..40 {
         cluster.publish(5_000 + number).expect("acknowledged");
@@ -137,7 +137,7 @@ fn without_a_hurry_it_is_gone_within_the_bound() {
 /// message was erased and then removed in one interval, so its block was never rewritten, and all replicas
 /// reported clean while a block in use still held it.
 #[test]
-fn what_retention_removes_right_after_its_erasure_is_gone_too() {
+fn a_message_that_expires_right_after_its_erasure_is_wiped() {
     for behind in [0, 3, 20] {
         let mut small = Cluster::with_slots(3, SLOTS);
         small.config.limits.room_messages = 10;
@@ -161,7 +161,7 @@ fn what_retention_removes_right_after_its_erasure_is_gone_too() {
 /// Retention removes a message that was never erased. It stays in live blocks until a compaction or sweep, and
 /// its author can no longer be read. An operator can still erase it.
 #[test]
-fn what_retention_removed_long_ago_is_gone_once_it_is_erased() {
+fn erasing_a_long_expired_message_wipes_it() {
     let mut few = Cluster::with_slots(3, SLOTS);
     few.config.limits.room_messages = 200;
     let (mut cluster, of, epoch, seq) = with_secret_in(few.formatted_anew(), 150);
@@ -264,7 +264,7 @@ fn erased_while_one_is_away() -> (Cluster, usize, u64) {
 /// Its free blocks still hold what the others wiped, and there may never be another erasure. It wipes them by
 /// itself within one scrub cycle, however often it restarts.
 #[test]
-fn who_was_away_rids_its_disk_by_itself_of_what_was_erased_meanwhile() {
+fn a_returning_replica_wipes_messages_erased_in_its_absence() {
     for ends in [0, 2] {
         let (mut cluster, away, op) = erased_while_one_is_away();
         for _ in 0..ends {
@@ -293,7 +293,7 @@ fn who_was_away_rids_its_disk_by_itself_of_what_was_erased_meanwhile() {
 
 /// Another erasure spares it that wait.
 #[test]
-fn who_was_away_is_clean_as_soon_as_the_others_when_something_is_erased_again() {
+fn a_repeated_erasure_cleans_a_returning_replica_as_fast_as_its_peers() {
     let (mut cluster, away, op) = erased_while_one_is_away();
     cluster.start(away);
     cluster.pass(Duration::from_millis(500));
@@ -337,7 +337,7 @@ fn say_and_erase(cluster: &mut Cluster, number: u64, count: u64) -> Option<Error
 /// second interval after its checkpoint. An offline reader must decide as it did, without making the checkpoint
 /// in between.
 #[test]
-fn h39_a_stopped_replicas_file_shows_the_history_that_was() {
+fn h39_a_stopped_replicas_file_shows_the_same_history() {
     let mut cluster = Cluster::with_slots(3, SLOTS);
     let interval = cluster.config.layout.interval();
     cluster.pass(Duration::from_millis(50));
@@ -383,7 +383,7 @@ fn h39_a_stopped_replicas_file_shows_the_history_that_was() {
 /// A replica knows its log's contents from writing them or, after a start, from scrubbing every slot. It can
 /// therefore report clean again without any further write.
 #[test]
-fn h41_a_replica_that_restarts_says_again_that_it_is_clean_once_it_has_looked() {
+fn h41_a_restarted_replica_reports_clean_again_after_scrubbing() {
     let (mut cluster, of, epoch, seq) = with_secret(3);
     let key = cluster.key(9_000);
     let done = cluster.request(&[erase(key, of, epoch, seq, true)]).unwrap()[0];
@@ -400,7 +400,7 @@ fn h41_a_replica_that_restarts_says_again_that_it_is_clean_once_it_has_looked() 
 
 /// Writing zeros to a hole would allocate the space again.
 #[test]
-fn a_wipe_passes_over_what_was_given_back_to_the_file_system() {
+fn a_wipe_skips_discarded_blocks() {
     let (mut cluster, _, _, _) = with_secret(1);
     let say_all = |cluster: &mut Cluster, numbers: std::ops::Range<u64>| {
         for number in numbers {

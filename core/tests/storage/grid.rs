@@ -122,7 +122,7 @@ fn pages_of_any_age_are_answered_by_every_replica_also_after_a_restart() {
 
 /// Damages each block of one replica in turn. Every page is still answered.
 #[test]
-fn h34_a_damaged_block_is_had_from_a_peer_and_written_again() {
+fn h34_a_damaged_block_is_repaired_from_a_peer() {
     let mut cluster = ready(3, 120);
     cluster.crash(1);
     cluster.start(1);
@@ -177,7 +177,7 @@ fn h34_a_page_that_waited_writes_no_old_block_over_a_live_one() {
 /// Long-executed log entries and superblock copies of one replica are corrupted. Nothing reads them, but
 /// scrubbing rewrites them.
 #[test]
-fn h30_what_rots_in_the_log_and_in_the_superblock_is_found_and_written_again() {
+fn h30_corruption_in_log_and_superblock_is_found_and_repaired() {
     let mut cluster = ready(3, 120);
     cluster.pass(LONG);
     let layout = cluster.config.layout;
@@ -234,7 +234,7 @@ fn after_a_start_all_of_the_log_is_read_before_anything_else() {
 }
 
 #[test]
-fn h40_what_no_replica_has_whole_is_served_by_none() {
+fn h40_a_block_damaged_on_all_replicas_is_never_served() {
     let mut cluster = ready(3, 120);
     let all = references(&cluster, 0);
     for at in 0..3 {
@@ -254,7 +254,7 @@ fn h40_what_no_replica_has_whole_is_served_by_none() {
 
 /// A replica that was down for long does a state transfer, reusing all unchanged blocks of its old checkpoint.
 #[test]
-fn a_transfer_takes_what_is_on_the_own_disk_from_there() {
+fn a_transfer_reuses_local_blocks() {
     let mut cluster = ready(3, 200);
     cluster.crash(2);
     cluster.pass(Duration::from_millis(200));
@@ -276,7 +276,7 @@ fn a_transfer_takes_what_is_on_the_own_disk_from_there() {
 /// Each transfer rereads only the tables and block lists, which are small when there are many messages.
 /// Verifying all blocks each time would outlast the log with 10 million messages, and never finish under load.
 #[test]
-fn a_transfer_gets_there_while_the_shard_serves() {
+fn a_transfer_completes_while_the_shard_serves() {
     let mut large = Cluster::with_slots(3, 64);
     large.config.layout.blocks_max = 4_096;
     let mut cluster = ready_with(large.formatted_anew(), 0);
@@ -376,7 +376,7 @@ fn the_work_of_a_checkpoint_keeps_pace_with_ops() {
 /// On a full grid, commands that would grow it fail with their error and no effect, and reads continue. With a
 /// per-room message limit, the same shard runs indefinitely.
 #[test]
-fn h35_a_full_grid_refuses_what_grows_and_loses_nothing() {
+fn h35_a_full_grid_refuses_growth_and_loses_nothing() {
     let mut small = Cluster::with_slots(3, 16);
     small.config.layout.blocks_max = 560;
     let mut cluster = ready_with(small.formatted_anew(), 0);
@@ -462,7 +462,7 @@ fn rest(cluster: &mut Cluster, seconds: u64) {
 /// the space, and the next client would be rejected for one or two intervals. The primary appends the ops
 /// itself, for count and age rules, and stops when nothing more can be freed.
 #[test]
-fn h35_a_full_shard_of_which_nobody_asks_anything_gets_free_by_itself() {
+fn h35_an_idle_full_shard_frees_space_by_itself() {
     for (messages, age_s) in [(Some(20), None), (None, Some(3))] {
         let (mut cluster, said) = filled();
         let interval = cluster.config.layout.interval();
@@ -491,7 +491,7 @@ fn h35_a_full_shard_of_which_nobody_asks_anything_gets_free_by_itself() {
 /// Any rule set in a full shard frees space although all commands are rejected: a count rule in a room that no
 /// command visits soon, and an age rule, for which the shard clock must advance.
 #[test]
-fn h35_a_rule_that_is_made_in_a_full_shard_makes_room_though_all_is_refused() {
+fn h35_a_new_retention_rule_frees_space_in_a_full_shard() {
     for (room, messages, age_s) in [("", Some(20), None), ("general", Some(20), None), ("", None, Some(3))] {
         let (mut cluster, said) = filled();
         let retain = Retain { tenant: TenantId(1), room, user: "operator", messages, age_s };
@@ -537,7 +537,7 @@ fn h35_with_retention_a_small_grid_never_fills_up() {
 
 /// A transfer has all its blocks and is about to write the superblock when the peer offers a newer checkpoint.
 #[test]
-fn h37_a_transfer_that_is_whole_does_not_begin_anew() {
+fn h37_a_complete_transfer_does_not_restart() {
     let mut cluster = ready(3, 2);
     cluster.crash(2);
     cluster.pass(Duration::from_millis(200));
@@ -578,7 +578,7 @@ fn h37_a_transfer_that_is_whole_does_not_begin_anew() {
 /// A single replica cannot repair a block. A compaction that needs a damaged one stops the replica with that
 /// reason, before the log fills up and everything stalls.
 #[test]
-fn h34_a_replica_that_is_alone_says_that_its_history_is_damaged() {
+fn h34_a_single_replica_reports_damaged_history() {
     let mut cluster = ready(1, 120);
     let all = references(&cluster, 0);
     cluster.crash(0);
@@ -616,7 +616,7 @@ fn refuse_once(cluster: &mut Cluster, failed: &mut BTreeSet<u64>) {
 
 /// The first read of each block fails or is misdirected. The second succeeds.
 #[test]
-fn h34_a_replica_that_is_alone_asks_its_disk_twice_before_a_block_counts_as_lost() {
+fn h34_a_single_replica_reads_a_block_twice_before_it_counts_as_lost() {
     let mut cluster = ready(1, 120);
     cluster.crash(0);
     cluster.start(0);
@@ -648,7 +648,7 @@ fn h34_a_replica_that_is_alone_asks_its_disk_twice_before_a_block_counts_as_lost
 /// Otherwise enough reads of damaged blocks would keep a checkpoint, and with it execution, waiting for
 /// repairs.
 #[test]
-fn h34_damaged_blocks_that_are_read_are_not_repaired_while_a_checkpoint_waits_for_that() {
+fn h34_read_repairs_do_not_delay_a_checkpoint() {
     let mut cluster = ready(3, 120);
     cluster.crash(1);
     cluster.start(1);
@@ -677,7 +677,7 @@ fn h34_damaged_blocks_that_are_read_are_not_repaired_while_a_checkpoint_waits_fo
 /// A compaction needs a block that the peers have freed, because they completed that checkpoint. They have no
 /// newer one, and this replica has executed further. It transfers theirs and replays the ops after it.
 #[test]
-fn h34_a_checkpoint_that_can_not_be_made_is_taken_over_though_more_was_executed_since() {
+fn h34_an_unbuildable_checkpoint_is_transferred_despite_later_executed_ops() {
     let (mut cluster, mut number) = (ready(3, 120), 120);
     let merged = loop {
         let (old, first) = (references(&cluster, 0), cluster.view(0).checkpoint);
@@ -724,7 +724,7 @@ pub(crate) fn taken(cluster: &Cluster, at: usize) -> usize {
 
 /// Space that a shard no longer needs returns to the file system until the shard grows again.
 #[test]
-fn room_that_retention_has_made_goes_back_to_the_file_system() {
+fn space_freed_by_retention_returns_to_the_file_system() {
     let mut cluster = ready(3, 0);
     let mut said = 0;
     let mut say_many = |cluster: &mut Cluster, count: u64| {

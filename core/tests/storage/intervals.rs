@@ -42,7 +42,7 @@ fn checkpoint(cluster: &Cluster, at: usize) -> (u64, Digest) {
 
 /// One replica restarts after each entry. It recounts the interval's bytes and ends it at the same op.
 #[test]
-fn h39_an_interval_ends_with_the_same_op_for_who_was_restarted_in_it() {
+fn h39_a_restart_does_not_move_the_end_of_an_interval() {
     let mut cluster = ready();
     let mut ended = Vec::new();
     for number in 0..40 {
@@ -65,7 +65,7 @@ fn h39_an_interval_ends_with_the_same_op_for_who_was_restarted_in_it() {
 /// the next one overwrites the blocks that it released. Replica 1 cannot write blocks, and its log holds far
 /// more than two intervals.
 #[test]
-fn h36_nothing_is_acknowledged_behind_the_second_end_after_a_checkpoint() {
+fn h36_nothing_is_acknowledged_beyond_the_op_limit() {
     let mut cluster = ready();
     cluster.crash(2);
     cluster.blocks_held = vec![1];

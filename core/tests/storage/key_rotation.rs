@@ -62,7 +62,7 @@ fn is_rotating(cluster: &Cluster, at: usize) -> bool {
 
 /// For one replica of three, and for a single replica, which no peer could repair.
 #[test]
-fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_key_before_goes() {
+fn h41_a_running_replica_reencrypts_its_file_within_two_cycles_and_retires_the_old_key() {
     for replicas in [3, 1] {
         let mut cluster = ready(replicas, 120);
         let at = usize::from(replicas) - 1;
@@ -105,7 +105,7 @@ fn h41_a_running_replica_seals_all_of_its_file_anew_within_two_cycles_and_the_ke
 /// A block of an abandoned transfer lies beyond everything that the checkpoint references, also under the old
 /// key.
 #[test]
-fn h41_what_lies_behind_the_last_checkpoint_goes_over_to_the_new_key_too() {
+fn h41_data_after_the_last_checkpoint_is_reencrypted_too() {
     let mut cluster = ready(1, 60);
     let grid = cluster.config.layout.grid();
     let offset = grid.offset_of(cluster.replica(0).machine().forest().high_water() + 20);
@@ -124,7 +124,7 @@ fn h41_what_lies_behind_the_last_checkpoint_goes_over_to_the_new_key_too() {
 
 /// Crashes a single replica at every disk operation, with each kind of power-loss outcome.
 #[test]
-fn h41_a_crash_anywhere_in_a_rotation_of_a_running_replica_costs_nothing_and_it_goes_on() {
+fn h41_an_online_rotation_resumes_after_a_crash_at_any_point() {
     let keeps: [fn(usize, usize) -> bool; 4] =
         [|_, _| false, |_, _| true, |_, sector| sector % 2 == 0, |write, sector| (write + sector) % 2 == 1];
     let mut cluster = ready(1, 30);
@@ -166,7 +166,7 @@ fn release(cluster: &mut Cluster, events: Vec<Event>) {
 
 /// All slots are overwritten while a read of one is in flight, so that read is stale.
 #[test]
-fn h41_what_was_written_since_a_part_was_read_is_not_written_over() {
+fn h41_rotation_does_not_overwrite_a_newer_write() {
     let mut cluster = ready(1, 30);
     begin(&mut cluster, 0);
     cluster.pass(Duration::from_millis(20));
@@ -192,7 +192,7 @@ fn h41_what_was_written_since_a_part_was_read_is_not_written_over() {
 
 /// An entry waits only while its own slot is being re-encrypted.
 #[test]
-fn h41_nothing_is_written_where_a_part_is_being_sealed_anew() {
+fn h41_no_write_overlaps_a_part_being_reencrypted() {
     let mut cluster = ready(1, 30);
     begin(&mut cluster, 0);
     cluster.pass(Duration::from_millis(20));
@@ -223,7 +223,7 @@ fn h41_nothing_is_written_where_a_part_is_being_sealed_anew() {
 }
 
 #[test]
-fn h42_all_that_a_replica_writes_behind_its_superblock_is_under_its_key() {
+fn h42_everything_after_the_superblock_is_encrypted() {
     let cluster = ready(1, 40);
     assert!(cluster.view(0).checkpoint > 0);
     assert_eq!(count(&seen(&cluster, 0, &Key::new(1)), |found| *found == Found::Corrupt), 0);

@@ -68,7 +68,7 @@ fn a_file_shows_all_messages_and_every_entry_of_its_log() {
 
 /// A file alone cannot prove that its last entries are committed.
 #[test]
-fn what_a_file_does_not_prove_to_be_committed_can_be_left_out() {
+fn entries_not_proven_committed_can_be_left_out() {
     let cluster = ready(21);
     for at in 0..3 {
         let disk = &cluster.outside[at].disk;
@@ -86,7 +86,7 @@ fn what_a_file_does_not_prove_to_be_committed_can_be_left_out() {
 }
 
 #[test]
-fn what_can_not_be_read_is_not_there_and_everything_else_is() {
+fn only_unreadable_data_is_missing() {
     let cluster = ready(120);
     let disk = &cluster.outside[0].disk;
     let stopped = Stopped::read(&mut read_from(disk)).expect("a whole file");
@@ -113,7 +113,7 @@ fn what_can_not_be_read_is_not_there_and_everything_else_is() {
 
 /// Damages one bit, or all, of each entry above the checkpoint, regardless of what follows it.
 #[test]
-fn h30_a_damaged_entry_is_named_wherever_in_the_log_it_lies_and_what_never_was_whole_is_no_damage() {
+fn h30_a_damaged_entry_is_reported_anywhere_in_the_log_but_a_torn_one_is_not() {
     // The last entry comes after the checkpoint was named.
     let cluster = ready(126);
     let whole = &cluster.outside[0].disk;
@@ -143,7 +143,7 @@ fn h30_a_damaged_entry_is_named_wherever_in_the_log_it_lies_and_what_never_was_w
 
 /// The blocks of a damaged list are unknown, but the other lists are still verified.
 #[test]
-fn whatever_is_known_of_a_checkpoint_is_looked_at_though_its_beginning_is_damaged() {
+fn known_blocks_are_checked_even_if_the_start_of_a_checkpoint_is_damaged() {
     let cluster = ready(120);
     let whole = &cluster.outside[0].disk;
     let stopped = Stopped::read(&mut read_from(whole)).expect("a whole file");

@@ -88,7 +88,7 @@ fn must_agree(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_grid_does_not_grow_while_messages_become_too_old() {
+fn a_grid_does_not_grow_while_messages_expire() {
     // One second each of maximum age, mark width and clock granularity: at most 150 messages.
     let mut cluster = ready(1, 1024);
     let mut used = [0; 4];
@@ -106,7 +106,7 @@ fn a_grid_does_not_grow_while_messages_become_too_old() {
 }
 
 #[test]
-fn who_was_away_while_rules_changed_has_the_same_history() {
+fn a_replica_that_missed_rule_changes_has_the_same_history() {
     let mut cluster = ready(0, 2048);
     for number in 1..=160 {
         said(&mut cluster, number);
@@ -147,7 +147,7 @@ fn who_was_away_while_rules_changed_has_the_same_history() {
 }
 
 #[test]
-fn a_silent_room_is_emptied_and_goes_on_behind_what_it_had() {
+fn an_idle_room_is_emptied_and_continues_its_sequence() {
     let mut cluster = ready(2, 1024);
     for number in 1..=20 {
         said(&mut cluster, number);
@@ -176,7 +176,7 @@ fn a_silent_room_is_emptied_and_goes_on_behind_what_it_had() {
 /// The grid is full, so every command is rejected, and then requests stop. Messages still expire and free
 /// space.
 #[test]
-fn h35_messages_of_a_full_shard_grow_old_though_everything_is_refused() {
+fn h35_messages_expire_in_a_full_shard_that_refuses_all_writes() {
     let mut cluster = ready(20, 560);
     let mut number = 0;
     let mut ask_for_room = |cluster: &mut Cluster| {

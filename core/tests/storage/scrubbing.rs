@@ -32,7 +32,7 @@ fn h30_a_replica_that_was_uncertain_of_its_head_scrubs_too() {
 /// crashes, and the new view recounts durable entries from the checkpoint, so it needs the entry long before
 /// the next scrub.
 #[test]
-fn h30_what_rotted_below_the_commit_is_had_again_for_a_new_view() {
+fn h30_a_corrupt_committed_entry_is_repaired_for_a_new_view() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
     // So long ago that no replica has it in memory.
     let slot = 3;
@@ -62,7 +62,7 @@ fn h30_what_rotted_below_the_commit_is_had_again_for_a_new_view() {
 
 /// The same with a live primary: a lost repair request is retried without waiting for the next cycle.
 #[test]
-fn h30_what_rotted_is_asked_for_until_it_is_back() {
+fn h30_a_corrupt_entry_is_requested_until_it_is_repaired() {
     for op in [3, 26] {
         let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
         cluster.pass(LONG);
@@ -90,7 +90,7 @@ fn h30_what_rotted_is_asked_for_until_it_is_back() {
 
 /// One bad copy of four triggers a rewrite, because the next corruption would be the second.
 #[test]
-fn h30_a_single_rotten_copy_of_the_superblock_is_written_anew() {
+fn h30_a_single_corrupt_superblock_copy_is_rewritten() {
     for copy in 0..SUPERBLOCK_COPIES {
         let mut cluster = ready(1, 4);
         cluster.pass(LONG);
@@ -108,7 +108,7 @@ fn h30_a_single_rotten_copy_of_the_superblock_is_written_anew() {
 
 /// Two entries are corrupted while no peer is reachable. The replica requests both.
 #[test]
-fn h30_of_several_that_rotted_all_are_had_again() {
+fn h30_several_corrupt_entries_are_all_repaired() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
     cluster.pass(LONG);
     let places = [3, 7].map(|op| usize::try_from(cluster.config.layout.slot_offset(op)).unwrap() + 200);
@@ -127,7 +127,7 @@ fn h30_of_several_that_rotted_all_are_had_again() {
 
 /// A replica that finds an entry corrupted while serving it repairs it without waiting for the next cycle.
 #[test]
-fn h34_an_entry_that_a_peer_could_not_be_given_is_mended() {
+fn h34_an_entry_found_corrupt_while_serving_a_peer_is_repaired() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
     cluster.pass(LONG);
     let (op, view) = (3, cluster.view(1).view);
@@ -146,7 +146,7 @@ fn h34_an_entry_that_a_peer_could_not_be_given_is_mended() {
 
 /// Two peers request an entry that must be read from disk. It is read once and sent to both.
 #[test]
-fn an_entry_that_is_being_read_goes_to_all_who_ask_for_it() {
+fn one_read_of_an_entry_serves_all_requesters() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 26);
     let (op, view) = (3, cluster.view(0).view);
     cluster.collect();

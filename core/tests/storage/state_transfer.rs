@@ -26,7 +26,7 @@ fn publish_to(cluster: &mut Cluster, op: u64) {
 /// Transferred blocks cannot overwrite the state at op 0, which has no blocks. Regression: replicas took that
 /// state for lost and requested a checkpoint of op 0, which none has.
 #[test]
-fn h37_who_began_a_transfer_at_op_0_still_has_the_state_at_op_0() {
+fn h37_a_transfer_started_at_op_0_keeps_the_initial_state() {
     let mut cluster = ready(3, 2);
     cluster.crash(2);
     for number in 3..=56 {
@@ -108,21 +108,21 @@ fn takes_a_checkpoint_whose_only_holder_goes(messages: u64, given: usize) {
 }
 
 #[test]
-fn h37_who_takes_a_checkpoint_when_its_only_holder_goes_turns_to_the_log() {
+fn h37_a_transfer_falls_back_to_log_repair_when_its_only_source_is_lost() {
     [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(2, given));
 }
 
 /// The same one interval later: replica 2 abandons a checkpoint and the ops after it for the transfer. The
 /// checkpoint that replica 1 offers is as old as its own.
 #[test]
-fn h37_who_gave_up_its_state_takes_one_that_is_as_old_as_its_own_checkpoint() {
+fn h37_a_replica_without_state_accepts_a_checkpoint_as_old_as_its_own() {
     [0, 1, 3].into_iter().for_each(|given| takes_a_checkpoint_whose_only_holder_goes(10, given));
 }
 
 /// Replica 2 is partitioned just when its first checkpoint is due, and keeps that state until a transfer
 /// replaces it with one that already has a checkpoint.
 #[test]
-fn h37_a_checkpoint_that_was_due_is_not_made_of_the_state_that_was_taken_over() {
+fn h37_a_pending_checkpoint_is_not_built_from_a_transferred_state() {
     let mut cluster = ready(3, 6);
     assert_eq!((cluster.view(2).commit, cluster.view(2).checkpoint), (8, 0));
     isolate(&mut cluster, 2);
@@ -146,7 +146,7 @@ fn h37_a_checkpoint_that_was_due_is_not_made_of_the_state_that_was_taken_over() 
 /// Replica 2 is still in view 0, certain of its head or not, when it transfers a checkpoint of view 1. It must
 /// not report that commit number in the older view, where peers may have other entries at the same ops.
 #[test]
-fn h07_who_takes_over_a_checkpoint_of_a_newer_view_says_nothing_of_its_commits_in_the_older_one() {
+fn h07_commits_of_a_transferred_newer_view_are_not_announced_in_the_older_one() {
     for uncertain in [false, true] {
         let mut cluster = ready(3, 10);
         isolate(&mut cluster, 2);
@@ -208,7 +208,7 @@ fn lose_state_and_head(cluster: &mut Cluster, at: usize) {
 
 /// Each lost answer is requested again. Old losses are no evidence about what is missing now.
 #[test]
-fn h20_answers_that_get_lost_now_and_then_are_no_reason_to_give_up_a_good_state() {
+fn h20_occasional_lost_answers_do_not_discard_a_valid_state() {
     let mut large = Cluster::with_slots(3, 256);
     large.config.layout.blocks_max = 4_096;
     let mut cluster = ready_of(large.formatted_anew(), 2);
@@ -244,7 +244,7 @@ fn h20_answers_that_get_lost_now_and_then_are_no_reason_to_give_up_a_good_state(
 /// A replica has executed up to a due checkpoint and its log is full, so it cannot fetch the next op, which
 /// would start the checkpoint. It makes the checkpoint anyway, or transfers the same one from a peer.
 #[test]
-fn h20_a_full_log_gets_room_before_the_next_op_is_executed() {
+fn h20_a_full_log_frees_slots_before_the_next_op_executes() {
     let mut cluster = Cluster::with_slots(3, 16);
     cluster.register();
     cluster.open_room();
@@ -273,7 +273,7 @@ fn h20_a_full_log_gets_room_before_the_next_op_is_executed() {
 
 /// A restarted peer has its log only from its checkpoint on, while other peers have more.
 #[test]
-fn h20_one_log_that_does_not_reach_back_is_no_reason_to_give_up_a_good_state() {
+fn h20_one_short_peer_log_does_not_discard_a_valid_state() {
     let mut cluster = ready_of(Cluster::with_slots(3, 64), 2);
     cluster.crash(2);
     cluster.pass(Duration::from_millis(100));
@@ -296,7 +296,7 @@ fn h20_one_log_that_does_not_reach_back_is_no_reason_to_give_up_a_good_state() {
 
 /// A transfer may bring a newer membership than its superblock names, and crash before the next one is written.
 #[test]
-fn h31_a_start_writes_nothing_before_what_it_has_read_is_surely_on_the_disk() {
+fn h31_startup_flushes_the_recovered_data_before_it_writes() {
     let mut cluster = ready(3, 10);
     let first = cluster.replica(1).members().clone();
     let id = cluster.join();

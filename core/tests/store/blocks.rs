@@ -39,7 +39,7 @@ fn open(payload: &[u8], stamp: Stamp) -> Result<(), Fault> {
 
 /// The digest matches and every sector is intact, but the block header is invalid.
 #[test]
-fn h28_a_block_whose_header_says_something_else_is_refused_under_its_own_digest() {
+fn h28_a_block_with_a_wrong_header_is_rejected_despite_a_valid_digest() {
     let stamp = Stamp { op: 9, view: 5, witness: 0, index: 0 };
     let body = [3; 100];
     for (kind, of) in (1..).zip([
@@ -85,7 +85,7 @@ fn h28_a_block_whose_header_says_something_else_is_refused_under_its_own_digest(
 }
 
 #[test]
-fn a_reference_names_a_block_that_the_grid_has() {
+fn a_block_reference_must_be_within_the_grid() {
     for (address, is_one) in [(0, false), (1, true), (10, true), (11, false)] {
         let reference = BlockRef { address, digest: Digest([4; 32]) };
         let mut bytes = Vec::new();
@@ -96,7 +96,7 @@ fn a_reference_names_a_block_that_the_grid_has() {
 
 /// The free set has 64 blocks per word, and a grid may end inside a word or at its end.
 #[test]
-fn a_free_set_names_no_block_beyond_the_grid_and_takes_no_more_room_than_it_says() {
+fn a_free_set_stays_within_the_grid_and_its_declared_size() {
     for blocks_max in [1, 63, 64, 65, 127, 128] {
         let mut set = FreeSet::new(blocks_max);
         for address in 1..=blocks_max {
@@ -130,7 +130,7 @@ fn a_free_set_names_no_block_beyond_the_grid_and_takes_no_more_room_than_it_says
 /// The writer serves a block from its creation until its write completes, even if the disk refuses it.
 /// Completions of other blocks have no effect.
 #[test]
-fn a_block_on_its_way_to_the_disk_is_there_until_it_is_written() {
+fn a_block_is_readable_while_its_write_is_in_flight() {
     let mut writer = Writer::new(SHAPE, FreeSet::new(10), 2);
     writer.begin(9);
     assert!(writer.has_room(2) && !writer.has_room(3) && writer.is_idle());
@@ -183,7 +183,7 @@ fn a_wiped_block_is_full_of_zeros_and_free_again() {
 
 /// Adjacent blocks are read in sequence, so a run of them as large as the cache must fit at once.
 #[test]
-fn as_many_neighbours_stay_in_a_cache_as_it_was_made_for() {
+fn a_cache_holds_adjacent_blocks_up_to_its_capacity() {
     let reference = |address| BlockRef { address, digest: Digest::ZERO };
     for (asked, holds) in [(0, 8), (1, 8), (8, 8), (9, 16), (24, 24)] {
         let mut cache = Cache::new(asked, SECTOR);
@@ -206,7 +206,7 @@ fn as_many_neighbours_stay_in_a_cache_as_it_was_made_for() {
 
 /// A set evicts nothing while it has an empty frame, and then evicts its oldest block.
 #[test]
-fn each_set_of_a_cache_has_its_own_hand() {
+fn each_cache_set_has_its_own_clock_hand() {
     let reference = |address| BlockRef { address, digest: Digest::ZERO };
     let mut cache = Cache::new(24, SECTOR);
     (0..27).for_each(|address| cache.put(reference(address), &address.to_le_bytes()));
@@ -218,7 +218,7 @@ fn each_set_of_a_cache_has_its_own_hand() {
 
 /// Clock eviction: blocks that were not used again are evicted in turn.
 #[test]
-fn a_cache_forgets_what_was_not_asked_for_in_the_order_in_which_it_came() {
+fn a_cache_evicts_unused_blocks_in_insertion_order() {
     let reference = |address| BlockRef { address, digest: Digest::ZERO };
     let mut cache = Cache::new(8, SECTOR);
     (0..8).for_each(|address| cache.put(reference(address), b"old"));
@@ -230,7 +230,7 @@ fn a_cache_forgets_what_was_not_asked_for_in_the_order_in_which_it_came() {
 /// The diagnosis of misdirected writes: every log and grid sector is traced to its own place, and an intact
 /// sector to none. The scratch buffer never holds more than one sector.
 #[test]
-fn h29_a_stray_sector_of_any_place_is_traced_home() {
+fn h29_any_misplaced_sector_is_traced_to_its_origin() {
     let layout = Layout { wal_slots: 4, slot_sectors: 3, block_sectors: 2, blocks_max: 5, grid_step: 1 };
     let config = ShardConfig {
         cluster: ClusterId(1),

@@ -14,7 +14,7 @@ use tigerchat_core::wire::entry::Digest;
 const SHAPE: GridShape = GridShape { offset: 0, block_sectors: 1, blocks_max: 50, step: 1 };
 
 #[test]
-fn a_record_has_a_place_in_its_room_and_what_its_state_says() {
+fn a_record_needs_a_valid_position_and_content_that_matches_its_state() {
     let whole = Record {
         room: 3,
         seq: 9,
@@ -77,7 +77,7 @@ fn at(room: u32, seq: u64) -> Key {
 }
 
 #[test]
-fn an_index_goes_up_and_says_where_each_room_begins() {
+fn an_index_is_sorted_and_marks_the_start_of_each_room() {
     let read = |entries: &[Entry<'_>], count: u32| {
         let mut run = Run::default();
         run.extend(&SHAPE, &index(entries), count).is_ok().then_some(run)
@@ -119,7 +119,7 @@ fn an_index_goes_up_and_says_where_each_room_begins() {
 
 /// A block of this grid holds 58 index entries.
 #[test]
-fn a_manifest_lists_no_more_than_there_can_be() {
+fn the_lists_of_a_manifest_are_bounded() {
     let run = |entries: u32| {
         let mut bytes = vec![0; 4 * 8];
         bytes.extend(1_u32.to_le_bytes());
@@ -151,7 +151,7 @@ fn written(run: &Run) -> Vec<u8> {
 
 /// Two tables of two pages each. A block has space for nine pages.
 #[test]
-fn a_block_of_pages_holds_pages_that_there_are_each_once_and_whole() {
+fn a_page_block_holds_only_valid_distinct_complete_pages() {
     const PAGE: usize = 400;
     let tables = [TableShape { slot_bytes: 200, slots: 20 }, TableShape { slot_bytes: 400, slots: 3 }];
     let load = |numbers: &[u32], bytes: usize| {

@@ -46,7 +46,7 @@ fn payload(superblock: &Superblock, disk: &[u8], reference: &BlockRef) -> Option
 
 /// With a checkpoint, and a log above it.
 #[test]
-fn a_restored_file_says_all_that_was_said_under_another_name() {
+fn a_restored_file_has_all_messages_under_a_new_cluster_id() {
     let mut cluster = Cluster::with_slots(3, 16).with_room();
     for number in 1..=120 {
         cluster.publish(number).expect("acknowledged");
@@ -90,7 +90,7 @@ fn a_restored_file_says_all_that_was_said_under_another_name() {
 
 /// If the new cluster has a key, no part of the log is written unencrypted.
 #[test]
-fn h42_a_file_that_is_restored_under_a_key_is_sealed_from_the_start() {
+fn h42_a_file_restored_with_a_key_is_encrypted_from_the_start() {
     let mut cluster = Cluster::with_slots(3, 16);
     cluster.pass(Duration::from_millis(50));
     cluster.register();

@@ -57,7 +57,7 @@ fn seen(file: &[u8], key: &Key) -> Vec<(Found, Vec<u8>)> {
 /// Files are processed 64 sectors at a time. Wherever the file ends, even inside a sector, everything moves to
 /// the new key and nothing else changes.
 #[test]
-fn h41_a_file_of_any_length_goes_over_to_the_next_key_as_a_whole() {
+fn h41_a_file_of_any_length_is_fully_reencrypted() {
     for (sectors, rest) in
         [(0, 0), (2, 0), (2, 100), (4, 0), (5, 1), (67, 0), (68, 0), (69, 0), (200, SECTOR - 1)]
     {

@@ -4,7 +4,7 @@ use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::layout::{Layout, PAYLOAD, SECTOR, SUPERBLOCK_ZONE};
 
 #[test]
-fn a_data_file_has_sizes_within_their_borders_and_no_others() {
+fn data_file_sizes_are_accepted_only_within_their_bounds() {
     let mut sane = 0;
     for wal_slots in 0..6 {
         for slot_sectors in [0, 1, 2, 1024, 1025] {
@@ -26,7 +26,7 @@ fn a_data_file_has_sizes_within_their_borders_and_no_others() {
 }
 
 #[test]
-fn a_grid_has_a_shape_within_its_borders_and_no_other() {
+fn a_grid_shape_is_accepted_only_within_its_bounds() {
     let shape = GridShape { offset: 0, block_sectors: 1, blocks_max: 1, step: 1 };
     assert!(shape.is_sane());
     let (sector, quarter) = (SECTOR as u64, 1 << 62);
@@ -46,7 +46,7 @@ fn a_grid_has_a_shape_within_its_borders_and_no_other() {
 
 /// Superblock, slots, blocks: each begins where the one before ends.
 #[test]
-fn the_parts_of_a_data_file_lie_side_by_side() {
+fn the_zones_of_a_data_file_are_contiguous() {
     let layout = Layout { wal_slots: 6, slot_sectors: 3, block_sectors: 2, blocks_max: 21, grid_step: 8 };
     let mut at = SUPERBLOCK_ZONE as u64;
     for slot in 0..6 {

@@ -52,7 +52,7 @@ fn an_entry_of_any_size_is_found_in_its_slot_byte_for_byte() {
 /// An entry is rewritten after a restart, when more of the log is durable, and the power fails. Its newer
 /// sectors have a higher witness, wherever they are (H32).
 #[test]
-fn h32_an_entry_bears_witness_with_each_of_its_sectors() {
+fn h32_each_sector_of_an_entry_is_a_witness() {
     let body = [3; 2 * PAYLOAD];
     let header = header(&body);
     let older = slot(STAMP, &header, &body);
@@ -70,7 +70,7 @@ fn h32_an_entry_bears_witness_with_each_of_its_sectors() {
 /// An intact sector with an invalid header: this header was never acknowledged, but something in the slot may
 /// have been.
 #[test]
-fn h24_a_whole_sector_that_begins_no_entry_is_faulty() {
+fn h24_an_intact_sector_that_starts_no_entry_is_faulty() {
     let right = header(&[]);
     let size = |size: usize| EntryHeader { size: (size as u32).into(), ..right };
     for wrong in [
@@ -110,7 +110,7 @@ fn h24_a_stamp_of_another_op_or_view_is_a_torn_write() {
 
 /// Buffers are reused. Their old contents, which may have been erased, must never reach the disk.
 #[test]
-fn what_lay_in_a_buffer_before_is_in_no_sector_of_the_next_write() {
+fn stale_buffer_contents_never_reach_the_disk() {
     for size in [0, 1, PAYLOAD, PAYLOAD + 1] {
         let (mut clean, mut used) = (vec![0; 3 * SECTOR], vec![7; 3 * SECTOR]);
         for image in [&mut clean, &mut used] {
@@ -122,7 +122,7 @@ fn what_lay_in_a_buffer_before_is_in_no_sector_of_the_next_write() {
 
 /// Files outlive binaries: a sector matches `docs/reference/data-file.md` byte for byte.
 #[test]
-fn a_sector_has_the_bytes_that_its_format_says() {
+fn a_sector_is_encoded_as_documented() {
     let stamp = Stamp { index: 3, ..STAMP };
     for (filled, size) in [(0, 0), (64, 1), (64, 64), (128, 65), (PAYLOAD, PAYLOAD)] {
         let mut sector = vec![0; SECTOR];
@@ -147,7 +147,7 @@ fn a_sector_has_the_bytes_that_its_format_says() {
 /// Two entries in one slot may end in the same bytes. The newer one was not acknowledged before it was fully
 /// written.
 #[test]
-fn h24_a_sector_of_another_write_tears_an_entry_though_it_says_the_same() {
+fn h24_a_sector_of_another_write_tears_an_entry_despite_equal_content() {
     let body = [3; PAYLOAD];
     let header = header(&body);
     for other in [Stamp { op: 5, ..STAMP }, Stamp { view: 1, ..STAMP }] {

@@ -32,7 +32,7 @@ fn superblock(sequence: u64, incarnation: u64) -> Superblock {
 /// All 256 combinations of four copies that are each older, newer, of the same number from a later process, or
 /// damaged.
 #[test]
-fn h32_which_copy_counts_is_decided_by_pairs_then_by_number_then_by_how_often_it_is_there() {
+fn h32_a_copy_is_chosen_by_pair_then_sequence_then_count() {
     let versions = [superblock(5, 1), superblock(6, 1), superblock(6, 2)];
     let zones = versions.each_ref().map(Superblock::zone);
     for ways in 0..256_usize {
@@ -76,7 +76,7 @@ fn sealed(superblock: &Superblock, payload: &[u8]) -> Result<Superblock, OpenErr
 /// Changes each byte and fixes the checksums. The copy is rejected, or re-encodes to exactly these bytes. Files
 /// that predate the fan-out and erasure limit settings have zero in those fields.
 #[test]
-fn what_a_superblock_says_is_said_in_one_way_only() {
+fn the_superblock_encoding_is_canonical() {
     let mut old = superblock(5, 3);
     (old.view, old.log_view, old.commit, old.witness, old.lineage) = (9, 7, 20, 21, 4);
     let payload = old.payload();
@@ -114,7 +114,7 @@ fn place_of(change: impl FnOnce(&mut Superblock)) -> usize {
 }
 
 #[test]
-fn a_superblock_that_contradicts_itself_is_refused_though_its_seals_are_whole() {
+fn an_inconsistent_superblock_is_rejected_despite_valid_checksums() {
     let mut old = superblock(5, 1);
     (old.view, old.log_view) = (7, 7);
     let payload = old.payload();
@@ -169,7 +169,7 @@ fn h60_a_file_names_the_newest_release_that_it_needs() {
 }
 
 #[test]
-fn a_checkpoint_lies_where_its_interval_may_end_and_in_the_grid() {
+fn a_checkpoint_needs_a_valid_interval_end_and_grid_address() {
     let header = superblock(5, 1).suffix[0];
     let decoded = |number: u64, op: u64, address: u64, digest: Digest| {
         let mut header = header;
@@ -207,7 +207,7 @@ fn a_checkpoint_lies_where_its_interval_may_end_and_in_the_grid() {
 
 /// What `format` writes: an empty state, and a voter with peers waits for bootstrap (H23).
 #[test]
-fn h23_a_new_file_says_that_nothing_was_done_yet() {
+fn h23_a_new_file_has_the_initial_state() {
     let config = superblock(1, 0).config;
     let births = [(1, 1), (3, 2)].map(|(voters, quorum)| {
         [0, 7].map(|replica| {
@@ -238,7 +238,7 @@ fn h23_a_new_file_says_that_nothing_was_done_yet() {
 
 /// Replicas of different builds compare these values during bootstrap.
 #[test]
-fn h39_sizes_and_beginning_are_told_as_other_builds_tell_them() {
+fn h39_digests_of_sizes_and_initial_state_match_other_builds() {
     let file = superblock(1, 0);
     assert_eq!((file.config.sizes(), file.beginning()), (5_878, 7_918_299_969_963_853_158));
 }

@@ -79,7 +79,7 @@ fn restored(backup: &Path, into: &Path, lineage: u32) -> String {
 }
 
 #[test]
-fn a_serving_shard_is_backed_up_and_restored_into_a_cluster_that_goes_on() {
+fn a_serving_shard_is_backed_up_and_restored_into_a_working_cluster() {
     let temporary = Folder::new("backup");
     let folder = temporary.0.clone();
     let (old, new) = (folder.join("old"), folder.join("new"));

@@ -106,7 +106,7 @@ fn read(client: &mut WebSocket<TcpStream>) -> Value {
 }
 
 #[test]
-fn a_frame_that_is_too_large_is_refused_by_number_before_anything_ends() {
+fn an_oversized_frame_gets_a_numbered_error_before_the_close() {
     let temporary = Folder::new("large");
     let folder = temporary.0.clone();
     let mut dev = Dev::start(&folder);

@@ -65,7 +65,7 @@ fn errors_have_advice_for_operators(shard: &Shard) {
 }
 
 #[test]
-fn what_is_erased_now_is_in_no_file_of_any_replica() {
+fn erase_now_removes_the_message_from_every_replicas_file() {
     let mut shard = Shard::start("erase");
     shard.open_room();
     // One message that was compacted into runs, and one that is only in memory and the log.

@@ -14,7 +14,7 @@ fn superblock(file: &Path) -> Superblock {
 }
 
 #[test]
-fn a_file_like_that_of_another_replica_has_its_sizes_and_quorums() {
+fn format_like_copies_sizes_and_quorums() {
     const CLUSTER: &str = "11ce0000000000000000000000000000";
     let temporary = Folder::new("format-like");
     let folder = &temporary.0;

@@ -374,7 +374,7 @@ fn a_file_of_another_format_is_refused_by_the_release_that_reads_it() {
 }
 
 #[test]
-fn what_is_packed_is_unpacked() {
+fn sparse_files_round_trip() {
     for bytes in [&[][..], &[0; 100], &[1], &[0, 0, 7, 0, 0, 0, 8, 0], &[[0; 40], [3; 40], [0; 40]].concat()]
     {
         assert_eq!(sparse::unpack(&sparse::pack(bytes)), bytes);

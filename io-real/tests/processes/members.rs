@@ -76,7 +76,7 @@ fn h23_a_new_shard_is_shown_without_a_primary_until_all_its_replicas_run() {
 }
 
 #[test]
-fn members_are_shown_where_they_are_reached_and_nobody_leads_without_a_quorum() {
+fn members_are_listed_with_their_addresses_and_no_primary_without_a_quorum() {
     let mut shard = Shard::formatted("shown");
     // Null while no replica answers.
     let shown = |shard: &Shard| -> Value {

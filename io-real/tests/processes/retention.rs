@@ -23,7 +23,7 @@ fn shown(shard: &Shard, command: &str, options: &[&str]) -> Value {
 }
 
 #[test]
-fn rules_change_while_the_shard_runs_and_what_is_gone_is_served_and_exported_no_more() {
+fn rules_change_online_and_expired_messages_are_neither_served_nor_exported() {
     let mut shard = Shard::start("retention");
     shard.open_room();
     say(&mut shard, 30);

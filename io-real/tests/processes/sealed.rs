@@ -219,7 +219,7 @@ fn a_production_file_is_encrypted_by_default_and_keys_come_from_the_environment(
 }
 
 #[test]
-fn h41_keys_change_and_the_shard_goes_on() {
+fn h41_the_shard_serves_after_a_key_rotation() {
     let folder = Folder::new("rotated");
     let token = folder.token();
     let (key, next) = (folder.path("key"), folder.path("next"));
@@ -332,7 +332,7 @@ fn h41_a_replica_changes_the_key_of_its_file_while_it_serves() {
 }
 
 #[test]
-fn h42_sectors_that_changed_places_are_named() {
+fn h42_swapped_sectors_are_reported() {
     let folder = Folder::new("swapped");
     let token = folder.token();
     let key = folder.path("key");
@@ -366,7 +366,7 @@ fn h42_sectors_that_changed_places_are_named() {
 }
 
 #[test]
-fn a_backup_of_a_sealed_file_is_sealed_and_is_restored_with_its_key_under_any_key() {
+fn a_backup_of_an_encrypted_file_is_encrypted_and_restores_under_any_key() {
     let folder = Folder::new("backup");
     let token = folder.token();
     let (key, other) = (folder.path("key"), folder.path("other"));

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn h31_what_a_failed_flush_left_is_read_and_made_durable_by_no_other() {
+    fn h31_writes_lost_by_a_failed_flush_stay_readable_but_never_become_durable() {
         let mut lost = 0;
         for seed in 0..50 {
             let mut bench = Bench::new(seed);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn h31_who_opens_a_file_reads_what_a_power_cut_leaves() {
+    fn h31_opening_a_file_shows_only_durable_data() {
         for seed in 0..50 {
             let mut bench = Bench::new(seed);
             after_a_failed_flush(&mut bench);

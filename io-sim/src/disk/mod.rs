@@ -564,7 +564,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn reads_see_what_is_cached_and_a_process_that_ends_loses_nothing_of_it() {
+    fn cached_writes_are_readable_and_survive_a_process_exit() {
         let mut bench = Bench::new(1);
         let ticket = bench.submit(4, 7, false);
         bench.finish(ticket);
@@ -605,7 +605,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn h04_what_a_flush_covered_survives_every_power_cut() {
+    fn h04_flushed_writes_survive_every_power_cut() {
         for seed in 0..50 {
             let mut bench = Bench::new(seed);
             let ticket = bench.submit(4, 7, true);
@@ -616,7 +616,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_power_cut_keeps_any_subset_of_what_was_not_flushed() {
+    fn a_power_cut_keeps_any_subset_of_unflushed_writes() {
         let mut seen = BTreeSet::new();
         for seed in 0..400 {
             let mut bench = Bench::new(seed);
@@ -634,7 +634,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_power_cut_may_keep_what_was_written_last_and_lose_all_before_it() {
+    fn a_power_cut_may_keep_only_the_last_write() {
         let kept = (0..200).filter(|seed| {
             let mut bench = Bench::new(*seed);
             let pool = bench.pool.clone();
@@ -654,7 +654,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_process_that_ends_in_mid_write_leaves_it_torn() {
+    fn an_exit_during_a_write_tears_it() {
         let mut seen = BTreeSet::new();
         for seed in 0..200 {
             let mut bench = Bench::new(seed);
@@ -666,7 +666,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_flush_covers_only_what_was_written_before_it_began() {
+    fn a_flush_covers_only_earlier_writes() {
         let mut survived = BTreeSet::new();
         for seed in 0..50 {
             let mut bench = Bench::new(seed);
@@ -682,7 +682,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_what_every_power_cut_leaves_counts_as_left() {
+    fn only_data_that_survives_every_power_cut_is_durable() {
         let mut bench = Bench::new(1);
         let ticket = bench.enter(5, true);
         assert_eq!(
@@ -748,7 +748,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn h29_a_write_that_went_astray_is_not_where_it_belongs() {
+    fn h29_a_misdirected_write_misses_its_target() {
         let mut bench = Bench::new(5);
         for fill in [1, 2] {
             let ticket = bench.submit(2, fill, true);
@@ -762,7 +762,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_was_cached_by_a_process_that_ended_is_safe_only_after_a_new_flush() {
+    fn cached_writes_of_an_exited_process_need_a_new_flush() {
         let mut bench = Bench::new(3);
         let ticket = bench.submit(2, 9, false);
         bench.finish(ticket);

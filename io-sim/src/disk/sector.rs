@@ -72,7 +72,7 @@ mod tests {
     const STEP: usize = 64;
 
     #[test]
-    fn what_is_read_is_what_was_written_and_padding_takes_no_room() {
+    fn a_sector_round_trips_and_its_padding_is_not_stored() {
         for said in [0, 1, STEP, STEP + 1, 1_000, SECTOR - TAIL - 1, SECTOR - TAIL, SECTOR - 1, SECTOR] {
             let mut whole = [0; SECTOR];
             whole[..said].fill(7);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_is_what_the_sector_was_sealed_with() {
+    fn a_sector_keeps_its_stamp() {
         let (cluster, shard, zone) = (ClusterId(7), ShardId(1), Zone::Wal);
         let place = Place { cluster, shard, zone, sealing: None };
         let stamp = Stamp { op: 5, view: 3, witness: 4, index: 0 };

@@ -55,7 +55,7 @@ mod tests {
     use super::super::tests::Bench;
 
     #[test]
-    fn a_snapshot_that_is_put_back_is_the_disk_as_it_was_flushed() {
+    fn a_restored_snapshot_has_the_flushed_state() {
         let mut bench = Bench::new(1);
         let ticket = bench.submit(2, 1, true);
         bench.finish(ticket);

@@ -53,14 +53,14 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "two writes to sector")]
-    fn two_writes_of_different_things_to_one_place_are_an_error() {
+    fn overlapping_writes_of_different_data_are_an_error() {
         let mut bench = Bench::new(1);
         bench.submit(2, 1, false);
         bench.submit(1, 2, false);
     }
 
     #[test]
-    fn the_same_thing_may_be_written_twice_and_others_beside_it() {
+    fn identical_and_adjacent_writes_are_allowed() {
         let mut bench = Bench::new(1);
         bench.submit(2, 1, false);
         bench.submit(2, 1, false);

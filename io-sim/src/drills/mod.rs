@@ -542,7 +542,7 @@ mod tests {
     /// A script that times out tests nothing, so one run in eight must complete it. A low count in ten runs
     /// may be chance, so more are tried before the test fails.
     #[test]
-    fn every_story_is_played_to_its_end_by_some_worlds() {
+    fn every_drill_completes_in_some_run() {
         for (number, story) in SCRIPTS.iter().enumerate() {
             let recipes = (0..).map(|seed| Recipe::of(&Plan::DRILLS, seed));
             let (mut worlds, mut whole) = (0, 0);

@@ -700,13 +700,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_draws_the_same_world_every_time_and_others_draw_others() {
+    fn a_seed_determines_its_configuration_and_seeds_differ() {
         assert_eq!(Plan::SWARM.draw(7), Plan::SWARM.draw(7));
         assert_ne!(Plan::SWARM.draw(7), Plan::SWARM.draw(8));
     }
 
     #[test]
-    fn every_knob_is_drawn_by_some_seeds_and_spared_by_others() {
+    fn every_knob_is_on_for_some_seeds_and_off_for_others() {
         let drawn: Vec<Drawn> = (0..200).map(|seed| Plan::SWARM.draw(seed)).collect();
         let knobs: [fn(&Drawn) -> bool; 24] = [
             |drawn| drawn.frames.is_some(),

@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn a_recipe_round_trips() {
         let mut recipe = Recipe::of(&Plan::STORAGE, 733);
         assert_eq!(Recipe::parse(&recipe.to_string()), Ok(recipe.clone()));
         recipe.dice = 9;
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_with_its_line_and_what_there_is() {
+    fn an_invalid_recipe_is_refused_with_its_line_and_the_choices() {
         for (text, complaint) in [
             ("", "must begin with: world"),
             ("users 3", "line 1: a recipe must begin with"),
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_world_of_fewer_replicas_keeps_its_quorums_and_its_atlas_sound() {
+    fn fewer_replicas_keep_valid_quorums_and_a_valid_atlas() {
         for seed in 0..100 {
             for replicas in 1..=3 {
                 let mut recipe = Recipe::of(&Plan::SWARM, seed);

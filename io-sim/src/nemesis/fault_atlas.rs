@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn h29_what_went_astray_is_missing_where_it_belongs() {
+    fn h29_a_misdirected_write_counts_as_missing_at_its_target() {
         let config = shard_config(&Plan::CALM.draw(0).shape);
         let went = (0..50).filter(|seed| {
             let (mut disk, mut random) = (disk(&config.layout, &config), Random::new(*seed, "harm", 0));

@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_checkpoint_may_rot_in_the_log() {
+    fn a_checkpointed_entry_may_be_corrupt_in_the_log() {
         let is_fit = |drawn: &Drawn| drawn.replicas() == 3 && !drawn.shape.sealed;
         let drawn = (0..).map(|seed| Plan::CALM.draw(seed)).find(is_fit).expect("there are many");
         let mut observer = |_: &Observation| ControlFlow::Continue(());
@@ -587,7 +587,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_did_something_wrong_is_no_excuse_for_what_came_later() {
+    fn a_disk_fault_does_not_excuse_later_entries() {
         others_go_on_after(|world| {
             let (layout, disk) =
                 (world.layout(), world.processes[2].disk.as_mut().expect("replicas have disks"));
@@ -597,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_lost_counts_for_nothing_that_came_later() {
+    fn a_lost_disk_does_not_count_for_later_entries() {
         others_go_on_after(|world| {
             assert!(!world.lost.contains(2));
             world.lost.lose(2);

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_messages_are_one_and_a_forged_one_stays_another() {
+    fn equal_messages_are_shared_and_a_forged_one_is_distinct() {
         let mut interner = Interner::default();
         let first = interner.share(message(1));
         assert!(Arc::ptr_eq(&first, &interner.share(message(1))));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_push_is_known_by_all_its_bytes() {
+    fn a_push_is_identified_by_all_its_bytes() {
         let mut interner = Interner::default();
         let pushed = interner.hear(b"a push", 7, message(1));
         let (op, again) = interner.heard(b"a push").expect("it came before");

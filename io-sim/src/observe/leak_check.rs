@@ -70,7 +70,7 @@ mod tests {
 
     /// The check at process end cannot find this leak, because ending drops the table.
     #[test]
-    fn a_table_that_lets_go_of_nothing_is_found_before_its_process_ends() {
+    fn a_leaking_table_is_found_before_its_process_exits() {
         let mut nobody = |_: &Observation| ControlFlow::Continue(());
         let mut world = World::new(Plan::CALM.draw(3), 3, &mut nobody);
         world.run_until(Instant(0).after(Duration::from_secs(1)));

@@ -181,7 +181,7 @@ mod tests {
     /// Runs seeds until every outcome of a rotation has occurred. Here the runs only have to converge; the
     /// `vopr` checkers verify the rest.
     #[test]
-    fn h41_keys_change_while_replicas_are_down_and_while_they_run_wholly_in_part_and_again() {
+    fn h41_keys_rotate_offline_and_online_fully_partly_and_repeatedly() {
         let mut seen = Rotated::default();
         let mut worlds = 0;
         for seed in 0..400 {

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ledger_knows_what_was_sealed_for_a_disk_and_nothing_else() {
+    fn the_ledger_records_exactly_the_encryptions_of_a_disk() {
         let ledger = Ledger::new(1);
         let (one, other) = (StandIn::new(1, &ledger), StandIn::new(2, &ledger));
         let mut image = vec![0; 2 * SECTOR];
@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "I31")]
-    fn h41_the_second_use_of_a_key_and_nonce_ends_the_world() {
+    fn h41_reusing_a_key_and_nonce_fails_the_run() {
         let sealing = StandIn::new(1, &Ledger::new(1));
         for body in [b'a', b'b'] {
             sealing.with_key(&[1; SALT], &mut |key| {

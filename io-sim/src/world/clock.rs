@@ -89,7 +89,7 @@ mod tests {
     const CLOCKS: Clocks = Clocks { offset: Duration::from_secs(1), drift: 20_000, steps: None };
 
     #[test]
-    fn a_deadline_of_a_skewed_clock_leads_back_to_the_first_moment_that_reaches_it() {
+    fn a_skewed_deadline_maps_to_the_first_instant_that_reaches_it() {
         let mut random = Random::new(1, "test", 0);
         for at in (0..100_000_000_000).step_by(999_999_937) {
             let skew = Skew::draw(Some(&CLOCKS), &mut random);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn wall_clocks_are_off_drift_and_are_set_and_monotonic_ones_only_drift() {
+    fn wall_clocks_skew_drift_and_step_while_monotonic_ones_only_drift() {
         let mut random = Random::new(1, "test", 0);
         let second = Instant(1_000_000_000);
         let mut skew = Skew::draw(Some(&CLOCKS), &mut random);

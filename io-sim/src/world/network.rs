@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_overtake_each_other_only_where_reordering_was_drawn() {
+    fn frames_are_reordered_only_if_reordering_is_enabled() {
         assert!(!hundred(&mut network(Some(faults())), 0, 1).is_sorted());
         let ordered = FrameFaults { reorder: false, ..faults() };
         assert!(hundred(&mut network(Some(ordered)), 0, 1).is_sorted());
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_wrong_any_more_on_a_healed_link() {
+    fn a_healed_link_has_no_faults() {
         let mut network = network(Some(FrameFaults { drop: ALWAYS, replay: ALWAYS, ..faults() }));
         network.set_cut(0, 1, true);
         network.heal(0, 1);
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_link_makes_frames_wait_and_drops_what_its_buffer_does_not_hold() {
+    fn a_narrow_link_queues_frames_and_drops_the_overflow() {
         let mut network = network(None);
         network.bandwidth = Some(Bandwidth { rate: 1_000_000, buffer: 20_000 });
         let arrivals = hundred(&mut network, 0, 1);
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_link_is_slow_for_its_time_and_a_reset_loses_what_is_on_its_way() {
+    fn a_slow_link_recovers_in_time_and_a_reset_loses_frames_in_flight() {
         let mut network = network(None);
         network.latency.tail_chance = 0;
         network.slow_down(0, 1, Instant(50_000), 100);

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_by_time_and_at_one_time_as_they_were_put() {
+    fn events_are_ordered_by_time_and_then_by_insertion() {
         let mut queue = Queue::new(0);
         for (at, user) in [(5, 0), (3, 1), (5, 2), (9, 3)] {
             queue.push(Instant(at), Event::User(user));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_comes_once_and_in_its_order() {
+    fn a_turn_is_scheduled_once_and_in_order() {
         let mut queue = Queue::new(3);
         queue.plan_turn(1, Instant(7));
         queue.push(Instant(5), Event::User(0));

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn purposes_have_streams_of_their_own() {
+    fn each_purpose_has_its_own_stream() {
         let draws = |seed, purpose, index| Random::new(seed, purpose, index).u64();
         assert_eq!(draws(1, "network", 0), draws(1, "network", 0));
         assert_ne!(draws(1, "network", 0), draws(1, "disk", 0));
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn draws_stay_in_their_ranges_and_reach_both_ends() {
+    fn samples_stay_in_their_ranges_and_reach_both_ends() {
         let mut random = Random::new(1, "test", 0);
         let draws: Vec<u64> = (0..1000).map(|_| random.within(3..=6)).collect();
         assert_eq!((draws.iter().min(), draws.iter().max()), (Some(&3), Some(&6)));

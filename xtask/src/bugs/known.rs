@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_found_counts_for_the_same_swarm_patch_and_seeds() {
+    fn a_cached_result_needs_the_same_swarm_patch_and_seeds() {
         let path = std::env::temp_dir().join(format!("tigerchat-test-bugs-{}.json", std::process::id()));
         let mut known = Known::open(path.clone(), b"swarm");
         let found = Hunt::Found { seed: 40, checker: "chain".into() };

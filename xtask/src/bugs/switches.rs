@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn each_switch_gives_what_its_patch_makes_of_the_file() {
+    fn each_switch_reproduces_its_patch() {
         let patched = [
             TEXT.replace("a + 1", "a + 2").replace("self.e()", "match self.e() { of => !of }"),
             TEXT.replace("a + 1", "return a;"),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_function_has_a_body_for_each_bug_and_all_else_is_as_it_was() {
+    fn a_function_has_a_body_for_each_bug_and_the_rest_is_unchanged() {
         let mut source = source();
         assert_eq!(source.combined().text, TEXT);
         add(&mut source, 4, "a + 1", "a + 2").unwrap();

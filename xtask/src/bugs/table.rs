@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_has_what_was_found_in_this_tree_in_each_way() {
+    fn the_table_has_this_trees_results_for_each_mode() {
         let root = std::env::temp_dir().join(format!("tigerchat-test-table-{}", std::process::id()));
         for folder in ["core", "io-sim", "vopr"] {
             fs::create_dir_all(root.join(folder)).unwrap();

@@ -410,7 +410,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn worlds_side_by_side_are_run_at_once() {
+    fn consecutive_seeds_run_in_one_batch() {
         let seeds: Vec<u64> = (0..40).chain([50, 51, 60]).collect();
         let parts: Vec<(u64, usize)> =
             rounds(&seeds, |seed| *seed).iter().map(|part| (part[0], part.len())).collect();
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_program_is_that_of_the_children() {
+    fn cpu_time_is_that_of_the_child_processes() {
         let said = "0m0.010000s 0m0.000000s\n1m2.250000s 0m0.500000s\n";
         assert_eq!(time_of_children(said), Some(Duration::from_millis(62_750)));
         assert_eq!(time_of_children("0m0.01s 0m0.00s"), None);

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_draw_is_repeatable() {
+    fn sampling_is_repeatable() {
         let options =
             parse(["--sample", "20", "--seed", "3"].map(str::to_owned).into_iter()).unwrap().unwrap();
         let draw = || {

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_reached_is_read_and_recalled() {
+    fn reached_sites_are_parsed_and_cached() {
         let bytes: Vec<u8> = [0_u32, 9, 300].iter().flat_map(|point| point.to_le_bytes()).collect();
         let reach = Reach::of_file(&bytes);
         assert_eq!(Reach::from_json(&reach.to_json()), Some(reach.clone()));

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verdict_is_as_good_as_the_programs_that_it_is_from() {
+    fn a_verdict_is_valid_only_for_the_programs_that_gave_it() {
         let path = std::env::temp_dir().join(format!("mutants-{}.json", std::process::id()));
         let mut first = Results::load(&path, digests(&["test", "swarm"]));
         first.keep(judged("a", "survived", &["test", "swarm"])).unwrap();

@@ -553,7 +553,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nests_stays_well_formed() {
+    fn nested_sites_stay_well_formed() {
         rewritten(
             "fn f(&mut self) -> bool { if let Some(x) = y && !x.a() && x.b == 1 { self.c(x + 1 - 2); } a || b && c }",
         );
@@ -564,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn what_promises_nothing_is_idle() {
+    fn sites_that_affect_no_guarantee_are_idle() {
         let text = "fn f() -> String { g(1) } fn h() -> D { Vec::with_capacity(2 * n); Duration::from_millis(3); i(4) }";
         let source = Source::parse(text.to_owned()).unwrap();
         let all: Vec<&Mutation> = source.mutations().flatten().collect();

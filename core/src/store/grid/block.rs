@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sealed_opens_whatever_became_of_the_zeros_behind_it() {
+    fn a_block_opens_regardless_of_its_trailing_zeros() {
         let (reference, payload) = made(5, &[3; 5000]);
         let mut image = sealed(&(reference, payload.clone()));
         image[2 * SECTOR..].fill(0xAA);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn h29_a_block_that_lies_in_the_place_of_another_is_not_taken_for_it() {
+    fn h29_a_misplaced_block_is_rejected() {
         let (five, payload) = made(5, b"five");
         let image = sealed(&(five, payload.clone()));
         let mut out = Vec::new();
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn sectors_of_two_writes_make_no_block() {
+    fn a_torn_block_is_rejected() {
         let one = made(5, &[3; 8000]);
         let (_, mut other) = made(5, &[4; 8000]);
         // A second write for the same checkpoint (work redone after a crash), then for a different
@@ -347,7 +347,7 @@ mod tests {
 
     /// Replicas with different file keys hold the same block, so either can repair the other (H42).
     #[test]
-    fn h42_a_block_is_the_same_under_any_key_and_an_older_one_is_not_taken_for_it() {
+    fn h42_a_block_is_the_same_under_any_key_and_a_stale_one_is_rejected() {
         let (mine, yours) = (Toy::new(1), Toy::new(2));
         let (reference, payload) = made(5, &[3; 8000]);
         let mut images = [vec![0; SHAPE.block_bytes()], vec![0; SHAPE.block_bytes()]];
@@ -392,7 +392,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_no_block_of_another_digest(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_do_not_match_another_digest(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let (reference, payload) = made(5, b"body");
             if bytes != payload {
                 prop_assert!(check(&SHAPE, &reference, &bytes).is_err());

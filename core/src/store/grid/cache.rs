@@ -113,7 +113,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn h40_a_cache_yields_the_block_that_was_asked_for_or_nothing(
+        fn h40_the_cache_returns_the_requested_block_or_nothing(
             steps in prop::collection::vec((1u64..40, 0u8..3, any::<bool>()), 0..300),
             blocks in 0usize..30,
         ) {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_again_stays_while_others_pass_through() {
+    fn a_reused_block_survives_a_scan() {
         let mut cache = Cache::new(WAYS, 16);
         (0..WAYS as u64).for_each(|address| cache.put(reference(address, 0), b"x"));
         for passing in 100..200 {

@@ -261,7 +261,7 @@ mod tests {
     proptest! {
         /// The model is two sets: the referenced blocks and those released in this interval.
         #[test]
-        fn the_lowest_free_block_is_taken_and_a_released_one_not_before_the_next_work(steps in steps()) {
+        fn the_lowest_free_block_is_allocated_and_a_released_one_waits_for_the_next_checkpoint(steps in steps()) {
             let mut set = FreeSet::new(150);
             let (mut used, mut released) = (BTreeSet::new(), BTreeSet::new());
             for step in steps {
@@ -296,7 +296,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_free_set_or_none(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+        fn decoding_a_free_set_from_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
             if let Ok(set) = FreeSet::decode(&bytes, 150) {
                 prop_assert!(set.highest() <= 150);
                 prop_assert_eq!(set.referenced().count() as u64, set.used());
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn long_runs_are_short() {
+    fn long_runs_encode_compactly() {
         let mut set = FreeSet::new(1 << 20);
         for _ in 0..500_000 {
             set.take().unwrap();

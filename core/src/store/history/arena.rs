@@ -176,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_keep_their_bytes_and_fit_into_what_was_set_aside(
+        fn allocations_keep_their_bytes_and_fit_the_reservation(
             rooms in 1u32..100_000,
             pieces in prop::collection::vec((any::<u32>(), prop_oneof![4 => 1usize..260, 1 => 1usize..600]), 1..4_000),
         ) {

@@ -170,7 +170,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_record_or_none(bytes in prop::collection::vec(any::<u8>(), 0..200), state in 0u16..4) {
+        fn decoding_a_record_from_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), state in 0u16..4) {
             let mut bytes = bytes;
             if bytes.len() > RECORD_HEAD {
                 bytes[4..6].copy_from_slice(&1u16.to_le_bytes());

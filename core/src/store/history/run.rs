@@ -507,7 +507,7 @@ mod tests {
         /// A run built over several checkpoints, and reloaded from each, behaves like one built at
         /// once.
         #[test]
-        fn a_run_is_read_back_as_it_was_and_finds_every_message(
+        fn a_run_round_trips_and_finds_every_message(
             sizes in prop::collection::vec((0u32..3, 0usize..1500, any::<bool>()), 1..80),
         ) {
             let (mut writer, mut disk) = (Writer::new(SHAPE, FreeSet::new(500), 8), Disk::new());
@@ -563,7 +563,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_an_index_or_none(bytes in prop::collection::vec(any::<u8>(), 0..300), entries in 0u32..4) {
+        fn decoding_an_index_from_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300), entries in 0u32..4) {
             let mut run = Run::default();
             let _ = run.extend(&SHAPE, &bytes, entries);
             let _ = Run::decode(&mut Reader::new(&bytes), &SHAPE);

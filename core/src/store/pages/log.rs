@@ -298,7 +298,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_block_of_pages_or_none(bytes in prop::collection::vec(any::<u8>(), 0..900), count in 0u32..4) {
+        fn decoding_a_page_block_from_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..900), count in 0u32..4) {
             let mut bytes = bytes;
             if bytes.len() > 4 {
                 bytes[..4].copy_from_slice(&count.to_le_bytes());
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_costs_what_changed() {
+    fn checkpoint_cost_is_proportional_to_the_changes() {
         let mut pages = Pages::new(PAGE, &TABLES);
         let mut log = PageLog::new(&SHAPE, &pages);
         let (mut writer, mut disk) = (Writer::new(SHAPE, FreeSet::new(200), 3), Disk::new());

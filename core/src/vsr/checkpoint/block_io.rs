@@ -550,7 +550,7 @@ mod tests {
 
     /// A failed write of the old state must not be retried over the new state.
     #[test]
-    fn h37_of_a_state_that_is_given_up_only_reads_are_still_awaited() {
+    fn h37_only_reads_stay_pending_after_the_state_is_discarded() {
         let fetch = |address, stage| {
             let reference = BlockRef { address, digest: Digest([7; 32]) };
             Fetch { reference, purpose: Purpose::Work, stage }
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_is_not_cached_before_somebody_takes_it() {
+    fn a_completed_read_is_not_cached_until_it_is_consumed() {
         let mut blocks = blocks();
         let reference = BlockRef { address: 3, digest: Digest([7; 32]) };
         blocks.put(reference, vec![1, 2, 3], false);

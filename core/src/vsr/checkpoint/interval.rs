@@ -116,7 +116,7 @@ mod tests {
     use crate::wire::entry::ENTRY_HEADER;
 
     #[test]
-    fn how_long_an_interval_will_be_is_known_soon_after_entries_have_grown() {
+    fn the_interval_estimate_adapts_quickly_to_larger_entries() {
         let layout = Layout {
             wal_slots: 8192,
             slot_sectors: 32,

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn two_blocks_that_are_read_count_as_one_that_is_made() {
+    fn two_block_reads_count_as_one_block_write() {
         let now = Instant::default();
         let done = |made, read| {
             let mut pace = Pace::begin(60, 80, now);
@@ -174,27 +174,27 @@ mod tests {
 
     /// Slow commits have produced large batches.
     #[test]
-    fn the_shares_of_crowded_entries_are_made_up_for_by_those_that_follow() {
+    fn work_deferred_by_crowded_entries_moves_to_later_ones() {
         let shares = shares(&[(500, 3_000), (20, 100_000), (100, 3_000)]);
         assert_eq!(shares, [&[1; 500][..], &[0; 20], &[2; 20], &[1; 80]].concat());
     }
 
     #[test]
-    fn an_entry_is_crowded_if_it_is_larger_by_half_than_usual() {
+    fn an_entry_is_crowded_at_one_and_a_half_times_the_usual_size() {
         let last = |size| shares(&[(100, 4_000), (1, size)])[100];
         assert_eq!([last(6_000), last(6_100)], [1, 0]);
     }
 
     /// Entry sizes keep growing, so every entry counts as crowded.
     #[test]
-    fn no_more_than_a_sixteenth_is_put_off() {
+    fn at_most_a_sixteenth_of_the_work_is_deferred() {
         let growing: Vec<_> = (0..300).map(|nth| (1, (100.0 * 1.02_f64.powi(nth)) as u32)).collect();
         let shares = shares(&[&[(100, 60)], &growing[..]].concat());
         assert_eq!(shares, [&[1; 100][..], &[0; EXPECTED as usize / 16], &[1; 76]].concat());
     }
 
     #[test]
-    fn when_a_quiet_shard_becomes_busy_the_work_ends_in_time_and_no_entry_brings_more_than_its_share() {
+    fn work_stays_paced_and_ends_in_time_when_a_quiet_shard_becomes_busy() {
         let shares = shares(&[(1_024, 512), (440, 64 << 10)]);
         assert_eq!((shares.iter().sum::<u64>(), shares.iter().max()), (EXPECTED, Some(&8)));
     }

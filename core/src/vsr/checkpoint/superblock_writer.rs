@@ -221,7 +221,7 @@ mod tests {
 
     /// The corrupt pair is written first, while the other stays intact.
     #[test]
-    fn h30_what_has_rotted_is_written_anew_as_it_was() {
+    fn h30_a_corrupt_copy_is_rewritten_unchanged() {
         for second in [false, true] {
             let (mut writer, pool, mut effects) = (writer(), pool(2), Effects::new());
             writer.renew(second);
@@ -232,7 +232,7 @@ mod tests {
 
     /// A pair waits until there are buffers for both copies.
     #[test]
-    fn a_pair_is_written_as_soon_as_there_is_room_for_both() {
+    fn a_pair_is_written_once_there_is_capacity_for_both_copies() {
         let (mut writer, mut effects) = (writer(), Effects::new());
         writer.change(|superblock| superblock.view = 5);
         writer.pump(&pool(1), &mut effects);
@@ -243,7 +243,7 @@ mod tests {
 
     /// Retries wait for `retry`. A full disk does not count as broken.
     #[test]
-    fn h35_what_the_disk_refuses_is_written_again_and_given_up_only_if_there_was_room() {
+    fn h35_a_failed_write_is_retried_and_abandoned_only_if_the_disk_is_not_full() {
         for (error, ends) in [(DiskError::Write, true), (DiskError::Full, false)] {
             let (mut writer, pool, mut effects) = (writer(), pool(2), Effects::new());
             writer.change(|superblock| superblock.view = 5);

@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_is_what_was_seen_last_under_its_digest() {
+    fn a_block_is_verified_only_under_its_latest_digest() {
         let mut held = Held::default();
         held.seen(&block(3, 1));
         held.seen(&block(4, 1));

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_is_as_many_whole_events_as_fit_and_one_at_least() {
+    fn a_piece_has_as_many_complete_events_as_fit_and_at_least_one() {
         let three = events(&[10, 20, 30]);
         let of = |max: usize| whole_events(&three, max);
         assert_eq!([0, 37, 38, 71, 72, 500].map(of), [14, 14, 38, 38, 72, 72]);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_feed_remembers_so_many_pieces_and_all_of_the_last_op() {
+    fn the_feed_keeps_a_bounded_number_of_pieces_and_all_of_the_last_op() {
         let pool = Pool::new(&[Class { size: 128, count: 200 }]);
         let mut feed = Feed::new();
         assert_eq!(feed.push(1, &events(&[10, 20, 30]), 40, &pool), 2);

@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_known_of_a_slot_that_was_not_looked_at_and_of_no_other() {
+    fn only_unread_slots_are_unknown() {
         assert!(Traces::unknown(8).is_unknown());
         assert!(!Traces::default().is_unknown(), "a blank slot is known to be blank");
         assert!(!Traces { sectors: 8, ..Traces::default() }.is_unknown(), "something reaches to its end");
@@ -420,7 +420,7 @@ mod tests {
 
     /// A one-sector entry is written to an unread slot of eight sectors.
     #[test]
-    fn an_unread_slot_is_padded_only_in_a_hurry() {
+    fn an_unread_slot_is_padded_only_during_expedited_work() {
         for hurry in [false, true] {
             let mut traces = Traces::unknown(8);
             assert_eq!(traces.begin(5, 1, hurry), if hurry { 8 } else { 1 });
@@ -433,7 +433,7 @@ mod tests {
 
     /// Overwritten entries and empty slots do not count. An unread slot may hold any op.
     #[test]
-    fn cleared_is_what_lies_before_the_oldest_entry_in_any_slot() {
+    fn ops_before_the_oldest_entry_in_any_slot_are_cleared() {
         let mut journal = Journal::new(layout(4), &log(0)[0]);
         assert_eq!(journal.cleared(), 0, "nothing is there");
         for op in 5..=8_u64 {
@@ -448,7 +448,7 @@ mod tests {
 
     /// Interval ends depend only on the log after the checkpoint, not on the order in which it was learned.
     #[test]
-    fn h36_the_wall_is_the_second_end_after_a_checkpoint() {
+    fn h36_the_op_limit_is_the_second_interval_end_after_a_checkpoint() {
         let layout = layout(64);
         let mut log = log(40);
         // Three such entries fill an interval by bytes.
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn h36_a_checkpoint_below_the_known_part_of_the_log_costs_none_of_it() {
+    fn h36_a_checkpoint_below_the_known_log_drops_no_header() {
         let log = log(29);
         for low in [12, 11, 10, 9] {
             let mut journal = knows_above(&log, low);
@@ -489,7 +489,7 @@ mod tests {
 
     /// The checkpoint is below the known headers; then a suffix fills the gap.
     #[test]
-    fn a_suffix_that_begins_right_above_the_checkpoint_is_known_as_a_whole() {
+    fn a_suffix_that_starts_right_above_the_checkpoint_is_fully_known() {
         let log = log(20);
         let mut journal = knows_above(&log, 10);
         journal.restart_at(&log[4]);
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_of_another_log_or_beyond_the_head_begins_it_anew() {
+    fn a_checkpoint_of_another_log_or_beyond_the_head_resets_the_journal() {
         let log = log(29);
         let mut other = log[10];
         other.timestamp = 1.into();

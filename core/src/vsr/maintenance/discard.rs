@@ -146,7 +146,7 @@ mod tests {
 
     /// With the growth steps of production and of small files.
     #[test]
-    fn each_block_is_of_one_chunk_and_lies_where_that_is_discarded() {
+    fn each_block_is_within_the_discard_range_of_one_chunk() {
         for (step, blocks) in [(16, 1), (64, 1), (256, 4)] {
             let grid = GridShape { offset: 0, block_sectors: 1, blocks_max: 102, step };
             let mut next = 1;

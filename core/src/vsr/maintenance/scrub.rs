@@ -356,7 +356,7 @@ mod tests {
     /// The address in a reference of the old state may have been reused. A repair would overwrite the new
     /// block.
     #[test]
-    fn h34_with_its_state_a_replica_forgets_the_names_of_its_blocks() {
+    fn h34_discarding_the_state_drops_the_scrubbers_block_references() {
         let reference = BlockRef { address: 7, digest: Digest([1; 32]) };
         let mut scrub =
             Scrub { ahead: alloc::vec![reference], next: 7, reading: Some(reference), ..Scrub::new() };
@@ -366,14 +366,14 @@ mod tests {
 
     /// Each lookup scans all references, so the cost of a cycle must grow only linearly with the blocks.
     #[test]
-    fn h30_a_cycle_looks_up_names_as_often_however_many_blocks_there_are() {
+    fn h30_reference_lookups_per_cycle_do_not_grow_with_the_blocks() {
         for blocks in [0_u64, 5, 64, 4_000, 5_000, 80_000, 4_000_000, 30_000_000] {
             assert!(blocks.div_ceil(ahead(blocks) as u64) <= LOOKUPS, "{blocks}");
         }
     }
 
     #[test]
-    fn h30_all_is_read_within_a_cycle_whatever_there_is_more_of() {
+    fn h30_a_cycle_reads_everything_at_any_ratio_of_blocks_to_slots() {
         let day = Duration::from_secs(86_400);
         for (blocks, slots) in [(0, 64), (80_000, 1_024), (2_000, 1_024), (30_000_000, 1_024), (5, 100_000)] {
             let pace = pace(day, blocks, slots);

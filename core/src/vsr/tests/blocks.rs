@@ -16,7 +16,7 @@ fn miss(one: &mut One, block: BlockRef) -> Vec<(u16, Frame)> {
 }
 
 #[test]
-fn h34_pages_and_work_have_reads_of_their_own() {
+fn h34_queries_and_checkpoint_work_have_separate_read_budgets() {
     let mut one = replica(1);
     let reads = [(Purpose::Page, 1..100), (Purpose::Work, 100..200)].map(|(purpose, all)| {
         submitted_by(|effects| all.for_each(|address| one.fetch(block(address), purpose, effects))).len()
@@ -25,7 +25,7 @@ fn h34_pages_and_work_have_reads_of_their_own() {
 }
 
 #[test]
-fn h30_a_rotten_block_is_asked_for_eight_times_and_then_forgotten() {
+fn h30_a_corrupt_block_is_requested_eight_times_and_then_dropped() {
     let mut one = replica(1);
     one.blocks.held.seen(&block(3));
     assert_eq!((miss(&mut one, block(3)).len(), one.scrubbed().rotten), (1, 1));
@@ -37,7 +37,7 @@ fn h30_a_rotten_block_is_asked_for_eight_times_and_then_forgotten() {
 }
 
 #[test]
-fn a_request_names_as_many_blocks_as_are_served_for_one() {
+fn a_block_request_is_no_larger_than_a_peer_serves() {
     let (mut one, mut peer) = (replica(1), replica(2));
     let (_, last) = (1..=9).flat_map(|address| miss(&mut one, block(address))).last().unwrap();
     assert_eq!(last.body().len(), ASKED_MAX * BLOCK_REF);
@@ -74,7 +74,7 @@ fn h34_a_block_of_a_peer_is_written_unless_a_checkpoint_would_wait_for_that() {
 }
 
 #[test]
-fn buffers_are_used_again_and_no_more_are_kept_than_blocks_are_fetched() {
+fn buffers_are_reused_and_bounded_by_the_fetch_limit() {
     let mut stored = Stored::at(17);
     let block = stored.blocks()[0];
     let spare = |one: &mut One| (0..999).take_while(|_| one.blocks.buffer().capacity() > 0).count();
@@ -86,7 +86,7 @@ fn buffers_are_used_again_and_no_more_are_kept_than_blocks_are_fetched() {
 }
 
 #[test]
-fn h37_only_a_checkpoint_that_is_here_is_offered() {
+fn h37_only_a_locally_stored_checkpoint_is_offered() {
     let offers = |one: &mut One| {
         sent_by(|effects| one.on_request_blocks(IDS[2], &frame!(one, RequestBlocks, flags = OFFER), effects))
             .len()
@@ -96,7 +96,7 @@ fn h37_only_a_checkpoint_that_is_here_is_offered() {
 }
 
 #[test]
-fn a_start_scrubbing_and_a_merge_keep_the_buffers_that_they_read_into() {
+fn startup_scrubbing_and_merges_reuse_their_read_buffers() {
     let has_spare =
         |stored: &mut Stored| (0..99).filter(|_| stored.one.blocks.buffer().capacity() > 0).count() > 0;
     assert!(has_spare(&mut Stored::at(113)));

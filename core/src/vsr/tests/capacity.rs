@@ -17,7 +17,7 @@ fn the_pipeline_narrows_as_a_backup_is_about_to_fall_out_of_the_log() {
 }
 
 #[test]
-fn the_room_of_the_shard_is_that_of_its_best_quorum() {
+fn the_op_limit_of_the_shard_is_that_of_its_best_quorum() {
     for rooms in [[3, 5], [5, 3]] {
         let mut one = replica(0);
         for (id, room) in IDS[1..].iter().zip(rooms) {
@@ -84,7 +84,7 @@ fn h35_a_full_disk_counts_for_three_pings() {
 }
 
 #[test]
-fn h35_requests_wait_for_room_when_a_quorum_is_there_and_none_has_any() {
+fn h35_requests_wait_for_space_when_no_reachable_quorum_has_any() {
     // Peers' flags from 200 ms ago; whether requests wait for space; whether another primary might find
     // some.
     for (said, expected) in [
@@ -106,7 +106,7 @@ fn h35_requests_wait_for_room_when_a_quorum_is_there_and_none_has_any() {
 
 /// The sum is spelled out holder by holder, so that adding a holder or raising a limit fails this test.
 #[test]
-fn the_pool_has_a_buffer_for_all_that_may_hold_one() {
+fn the_pool_has_a_buffer_for_every_holder() {
     let mut config = config(0);
     (config.layout.block_sectors, config.layout.slot_sectors) = (1, 4);
     let loads = replica(0).loads();
@@ -133,7 +133,7 @@ fn the_pool_has_a_buffer_for_all_that_may_hold_one() {
 
 /// The simulator checks against these limits, so one that is too high would hide a leak.
 #[test]
-fn limits_are_no_higher_than_what_may_be_held() {
+fn reported_load_limits_are_tight() {
     let one = serving();
     let limit = |what| one.loads().iter().find(|load| load.what == what).unwrap().limit;
     assert_eq!((limit("entries asked for"), limit("senders whose frames count once")), (9, 8 + 4 + 64));
@@ -141,7 +141,7 @@ fn limits_are_no_higher_than_what_may_be_held() {
 }
 
 #[test]
-fn room_that_backups_have_said_holds_entries_back_until_it_is_stale() {
+fn op_limits_of_backups_hold_back_entries_until_they_are_stale() {
     let mut one = replica(0);
     for id in &IDS[1..] {
         let acked = one.progress.all_mut().get_mut(*id).unwrap();

@@ -19,7 +19,7 @@ fn quiet_at(op: u64) -> Stored {
 }
 
 #[test]
-fn h36_the_work_begins_when_the_next_op_is_known_to_be_committed() {
+fn h36_checkpoint_work_begins_when_the_next_op_is_known_to_be_committed() {
     let mut one = Stored::at(16).one;
     for (commit, begins, wanted) in [(16, false, 16), (17, true, 17)] {
         one.commit_max = commit;
@@ -29,7 +29,7 @@ fn h36_the_work_begins_when_the_next_op_is_known_to_be_committed() {
 }
 
 #[test]
-fn blocks_are_made_in_the_measure_of_ops_so_that_seven_eighths_of_the_interval_are_enough() {
+fn blocks_are_paced_to_finish_in_seven_eighths_of_the_interval() {
     let mut stored = Stored::working_at(16);
     let expected = stored.one.checkpoint_progress().unwrap().expected();
     for ops in 1..=6 {
@@ -43,7 +43,7 @@ fn blocks_are_made_in_the_measure_of_ops_so_that_seven_eighths_of_the_interval_a
 }
 
 #[test]
-fn when_it_is_quiet_a_turn_makes_two_blocks() {
+fn an_idle_turn_builds_two_blocks() {
     let mut stored = Stored::working_at(16);
     stored.settle();
     let before = made(&mut stored);
@@ -64,14 +64,14 @@ fn checkpoint_work_is_unpaced_at_the_op_limit() {
 }
 
 #[test]
-fn h37_no_block_is_made_of_a_state_that_is_lost_or_about_to_be_replaced() {
+fn h37_no_block_is_built_from_a_lost_or_outgoing_state() {
     let works = |stored: &mut Stored| !submitted_by(|effects| stored.one.checkpoint_turn(effects)).is_empty();
     let take_offer = |stored: &mut Stored| transfer::take_offer(stored, &mut Stored::at(33));
     holds_unless(|| Stored::working_at(16), works, &[|stored| lose_state(&mut stored.one), take_offer]);
 }
 
 #[test]
-fn h35_a_block_that_the_disk_refused_is_written_again_with_the_next_ping() {
+fn h35_a_failed_block_write_is_retried_with_the_next_ping() {
     let mut stored = quiet_at(16);
     stored.turn();
     stored.refuse(DiskError::Full);
@@ -95,7 +95,7 @@ fn a_merge_reads_ahead_and_no_block_twice() {
 }
 
 #[test]
-fn h34_work_that_lacks_a_block_wants_its_checkpoint_from_a_peer_until_the_block_is_back() {
+fn h34_work_that_lacks_a_block_requests_a_checkpoint_until_it_is_repaired() {
     for is_given_up in [false, true] {
         let mut stored = quiet_at(48);
         assert!(stored.run_until(is_read));
@@ -115,7 +115,7 @@ fn h34_work_that_lacks_a_block_wants_its_checkpoint_from_a_peer_until_the_block_
 }
 
 #[test]
-fn h32_with_a_checkpoint_the_superblock_says_what_is_committed_and_what_is_durable_of_its_log() {
+fn h32_a_checkpoints_superblock_records_the_commit_number_and_the_durable_log() {
     let checkpoint = Stored::at(17).one.superblock.durable().checkpoint;
     for (status, witness) in [(Status::Normal, 19), (Status::ViewChange, 0)] {
         let mut one = replica(1);
@@ -129,7 +129,7 @@ fn h32_with_a_checkpoint_the_superblock_says_what_is_committed_and_what_is_durab
 
 /// None of the entries is ever written.
 #[test]
-fn h35_what_a_checkpoint_holds_is_durable_and_let_go_unless_it_is_among_the_newest() {
+fn h35_checkpointed_entries_count_as_durable_and_all_but_the_newest_are_released() {
     for (head, kept) in [(20, 13), (30, 17)] {
         let mut stored = Stored::new(replica(1));
         (0..head).for_each(|_| drop(execute(&mut stored.one, &[])));
@@ -150,7 +150,7 @@ fn verified_blocks_are_forgotten_once_the_replica_has_caught_up() {
 }
 
 #[test]
-fn h39_an_interval_begins_with_a_state_that_is_taken_over() {
+fn h39_a_state_transfer_starts_a_new_interval() {
     let mut one = Stored::at(15).one;
     assert_eq!(one.op_expected_at(|whole| whole), 16);
     one.adopt(headers(&one, 32)[32]);
@@ -158,7 +158,7 @@ fn h39_an_interval_begins_with_a_state_that_is_taken_over() {
 }
 
 #[test]
-fn h26_each_superblock_follows_the_one_before_and_is_written_in_the_turn_that_wants_it() {
+fn h26_superblocks_are_consecutive_and_written_in_the_requesting_turn() {
     let mut stored = Stored::new(replica(1));
     let before = stored.one.superblock.durable().clone();
     leave_view(&mut stored.one);
@@ -171,7 +171,7 @@ fn h26_each_superblock_follows_the_one_before_and_is_written_in_the_turn_that_wa
 }
 
 #[test]
-fn h26_a_pair_of_which_one_copy_was_refused_is_not_durable_by_the_other() {
+fn h26_a_pair_with_one_failed_write_is_not_durable() {
     let mut stored = Stored::new(replica(1));
     leave_view(&mut stored.one);
     stored.turn();
@@ -192,7 +192,7 @@ fn full() -> One {
 }
 
 #[test]
-fn h35_whether_entries_lead_to_room_is_looked_at_once_a_second_until_they_do() {
+fn h35_a_full_grid_checks_once_a_second_whether_entries_would_free_space() {
     let mut one = full();
     let makes_entry = |one: &mut One| {
         one.on_heartbeat(&mut vec![]);
@@ -235,7 +235,7 @@ fn efforts(messages: impl Fn(u64) -> u8) -> Vec<(u64, u64, u64)> {
 }
 
 #[test]
-fn while_ops_go_on_a_merge_reads_its_share_with_each() {
+fn a_merge_reads_its_share_with_each_op() {
     // Only the first ops of each interval have messages, so there is less work than ops.
     let efforts = efforts(|op| u8::from(op < 24));
     let reads: Vec<_> = efforts.iter().filter(|(read, ..)| *read > 0).collect();
@@ -245,7 +245,7 @@ fn while_ops_go_on_a_merge_reads_its_share_with_each() {
 
 /// As when slow commits produce large batches.
 #[test]
-fn entries_that_grow_in_the_midst_of_an_interval_bring_no_more_than_their_share() {
+fn entries_that_grow_mid_interval_get_no_more_than_their_share_of_work() {
     for (read, written, expected) in efforts(|op| if (40..56).contains(&op) { 6 } else { 0 }) {
         // The last step may build two more blocks.
         assert!(read + written <= expected.div_ceil(112) + 2, "{read} and {written} of {expected}");

@@ -17,7 +17,7 @@ fn h51_a_follower_is_reset_after_a_state_transfer() {
 }
 
 #[test]
-fn h48_no_read_waits_for_a_state_that_is_given_up() {
+fn h48_no_read_waits_for_a_discarded_state() {
     let mut one = replica(0);
     let mut query = one.frame(Command::Query);
     query.header.flags = LINEARIZABLE.into();
@@ -67,7 +67,7 @@ fn h18_a_backup_answers_as_many_edges_as_there_are_sessions() {
 }
 
 #[test]
-fn h18_a_backup_that_executes_nothing_passes_nothing_on() {
+fn h18_a_stalled_backup_does_not_relay() {
     let mut one = replica(1);
     one.commit_max = 1;
     one.execute_committed(&mut Effects::new());
@@ -82,7 +82,7 @@ fn follow(one: &mut One, edge: u64, nonce: u128) -> Vec<FrameHeader> {
 }
 
 #[test]
-fn h51_an_edge_follows_once_and_for_as_long_as_it_says_so_again() {
+fn h51_an_edge_has_one_feed_for_as_long_as_it_renews_it() {
     let mut one = replica(1);
     assert_eq!(follow(&mut one, 7, 1)[0].b.get(), 0, "the feed begins with a whole op");
     follow(&mut one, 8, 2);
@@ -95,7 +95,7 @@ fn h51_an_edge_follows_once_and_for_as_long_as_it_says_so_again() {
 }
 
 #[test]
-fn without_a_state_nobody_is_served() {
+fn a_replica_without_state_serves_no_edge() {
     let flaws = [lose_state, |one: &mut One| one.status = Status::Recovering];
     holds_unless(|| replica(1), |one| follow(one, 7, 1).len() == 1, &flaws);
     let answers = |one: &mut One| sent_by(|effects| one.on_query(EDGE, &one.frame(Command::Query), effects));
@@ -104,7 +104,7 @@ fn without_a_state_nobody_is_served() {
 }
 
 #[test]
-fn h51_the_pieces_of_an_op_are_numbered_and_all_but_the_last_say_that_more_comes() {
+fn h51_feed_pieces_are_numbered_and_all_but_the_last_are_marked_partial() {
     let mut one = replica(1);
     follow(&mut one, 7, 1);
     one.scratch.feed = [&5_000_u32.to_le_bytes()[..], &[7; 5_000]].concat().repeat(2);
@@ -116,7 +116,7 @@ fn h51_the_pieces_of_an_op_are_numbered_and_all_but_the_last_say_that_more_comes
 }
 
 #[test]
-fn h41_the_feed_forgets_what_came_before_an_erasure_and_no_more() {
+fn h41_the_feed_drops_only_the_events_before_an_erasure() {
     let mut one = Stored::at(3).one;
     assert!(one.machine.forest_mut().erase(crate::store::history::Key { room: 0, seq: 1 }));
     for remembered in [1, 2] {
@@ -141,7 +141,7 @@ fn h45_a_ping_renews_the_lease_of_its_edge_alone() {
 }
 
 #[test]
-fn h45_a_reset_leaves_half_of_a_lease_and_its_end_is_proposed_once() {
+fn h45_a_reset_leaves_half_a_lease_and_its_expiry_is_proposed_once() {
     let mut one = with_two_sessions();
     assert_eq!(timer(&one, Timer::Lease), Some(ms(1_250)));
     one.on_peer_reset(Address::Edge(EdgeId(8)));
@@ -173,7 +173,7 @@ fn h45_a_ping_is_answered_with_an_eviction_only_when_that_is_decided() {
 }
 
 #[test]
-fn a_pong_says_what_is_executed_and_newer_members_come_before_it() {
+fn a_pong_carries_the_commit_number_and_follows_a_newer_member_list() {
     let mut one = one_of(with_standby(), 1);
     one.commit_max = 5;
     let told =
@@ -182,7 +182,7 @@ fn a_pong_says_what_is_executed_and_newer_members_come_before_it() {
 }
 
 #[test]
-fn a_primary_tells_edges_once_in_each_view_that_it_leads_when_it_has_executed_what_was_left() {
+fn a_primary_notifies_edges_once_per_view_after_executing_inherited_ops() {
     let mut one = serving();
     for op in [2, 3] {
         append(&mut one, &[]);
@@ -203,7 +203,7 @@ fn h18_an_edge_is_answered_for_a_while_after_its_last_request() {
 }
 
 #[test]
-fn h18_what_is_passed_on_names_its_edge_and_asks_nobody_to_pass_it_on() {
+fn h18_a_relayed_frame_names_its_edge_and_is_not_relayed_again() {
     let mut one = replica(1);
     let flags = PASSED_ON | LINEARIZABLE;
     let register = carrying(&one, &disk::story(1), one.frame(Command::Request));
@@ -216,7 +216,7 @@ fn h18_what_is_passed_on_names_its_edge_and_asks_nobody_to_pass_it_on() {
 }
 
 #[test]
-fn h48_only_what_the_primary_of_our_view_answers_is_passed_back() {
+fn h48_only_replies_of_the_current_primary_are_relayed() {
     for (from, view, commits) in [(0, 0, &[5][..]), (2, 0, &[]), (0, 3, &[])] {
         let mut one = replica(1);
         let answer = frame!(one, Answer, view = view, commit = 5, b = EDGE.0);
@@ -226,7 +226,7 @@ fn h48_only_what_the_primary_of_our_view_answers_is_passed_back() {
 }
 
 #[test]
-fn h18_execution_stands_still_since_the_same_entry_first_waited() {
+fn h18_an_execution_stall_counts_from_when_its_entry_first_waited() {
     let mut one = replica(1);
     one.commit_max = 1;
     holds_after(&mut one, ms(100), |one| {

@@ -71,7 +71,7 @@ fn h35_a_primary_alone_at_the_op_limit_abdicates() {
 }
 
 #[test]
-fn h35_nobody_is_refused_for_full_disks_before_a_request_has_waited() {
+fn h35_a_request_waits_before_it_is_refused_for_full_disks() {
     let mut one = replica(0);
     pass(&mut one, Duration::from_secs(60));
     let mut ping = one.frame(Command::Ping).header;
@@ -92,14 +92,14 @@ fn offered(mut one: One, from: usize, view: u64) -> Vec<(u16, Command)> {
 }
 
 #[test]
-fn h58_the_lead_is_taken_from_the_primary_alone_and_for_a_view_of_ones_own() {
+fn h58_a_leader_transfer_is_accepted_only_from_the_primary_and_for_an_own_view() {
     assert_eq!(offered(replica(1), 0, 1), [(0, Command::StartViewChange), (2, Command::StartViewChange)]);
     assert_eq!(offered(replica(1), 2, 1), []);
     assert_eq!(offered(replica(1), 0, 2), []);
 }
 
 #[test]
-fn h58_each_flaw_by_itself_is_a_reason_to_decline_the_lead() {
+fn h58_each_kind_of_unfitness_declines_a_leader_transfer() {
     let flaws: [fn(&mut One); 6] = [
         |one| one.state_lost = true,
         |one| one.writes.refuse(),
@@ -116,7 +116,7 @@ fn h58_each_flaw_by_itself_is_a_reason_to_decline_the_lead() {
 }
 
 #[test]
-fn h58_a_hand_over_is_done_only_if_the_view_of_its_target_begins() {
+fn h58_a_leader_transfer_completes_only_if_the_targets_view_starts() {
     for (view, done, given_up) in [(1, 1, 0), (2, 0, 1)] {
         let mut one = primary_with_a_slow_disk();
         one.hand_over(one.now, Some(IDS[1]), &mut Effects::new()).unwrap();
@@ -127,7 +127,7 @@ fn h58_a_hand_over_is_done_only_if_the_view_of_its_target_begins() {
 }
 
 #[test]
-fn h17_who_begins_to_lead_asks_for_no_further_view() {
+fn h17_a_new_primary_stops_voting_for_further_views() {
     let mut one = replica(0);
     one.ask_view_change(1, &mut Effects::new());
     one.become_primary(&mut Effects::new());
@@ -150,7 +150,7 @@ fn h18_a_primary_without_a_quorum_abdicates_and_notifies_edges() {
 }
 
 #[test]
-fn h18_a_primary_that_is_too_busy_for_heartbeats_looks_at_itself_with_its_pings() {
+fn h18_a_primary_too_busy_for_heartbeats_checks_its_fitness_on_pings() {
     let mut one = replica(0);
     wait(&mut one, ms(1_000));
     one.on_ping_timer(&mut vec![]);
@@ -210,7 +210,7 @@ fn flushes_in(one: &mut One, id: ReplicaId, time: Duration) {
 }
 
 #[test]
-fn h19_a_write_is_slow_after_eight_times_what_the_others_need_and_a_tenth_of_a_second_at_least() {
+fn h19_a_write_is_slow_at_eight_times_the_peers_latency_and_at_least_100_ms() {
     for (theirs, bound) in [(2, 100), (50, 400)] {
         let mut one = primary_with_a_slow_disk();
         one.timeouts.unfit = Duration::ZERO;
@@ -224,7 +224,7 @@ fn h19_a_write_is_slow_after_eight_times_what_the_others_need_and_a_tenth_of_a_s
 }
 
 #[test]
-fn h19_a_disk_that_was_slow_of_late_is_a_reason_only_while_the_others_go_on() {
+fn h19_a_slow_disk_causes_abdication_only_while_peers_progress() {
     let (slow, none) = (ms(100) + MOMENT, Duration::ZERO);
     for (ours, op, age, expected) in [
         (slow, 1, none, true),
@@ -248,19 +248,19 @@ fn h19_a_disk_that_was_slow_of_late_is_a_reason_only_while_the_others_go_on() {
 }
 
 #[test]
-fn h19_the_others_are_a_quorum_without_us_or_all_of_them() {
+fn h19_peer_progress_needs_a_quorum_without_the_primary_or_all_peers() {
     assert_eq!([2, 3, 5].map(|many| one_of(voters(many), 0).peer_quorum()), [1, 2, 3]);
 }
 
 #[test]
-fn a_clock_that_is_off_is_borne_for_a_while() {
+fn a_skewed_clock_is_tolerated_for_a_while() {
     let mut one = replica(0);
     IDS[1..].iter().for_each(|id| hear_clock(&mut one, *id, ms(2_000)));
     holds_after(&mut one, ms(1_000), gives_up);
 }
 
 #[test]
-fn h58_the_lead_goes_to_another_voter_that_follows() {
+fn h58_leadership_goes_to_another_voter_that_keeps_up() {
     let mut one = serving();
     for target in [IDS[0], NEWCOMER] {
         assert_eq!(one.hand_over(NOW, Some(target), &mut vec![]), Err(ErrorCode::ReplicaUnknown));
@@ -270,7 +270,7 @@ fn h58_the_lead_goes_to_another_voter_that_follows() {
 }
 
 #[test]
-fn h58_a_hand_over_waits_for_what_is_in_flight_but_not_for_ever() {
+fn h58_a_leader_transfer_waits_a_bounded_time_for_entries_in_flight() {
     let mut one = serving();
     append(&mut one, &[]);
     let later = Now { mono: NOW.mono.after(ms(5)), ..NOW };
@@ -284,7 +284,7 @@ fn h58_a_hand_over_waits_for_what_is_in_flight_but_not_for_ever() {
 }
 
 #[test]
-fn h58_only_its_target_declines_a_hand_over_and_only_for_that_view() {
+fn h58_only_the_target_can_decline_a_leader_transfer_and_only_for_that_view() {
     for (from, view, goes_on) in [(1, 1, false), (2, 1, true), (1, 4, true)] {
         let mut one = serving();
         one.hand_over(NOW, Some(IDS[1]), &mut vec![]).unwrap();
@@ -294,7 +294,7 @@ fn h58_only_its_target_declines_a_hand_over_and_only_for_that_view() {
 }
 
 #[test]
-fn h58_a_hand_over_ends_when_any_view_begins() {
+fn h58_a_leader_transfer_ends_when_any_view_starts() {
     for begin in [One::become_backup, |one: &mut One| one.become_primary(&mut vec![])] {
         let mut one = serving();
         one.hand_over(NOW, Some(IDS[1]), &mut vec![]).unwrap();

@@ -7,7 +7,7 @@ use crate::vsr::log::journal::Traces;
 use crate::wire::flags::prepare::ANSWER;
 
 #[test]
-fn an_entry_of_another_cluster_shard_or_view_is_not_taken_though_its_frame_is_ours() {
+fn a_foreign_entry_in_a_valid_frame_is_rejected() {
     let mut one = replica(1);
     let ours = headers(&one, 1)[1];
     for other in [
@@ -23,7 +23,7 @@ fn an_entry_of_another_cluster_shard_or_view_is_not_taken_though_its_frame_is_ou
 }
 
 #[test]
-fn h36_no_entry_is_taken_while_a_state_is_asked_for() {
+fn h36_no_entry_is_accepted_while_a_checkpoint_is_requested() {
     let mut one = replica(1);
     one.start_sync(IDS[0], &mut Effects::new());
     let next = headers(&one, 1)[1];
@@ -32,7 +32,7 @@ fn h36_no_entry_is_taken_while_a_state_is_asked_for() {
 }
 
 #[test]
-fn an_entry_that_replaces_one_on_its_way_to_the_disk_is_written_after_it() {
+fn a_replacement_entry_is_written_after_the_write_in_flight() {
     let mut one = replica(1);
     let first = headers(&one, 1)[1];
     assert_eq!(submitted(&prepare(&mut one, &first)), [Waits::SlotWritten { slot: 1 }]);
@@ -59,7 +59,7 @@ fn one_address_is_read_once_at_a_time() {
 }
 
 #[test]
-fn h37_a_block_is_held_no_more_from_the_moment_that_it_is_written_over() {
+fn h37_a_block_is_no_longer_verified_once_an_overwrite_starts() {
     let mut one = replica(1);
     // A header alone, with its size and its address.
     let mut empty = [0; BLOCK_HEADER];
@@ -80,7 +80,7 @@ fn h14_an_entry_moves_the_head_only_if_its_sender_is_normal() {
 }
 
 #[test]
-fn an_entry_that_comes_again_is_acknowledged_again_unless_it_was_asked_for() {
+fn a_duplicate_entry_is_acknowledged_again_unless_it_is_a_repair() {
     for (flags, again) in [(0, true), (ANSWER, false)] {
         let mut one = replica(1);
         have_log(&mut one, 1);
@@ -93,7 +93,7 @@ fn an_entry_that_comes_again_is_acknowledged_again_unless_it_was_asked_for() {
 }
 
 #[test]
-fn of_entries_that_come_early_the_next_ones_stay_and_the_gap_is_asked_for() {
+fn the_reorder_buffer_keeps_the_lowest_ops_and_the_gap_is_requested() {
     let mut one = replica(1);
     let log = headers(&one, 9);
     for op in [9, 5, 4, 3, 2] {
@@ -108,7 +108,7 @@ fn of_entries_that_come_early_the_next_ones_stay_and_the_gap_is_asked_for() {
 }
 
 #[test]
-fn entries_are_filled_in_up_to_two_pipelines_ahead_of_what_is_done() {
+fn repairs_are_accepted_up_to_two_pipelines_ahead() {
     for (status, last) in [(Status::Normal, 8), (Status::ViewChange, 11)] {
         let mut one = replica(1);
         know_log(&mut one, 12);
@@ -140,7 +140,7 @@ fn after_its_write_an_entry_stays_in_memory_if_it_is_near_the_commit_number() {
 }
 
 #[test]
-fn h35_an_entry_that_the_disk_refused_is_written_again_with_the_next_ping() {
+fn h35_a_failed_entry_write_is_retried_with_the_next_ping() {
     let mut stored = Stored::new(replica(1));
     stored.execute_next();
     stored.refuse(DiskError::Full);
@@ -151,7 +151,7 @@ fn h35_an_entry_that_the_disk_refused_is_written_again_with_the_next_ping() {
 }
 
 #[test]
-fn h04_what_is_durable_counts_where_the_headers_reach_down_to_it() {
+fn h04_a_durable_entry_counts_only_if_the_headers_link_to_it() {
     for (low, durable) in [(1, 3), (2, 0)] {
         let mut one = replica(1);
         have_log(&mut one, 3);
@@ -172,7 +172,7 @@ fn h07_only_the_primary_has_a_heartbeat() {
 }
 
 #[test]
-fn h36_an_op_has_a_place_from_behind_the_checkpoint_to_a_wrap_later() {
+fn h36_the_log_has_slots_for_one_wrap_after_the_checkpoint() {
     let mut one = replica(1);
     one.journal.base = 16;
     let ops = [16, 17, 48, 49];
@@ -181,7 +181,7 @@ fn h36_an_op_has_a_place_from_behind_the_checkpoint_to_a_wrap_later() {
 }
 
 #[test]
-fn h14_a_header_that_closes_a_gap_brings_back_what_lies_below_if_that_is_the_same_log() {
+fn h14_a_header_that_closes_a_gap_relinks_lower_entries_of_the_same_log() {
     for (timestamp, low) in [(0, 0), (9, 2)] {
         let mut one = replica(1);
         let log = headers(&one, 3);
@@ -207,7 +207,7 @@ fn h06_a_suffix_keeps_the_entries_that_it_names_or_links_to() {
 }
 
 #[test]
-fn h06_the_log_reaches_back_a_wrap_at_most_and_never_below_a_checkpoint_that_it_has_no_header_of() {
+fn h06_the_log_spans_at_most_a_wrap_and_stops_at_a_checkpoint_without_a_header() {
     let mut one = replica(1);
     let log = headers(&one, 32);
     know_log(&mut one, 31);
@@ -230,7 +230,7 @@ fn large_headers(one: &One) -> Vec<EntryHeader> {
 }
 
 #[test]
-fn h36_behind_a_checkpoint_that_was_taken_over_intervals_are_counted_anew() {
+fn h36_intervals_are_recounted_after_a_transferred_checkpoint() {
     let mut one = replica(1);
     let log = large_headers(&one);
     one.journal.install(&log[5..].iter().rev().copied().collect::<Vec<_>>(), 0);
@@ -239,7 +239,7 @@ fn h36_behind_a_checkpoint_that_was_taken_over_intervals_are_counted_anew() {
 }
 
 #[test]
-fn entries_that_a_checkpoint_of_a_peer_holds_are_let_go() {
+fn entries_covered_by_a_transferred_checkpoint_are_released() {
     let mut one = replica(1);
     (0..3).for_each(|_| append(&mut one, &[]));
     one.journal.restart_at(&one.header(2).unwrap());
@@ -247,14 +247,14 @@ fn entries_that_a_checkpoint_of_a_peer_holds_are_let_go() {
 }
 
 #[test]
-fn h41_blank_slots_hold_nothing_that_was_erased() {
+fn h41_blank_slots_hold_no_erased_data() {
     let mut one = replica(1);
     one.journal.at_mut(5).traces = Traces::seen(1, 5);
     assert_eq!(one.journal.cleared(), 4);
 }
 
 #[test]
-fn h06_an_entry_that_a_suffix_cuts_off_or_replaces_leaves_memory_wherever_it_lay() {
+fn h06_a_truncated_or_replaced_entry_is_dropped_from_every_buffer() {
     let mut one = replica(1);
     (0..3).for_each(|_| append(&mut one, &[]));
     let other = headers(&one, 9);
@@ -264,7 +264,7 @@ fn h06_an_entry_that_a_suffix_cuts_off_or_replaces_leaves_memory_wherever_it_lay
 }
 
 #[test]
-fn h36_ends_before_our_checkpoint_stay_known_for_peers_that_have_an_older_one() {
+fn h36_earlier_interval_ends_are_kept_for_peers_with_older_checkpoints() {
     let mut one = replica(0);
     for header in &large_headers(&one)[1..] {
         one.journal.base = one.journal.head / 2 * 2;
@@ -274,7 +274,7 @@ fn h36_ends_before_our_checkpoint_stay_known_for_peers_that_have_an_older_one() 
 }
 
 #[test]
-fn h16_an_entry_is_committed_by_the_last_of_its_quorum_and_by_none_before() {
+fn h16_an_entry_commits_exactly_when_its_quorum_is_complete() {
     for many in [3, 5, 7] {
         let mut one = one_of(voters(many), 0);
         have_log(&mut one, 1);
@@ -288,7 +288,7 @@ fn h16_an_entry_is_committed_by_the_last_of_its_quorum_and_by_none_before() {
 }
 
 #[test]
-fn h36_what_is_durable_is_not_acknowledged_while_the_state_is_lost_or_being_replaced() {
+fn h36_nothing_is_acknowledged_while_the_state_is_lost_or_being_replaced() {
     let acknowledges = |one: &mut One| {
         have_log(one, 1);
         says(&effects_of(|effects| one.advance_durable(effects)), Command::PrepareOk)

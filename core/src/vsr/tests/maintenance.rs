@@ -36,7 +36,7 @@ fn before_blocks() -> Stored {
 }
 
 #[test]
-fn h30_scrubbing_counts_what_it_has_read() {
+fn h30_scrubbing_counts_its_reads() {
     let mut stored = before_blocks();
     assert_eq!(stored.one.scrubbed(), Scrubbed { entries: 17, logs: 1, ..Scrubbed::default() });
     scrub_until(&mut stored, |counts| counts.cycles > 0);
@@ -48,7 +48,7 @@ fn h30_scrubbing_counts_what_it_has_read() {
 }
 
 #[test]
-fn h30_a_block_that_finds_no_buffer_is_the_next_again_and_one_that_nobody_has_is_not() {
+fn h30_scrubbing_retries_a_block_without_a_buffer_and_skips_an_unrepairable_one() {
     let mut stored = before_blocks();
     stored.rot_block(1);
     leave_buffers(&mut stored.one, 0);
@@ -71,7 +71,7 @@ fn give_away(one: &mut One) {
 }
 
 #[test]
-fn h34_what_scrubbing_found_rotten_is_written_only_while_it_is_referred_to() {
+fn h34_a_corrupt_block_is_repaired_only_while_it_is_referenced() {
     let asking = || {
         let mut stored = before_blocks();
         stored.rot_block(1);
@@ -93,7 +93,7 @@ fn h34_what_scrubbing_found_rotten_is_written_only_while_it_is_referred_to() {
 }
 
 #[test]
-fn h34_names_that_scrubbing_has_looked_up_outlast_neither_their_blocks_nor_their_state() {
+fn h34_scrub_references_are_dropped_with_their_blocks_or_state() {
     let transfer = |stored: &mut Stored| {
         let mut peer = Stored::at(129);
         transfer::take_offer(stored, &mut peer);
@@ -109,7 +109,7 @@ fn h34_names_that_scrubbing_has_looked_up_outlast_neither_their_blocks_nor_their
 }
 
 #[test]
-fn h30_rotten_copies_of_the_superblock_are_written_anew_once_the_worse_pair_first() {
+fn h30_corrupt_superblock_copies_are_rewritten_once_starting_with_the_worse_pair() {
     for (rotten, written) in
         [(&[][..], &[][..]), (&[1], &[0, 1, 2, 3]), (&[2], &[2, 3, 0, 1]), (&[0, 2, 3], &[2, 3, 0, 1])]
     {
@@ -123,7 +123,7 @@ fn h30_rotten_copies_of_the_superblock_are_written_anew_once_the_worse_pair_firs
 }
 
 #[test]
-fn h30_of_log_and_superblock_one_thing_is_scrubbed_at_a_time() {
+fn h30_log_and_superblock_are_scrubbed_one_read_at_a_time() {
     for (head, done) in [(2, 0), (0, 3)] {
         let mut stored = Stored::at(head);
         stored.act(One::on_scrub_timer);
@@ -134,7 +134,7 @@ fn h30_of_log_and_superblock_one_thing_is_scrubbed_at_a_time() {
 }
 
 #[test]
-fn h30_a_slot_that_finds_no_buffer_is_the_next_again_and_one_that_is_written_meanwhile_is_not_judged() {
+fn h30_scrubbing_retries_a_slot_without_a_buffer_and_skips_one_being_written() {
     let mut stored = Stored::at(2);
     for buffers in [0, 9] {
         leave_buffers(&mut stored.one, buffers);
@@ -154,7 +154,7 @@ fn h30_a_slot_that_finds_no_buffer_is_the_next_again_and_one_that_is_written_mea
 }
 
 #[test]
-fn h41_scrubbing_finds_out_what_lies_in_slots_that_a_start_did_not_read() {
+fn h41_scrubbing_classifies_slots_that_startup_did_not_read() {
     let mut before = Stored::at(2);
     before.one.journal.at_mut(3).traces = Traces::seen(2, 0);
     before.go_to(4);
@@ -197,7 +197,7 @@ fn free_blocks_beyond_the_reserve_are_discarded() {
 }
 
 #[test]
-fn the_grid_is_gone_through_once_for_each_checkpoint_and_what_was_written_since_goes_back_again() {
+fn each_checkpoint_starts_one_discard_pass_that_covers_rewritten_blocks() {
     let mut stored = with_holes([60]);
     assert_eq!(discarded(&mut stored), Vec::from_iter(17..60));
     let (grid, mut payload) = (config(0).layout.grid(), Vec::new());
@@ -248,7 +248,7 @@ fn h37_no_discard_while_blocks_may_be_allocated_or_after_a_failure() {
 }
 
 #[test]
-fn h41_each_free_block_is_wiped_once_one_for_each_time_and_then_they_are_flushed() {
+fn h41_each_free_block_is_wiped_once_at_a_steady_pace_and_then_flushed() {
     let mut stored = with_holes([120]);
     stored.go_to(97);
     let last = stored.one.last_block();
@@ -323,7 +323,7 @@ fn read_under(stored: &mut Stored, keys: [u64; 2]) -> u64 {
 }
 
 #[test]
-fn h41_what_is_under_the_old_key_is_written_and_what_is_under_none_is_read_twice() {
+fn h41_rotation_rewrites_old_key_sectors_and_reads_unreadable_ones_twice() {
     use Waits::{Resealed, ToReseal};
     for (keys, done, rewritten) in [
         ([2, 2], &[ToReseal][..], 0),
@@ -365,7 +365,7 @@ fn h41_rotation_reads_only_idle_parts_and_only_with_a_state() {
 }
 
 #[test]
-fn h41_a_look_begins_anywhere_and_takes_three_quarters_of_a_cycle() {
+fn h41_a_rotation_pass_starts_anywhere_and_takes_three_quarters_of_a_cycle() {
     let mut stored = rotating(32);
     // 40 parts of two chunks each.
     stored.one.timeouts.scrub_cycle = ms(80 * 40);
@@ -378,7 +378,7 @@ fn h41_a_look_begins_anywhere_and_takes_three_quarters_of_a_cycle() {
 }
 
 #[test]
-fn h41_the_old_key_goes_after_a_look_at_all_of_the_file_that_found_nothing() {
+fn h41_the_old_key_is_retired_after_a_full_pass_finds_no_use_of_it() {
     let looked = || {
         let mut stored = rotating(2);
         assert!(may_write(&mut stored.one.rotation, Part::Block(1)));

@@ -23,7 +23,7 @@ pub(super) fn tell(one: &mut One, members: &Members, primary: u64) -> Option<Fat
 }
 
 #[test]
-fn members_at_all_their_limits_are_read() {
+fn the_largest_member_list_is_decoded() {
     let change = Change::Standby { id: ReplicaId(7), address: vec![b'a'; ADDRESS_MAX] };
     let mut most = voters(7).after(&change, IDS[0], 0).unwrap();
     most.number = u32::MAX / 2;
@@ -32,7 +32,7 @@ fn members_at_all_their_limits_are_read() {
 }
 
 #[test]
-fn h57_a_replica_follows_if_it_is_heard_and_within_a_pipeline() {
+fn h57_a_replica_keeps_up_if_it_is_reachable_and_within_a_pipeline() {
     let following = || {
         let mut one = replica(0);
         (one.commit_max, one.progress.all_mut().get_mut(IDS[1]).unwrap().op) = (9, 5);
@@ -52,7 +52,7 @@ fn h57_a_replica_follows_if_it_is_heard_and_within_a_pipeline() {
 }
 
 #[test]
-fn h57_no_change_is_made_after_which_those_who_follow_could_not_elect() {
+fn h57_a_change_that_leaves_no_live_view_change_quorum_is_refused() {
     let mut one = one_of(Members::first(5, 2).unwrap(), 0);
     execute(&mut one, &[]);
     let change = Change::Standby { id: ReplicaId(5), address: Vec::new() };
@@ -103,7 +103,7 @@ fn h57_a_departing_voter_does_not_count_for_an_inherited_removal() {
 }
 
 #[test]
-fn h57_what_newer_members_made_is_not_committed_by_older_ones() {
+fn h57_an_older_configuration_does_not_commit_entries_of_a_newer_one() {
     let mut one = replica(0);
     for members in [voters(3), with_standby()] {
         one.members = members;
@@ -115,7 +115,7 @@ fn h57_what_newer_members_made_is_not_committed_by_older_ones() {
 }
 
 #[test]
-fn h57_votes_count_among_the_same_members() {
+fn h57_votes_count_only_within_one_configuration() {
     for (config, view) in [(1, 1), (0, 0)] {
         let mut one = one_of(with_standby(), 1);
         let vote = frame!(one, StartViewChange, op = 1, config = config);
@@ -125,7 +125,7 @@ fn h57_votes_count_among_the_same_members() {
 }
 
 #[test]
-fn h57_whoever_has_newer_members_is_asked_for_them_unless_it_tells_them() {
+fn h57_a_peer_with_a_newer_configuration_is_asked_for_it_unless_it_sends_it() {
     let mut one = replica(1);
     let frames = [frame!(one, Headers, config = 1), frame!(one, Members, config = 1)]
         .map(|frame| carrying(&one, &[0], frame));
@@ -136,7 +136,7 @@ fn h57_whoever_has_newer_members_is_asked_for_them_unless_it_tells_them() {
 }
 
 #[test]
-fn h57_a_checkpoint_brings_its_members_or_that_they_are_those_of_format() {
+fn h57_a_checkpoint_carries_its_members_or_implies_the_initial_ones() {
     let mut one = replica(1);
     for (bytes, logged) in [(encoded(&with_standby()), 1), (encoded(&without(2)), 1), (Vec::new(), 0)] {
         one.load_members(&bytes).unwrap();
@@ -148,7 +148,7 @@ fn h57_a_checkpoint_brings_its_members_or_that_they_are_those_of_format() {
 }
 
 #[test]
-fn h57_changes_and_upgrades_that_waited_were_for_other_members() {
+fn h57_a_new_configuration_drops_queued_changes_and_upgrades() {
     let mut one = replica(0);
     one.enqueue_noop();
     one.enqueue(Pending::Upgrade);
@@ -158,14 +158,14 @@ fn h57_changes_and_upgrades_that_waited_were_for_other_members() {
 }
 
 #[test]
-fn h57_a_view_that_was_asked_for_is_asked_for_again_among_the_new_members() {
+fn h57_a_view_change_vote_is_repeated_in_the_new_configuration() {
     let mut one = replica(1);
     one.on_primary_silent(&mut vec![]);
     assert!(says(&act_by(&mut one, with_standby()), Command::StartViewChange));
 }
 
 #[test]
-fn h57_who_is_removed_tells_the_others_and_as_their_primary_what_is_committed() {
+fn h57_a_removed_replica_notifies_peers_and_a_primary_adds_its_commit_number() {
     for me in [0, 1] {
         let last = act_by(&mut replica(me), without(me.into()));
         assert_eq!((says(&last, Command::Members), says(&last, Command::Commit)), (true, me == 0));
@@ -174,7 +174,7 @@ fn h57_who_is_removed_tells_the_others_and_as_their_primary_what_is_committed() 
 }
 
 #[test]
-fn h57_a_primary_that_loses_its_view_by_a_change_says_what_is_committed() {
+fn h57_a_primary_deposed_by_a_change_sends_its_commit_number() {
     let turned = voters(3).after(&Change::Remove { id: IDS[2] }, IDS[1], 0).unwrap();
     assert_eq!(
         [0, 1].map(|me| says(&act_by(&mut replica(me), turned.clone()), Command::Commit)),
@@ -183,7 +183,7 @@ fn h57_a_primary_that_loses_its_view_by_a_change_says_what_is_committed() {
 }
 
 #[test]
-fn h57_who_finds_that_it_was_removed_says_so_ten_times_beginning_at_once() {
+fn h57_a_removed_replica_announces_its_removal_ten_times_starting_at_once() {
     let mut one = one_of(without(2), 2);
     one.begin_removal_announcements();
     assert_eq!(timer(&one, Timer::Ping), Some(Duration::ZERO));
@@ -191,7 +191,7 @@ fn h57_who_finds_that_it_was_removed_says_so_ten_times_beginning_at_once() {
 }
 
 #[test]
-fn h57_who_gets_a_vote_between_views_does_not_wait_for_ever() {
+fn h57_a_replica_promoted_during_a_view_change_times_out() {
     let mut one = one_of(with_standby(), 3);
     leave_view(&mut one);
     one.timers.clear(Timer::ViewChange);
@@ -201,7 +201,7 @@ fn h57_who_gets_a_vote_between_views_does_not_wait_for_ever() {
 }
 
 #[test]
-fn h23_who_joins_believes_a_primary_that_names_it_as_a_standby() {
+fn h23_a_joining_replica_trusts_a_primary_that_lists_it_as_a_standby() {
     let joining = Stored::started(Superblock::born(config(3), Members::unknown()).zone());
     let mut one = joining.one;
     for (members, primary, end, learned) in [
@@ -220,7 +220,7 @@ fn h23_who_joins_believes_a_primary_that_names_it_as_a_standby() {
 }
 
 #[test]
-fn h23_the_only_voter_ends_for_members_that_it_never_made_once_it_has_executed_all() {
+fn h23_a_sole_voter_exits_on_an_unknown_configuration_after_replaying_its_log() {
     let ends = |one: &mut One| tell(one, &with_standby(), 0).is_some();
     holds_unless(
         || one_of(voters(1), 0),
@@ -230,7 +230,7 @@ fn h23_the_only_voter_ends_for_members_that_it_never_made_once_it_has_executed_a
 }
 
 #[test]
-fn h57_a_voter_that_learns_of_other_members_between_views_goes_on_to_the_next_view() {
+fn h57_a_new_configuration_during_a_view_change_starts_the_next_view() {
     let mut one = replica(2);
     one.enter_view_change(1);
     let change = Change::Standby { id: ReplicaId(3), address: Vec::new() };
@@ -242,7 +242,7 @@ fn h57_a_voter_that_learns_of_other_members_between_views_goes_on_to_the_next_vi
 }
 
 #[test]
-fn changes_of_members_are_written_as_the_format_says() {
+fn membership_changes_are_encoded_as_documented() {
     let (id, address) = (ReplicaId(5), || b"a".to_vec());
     assert_eq!(Change::Standby { id, address: address() }.encode(), [1, 5, 0, 0, 0, 1, b'a']);
     assert_eq!(Change::Promote { id }.encode(), [2, 5, 0, 0, 0, 0]);

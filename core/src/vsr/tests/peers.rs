@@ -55,7 +55,7 @@ fn h23_each_frame_that_binds_its_sender_to_a_view_is_remembered() {
 }
 
 #[test]
-fn h23_who_does_not_answer_is_asked_again_and_a_vote_does_not_begin_the_question_anew() {
+fn h23_the_rollback_check_retries_silent_peers_and_a_vote_does_not_restart_it() {
     let mut one = replica(1);
     one.begin_rollback_check(u64::MAX);
     assert_eq!(one.recall_waits_for(), 2);
@@ -68,7 +68,7 @@ fn h23_who_does_not_answer_is_asked_again_and_a_vote_does_not_begin_the_question
 }
 
 #[test]
-fn h23_of_what_is_said_again_only_a_ping_is_answered() {
+fn h23_among_replayed_frames_only_pings_are_answered() {
     for (command, answers) in [(Command::Ping, &[(0, Command::Pong)][..]), (Command::Commit, &[])] {
         let mut one = replica(1);
         let (mut frame, from) = (one.frame(command), one.peer(IDS[0]));
@@ -79,7 +79,7 @@ fn h23_of_what_is_said_again_only_a_ping_is_answered() {
 }
 
 #[test]
-fn h60_a_shard_moves_on_only_by_what_its_members_said_of_late() {
+fn h60_an_upgrade_needs_recent_reports_from_the_members() {
     let patience = replica(0).peer_timeout();
     for (age, expected) in [(patience - MOMENT, true), (patience, false)] {
         let mut one = replica(0);
@@ -93,7 +93,7 @@ fn h60_a_shard_moves_on_only_by_what_its_members_said_of_late() {
 }
 
 #[test]
-fn h23_what_is_remembered_is_the_most_that_was_said_and_no_more() {
+fn h23_a_replica_remembers_exactly_the_highest_progress_of_a_peer() {
     // Incarnation, view, log view, op, checkpoint.
     for (command, flags, heard) in [
         (Command::Ping, 1, [1, 5, 5, 9, 3]),
@@ -145,7 +145,7 @@ fn h23_a_later_or_reused_incarnation_reveals_a_rollback() {
 }
 
 #[test]
-fn h23_who_was_refused_takes_part_no_more_whatever_it_hears() {
+fn h23_a_replica_that_failed_the_rollback_check_ignores_all_frames() {
     for many in [2, 3] {
         let mut one = recalling(voters(many));
         assert!(!hear(&mut one, IDS[0], 3, true) && hear(&mut one, IDS[0], 1, true));
@@ -154,7 +154,7 @@ fn h23_who_was_refused_takes_part_no_more_whatever_it_hears() {
 }
 
 #[test]
-fn h23_answers_are_awaited_of_all_then_of_the_smaller_quorum_then_of_anybody() {
+fn h23_the_rollback_check_waits_for_all_then_the_smaller_quorum_then_any_peer() {
     let mut one = recalling(Members::first(7, 3).unwrap());
     assert_eq!(one.recall_waits_for(), 6);
     for (time, awaited, again) in [(ms(300) - MOMENT, 2, 20), (MOMENT, 1, 100)] {
@@ -168,7 +168,7 @@ fn h23_answers_are_awaited_of_all_then_of_the_smaller_quorum_then_of_anybody() {
 }
 
 #[test]
-fn h23_each_process_that_comes_and_has_not_answered_is_asked_back_once() {
+fn h23_each_new_process_that_has_not_answered_is_pinged_back_once() {
     let mut one = recalling(voters(3));
     act_by(&mut one, with_fourth_voter());
     hear(&mut one, IDS[0], 1, true);
@@ -247,7 +247,7 @@ fn about_to_upgrade() -> One {
 }
 
 #[test]
-fn h60_a_shard_moves_on_when_its_primary_has_nothing_else_under_way() {
+fn h60_an_upgrade_waits_until_nothing_else_is_in_flight() {
     let upgrades = |one: &mut One| {
         one.consider_upgrade();
         assert!(!one.marks().has(Mark::UpgradeWaits), "it waits for no member");
@@ -262,7 +262,7 @@ fn h60_a_shard_moves_on_when_its_primary_has_nothing_else_under_way() {
 }
 
 #[test]
-fn h60_no_upgrade_is_made_if_a_member_went_back_while_it_waited() {
+fn h60_a_queued_upgrade_is_dropped_if_a_member_downgrades() {
     let mut one = about_to_upgrade();
     one.consider_upgrade();
     one.note_release(IDS[1], &frame!(one, Ping, release = one.release()).header);
@@ -288,7 +288,7 @@ fn h60_the_release_comes_from_the_accepted_or_else_the_later_process() {
 }
 
 #[test]
-fn an_operator_is_told_what_the_running_process_of_a_member_acknowledged_in_this_view() {
+fn member_status_shows_acknowledgements_of_the_current_process_and_view() {
     let mut one = replica(0);
     assert_eq!(one.known_of(IDS[1]).silent, None);
     let said = [
@@ -307,7 +307,7 @@ fn an_operator_is_told_what_the_running_process_of_a_member_acknowledged_in_this
 }
 
 #[test]
-fn h60_an_old_binary_ends_when_the_first_entry_beyond_it_is_committed_in_the_same_view() {
+fn h60_an_old_binary_exits_when_a_newer_releases_entry_commits_in_its_view() {
     let refusing = || {
         let mut one = replica(1);
         let log = headers(&one, 3);
@@ -337,7 +337,7 @@ fn h39_the_checkpoint_before_the_newest_is_compared_too_and_new_voters_count() {
 }
 
 #[test]
-fn h60_a_release_rises_with_an_upgrade_alone() {
+fn h60_only_an_upgrade_raises_the_release() {
     let before = config(0).root();
     let after = EntryHeader { release: before.release + 1, ..before };
     let bodies = [RequestKind::Upgrade, RequestKind::Expire].map(|kind| request(kind, 0, 0, &[]));

@@ -18,7 +18,7 @@ fn is_answered(one: &mut One) -> bool {
 }
 
 #[test]
-fn h48_a_round_is_confirmed_by_who_is_normal_in_our_view() {
+fn h48_only_normal_replicas_in_the_same_view_confirm_a_read() {
     for (view, flags, expected) in [(0, 1, true), (1, 1, false), (0, 0, false)] {
         let mut one = replica(0);
         want_read(&mut one);
@@ -29,14 +29,14 @@ fn h48_a_round_is_confirmed_by_who_is_normal_in_our_view() {
 }
 
 #[test]
-fn h48_who_is_alone_answers_in_the_same_turn() {
+fn h48_a_single_replica_answers_in_the_same_turn() {
     let mut one = one_of(voters(1), 0);
     want_read(&mut one);
     assert!(is_answered(&mut one));
 }
 
 #[test]
-fn h48_among_other_members_a_read_has_a_round_of_its_own() {
+fn h48_a_read_needs_a_new_round_after_a_configuration_change() {
     let mut one = replica(0);
     want_read(&mut one);
     let before = round(&mut one).unwrap();
@@ -49,7 +49,7 @@ fn h48_among_other_members_a_read_has_a_round_of_its_own() {
 }
 
 #[test]
-fn h48_a_round_is_asked_for_again_after_a_heartbeat_while_somebody_waits_for_it() {
+fn h48_a_round_is_retried_after_a_heartbeat_while_reads_wait() {
     let mut one = replica(0);
     want_read(&mut one);
     round(&mut one);
@@ -71,7 +71,7 @@ fn h48_a_read_that_waits_for_its_op_to_be_executed_needs_no_further_round() {
 }
 
 #[test]
-fn an_answer_shows_what_is_executed_and_says_so_if_that_is_below_the_floor() {
+fn an_answer_reflects_executed_ops_and_reports_an_unmet_floor() {
     let (mut one, mut behind) = (replica(1), Vec::new());
     crate::wire::chat::AnswerHead::bare(Some(ErrorCode::Behind)).encode(&mut behind).unwrap();
     one.commit_max = 5;
@@ -92,7 +92,7 @@ fn ask(stored: &mut Stored, nonce: u128, from: u64, limit: u32) {
 }
 
 #[test]
-fn so_many_reads_wait_and_each_of_them_once() {
+fn waiting_reads_are_bounded_and_deduplicated() {
     for (mut one, flags, most) in
         [(replica(0), LINEARIZABLE, READS_MAX), (Stored::at(33).one, 0, QUERIES_MAX)]
     {
@@ -108,7 +108,7 @@ fn so_many_reads_wait_and_each_of_them_once() {
 }
 
 #[test]
-fn eight_queries_read_at_a_time_and_what_one_has_read_the_next_finds_in_memory() {
+fn eight_queries_read_at_a_time_and_share_cached_blocks() {
     let mut stored = Stored::at(33);
     (0..10).for_each(|nonce| ask(&mut stored, nonce, 1, 1));
     stored.act(One::queries_turn);
@@ -120,7 +120,7 @@ fn eight_queries_read_at_a_time_and_what_one_has_read_the_next_finds_in_memory()
 }
 
 #[test]
-fn h34_a_query_that_has_waited_through_a_merge_reads_nothing_by_its_old_name() {
+fn h34_a_query_that_outlasts_a_merge_uses_no_stale_block_reference() {
     let mut stored = Stored::at(33);
     ask(&mut stored, 1, 1, 1);
     let waiting = stored.one.reads.take_parked();
@@ -131,7 +131,7 @@ fn h34_a_query_that_has_waited_through_a_merge_reads_nothing_by_its_old_name() {
 }
 
 #[test]
-fn a_query_is_dropped_when_nobody_has_one_of_its_blocks() {
+fn a_query_is_dropped_when_no_replica_has_one_of_its_blocks() {
     let mut stored = Stored::at(33);
     ask(&mut stored, 1, 5, 5);
     stored.turn();

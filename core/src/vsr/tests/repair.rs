@@ -14,7 +14,7 @@ fn lacking(head: u64) -> One {
 }
 
 #[test]
-fn h33_entries_are_asked_for_by_a_budget_as_far_as_they_have_room_and_again_only_with_the_timer() {
+fn h33_repair_requests_respect_the_budget_the_op_limit_and_the_retry_timer() {
     for (pipeline, last) in [(2, 4), (8, 8)] {
         let mut one = lacking(20);
         (one.config.pipeline, one.journal.low) = (pipeline, 1);
@@ -25,7 +25,7 @@ fn h33_entries_are_asked_for_by_a_budget_as_far_as_they_have_room_and_again_only
 }
 
 #[test]
-fn h14_nothing_is_asked_for_of_a_log_that_may_not_be_the_next_one() {
+fn h14_a_log_that_may_be_replaced_is_not_repaired() {
     let asks = |one: &mut One| !ops_of(|effects| one.repair_turn(effects)).is_empty();
     holds_unless(|| lacking(1), asks, &[leave_view]);
 }
@@ -65,7 +65,7 @@ fn lacking_headers() -> One {
 }
 
 #[test]
-fn h14_the_next_headers_are_asked_for_as_soon_as_some_have_come() {
+fn h14_the_next_headers_are_requested_as_soon_as_some_arrive() {
     let mut one = lacking_headers();
     assert_eq!([(); 2].map(|()| ops_of(|effects| one.repair_turn(effects)).len()), [1, 0]);
     assert!(hear_headers(&mut one, &[3]).is_empty());
@@ -73,7 +73,7 @@ fn h14_the_next_headers_are_asked_for_as_soon_as_some_have_come() {
 }
 
 #[test]
-fn who_lacks_what_is_asked_for_says_where_it_stands() {
+fn a_replica_that_lacks_the_requested_data_reports_its_position() {
     let mut one = lacking(2);
     let told = sent_by(|effects| {
         one.on_request_headers(IDS[2], &frame!(one, RequestHeaders, op = 2), effects);
@@ -86,7 +86,7 @@ fn who_lacks_what_is_asked_for_says_where_it_stands() {
 }
 
 #[test]
-fn h34_no_peer_takes_all_reads_and_peers_together_leave_some() {
+fn h34_disk_reads_for_peers_are_limited_per_peer_and_in_total() {
     let mut one = one_of(voters(5), 0);
     have_log(&mut one, 30);
     let reads = [(1, 1, 3), (1, 4, 8), (2, 9, 99), (3, 17, 1)].map(|(peer, op, many)| {
@@ -128,7 +128,7 @@ fn while_committed_entries_are_being_read_a_turn_executes_two() {
 }
 
 #[test]
-fn h30_a_rotten_entry_is_asked_for_until_it_is_back_unless_a_checkpoint_holds_it() {
+fn h30_a_corrupt_entry_is_requested_until_it_is_repaired_or_checkpointed() {
     for (base, at_once, later) in [(2, 0, 1), (3, 1, 0)] {
         let mut one = replica(1);
         have_log(&mut one, 3);
@@ -143,7 +143,7 @@ fn h30_a_rotten_entry_is_asked_for_until_it_is_back_unless_a_checkpoint_holds_it
 }
 
 #[test]
-fn h30_who_is_alone_ends_for_a_rotten_entry_only_if_it_is_still_to_be_executed() {
+fn h30_a_single_replica_exits_only_for_an_unexecuted_corrupt_entry() {
     for (op, end) in [(1, None), (2, Some(Fatal::LogLost))] {
         let mut one = one_of(voters(1), 0);
         have_log(&mut one, 2);
@@ -157,7 +157,7 @@ fn h30_who_is_alone_ends_for_a_rotten_entry_only_if_it_is_still_to_be_executed()
 }
 
 #[test]
-fn what_is_missing_first_is_neither_in_memory_nor_on_the_disk() {
+fn the_first_missing_op_is_neither_in_memory_nor_on_disk() {
     let mut one = lacking(2);
     one.journal.low = 1;
     assert_eq!(one.first_missing(), 1);
@@ -224,7 +224,7 @@ fn h34_a_silent_peer_delays_state_transfer_until_a_repair_fails() {
 }
 
 #[test]
-fn h20_a_primary_that_lacks_what_no_log_has_asks_for_another_one_once() {
+fn h20_a_primary_with_an_unrepairable_entry_requests_a_view_change_once() {
     let mut one = replica(0);
     hear(&mut one, 2, (5, 20), 0);
     let ping = frame!(one, Ping, b = 5, a = 16, flags = 1);
@@ -234,7 +234,7 @@ fn h20_a_primary_that_lacks_what_no_log_has_asks_for_another_one_once() {
 }
 
 #[test]
-fn a_ping_tells_of_entries_of_our_view_and_of_views_that_began_without_us() {
+fn a_ping_reveals_missed_entries_and_views() {
     use Command::{RequestPrepare, RequestStartView};
     for (status, view, asked) in [
         (Status::Normal, 0, &[][..]),
@@ -253,7 +253,7 @@ fn a_ping_tells_of_entries_of_our_view_and_of_views_that_began_without_us() {
 }
 
 #[test]
-fn a_peer_is_not_sent_the_entry_that_its_slot_was_being_read_for_before() {
+fn a_stale_slot_read_is_not_sent_to_a_peer() {
     let mut one = replica(1);
     have_log(&mut one, 32);
     one.read_own(1, &mut vec![]);
@@ -266,7 +266,7 @@ fn a_peer_is_not_sent_the_entry_that_its_slot_was_being_read_for_before() {
 }
 
 #[test]
-fn h34_between_views_a_lost_state_is_asked_for_though_nobody_has_shown_a_log() {
+fn h34_a_lost_state_is_requested_during_a_view_change_before_any_log_arrives() {
     let mut one = replica(2);
     leave_view(&mut one);
     lose_state(&mut one);
@@ -274,7 +274,7 @@ fn h34_between_views_a_lost_state_is_asked_for_though_nobody_has_shown_a_log() {
 }
 
 #[test]
-fn h14_headers_are_asked_for_from_right_below_those_that_are_known() {
+fn h14_headers_are_requested_from_just_below_the_known_ones() {
     let mut one = replica(1);
     let log = headers(&one, 9);
     one.journal.install(&[log[9], log[8]], 0);
@@ -283,7 +283,7 @@ fn h14_headers_are_asked_for_from_right_below_those_that_are_known() {
 }
 
 #[test]
-fn h26_a_rotten_entry_ends_nobody_who_has_peers() {
+fn h26_a_replica_with_peers_survives_a_corrupt_entry() {
     let mut one = replica(1);
     have_log(&mut one, 2);
     one.read_own(2, &mut vec![]);

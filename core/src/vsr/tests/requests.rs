@@ -28,7 +28,7 @@ fn build(one: &mut One) -> Vec<usize> {
 }
 
 #[test]
-fn h49_each_field_of_a_request_is_looked_at() {
+fn h49_each_field_of_a_request_is_validated() {
     holds_unless(
         || RequestHeader::read_from_prefix(&request(RequestKind::Commands, 1, 1, b"x")).unwrap().0,
         |header| well_formed(&[header.as_bytes(), b"x"].concat(), EDGE).is_some(),
@@ -45,7 +45,7 @@ fn h49_each_field_of_a_request_is_looked_at() {
 }
 
 #[test]
-fn a_request_may_be_as_large_as_its_edge_was_told() {
+fn a_request_may_reach_the_advertised_size() {
     let told = effects_of(|effects| serving().send_registered(EDGE.0, 1, effects));
     let Effect::Send { frame, .. } = &told[0] else { panic!("{told:?}") };
     let most = u32::from_le_bytes(*frame.body().first_chunk().unwrap()) as usize;
@@ -59,7 +59,7 @@ fn a_request_may_be_as_large_as_its_edge_was_told() {
 }
 
 #[test]
-fn a_request_has_no_more_commands_than_a_reply_has_room_for() {
+fn commands_per_request_are_limited_by_the_reply_size() {
     let mut command = Vec::new();
     ChatCommand::Leave { tenant: TenantId(1), room: "a", user: "b" }.encode(&mut command).unwrap();
     for (more, admitted) in [(0, 1), (1, 0)] {
@@ -73,12 +73,12 @@ fn a_request_has_no_more_commands_than_a_reply_has_room_for() {
 }
 
 #[test]
-fn a_backup_answers_a_request_with_who_leads() {
+fn a_backup_redirects_a_request_to_the_primary() {
     assert!(says(&ask(&mut replica(1), &disk::story(1)), Command::PongClient));
 }
 
 #[test]
-fn h45_a_session_is_said_to_be_unknown_unless_its_registration_is_under_way() {
+fn h45_a_session_is_reported_unknown_unless_its_registration_is_in_flight() {
     let mut one = replica(0);
     let told = sent(&ask(&mut one, &disk::story(2)))[0];
     assert_eq!((told.command(), told.a.get(), told.flags.get()), (Command::Eviction, 1, 1));
@@ -87,7 +87,7 @@ fn h45_a_session_is_said_to_be_unknown_unless_its_registration_is_under_way() {
 }
 
 #[test]
-fn requests_in_flight_take_room_from_requests_alone() {
+fn requests_in_flight_count_only_against_the_request_limit() {
     let mut one = replica(0);
     (0..15).for_each(|number| one.pipeline.on_batched(1, 1, number));
     (0..2).for_each(|_| enqueue(&mut one, 100));
@@ -132,7 +132,7 @@ fn h20_an_entry_needs_two_buffers_and_resets_starvation() {
 }
 
 #[test]
-fn h60_an_entry_has_the_view_and_the_release_of_its_making_and_own_requests_are_nobodys() {
+fn h60_an_entry_has_the_current_view_and_release_and_internal_requests_have_no_client() {
     let mut one = serving();
     one.view = 3;
     one.release.binary.newest = one.release() + 1;
@@ -151,7 +151,7 @@ fn h60_an_entry_has_the_view_and_the_release_of_its_making_and_own_requests_are_
 }
 
 #[test]
-fn the_time_of_a_request_is_told_stage_by_stage() {
+fn request_latency_is_measured_by_stage() {
     let mut one = serving();
     (0..2).for_each(|_| enqueue(&mut one, 100));
     wait(&mut one, MOMENT * 5);
@@ -178,7 +178,7 @@ fn h08_a_backup_counts_no_acknowledgements() {
 }
 
 #[test]
-fn a_primary_sends_again_what_is_neither_acknowledged_nor_committed() {
+fn a_primary_resends_unacknowledged_uncommitted_entries() {
     for (me, expected) in [(0, &[(1, 3), (2, 2), (2, 3)][..]), (1, &[])] {
         let mut one = replica(me);
         (0..3).for_each(|_| append(&mut one, &[]));
@@ -192,7 +192,7 @@ fn a_primary_sends_again_what_is_neither_acknowledged_nor_committed() {
 }
 
 #[test]
-fn h15_an_entry_is_executed_on_the_state_of_the_one_before_and_on_no_other() {
+fn h15_an_entry_executes_only_on_the_state_of_its_parent() {
     let executes = |one: &mut One| {
         execute(one, &[]);
         one.commit_min() == 1
@@ -219,7 +219,7 @@ fn h43_only_the_next_request_of_the_session_itself_is_executed() {
 }
 
 #[test]
-fn h45_who_loses_its_session_is_told_once_and_others_keep_their_leases() {
+fn h45_an_evicted_edge_is_notified_once_and_others_keep_their_leases() {
     let mut one = serving();
     one.edges.heard.push((8, NOW.mono));
     execute(&mut one, &disk::story(1));
@@ -231,14 +231,14 @@ fn h45_who_loses_its_session_is_told_once_and_others_keep_their_leases() {
 }
 
 #[test]
-fn there_may_be_one_session_with_a_window_of_one() {
+fn one_session_with_a_window_of_one_works() {
     let mut sessions = Sessions::new(1, 1);
     sessions.register(7, 1);
     assert_eq!((sessions.is_full(), sessions.window()), (true, 1));
 }
 
 #[test]
-fn h45_who_was_present_through_a_session_leaves_with_it() {
+fn h45_presence_ends_with_its_session() {
     let (mut one, mut enter) = (Stored::at(2).one, Vec::new());
     ChatCommand::Enter { tenant: TenantId(1), room: "general", user: "ada" }.encode(&mut enter).unwrap();
     execute(&mut one, &request(RequestKind::Commands, 1, 2, &enter));

@@ -20,7 +20,7 @@ fn a_log_holds_two_pipelines() {
 }
 
 #[test]
-fn a_start_reads_eight_slots_at_a_time_and_is_woken_for_what_the_disk_refuses() {
+fn startup_reads_eight_slots_at_a_time_and_retries_failed_reads() {
     let stored = Stored::open(used_before(1).zone()).unwrap();
     assert_eq!(
         (stored.asked.len(), stored.one.deadline()),
@@ -29,7 +29,7 @@ fn a_start_reads_eight_slots_at_a_time_and_is_woken_for_what_the_disk_refuses() 
 }
 
 #[test]
-fn h09_nothing_is_said_for_the_view_that_was_found_on_the_disk() {
+fn h09_no_do_view_change_is_sent_for_the_recovered_view() {
     let mut stored = Stored::started(Superblock { view: 3, incarnation: 0, ..used_before(1) }.zone());
     stored.act(One::view_change_settled);
     assert!(!says(&stored.said, Command::DoViewChange) && says(&stored.said, Command::RequestStartView));
@@ -62,7 +62,7 @@ fn h41_after_a_start_free_blocks_are_wiped_if_there_ever_was_a_checkpoint() {
 }
 
 #[test]
-fn h37_a_start_in_the_midst_of_a_transfer_has_no_state_and_knows_where_its_log_goes_on() {
+fn h37_a_restart_during_a_transfer_has_no_state_but_keeps_its_log_position() {
     let mut stored = Stored::at(17);
     stored.one.superblock.change(|superblock| superblock.transferring = true);
     stored.settle();
@@ -73,7 +73,7 @@ fn h37_a_start_in_the_midst_of_a_transfer_has_no_state_and_knows_where_its_log_g
 
 /// After the first read, the next `times` reads of the slot return zeros.
 #[test]
-fn h29_an_entry_that_is_gone_at_the_second_look_is_looked_for_again_and_never_taken_for_blank() {
+fn h29_an_entry_missing_on_the_second_read_is_reread_and_never_treated_as_blank() {
     for (times, head, status) in [(1, 1, Status::Normal), (2, 0, Status::RecoveringHead)] {
         let mut stored = Stored::open(Stored::at(1).file).unwrap();
         for read in 0..=times {
@@ -95,7 +95,7 @@ fn h29_an_entry_that_is_gone_at_the_second_look_is_looked_for_again_and_never_ta
 }
 
 #[test]
-fn h29_a_slot_that_the_disk_refused_once_is_read_again_and_never_taken_for_blank() {
+fn h29_a_failed_slot_read_is_retried_and_never_treated_as_blank() {
     let mut stored = Stored::open(used_before(1).zone()).unwrap();
     for end in [Stored::complete, |stored: &mut Stored| stored.refuse(DiskError::Read), Stored::complete] {
         assert!(stored.run_until(|next| next == Waits::SlotRecovered { slot: 1 }));
@@ -116,7 +116,7 @@ fn stopped(stored: &mut Stored) -> (Stopped, Vec<Missing>) {
 }
 
 #[test]
-fn offline_an_entry_is_damaged_only_if_it_was_here_and_is_not() {
+fn offline_recovery_reports_damage_only_for_an_entry_that_was_stored() {
     // The superblock references only op 4. Without that entry, nothing proves that op 2 belongs to the log.
     for (witness, damaged) in [(4, true), (0, false)] {
         let mut stored = Stored::at(2);
@@ -174,7 +174,7 @@ fn h23_a_late_bootstrap_runs_the_rollback_check() {
 }
 
 #[test]
-fn h23_only_newer_members_tell_a_new_disk_of_a_history_and_operators_hear_that_it_waits() {
+fn h23_only_a_newer_configuration_shows_a_new_disk_that_a_history_exists() {
     let mut one = unborn(Birth::Formatted).one;
     assert_eq!(
         sent_by(|effects| one.on_reconfigure(EDGE, &one.frame(Command::Reconfigure), effects))[0].flags.get(),
@@ -195,7 +195,7 @@ fn h25_an_entry_that_the_suffix_replaced_is_no_witness() {
 }
 
 #[test]
-fn h02_a_start_keeps_the_view_by_which_its_log_is_called() {
+fn h02_a_restart_keeps_the_log_view() {
     let stored = Stored::started(Superblock { view: 5, log_view: 3, ..used_before(1) }.zone());
     let written = Superblock::open(&stored.file).unwrap();
     assert_eq!((written.incarnation > 1, written.log_view), (true, 3));

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn h17_patience_stays_within_its_bounds_whatever_is_measured() {
+fn h17_timeouts_stay_within_their_bounds_for_any_samples() {
     for (measured, expected) in
         [(None, [40, 200, 300, 150]), (Some(1), [20, 150, 301, 100]), (Some(2_000), [200, 1_000, 1_200, 600])]
     {
@@ -18,7 +18,7 @@ fn h17_patience_stays_within_its_bounds_whatever_is_measured() {
 }
 
 #[test]
-fn h17_the_round_trip_that_counts_is_the_last_one_of_a_quorum() {
+fn h17_the_round_trip_estimate_is_that_of_the_slowest_in_a_quorum() {
     let mut one = replica(0);
     act_by(&mut one, with_fourth_voter());
     for (id, trip) in [(IDS[1], 90), (IDS[2], 10), (NEWCOMER, 30)].repeat(100) {
@@ -42,7 +42,7 @@ fn h17_the_primary_timeout_is_three_heartbeats_and_ignores_short_gaps() {
 }
 
 #[test]
-fn h18_a_late_answer_does_not_show_that_the_way_is_open() {
+fn h18_a_late_answer_does_not_prove_a_working_link() {
     for (trip, answered) in [(ms(300) - MOMENT, 1), (ms(300), 0)] {
         let mut one = replica(0);
         let pong = frame!(one, Pong, nonce = one.time_reply_nonce(one.time_probe_nonce()));
@@ -80,7 +80,7 @@ fn h17_jitter_adds_up_to_a_half() {
 }
 
 #[test]
-fn time_is_known_by_as_many_as_commit_and_agreed_on_by_a_majority() {
+fn time_needs_a_replication_quorum_of_samples_and_a_majority_to_agree() {
     let mut one = one_of(Members::first(5, 2).unwrap(), 0);
     for (id, agree) in [(IDS[1], false), (IDS[2], true)] {
         hear_clock(&mut one, id, Duration::ZERO);
@@ -98,7 +98,7 @@ fn the_clock_of_a_new_voter_counts() {
 
 /// The limit is half a second, plus a millisecond per started second of the sample's age.
 #[test]
-fn clocks_agree_within_the_tolerance_and_what_they_may_have_drifted() {
+fn clocks_agree_within_the_tolerance_plus_drift() {
     for (age, apart) in [(ms(0), ms(501)), (ms(10_000), ms(511))] {
         for (ahead, agree) in [(apart, true), (apart + MOMENT, false)] {
             let mut one = replica(0);
@@ -110,7 +110,7 @@ fn clocks_agree_within_the_tolerance_and_what_they_may_have_drifted() {
 }
 
 #[test]
-fn a_slow_answer_does_not_blur_what_a_quick_one_said() {
+fn a_slow_clock_sample_does_not_replace_a_precise_one() {
     let mut one = replica(0);
     hear_clock(&mut one, IDS[1], ms(900));
     let pong = frame!(one, Pong, nonce = u128::from(NOW.wall.0 + 900_000_000) << 64 | one.time_probe_nonce());
@@ -119,7 +119,7 @@ fn a_slow_answer_does_not_blur_what_a_quick_one_said() {
 }
 
 #[test]
-fn without_an_agreed_time_it_goes_on_from_the_last_entry_whoever_made_it() {
+fn without_agreement_time_continues_from_the_last_entry() {
     let mut one = replica(1);
     let first = EntryHeader { timestamp: 5.into(), ..headers(&one, 1)[1] };
     prepare(&mut one, &first);
@@ -130,7 +130,7 @@ fn without_an_agreed_time_it_goes_on_from_the_last_entry_whoever_made_it() {
 }
 
 #[test]
-fn only_a_question_for_the_time_is_answered_with_it() {
+fn only_a_clock_request_gets_the_time() {
     let one = replica(1);
     assert_eq!(one.time_reply_nonce(1), u128::from(NOW.wall.0) << 64 | 1);
     for other in [0, 1 << 64 | 1, 1 << 127 | 1] {
@@ -140,7 +140,7 @@ fn only_a_question_for_the_time_is_answered_with_it() {
 
 /// Also after the monotonic clock has outgrown the nonce's 48 bits.
 #[test]
-fn only_the_answer_to_a_question_of_this_process_tells_the_time() {
+fn only_a_reply_to_this_process_is_a_clock_sample() {
     let mut one = replica(1);
     one.now.mono = Instant(1 << 48 | 1);
     let (question, answer) = (one.time_probe_nonce(), one.time_reply_nonce(one.time_probe_nonce()));
@@ -158,7 +158,7 @@ fn a_turn_ends_at_its_own_time() {
 }
 
 #[test]
-fn a_clock_that_was_never_set_tells_no_time() {
+fn an_unset_clock_gives_no_sample() {
     for (wall, is_known) in [(0, false), (1, true)] {
         let mut one = replica(0);
         one.note_answer(IDS[1], &frame!(one, Pong, nonce = wall << 64 | one.time_probe_nonce()));
@@ -167,7 +167,7 @@ fn a_clock_that_was_never_set_tells_no_time() {
 }
 
 #[test]
-fn h17_patience_follows_round_trips() {
+fn h17_timeouts_adapt_to_round_trips() {
     let (mut one, trip) = (replica(1), Duration::from_millis(50));
     (0..100).for_each(|_| one.detector.note_trip(IDS[0], one.now.mono, one.now.mono.after(trip)));
     let measured = [one.resend_after(), one.view_change_timeout(), one.peer_timeout()];
@@ -185,7 +185,7 @@ fn h17_the_primary_timeout_has_up_to_half_of_it_as_jitter() {
 }
 
 #[test]
-fn an_answer_of_any_clock_says_when_it_was_asked_for_until_it_is_stale() {
+fn any_clock_reply_records_its_request_time_until_it_is_stale() {
     for wall in [1, u64::MAX] {
         let (mut one, mut peer) = (replica(1), replica(2));
         peer.now.wall = UnixNanos(wall);

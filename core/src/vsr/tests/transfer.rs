@@ -38,7 +38,7 @@ fn offer_of(peer: &mut One) -> Frame {
 }
 
 #[test]
-fn h36_an_offer_is_taken_from_who_was_asked_if_it_is_beyond_our_state() {
+fn h36_an_offer_is_accepted_from_the_asked_peer_if_it_is_ahead() {
     let offer = offer_of(&mut Stored::at(17).one);
     for (from, executed, is_lost, expected) in [
         (0, 15, false, Some(true)),
@@ -57,7 +57,7 @@ fn h36_an_offer_is_taken_from_who_was_asked_if_it_is_beyond_our_state() {
 }
 
 #[test]
-fn h34_who_has_no_state_asks_one_after_the_other_without_end() {
+fn h34_a_replica_without_state_asks_its_peers_in_turn_indefinitely() {
     let mut one = replica(1);
     lose_state(&mut one);
     ask_for_state(&mut one);
@@ -75,7 +75,7 @@ fn falling_back_to_log_repair_forgets_the_reported_head() {
 }
 
 #[test]
-fn h37_a_transfer_waits_for_blocks_on_their_way_and_for_a_checkpoint_that_is_being_named() {
+fn h37_a_transfer_waits_for_block_and_superblock_writes_in_flight() {
     let stops: [fn(Waits) -> bool; 2] =
         [|next| matches!(next, Waits::BlockWritten { .. }), |next| next == Waits::CheckpointFlushed];
     for stops in stops {
@@ -92,7 +92,7 @@ fn h37_a_transfer_waits_for_blocks_on_their_way_and_for_a_checkpoint_that_is_bei
 }
 
 #[test]
-fn h37_a_state_is_given_up_if_it_has_blocks() {
+fn h37_a_state_with_blocks_is_discarded_for_a_transfer() {
     let mut peer = Stored::at(33);
     for (mut stored, expected) in [
         (Stored::at(16), (false, 16, 0)),
@@ -117,7 +117,7 @@ fn h37_a_state_is_given_up_if_it_has_blocks() {
 }
 
 #[test]
-fn h20_a_checkpoint_is_given_up_after_eight_questions_in_a_row_that_brought_nothing() {
+fn h20_a_transfer_is_abandoned_after_eight_requests_without_progress() {
     let (mut stored, mut peer) = opening();
     for _ in 0..2 {
         stored.be_served_by(&mut peer);
@@ -131,7 +131,7 @@ fn h20_a_checkpoint_is_given_up_after_eight_questions_in_a_row_that_brought_noth
 }
 
 #[test]
-fn a_block_that_is_gone_means_another_checkpoint_only_if_the_peer_has_a_newer_one() {
+fn a_missing_block_restarts_the_transfer_only_for_a_newer_checkpoint() {
     let mut one = opening().0.one;
     for (op, goes_on) in [(16, true), (32, true), (48, false)] {
         let asked =
@@ -141,7 +141,7 @@ fn a_block_that_is_gone_means_another_checkpoint_only_if_the_peer_has_a_newer_on
 }
 
 #[test]
-fn h40_nothing_is_written_but_the_block_that_is_missing() {
+fn h40_only_the_missing_block_is_written() {
     let (mut stored, mut peer) = opening();
     let root = peer.one.superblock.durable().checkpoint.root;
     let mut forged = carrying(&stored.one, &[0; 64], frame!(stored.one, Block, a = root.address));
@@ -155,7 +155,7 @@ fn h40_nothing_is_written_but_the_block_that_is_missing() {
 }
 
 #[test]
-fn h40_a_checkpoint_of_another_entry_than_was_offered_is_not_taken() {
+fn h40_a_checkpoint_that_differs_from_the_offer_is_rejected() {
     let (mut stored, mut peer) = (Stored::at(0), Stored::at(17));
     peer.one.superblock.change(|superblock| superblock.checkpoint.header.timestamp += 1);
     flush_superblock(&mut peer.one);
@@ -169,7 +169,7 @@ fn h40_a_checkpoint_of_another_entry_than_was_offered_is_not_taken() {
 }
 
 #[test]
-fn h35_a_block_that_the_disk_refused_is_taken_again_before_the_checkpoint_is_named() {
+fn h35_a_failed_block_write_is_repeated_before_the_checkpoint_is_installed() {
     let (mut stored, mut peer) = opening();
     take_until(&mut stored, &mut peer, |next| next == Waits::BlockTransferred { address: 2 });
     stored.refuse(DiskError::Full);
@@ -182,7 +182,7 @@ fn h35_a_block_that_the_disk_refused_is_taken_again_before_the_checkpoint_is_nam
 }
 
 #[test]
-fn what_is_here_already_is_read_some_at_a_time_and_held_from_then_on() {
+fn local_blocks_are_verified_in_batches_and_remembered() {
     let (mut stored, mut peer) = (Stored::at(0), Stored::at(65));
     stored.file.clone_from(&peer.file);
     take_offer(&mut stored, &mut peer);
@@ -196,7 +196,7 @@ fn what_is_here_already_is_read_some_at_a_time_and_held_from_then_on() {
 }
 
 #[test]
-fn h07_with_the_state_of_a_newer_view_that_view_is_entered_and_its_log_asked_for() {
+fn h07_a_checkpoint_of_a_newer_view_enters_that_view_and_requests_its_log() {
     let (mut stored, mut peer) = (Stored::at(0), Stored::at(17));
     peer.one.enter_view_change(3);
     flush_superblock(&mut peer.one);
@@ -207,7 +207,7 @@ fn h07_with_the_state_of_a_newer_view_that_view_is_entered_and_its_log_asked_for
 }
 
 #[test]
-fn who_is_offered_no_state_between_views_looks_for_its_primary_again() {
+fn a_replica_without_an_offer_during_a_view_change_looks_for_its_primary() {
     for is_between in [false, true] {
         let mut one = replica(2);
         if is_between {

@@ -47,13 +47,13 @@ fn start_view(one: &One, view: u64, head: u64) -> Frame {
 }
 
 #[test]
-fn h24_only_a_voter_that_knows_its_log_asks_for_a_view() {
+fn h24_only_a_voter_with_a_certain_head_votes_for_a_view_change() {
     let asks = |one: &mut One| !sent_by(|effects| one.ask_view_change(1, effects)).is_empty();
     holds_unless(|| replica(1), asks, &[doubt_head, |one| *one = one_of(with_standby(), 3)]);
 }
 
 #[test]
-fn h18_who_hears_its_primary_again_asks_no_more() {
+fn h18_a_backup_stops_voting_when_its_primary_returns() {
     let mut one = replica(1);
     one.on_primary_silent(&mut vec![]);
     one.heard_primary();
@@ -62,7 +62,7 @@ fn h18_who_hears_its_primary_again_asks_no_more() {
 }
 
 #[test]
-fn h17_who_asks_for_a_view_joins_a_higher_one() {
+fn h17_a_voting_replica_joins_a_vote_for_a_higher_view() {
     let mut one = replica(1);
     one.on_primary_silent(&mut vec![]);
     vote(&mut one, 2, 5);
@@ -70,7 +70,7 @@ fn h17_who_asks_for_a_view_joins_a_higher_one() {
 }
 
 #[test]
-fn h18_a_vote_lasts_a_second_from_when_it_was_last_heard() {
+fn h18_a_vote_expires_a_second_after_it_was_last_received() {
     for (age, view) in [(ms(1_000) - MOMENT, 1), (ms(1_000), 0)] {
         let mut one = replica(1);
         for _ in 0..2 {
@@ -83,7 +83,7 @@ fn h18_a_vote_lasts_a_second_from_when_it_was_last_heard() {
 }
 
 #[test]
-fn h58_a_plan_is_joined_if_its_target_tells_of_it_in_our_view() {
+fn h58_a_planned_view_change_is_joined_if_its_target_announces_it_in_this_view() {
     for (flags, wanted, of, view) in
         [(PLANNED, 5, 3, 5), (0, 5, 3, 3), (PLANNED, 4, 3, 3), (PLANNED, 5, 0, 3)]
     {
@@ -99,7 +99,7 @@ fn h58_a_plan_is_joined_if_its_target_tells_of_it_in_our_view() {
 }
 
 #[test]
-fn who_is_of_an_older_view_is_told_ours_once_it_has_begun() {
+fn a_peer_in_an_older_view_is_notified_once_the_new_one_has_started() {
     for (status, pongs) in [(Status::Normal, 2), (Status::ViewChange, 0)] {
         let mut one = replica(1);
         (one.view, one.status) = (3, status);
@@ -124,7 +124,7 @@ fn only_a_reset_of_the_primary_shortens_the_wait_for_it() {
 }
 
 #[test]
-fn h17_patience_doubles_with_each_view_that_comes_to_nothing_until_one_begins() {
+fn h17_the_view_change_timeout_doubles_until_a_view_starts() {
     for begin in [One::become_backup, |one: &mut One| one.become_primary(&mut vec![])] {
         let mut one = replica(1);
         for (first, all) in
@@ -144,7 +144,7 @@ fn h17_patience_doubles_with_each_view_that_comes_to_nothing_until_one_begins() 
 }
 
 #[test]
-fn h17_a_view_that_does_not_come_is_asked_about_and_the_next_one_asked_for() {
+fn h17_a_stalled_view_change_requests_the_start_view_and_votes_for_the_next() {
     use Command::{RequestStartView, StartViewChange};
     for (status, log_view, expected) in [
         (Status::ViewChange, 0, &[(RequestStartView, 3), (StartViewChange, 4)][..]),
@@ -178,7 +178,7 @@ fn h24_start_view_requests_are_paced_and_go_to_backups_only_with_a_certain_head(
 }
 
 #[test]
-fn nothing_of_a_view_is_kept_for_the_next() {
+fn view_state_is_reset_for_the_next_view() {
     let mut one = serving();
     let payload = message(&one, &disk::story(2)[..]);
     assert!(one.reorder_buffer.insert(2, payload.clone()));
@@ -211,7 +211,7 @@ fn h27_a_faulty_entry_is_reported_as_neither_present_nor_nacked() {
 }
 
 #[test]
-fn h27_beyond_its_headers_a_log_nacks_only_what_it_never_had() {
+fn h27_beyond_its_headers_a_replica_nacks_only_ops_that_it_never_had() {
     let log = headers(&replica(1), 4);
     let shown = DoViewChange { log_view: 0, commit: 0, present: 1, nack: 0, headers: vec![log[2]], had: 3 };
     let asked = [log[1], log[3], log[4], EntryHeader { view: 1.into(), ..log[3] }];
@@ -219,7 +219,7 @@ fn h27_beyond_its_headers_a_log_nacks_only_what_it_never_had() {
 }
 
 #[test]
-fn a_suffix_is_a_chain_of_our_shard_and_nothing_else() {
+fn a_suffix_must_be_a_hash_chain_of_this_shard() {
     let one = replica(1);
     let lower = EntryHeader { view: 1.into(), ..one.config.root() };
     let upper = EntryHeader { op: 1.into(), parent: lower.digest(), ..lower };
@@ -241,7 +241,7 @@ fn a_suffix_is_a_chain_of_our_shard_and_nothing_else() {
 }
 
 #[test]
-fn h09_a_log_counts_for_the_view_that_it_is_shown_for_if_we_are_to_lead_it() {
+fn h09_a_do_view_change_counts_only_for_its_view_and_at_its_primary() {
     for (view, log_view, counts) in [(4, 3, true), (1, 0, false), (5, 0, false), (4, 4, false)] {
         let mut one = choosing(0);
         let frame =
@@ -255,7 +255,7 @@ fn h09_a_log_counts_for_the_view_that_it_is_shown_for_if_we_are_to_lead_it() {
 
 /// The simulator's coverage check relies on these marks, so they must be accurate.
 #[test]
-fn h01_the_log_of_the_newest_view_is_chosen_and_loses_only_what_is_neither_committed_nor_anywhere() {
+fn h01_the_newest_views_log_wins_and_loses_only_uncommitted_absent_entries() {
     use Mark::{ChoseHigherLogView, ChoseOther, KeptUncommitted, Truncated};
     for (theirs, commit, present, head, marks) in [
         (2, 2, true, 2, &[][..]),
@@ -273,7 +273,7 @@ fn h01_the_log_of_the_newest_view_is_chosen_and_loses_only_what_is_neither_commi
 }
 
 #[test]
-fn h20_who_can_neither_hold_nor_execute_the_chosen_log_asks_for_the_next_view() {
+fn h20_a_candidate_that_cannot_hold_or_execute_the_chosen_log_votes_for_the_next_view() {
     let sound: fn(&mut One) = |_| ();
     for (flaw, head, asked) in [(sound, 32, 0), (sound, 33, 5), (lose_state, 1, 5), (ask_for_state, 1, 5)] {
         let mut one = choosing(0);
@@ -284,7 +284,7 @@ fn h20_who_can_neither_hold_nor_execute_the_chosen_log_asks_for_the_next_view() 
 }
 
 #[test]
-fn h20_who_lacks_what_only_a_checkpoint_has_asks_for_the_next_view() {
+fn h20_a_candidate_that_needs_a_state_transfer_votes_for_the_next_view() {
     for (in_vain, checkpoint, asked) in [(9, 1, 5), (8, 1, 0), (9, 0, 0)] {
         let mut one = choosing(0);
         hear_log(&mut one, 9, 9, true);
@@ -295,14 +295,14 @@ fn h20_who_lacks_what_only_a_checkpoint_has_asks_for_the_next_view() {
 }
 
 #[test]
-fn h12_no_log_is_chosen_of_which_no_header_would_be_left() {
+fn h12_a_log_that_would_have_no_header_left_is_not_chosen() {
     let mut one = choosing(0);
     hear_log(&mut one, 9, 0, false);
     assert!(!one.view_change.is_repairing());
 }
 
 #[test]
-fn h60_who_is_to_lead_a_log_that_it_cannot_run_ends() {
+fn h60_a_candidate_exits_if_it_cannot_run_the_logs_release() {
     let mut one = choosing(0);
     let mut log = headers(&one, 1);
     log[1].release += 1;
@@ -344,7 +344,7 @@ fn h14_no_view_begins_while_a_header_of_its_log_is_missing() {
 }
 
 #[test]
-fn h25_a_start_view_is_taken_once_if_it_is_not_old_and_holds_all_that_was_executed() {
+fn h25_a_start_view_is_accepted_once_if_it_is_current_and_covers_all_executed_ops() {
     let takes = |one: &mut One| {
         one.on_start_view(IDS[2], &start_view(one, 3, 2), &mut vec![]);
         one.journal.head == 2
@@ -368,7 +368,7 @@ fn h25_a_start_view_is_taken_once_if_it_is_not_old_and_holds_all_that_was_execut
 }
 
 #[test]
-fn h36_who_has_no_room_for_the_log_of_a_view_enters_it_and_asks_for_a_state() {
+fn h36_a_start_view_beyond_the_op_limit_is_entered_and_starts_a_state_transfer() {
     for (head, asks) in [(32, false), (33, true)] {
         let mut one = replica(1);
         one.on_start_view(IDS[0], &start_view(&one, 3, head), &mut vec![]);
@@ -377,7 +377,7 @@ fn h36_who_has_no_room_for_the_log_of_a_view_enters_it_and_asks_for_a_state() {
 }
 
 #[test]
-fn h07_a_backup_begins_a_view_with_what_is_committed_of_its_log_and_acknowledges_anew() {
+fn h07_a_backup_starts_a_view_with_its_committed_prefix_and_acknowledges_again() {
     for (commit, known) in [(1, 1), (9, 2)] {
         let mut one = replica(1);
         have_log(&mut one, 3);
@@ -422,7 +422,7 @@ fn h24_the_state_of_a_newer_view_does_not_make_a_head_certain() {
 /// A replica with an uncertain head trusts a `start_view` that carries its nonce, which may be any nonzero
 /// value.
 #[test]
-fn h24_a_start_view_that_nobody_asked_for_has_no_nonce() {
+fn h24_an_unsolicited_start_view_has_no_nonce() {
     let mut one = replica(0);
     let late = one.frame(Command::DoViewChange);
     let (to, told) = &frames_of(|effects| one.on_do_view_change(IDS[2], &late, effects))[0];
@@ -430,7 +430,7 @@ fn h24_a_start_view_that_nobody_asked_for_has_no_nonce() {
 }
 
 #[test]
-fn h17_vote_and_log_are_repeated_with_each_round_of_pings_while_their_view_is_awaited() {
+fn h17_view_change_messages_are_repeated_with_each_round_of_pings() {
     use Command::{DoViewChange, Ping, StartViewChange};
     let repeated = |one: &mut One| {
         let frames = frames_of(|effects| one.on_ping_timer(effects));

@@ -315,7 +315,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn marzullo_finds_what_trying_every_moment_finds(sources in sources()) {
+        fn marzullo_matches_a_brute_force_search(sources in sources()) {
             prop_assert_eq!(agree(&sources), by_force(&sources));
         }
 
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn our_clock_is_outside_when_the_others_agree_without_it() {
+    fn the_local_clock_is_an_outlier_when_the_others_agree_without_it() {
         let (mut clock, now) = heard(&[(1, 2 * SECOND), (2, 2 * SECOND)]);
         assert_eq!(clock.watch(now, 2), Some(Duration::ZERO));
         let later = Now { mono: now.mono.after(Duration::from_secs(1)), ..now };
@@ -363,7 +363,7 @@ mod tests {
 
     /// Both peers agree with each other, and one of them with us. The interval with our clock wins.
     #[test]
-    fn of_two_pairs_that_agree_the_one_with_our_clock_counts() {
+    fn a_tie_between_two_pairs_goes_to_the_one_with_the_local_clock() {
         let (clock, now) = heard(&[(1, 300_000_000), (2, 700_000_000)]);
         let ours = own(now).expect("after 1970");
         let agreed = clock.agreed(now, 2).expect("two of three agree");

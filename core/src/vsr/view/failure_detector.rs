@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_measured_counts_within_the_bounds() {
+    fn measurements_are_clamped_to_the_bounds() {
         let ms = Duration::from_millis;
         let adaptive = Adaptive { first: ms(40), least: ms(20), most: ms(200) };
         let held = [None, Some(ms(1)), Some(ms(70)), Some(ms(900))].map(|measured| adaptive.hold(measured));

@@ -13,7 +13,7 @@ fn call(shard: &Shard, method: &str, members: Value) -> Value {
     shard.ask(&json!({"id": 1, method: members}), method)
 }
 
-/// Checks that a shard holds the state that `make_golden_files_of_managed_rooms` wrote.
+/// Checks that a shard holds the state that `make_golden_files_of_rooms_with_members` wrote.
 fn assert_serves_managed_rooms(shard: &Shard) {
     let team = json!({"room": "team", "consistency": "linearizable"});
     let members = call(shard, "members", team.clone());
@@ -69,7 +69,7 @@ fn a_file_of_release_3_whose_time_was_reset_keeps_its_content_and_takes_current_
 /// See `golden/README.md`.
 #[test]
 #[ignore = "a generator of golden files for the current formats; it overwrites none"]
-fn make_golden_files_of_managed_rooms() {
+fn make_golden_files_of_rooms_with_members() {
     let folder = Folder::new("made-rooms");
     let (file, backup) = (folder.path("data"), folder.path("backup"));
     let shard = Shard::start(&folder, &tiny(&file), &file, None);

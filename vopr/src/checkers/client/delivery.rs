@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn h51_a_subscriber_who_never_hears_of_the_last_message_is_found() {
+    fn h51_a_subscriber_that_misses_the_last_message_is_found() {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::Delivered { user: UserId(1), message } if message.seq == 3));
         story.violates::<Delivery>(

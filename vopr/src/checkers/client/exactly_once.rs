@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_message_that_stands_in_the_history_is_found() {
+    fn a_refused_message_in_the_history_is_found() {
         let mut story = Story::good();
         story.change(|what| {
             if let What::Acknowledged { user: UserId(0), call: call @ CallId(1), .. } = *what {

@@ -220,7 +220,7 @@ mod tests {
     use crate::checkers::testing::Story;
 
     #[test]
-    fn a_sentence_refers_to_calls_and_messages() {
+    fn a_violations_text_refers_to_calls_and_messages() {
         let found =
             References::of("call 7 (user 2): messages 3 and 5 of room t2/a, but message 9, a message");
         assert_eq!(found, References { calls: vec![CallId(7)], room: Some("t2/a"), seqs: vec![3, 5, 9] });

@@ -311,7 +311,7 @@ mod tests {
     use crate::checkers::testing::Story;
 
     #[test]
-    fn a_call_that_takes_a_place_before_what_was_seen_earlier_is_found() {
+    fn a_call_ordered_before_an_earlier_observation_is_found() {
         let mut story = Story::good();
         // Message 2 is sent only after message 3 was acknowledged, and nobody saw it before.
         story.remove(|what| matches!(what, What::Delivered { message, .. } if message.seq == 2));
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn h47_a_call_without_an_answer_may_stand_in_the_history_or_not() {
+    fn h47_an_unanswered_call_may_or_may_not_be_in_the_history() {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::Acknowledged { call: CallId(2), .. }));
         assert_eq!(story.judge::<Linearizability>(), Ok(()), "it stands there");
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_place_that_holds_another_message_is_found() {
+    fn another_message_at_an_acknowledged_position_is_found() {
         let mut story = Story::good();
         story.change(|what| {
             if let What::Acknowledged { call: CallId(2), chain, .. } = what {
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn two_messages_in_one_place_of_the_log_are_found() {
+    fn two_messages_at_one_log_position_are_found() {
         let mut story = Story::good();
         story.change(|what| {
             if let What::Acknowledged { call: CallId(2), op, index, .. } = what {

@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn good_pages_of_all_kinds_are_good() {
+    fn valid_pages_of_all_kinds_pass() {
         let all = |_: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| {};
         for way in [
             Way::Newest,
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_from_elsewhere_is_found() {
+    fn a_page_from_the_wrong_position_is_found() {
         let all = |_: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| {};
         asked(Way::From(2), 4, all).violates::<Pages>("it is at the wrong position");
         asked(Way::Before(3), 4, all).violates::<Pages>("it is at the wrong position");
@@ -441,13 +441,13 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_hides_what_lies_beyond_it_is_found() {
+    fn a_page_that_hides_further_messages_is_found() {
         let silent = |messages: &mut Vec<Arc<SeenMessage>>, _: &mut Ends| drop(messages.pop());
         asked(Way::From(1), 2, silent).violates::<Pages>("it reports older: false, newer: false");
     }
 
     #[test]
-    fn an_answer_with_a_wrong_number_or_parent_is_found() {
+    fn a_reply_with_a_wrong_number_or_parent_is_found() {
         let mut story = thread();
         for replica in &mut story.end.replicas {
             Arc::make_mut(&mut replica.rooms[0].messages[2]).thread_seq = 3;
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_misses_its_last_answer_is_found() {
+    fn a_thread_that_misses_its_last_reply_is_found() {
         let mut story = thread();
         story.change(|what| {
             if let What::HistoryRead { messages, ends, .. } = what {
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn only_times_that_end_before_they_begin_are_refused_as_empty() {
+    fn only_inverted_time_ranges_are_refused_as_empty() {
         for (since, until) in [(2, 1), (2, 2)] {
             let story = refused(Way::Between(since, until), ErrorCode::RangeEmpty);
             assert_eq!(story.judge::<Pages>(), Ok(()), "{since} to {until}");
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_is_there_and_was_said_to_be_gone_is_found() {
+    fn a_retained_message_reported_as_gone_is_found() {
         let mut story = refused(Way::From(1), ErrorCode::PositionGone);
         story.violates::<Pages>("message 1 of room general was reported gone, but exists");
         story.change(|what| {

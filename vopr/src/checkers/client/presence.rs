@@ -59,7 +59,7 @@ mod tests {
     use crate::checkers::testing::Story;
 
     #[test]
-    fn a_ghost_is_found() {
+    fn stale_presence_is_found() {
         let mut story = Story::good();
         story.end.replicas[2].rooms[0].present.push("mallory".into());
         story.violates::<Presence>("replica 2 shows mallory in room general, who is not connected");

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn executing_again_what_was_given_up_is_allowed_and_another_entry_is_not() {
+    fn only_the_same_entry_may_execute_again_after_the_state_is_discarded() {
         let mut story = Story::good();
         let mut again = story.take(|what| matches!(what, What::Executed { replica: ReplicaId(1), .. }));
         story.push(What::StateGivenUp { replica: ReplicaId(1) });

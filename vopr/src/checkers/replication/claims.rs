@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn h03_a_view_that_is_said_before_it_is_durable_is_found() {
+    fn h03_a_view_announced_before_it_is_durable_is_found() {
         let story = changed(|what| {
             if let What::Claimed { view, .. } = what {
                 *view += 1;
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn h10_a_log_that_is_said_before_it_is_durable_is_found() {
+    fn h10_a_log_announced_before_it_is_durable_is_found() {
         let story = changed(|what| {
             if let What::Claimed { view, log_view, disk, .. } = what {
                 (*view, *log_view, *disk) = (1, 1, Some((1, 0)));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn h02_a_log_that_is_called_older_than_it_is_is_found() {
+    fn h02_an_understated_log_view_is_found() {
         let story = changed(|what| {
             if let What::Claimed { command, view, disk, .. } = what {
                 (*command, *view, *disk) = (Command::DoViewChange, 2, Some((2, 1)));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn h27_an_entry_that_was_acknowledged_and_is_denied_is_found() {
+    fn h27_a_nack_of_an_acknowledged_entry_is_found() {
         let story = changed(|what| {
             if let What::Claimed { command, denied, .. } = what {
                 (*command, *denied) = (Command::DoViewChange, Some(3));

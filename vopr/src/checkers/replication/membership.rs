@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn h57_two_lists_of_one_number_are_found() {
+    fn h57_two_member_lists_with_one_config_number_are_found() {
         let mut story = Story::good();
         let first = Members::first(3, 2).unwrap();
         story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn h57_quorums_that_share_nobody_are_found() {
+    fn h57_disjoint_quorums_are_found() {
         let mut other = Members::first(3, 2).unwrap();
         other = after(&other, &Change::Replace { lost: ReplicaId(2), id: ReplicaId(3), address: vec![] });
         other = after(&other, &Change::Promote { id: ReplicaId(3) });
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_comes_back_is_found() {
+    fn a_reused_id_is_found() {
         let mut story = Story::good();
         let mut first = Members::first(3, 2).unwrap();
         story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_goes_back_is_found() {
+    fn a_replica_that_reverts_its_configuration_is_found() {
         let mut story = Story::good();
         let first = Members::first(3, 2).unwrap();
         story.push(acts(0, &after(&first, &Change::Remove { id: ReplicaId(2) })));

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_moves_on_once_keeps_the_promise() {
+    fn a_log_with_one_upgrade_passes() {
         let mut story = Story::good();
         raise(&mut story, 3);
         story.push(What::Release { replica: ReplicaId(1), op: 2, release: 1 });

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_found_while_other_things_happen_and_not_once_all_is_quiet() {
+    fn a_stall_is_found_during_other_activity_but_not_after_quiescence() {
         let instead = |what: What| {
             let mut story = story(BOUND * 2);
             story.change(|seen| {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_waits_nothing_has_to_be_committed() {
+    fn no_commit_is_required_without_waiting_calls() {
         let mut story = story(BOUND * 2);
         story.remove(|what| matches!(what, What::Published { call: CallId(9), .. }));
         assert_eq!(story.judge::<Service>(), Ok(()));

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_commits_nothing_has_no_excuse() {
+    fn frames_without_any_commit_count_as_a_storm() {
         let mut story = worked(FRAMES + 1, 0);
         assert_eq!(story.judge::<Storms>(), Ok(()));
         story.remove(|what| matches!(what, What::Executed { .. }));

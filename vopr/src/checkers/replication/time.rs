@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn time_by_the_clocks_keeps_the_promise() {
+    fn timestamps_that_follow_the_clocks_pass() {
         assert_eq!(Story::good().judge::<Time>(), Ok(()));
         assert_eq!(ahead(&[0, 2]).judge::<Time>(), Ok(()), "two of three clocks agree");
     }

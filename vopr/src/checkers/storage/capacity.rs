@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_grid_is_a_reason_while_it_is_full_and_a_moment_longer() {
+    fn a_full_grid_justifies_rejections_until_shortly_after_it_has_space() {
         let (mut story, replica) = (Story::good(), ReplicaId(1));
         story.push(What::GridFull { replica, full: true });
         story.push(refused(0));

@@ -90,7 +90,7 @@ mod tests {
     use crate::checkers::testing::Story;
 
     #[test]
-    fn h36_a_checkpoint_that_was_named_before_it_was_whole_is_found() {
+    fn h36_an_incomplete_checkpoint_in_the_superblock_is_found() {
         let mut story = Story::good();
         assert_eq!(story.judge::<Storage>(), Ok(()));
         story.change(|what| {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn h36_an_acknowledgement_behind_the_second_checkpoint_after_its_own_is_found() {
+    fn h36_an_acknowledgement_beyond_the_op_limit_is_found() {
         let with = |checkpoint, op| {
             let mut story = Story::good();
             let (replica, state) = (ReplicaId(0), Digest::ZERO);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn h30_what_is_still_damaged_after_a_cycle_of_scrubbing_is_found() {
+    fn h30_damage_that_outlasts_a_scrub_cycle_is_found() {
         let audited = |change: fn(&mut usize, &mut bool, &mut Vec<u64>)| {
             let mut story = Story::good();
             story.change(|what| {

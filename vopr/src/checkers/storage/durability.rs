@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_of_what_nobody_executed_is_found() {
+    fn an_acknowledgement_of_an_unexecuted_op_is_found() {
         let mut story = Story::good();
         story.remove(|what| matches!(what, What::OnDisks { op, .. } if *op >= 3));
         story.violates::<Durability>("op 3 was acknowledged before any replica had executed it");
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_retention_removed_is_not_missing() {
+    fn expired_messages_do_not_count_as_lost() {
         let mut story = Story::good();
         for replica in &mut story.end.replicas {
             replica.rooms[0].messages.remove(0);

@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_erasure_is_good() {
+    fn a_valid_erasure_passes() {
         assert_eq!(erasing().violations(), [""; 0]);
     }
 
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_shown_before_anybody_could_know_is_judged_when_it_is_known() {
+    fn an_early_read_is_checked_once_the_erasure_is_known() {
         let mut story = erasing();
         let acknowledged = story.take(|what| matches!(what, What::Acknowledged { call: CallId(3), .. }));
         story.remove(|what| matches!(what, What::Delivered { message, .. } if message.seq == 3));
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_still_has_it_at_the_end_is_found() {
+    fn a_replica_that_keeps_an_erased_body_is_found() {
         let mut story = erasing();
         whole(&mut story.end.replicas[2].rooms[0].messages[1]);
         story.violates::<Erasing>("replica 2 still has message 2 of room general, which was erased");
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn another_ones_message_that_a_user_erased_is_found() {
+    fn an_erasure_of_another_users_message_is_found() {
         let mut story = erasing();
         for replica in &mut story.end.replicas {
             Arc::make_mut(&mut replica.rooms[0].messages[2]).author = "alice".into();
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_on_a_disk_that_is_said_to_be_clean_is_found() {
+    fn a_body_on_a_disk_reported_clean_is_found() {
         let story = erasing();
         let (replica, holds) = (ReplicaId(1), vec![("general".into(), 1), ("general".into(), 2)]);
         let mut clean = story.clone();

@@ -267,14 +267,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_enough_may_be_gone() {
+    fn expired_messages_may_be_removed() {
         let mut story = with_times([1, 2, 4]);
         begins_late(&mut story);
         assert_eq!(story.judge::<Retention>(), Ok(()));
     }
 
     #[test]
-    fn what_is_gone_too_early_is_found() {
+    fn an_early_removal_is_found() {
         let mut story = with_times([1, 3, 4]);
         begins_late(&mut story);
         let sentence =
@@ -284,7 +284,7 @@ mod tests {
 
     /// The same, but a rule that allows the removal is requested, and perhaps confirmed, before the read.
     #[test]
-    fn what_goes_by_a_rule_that_may_be_in_force_is_rightly_gone() {
+    fn a_removal_under_a_possibly_active_rule_passes() {
         for (messages, age_s) in [(Some(1), None), (None, Some(1))] {
             for answer in [None, Some(What::Retained { time: Some(4_500_000_000) })] {
                 let mut story = with_times([1, 3, 4]);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_by_a_rule_that_was_refused_or_is_of_another_room_is_found() {
+    fn a_removal_under_a_refused_or_foreign_rule_is_found() {
         for (room, answer) in [(ROOM, Some(What::Retained { time: None })), ("another", None)] {
             let mut story = with_times([1, 3, 4]);
             begins_late(&mut story);
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn more_messages_than_a_rule_in_force_leaves_are_found() {
+    fn messages_beyond_an_active_rules_limit_are_found() {
         let mut story = with_times([1, 2, 4]);
         let is_read = |what: &What| matches!(what, What::HistoryRead { .. });
         story.insert_before(is_read, What::Retains { room: String::new(), messages: Some(2), age_s: None });
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_served_too_late_is_found() {
+    fn a_message_served_long_after_its_expiry_is_found() {
         assert_eq!(with_times([1, 3, 5]).judge::<Retention>(), Ok(()));
         let story = with_times([1, 3, 6]);
         story.violates::<Retention>("message 1 of room general is served after 5s, but expires after 2s");

@@ -193,7 +193,7 @@ fn for_every_start(check: impl Fn(&Case, &Reopened)) {
 /// A corrupt next slot suffices, even above an op that was never here and beyond which nothing was
 /// acknowledged. The slot may have held the only witness of a lost write.
 #[test]
-fn h24_the_head_is_uncertain_when_something_may_be_lost_past_it_and_only_then() {
+fn h24_the_head_is_uncertain_exactly_when_later_entries_may_be_lost() {
     for_every_start(|case, reopened| {
         let next = case.end() + 1;
         let damaged = OPS.contains(&next) && case.holds(next) == Holds::Corrupt;
@@ -208,7 +208,7 @@ fn h24_the_head_is_uncertain_when_something_may_be_lost_past_it_and_only_then() 
 /// Power failed after a transfer from a later view, before that view reached the superblock. The entries
 /// after the checkpoint belong to the abandoned log, so nothing was lost.
 #[test]
-fn h24_the_log_of_an_older_view_leaves_nobody_uncertain_behind_a_checkpoint_of_a_later_one() {
+fn h24_an_older_views_log_after_a_newer_checkpoint_leaves_the_head_certain() {
     let mut case = Case { log: log(BASE, 2), suffix: BASE..=BASE, witness: BASE, holds: [Holds::Blank; 3] };
     let seen = *OPS.end();
     case.holds = [Holds::TheEntry { witness: BASE }, Holds::TheEntry { witness: seen }, Holds::Blank];
@@ -221,7 +221,7 @@ fn h24_the_log_of_an_older_view_leaves_nobody_uncertain_behind_a_checkpoint_of_a
 }
 
 #[test]
-fn h25_a_start_takes_the_log_of_its_view_and_nothing_that_was_cut_off() {
+fn h25_recovery_loads_the_log_of_its_view_without_truncated_entries() {
     for_every_start(|case, Reopened { journal, .. }| {
         assert_eq!(journal.head, case.end(), "{case:?}");
         for op in journal.low..=journal.head {
@@ -234,7 +234,7 @@ fn h25_a_start_takes_the_log_of_its_view_and_nothing_that_was_cut_off() {
 
 /// What the replica reports for each op once it knows all headers, from a primary or from repair.
 #[test]
-fn h27_what_may_have_been_here_is_never_reported_as_absent_and_what_never_was_always_is() {
+fn h27_an_entry_is_reported_absent_exactly_if_it_was_never_stored() {
     for_every_start(|case, reopened| {
         let mut journal = Journal::new(config().layout, &case.log[0]);
         for slot in 0..SLOTS as u32 {

@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_estimate_follows_what_is_measured_and_forgets_a_stall() {
+    fn an_estimate_follows_its_samples_and_forgets_a_stall() {
         let mut estimate = Estimate::default();
         assert_eq!(estimate.bound(), None);
         (0..50).for_each(|_| estimate.note(Duration::from_millis(20)));
@@ -197,7 +197,7 @@ mod tests {
     /// The first sample is the mean, and half of it the deviation. Each later sample has a weight of 1/8 in
     /// the mean, and its distance from the mean has a weight of 1/4 in the deviation.
     #[test]
-    fn an_estimate_is_that_of_tcp() {
+    fn the_estimate_follows_the_tcp_formula() {
         let mut estimate = Estimate::default();
         let mut noted = Vec::new();
         for sample in [800, 1_600, 1_000, 104] {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_entries_are_timed_and_no_others() {
+    fn only_the_latest_entries_are_timed() {
         let mut detector = Detector::new(&Members::first(3, 2).unwrap());
         detector.begin_view(Instant(1));
         assert_eq!([0, 5].map(|op| detector.sent_at(op)), [None, None]);
