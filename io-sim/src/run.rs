@@ -11,6 +11,7 @@ use crate::observe::history::clients::ClientObserver;
 use crate::observe::history::{Final, What};
 use crate::observe::trace::Tell;
 use crate::report::{Findings, RunReport};
+use crate::world::network::Place;
 use crate::world::{World, links};
 use crate::{Observer, Recipe};
 
@@ -20,6 +21,8 @@ const BOUND: Duration = Duration::from_secs(60);
 const LAST_COMMITS: Duration = Duration::from_secs(5);
 /// How long edges may take to learn that clients are gone.
 const LAST_NEWS: Duration = Duration::from_secs(5);
+/// How long an edge may take to find a replica that it can follow: a few seconds for each that it cannot.
+const LAST_FEEDS: Duration = Duration::from_secs(15);
 /// How long a run must be idle before it ends: longer than an edge's retry timeout.
 const SETTLED: Duration = Duration::from_millis(600);
 /// The polling interval for the end of a phase.
@@ -78,6 +81,7 @@ pub fn examine<'a>(
         world.observe(What::Worked { frames, disk });
         world.observe(What::Quiet);
         world.await_webhooks();
+        world.await_feeds();
         let grace = echo + 2 * lease + Duration::from_millis(300);
         settle(&mut world, healed, grace);
         world.count_buffers();
@@ -177,6 +181,20 @@ impl World<'_> {
     fn sessions(&self) -> Vec<(u64, u64)> {
         let primary = self.primary().and_then(|place| self.replica(place));
         primary.map_or(Vec::new(), |one| one.sessions().iter().map(|one| (one.client, one.session)).collect())
+    }
+
+    /// Waits while an edge follows a replica over a link that stays cut. Only a timeout makes it try the next one.
+    fn await_feeds(&mut self) {
+        let is_cut_off = |world: &Self, edge: Place| {
+            let (process, network) = (&world.processes[edge], &world.network);
+            process.node.is_some()
+                && process.follows.is_some_and(|it| network.is_cut(edge, it) || network.is_cut(it, edge))
+        };
+        let deadline = self.now.after(LAST_FEEDS);
+        while !self.stopped && self.now < deadline && (0..self.processes.len()).any(|it| is_cut_off(self, it))
+        {
+            self.run_until(self.now.after(POLL));
+        }
     }
 
     /// Whether an edge is waiting for a query's answer. An edge cut off from most replicas tries them in

@@ -561,6 +561,9 @@ impl<'a> World<'a> {
         let (payload, most) = (bytes.len() - FRAME_HEADER, self.config.layout.entry_max());
         assert!(payload <= most, "{command:?} has a payload of {payload} bytes, but the limit is {most}");
         self.drill.hear(from, to, command, &bytes);
+        if command == Command::Follow {
+            self.processes[from].follows = self.place_of(to);
+        }
         let Some(to) = self.place_of(to).filter(|_| !self.drill.loses(command)) else {
             return self.network.lost(command);
         };

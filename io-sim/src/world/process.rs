@@ -68,6 +68,8 @@ pub struct Process {
     pub starved: u64,
     /// The senders of corrupt frames. Their connections are reset.
     pub refused: Vec<Place>,
+    /// For an edge, where it sent its last follow request.
+    pub(crate) follows: Option<Place>,
     acts: Vec<Act>,
     /// The code of each [`Act::Close`] of its last turn.
     close_codes: Vec<(ConnectionId, CloseCode)>,
@@ -135,6 +137,7 @@ impl Process {
             handled: Vec::new(),
             starved: 0,
             refused: Vec::new(),
+            follows: None,
             acts: Vec::new(),
             close_codes: Vec::new(),
             calls_read: Vec::new(),
