@@ -100,6 +100,19 @@ fn a_node_is_ready_only_when_the_replica_that_it_replaces_has_been_dropped() {
 }
 
 #[test]
+fn a_move_to_a_node_that_the_survey_lacks_is_not_healthy() {
+    let mut directory = Directory::clone(DirectoryLog::decode(super::GOLDEN).unwrap().directory());
+    directory.shards.retain(|id, _| *id == FIRST);
+    directory.tenants.clear();
+    let nodes = [1, 2, 3].map(|id| node(id, vec![replica(id, &[1, 2, 3])]));
+    assert_eq!(assess(&directory, &nodes).state, State::Healthy);
+    directory.apply(&Change::Move { shard: FIRST, replica: ReplicaId(2), to: NodeId(0) }).unwrap();
+    assert!(
+        assess(&directory, &nodes).summary.starts_with("degraded: shard 1 has no report of its replica 4")
+    );
+}
+
+#[test]
 fn a_view_of_a_later_release_is_read_without_its_additions() {
     let mut known = view(&mut one_shard()[0]).clone();
     known.facts = vec![Fact::DiskFull { shard: FIRST }, Fact::Outdated];

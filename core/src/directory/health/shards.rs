@@ -162,10 +162,20 @@ impl<'a> Shard<'a> {
             return Some(Finding::degraded("node_outside", &text, &remedy));
         }
         let wanted = leader.voters.len().max(self.entry.map_or(0, |entry| entry.staying().count()));
-        let counted = Some(self.counted()).filter(|counted| *counted < wanted)?;
+        let counted = self.counted();
+        if counted >= wanted {
+            return self.unsurveyed();
+        }
         let without = self.names(&|it| !it.follows(leader)).map(|names| format!(", without {names}"));
         let text =
             format!("{} has {counted} of {wanted} replicas{}", title(self.id), without.unwrap_or_default());
         Some(Finding::degraded("shard_weakened", &text, "stop no other node of it"))
+    }
+
+    /// A new replica on a node that the survey lacks. It may have become a voter since the leader's report.
+    fn unsurveyed(&self) -> Option<Finding> {
+        let placed = self.entry?.staying().find(|placed| self.members.iter().all(|it| it.id != placed.id))?;
+        let text = format!("{} has no report of its replica {}", title(self.id), placed.id.0);
+        Some(Finding::degraded("shard_weakened", &text, "start its node, which `tigerctl shards` names"))
     }
 }
