@@ -1,5 +1,5 @@
-//! The stored form of the directory's log. `golden-1.log` has every kind of change of release 0.1.1, and
-//! `golden-roster.log` continues it with those of the configuration. Neither is ever edited.
+//! The stored form of the directory's log. `golden-1.log` has every kind of change of release 0.1.1. `golden-roster.log`
+//! continues it with those of the configuration, and `golden-recovery.log` with those of accidents. None is ever edited.
 
 mod health;
 
@@ -11,14 +11,21 @@ use tigerchat_core::types::{ClusterId, ReplicaId, ShardId, TenantId};
 use tigerchat_core::wire::codec::Reader;
 
 const GOLDEN: &[u8] = include_bytes!("golden-1.log");
+const ROSTER: &[u8] = include_bytes!("golden-roster.log");
 
-#[test]
-fn the_golden_log_gives_its_directory_and_is_written_the_same_way() {
-    let log = DirectoryLog::decode(GOLDEN).unwrap();
-    let (directory, mut reader) = (log.directory(), Reader::new(GOLDEN));
+/// Decodes a log, and checks that each of its changes is still written the same way.
+fn round_trip(bytes: &[u8]) -> DirectoryLog {
+    let mut reader = Reader::new(bytes);
     while let Ok(entry) = reader.long() {
         assert_eq!(Change::decode(entry).unwrap().encode(), entry);
     }
+    DirectoryLog::decode(bytes).unwrap()
+}
+
+#[test]
+fn the_golden_log_gives_its_directory_and_is_written_the_same_way() {
+    let log = round_trip(GOLDEN);
+    let directory = log.directory();
     let placed = |shard: &u32| -> Vec<_> {
         directory.shards[&ShardId(*shard)]
             .replicas
@@ -47,11 +54,7 @@ fn the_golden_log_gives_its_directory_and_is_written_the_same_way() {
 
 #[test]
 fn the_golden_roster_withdraws_replaced_keys_and_keeps_them_known() {
-    let bytes = [GOLDEN, &include_bytes!("golden-roster.log")[..]].concat();
-    let (log, mut reader) = (DirectoryLog::decode(&bytes).unwrap(), Reader::new(&bytes));
-    while let Ok(entry) = reader.long() {
-        assert_eq!(Change::decode(entry).unwrap().encode(), entry);
-    }
+    let log = round_trip(&[GOLDEN, ROSTER].concat());
     let (directory, roster, id) = (log.directory(), &log.directory().roster, TenantId(2));
     assert!(directory.is_extended() && roster.peers.len() == 1);
     assert_eq!(roster.peers["ada"].role, Some(("on-call".to_owned(), vec!["drain".to_owned()])));
@@ -61,4 +64,16 @@ fn the_golden_roster_withdraws_replaced_keys_and_keeps_them_known() {
     assert_eq!(known, [("ada", 12), ("operator", 14), ("x", 11), ("x", 13)]);
     assert_eq!((&*directory.tenant(id).unwrap().name, &*roster.tenants[&id].settings), ("apex", "second"));
     assert!(roster.withdrawn_digests.iter().eq(&[(id, [15_u8; 32])]));
+}
+
+#[test]
+fn the_golden_recovery_cancels_a_move_and_gives_a_shard_a_new_group() {
+    let log = round_trip(&[GOLDEN, ROSTER, include_bytes!("golden-recovery.log")].concat());
+    let (directory, shard) = (log.directory(), ShardId(2));
+    let staying = |shard| Vec::from_iter(directory.shards[&shard].staying().map(|it| (it.id.0, it.node.0)));
+    assert_eq!(staying(ShardId(0)), [(0, 0), (1, 1), (2, 2)]);
+    assert_eq!(staying(shard), [(100, 1), (101, 2), (102, 3)]);
+    let plan = directory.forks_of(shard)[0];
+    assert_eq!((plan.fork.op, plan.fork.id, plan.source), (77, ClusterId(9), Some(ReplicaId(1))));
+    assert_eq!([101, 102].map(|id| directory.is_established(shard, ReplicaId(id))), [true, false]);
 }
