@@ -81,6 +81,8 @@ pub struct Config {
     pub digest: Digest,
     /// The number of replicas that the adopted directory places on this node.
     placed: usize,
+    /// The keys that the adopted directory has withdrawn, with those of its removed nodes.
+    pub withdrawn: Vec<[u8; 32]>,
     /// The tenants of the file that other nodes contradict. [`Self::adopt`] leaves them out.
     pub disputed: Vec<TenantId>,
     listed: Arc<Listed>,
@@ -131,6 +133,7 @@ impl Config {
             recoveries: Vec::new(),
             digest,
             placed: 0,
+            withdrawn: Vec::new(),
         };
         if config.nodes.iter().all(|node| node.replica.is_none())
             && !config.last_directory().directory().exists()

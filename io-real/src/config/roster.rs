@@ -41,6 +41,11 @@ impl Config {
             }
         }
         self.nodes = nodes;
+        // Until the log is extended, a node may run a release that does not understand this refusal.
+        let removed =
+            directory.nodes.values().filter(|it| it.state == NodeState::Removed && directory.is_extended());
+        self.withdrawn =
+            removed.flat_map(|it| &it.keys).chain(&directory.roster.withdrawn).copied().collect();
         self.adopt_tenants(directory);
     }
 

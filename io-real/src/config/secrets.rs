@@ -42,7 +42,14 @@ impl Config {
         Err(origin.error(ErrorCode::ConfigConflict, cause).into())
     }
 
-    /// The same for fetching the directory, which may be all that lists this node's key.
+    /// The identity of `old`, with the keys that are trusted and withdrawn now.
+    pub fn renew(&self, old: &Credentials) -> Arc<Credentials> {
+        Arc::new(
+            old.with_nodes(self.nodes.iter().map(Node::trusted).collect()).with_withdrawn(&self.withdrawn),
+        )
+    }
+
+    /// Like [`Self::credentials`], for fetching the directory, which may be all that lists this node's key.
     pub fn unlisted_credentials(
         &self,
         overrides: &Overrides,
@@ -53,7 +60,8 @@ impl Config {
         }
         let (name, signer) = (&self.node.name, self.signer(overrides)?);
         let nodes = self.nodes.iter().map(Node::trusted).collect();
-        Ok(Some(Arc::new(Credentials::new(self.cluster, name.clone(), signer, nodes, security == "signed"))))
+        let credentials = Credentials::new(self.cluster, name.clone(), signer, nodes, security == "signed");
+        Ok(Some(Arc::new(credentials.with_withdrawn(&self.withdrawn))))
     }
 
     /// The file of the node's key, unless the environment replaces it.

@@ -27,6 +27,9 @@ pub enum LinkError {
     UnknownKey(Box<PublicKey>),
     #[error("the peer does not accept this node's key: add the key under [nodes] there and send SIGHUP")]
     Distrusted,
+    /// Unlike [`Self::Distrusted`], this is known to come from a trusted node.
+    #[error("the cluster has withdrawn this key: it was rotated, or its owner was removed")]
+    Withdrawn,
     #[error("expected node {expected} at this address, found node {found}")]
     WrongNode { expected: String, found: String },
     #[error("expected TLS 1.3 with an Ed25519 certificate: {0}")]
@@ -57,7 +60,7 @@ impl LinkError {
             }
             Self::Rejected(rejection) => rejection.code(),
             Self::UnknownKey(_) => ErrorCode::PeerKeyUnknown,
-            Self::Distrusted => ErrorCode::PeerDistrustsUs,
+            Self::Distrusted | Self::Withdrawn => ErrorCode::PeerDistrustsUs,
             Self::WrongNode { .. } => ErrorCode::PeerAddress,
             Self::Tls(_) => ErrorCode::PeerProtocol,
             Self::NotLoopback => ErrorCode::PeerNotLoopback,

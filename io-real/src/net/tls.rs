@@ -43,6 +43,8 @@ pub struct Credentials {
     pub signer: Signer,
     pub wants_signatures: bool,
     nodes: Vec<TrustedNode>,
+    /// The keys whose holders are told that they will never be accepted again.
+    withdrawn: Vec<[u8; 32]>,
     certificate: Arc<CertifiedKey>,
     provider: Arc<CryptoProvider>,
 }
@@ -77,12 +79,18 @@ impl Credentials {
         let mut provider = ring::default_provider();
         // The fastest suite where the processor has AES instructions, and as strong as the 128-bit keys around it.
         provider.cipher_suites.sort_by_key(|suite| *suite != ring::cipher_suite::TLS13_AES_128_GCM_SHA256);
-        Self { cluster, name, signer, wants_signatures, nodes, certificate, provider: Arc::new(provider) }
+        let (withdrawn, provider) = (Vec::new(), Arc::new(provider));
+        Self { cluster, name, signer, wants_signatures, nodes, withdrawn, certificate, provider }
     }
 
     /// The same identity with other trusted nodes.
     pub fn with_nodes(&self, nodes: Vec<TrustedNode>) -> Self {
         Self::new(self.cluster, self.name.clone(), self.signer.clone(), nodes, self.wants_signatures)
+            .with_withdrawn(&self.withdrawn)
+    }
+
+    pub fn with_withdrawn(self, keys: &[[u8; 32]]) -> Self {
+        Self { withdrawn: keys.into(), ..self }
     }
 
     /// The node that holds `key`, if it is trusted.
@@ -133,13 +141,20 @@ impl PinnedKeys {
         self.presented.get().copied()
     }
 
-    /// Names the cause of a TLS failure. The two certificate errors of [`Self::check`] reach the peer as different alerts.
-    pub fn explain(&self, error: Error) -> LinkError {
+    /// Names the cause of a TLS failure. The certificate errors of [`Self::check`] reach the peer as different alerts.
+    /// Anyone can send an alert before the peer `is_authenticated`.
+    pub fn explain(&self, error: Error, is_authenticated: bool) -> LinkError {
         match (error, self.presented()) {
-            (Error::InvalidCertificate(CertificateError::UnknownIssuer), Some(key)) => {
-                LinkError::UnknownKey(Box::new(key))
+            (
+                Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Revoked),
+                Some(key),
+            ) => LinkError::UnknownKey(Box::new(key)),
+            (Error::AlertReceived(AlertDescription::CertificateRevoked), _) if is_authenticated => {
+                LinkError::Withdrawn
             }
-            (Error::AlertReceived(AlertDescription::UnknownCA), _) => LinkError::Distrusted,
+            (Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::CertificateRevoked), _) => {
+                LinkError::Distrusted
+            }
             (
                 Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
                 | Error::AlertReceived(AlertDescription::AccessDenied),
@@ -162,7 +177,13 @@ impl PinnedKeys {
         if rustls::client::verify_server_name(&certificate, &self.cluster_name()).is_err() {
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
-        self.credentials.peer(&key).map(drop).ok_or(CertificateError::UnknownIssuer.into())
+        match self.credentials.peer(&key) {
+            Some(_) => Ok(()),
+            None if self.credentials.withdrawn.contains(&key.to_bytes()) => {
+                Err(CertificateError::Revoked.into())
+            }
+            None => Err(CertificateError::UnknownIssuer.into()),
+        }
     }
 
     fn check_signature(

@@ -65,7 +65,7 @@ impl Transport {
             if let Err(error) = tls.connection.process_new_packets() {
                 // The alert tells the peer why.
                 let _ = tls.flush();
-                return Err(tls.pinned.explain(error));
+                return Err(tls.pinned.explain(error, !tls.connection.is_handshaking()));
             }
         }
     }

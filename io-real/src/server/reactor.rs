@@ -389,12 +389,13 @@ impl Reactor {
         self.hosting.after_turn(&mut self.node, &mut self.outside)
     }
 
-    /// Sends the clients away from a node that is being removed, and admits them again if that is taken back.
+    /// Sends the clients away from a node that is being removed or has been, and admits them again if that is taken back.
     fn follow_retirement(&mut self, is_draining: bool) {
-        if std::mem::replace(&mut self.is_retired, self.hosting.is_retired()) == self.is_retired {
+        let is_retired = self.hosting.is_retired() || self.observer.is_withdrawn;
+        if std::mem::replace(&mut self.is_retired, is_retired) == is_retired {
             return;
         }
-        if self.is_retired {
+        if self.hosting.is_retired() {
             tracing::info!("this node is being removed and has no replica left: it can be stopped");
         }
         match self.node.edge_mut().filter(|_| !is_draining) {

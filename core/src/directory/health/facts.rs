@@ -32,6 +32,8 @@ pub enum Fact {
     Outdated,
     /// A peer runs on the files of another beginning of the cluster.
     OtherBeginning,
+    /// A peer's directory has withdrawn the node's key, so the node's own copy is outdated and stays so.
+    KeyWithdrawn,
     /// The system clock is this far from the node's time.
     ClockStep {
         by: Duration,
@@ -60,6 +62,7 @@ variants!(Fact:
     6 => Outdated {},
     7 => Advice { text, remedy },
     10 => OtherBeginning {},
+    11 => KeyWithdrawn {},
     20 => ClockStep { by, is_ahead },
     21 => ClockDisputed {},
     22 => TimeAhead { shard, by, refuses_keys, can_reset },
@@ -69,7 +72,7 @@ pub(super) const FREE_SPACE: &str = "delete other files there, or enlarge the vo
 
 impl Fact {
     pub(super) fn makes_unready(&self) -> bool {
-        matches!(self, Self::DiskFull { .. } | Self::DataFileMissing | Self::Outdated)
+        matches!(self, Self::DiskFull { .. } | Self::DataFileMissing | Self::Outdated | Self::KeyWithdrawn)
     }
 
     /// What it means if `node` reports it.
@@ -111,6 +114,11 @@ impl Fact {
                 "two_beginnings",
                 "some nodes run on the files of another beginning of this cluster, so writes may go to the wrong history",
                 "stop all nodes, and start them on their real volumes",
+            ),
+            Self::KeyWithdrawn => Finding::degraded(
+                "key_withdrawn",
+                &format!("the cluster has removed node {node}, or replaced its key"),
+                "stop it, or start it with its current key",
             ),
             Self::ClockStep { by, is_ahead } => clocks::step(node, *by, *is_ahead),
             Self::ClockDisputed => clocks::dispute(),

@@ -139,6 +139,7 @@ impl NodeView {
             _ if self.is_stopping => "the node is stopping",
             _ if self.is_draining => "the node is drained",
             _ if self.is_retired => "the node is being removed",
+            _ if self.facts.contains(&Fact::KeyWithdrawn) => "the cluster has withdrawn the node's key",
             EdgeState::NoSession => "the edge has no session with the shard",
             EdgeState::AwaitsUpgrade => "the edge waits for the shard to upgrade",
             EdgeState::Absent | EdgeState::Ready => return None,

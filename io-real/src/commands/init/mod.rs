@@ -111,7 +111,7 @@ pub fn run(args: &cli::Init) -> Result<(), InitError> {
 fn adopt_directory(config: &mut Config) -> Arc<Directory> {
     let credentials = config.credentials(&Overrides::default()).ok().flatten();
     let fetched = credentials.map(|mut it| learn_directory(config, &mut it)).unwrap_or_default();
-    let log = std::cmp::max_by_key(config.read_directory(), fetched, |log| log.directory().version);
+    let log = std::cmp::max_by_key(config.read_directory(), fetched, |log| log.directory().position());
     config.adopt(log.directory());
     Arc::clone(log.directory())
 }

@@ -235,7 +235,7 @@ impl Live {
         if has_other_nodes {
             let names: Vec<&str> = config.nodes.iter().map(|node| node.name.as_str()).collect();
             info!(nodes = ?names, "the directory has changed the trusted nodes");
-        } else if !has_other_tenants {
+        } else if !has_other_tenants && config.withdrawn == self.config.withdrawn {
             return Ok(());
         }
         let load = || -> Result<Loaded, Failure> {
@@ -248,8 +248,7 @@ impl Live {
             config.tenants.clone_from(&self.config.tenants);
         }
         self.started.tenants.clone_from(&config.tenants);
-        let trusted = || config.nodes.iter().map(Node::trusted).collect();
-        let credentials = self.credentials.as_ref().map(|old| Arc::new(old.with_nodes(trusted())));
+        let credentials = self.credentials.as_ref().map(|old| config.renew(old));
         let nodes = self.apply(config, credentials);
         if let Ok(Some(loaded)) = loaded {
             self.keyring = loaded.keyring();

@@ -183,7 +183,7 @@ pub fn learn_directory(config: &mut Config, credentials: &mut Arc<Credentials>) 
     // All the nodes of the file may have been replaced by ones that only the last copy lists.
     let (mut wider, cached) = (config.clone(), config.last_directory());
     wider.adopt(cached.directory());
-    let log = fetch_directory(&wider, &trusting(&wider, credentials));
+    let log = fetch_directory(&wider, &wider.renew(credentials));
     // Nodes that have lost their volumes have an older copy or none, and still use the keys of the newest.
     let newest = if cached.directory().supersedes(log.directory()) { &cached } else { &log };
     adopt_directory(config, credentials, newest);
@@ -196,7 +196,7 @@ pub fn adopt_directory(config: &mut Config, credentials: &mut Arc<Credentials>, 
         return;
     }
     config.adopt(log.directory());
-    *credentials = trusting(config, credentials);
+    *credentials = config.renew(credentials);
     // The copy in a node's folder belongs to the running node. An operator's may be newer than any that is left.
     let is_outdated =
         |own: DirectoryLog| own.bytes() != log.bytes() && !own.directory().supersedes(log.directory());
@@ -204,10 +204,6 @@ pub fn adopt_directory(config: &mut Config, credentials: &mut Arc<Credentials>, 
     if is_new && let Err(error) = config.write_directory(log.bytes()) {
         tracing::debug!("cannot store the directory: {error}");
     }
-}
-
-fn trusting(config: &Config, credentials: &Credentials) -> Arc<Credentials> {
-    Arc::new(credentials.with_nodes(config.nodes.iter().map(Node::trusted).collect()))
 }
 
 /// Applies the replica ids that the running replicas know, and stores them if the folder allows it.

@@ -228,8 +228,7 @@ impl Control {
                 "cannot store the replica ids, so the next start needs another node for them: {error}"
             );
         }
-        let credentials =
-            Arc::new(current.credentials.with_nodes(config.nodes.iter().map(Node::trusted).collect()));
+        let credentials = config.renew(&current.credentials);
         let (for_links, targets) = (Some(Arc::clone(&credentials)), config.targets());
         tracing::info!(ids = ?config.assigned, "replica ids changed");
         let (nodes, tenants) = config.founding();

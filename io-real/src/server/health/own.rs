@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tigerchat_core::directory::agent::Agent;
-use tigerchat_core::directory::health::{self, EdgeState, Fact, NodeView, Presence, Surveyed, Watch};
+use tigerchat_core::directory::health::{
+    self, EdgeState, Fact, NodeView, Presence, ReplicaState, Surveyed, Watch,
+};
 use tigerchat_core::directory::{Directory, NodeId};
 use tigerchat_core::node::Node;
 use tigerchat_core::types::Instant;
@@ -28,8 +30,10 @@ pub struct Own {
 pub struct Observer {
     /// When the edge first had a session.
     session_since: Option<Instant>,
-    /// For the only replica of a loop without an agent.
+    /// For the only replica of a node without a directory.
     watch: Watch,
+    /// Whether the last view has [`Fact::KeyWithdrawn`].
+    pub is_withdrawn: bool,
     /// The last view's time, and its part that is checked after every turn.
     last: Option<(Instant, NodeView)>,
 }
@@ -67,12 +71,18 @@ impl Observer {
         if let Some(agent) = agent {
             agent.describe(&mut view);
             (directory, id) = (Arc::clone(agent.directory()), NodeId::of(agent.config().address));
-        } else if let Some((_, replica)) = node.replicas().next() {
+        }
+        // The agent's view is that of its last report, and could contradict the replica's row in `status`.
+        let runs =
+            view.replicas.iter().all(|it| !matches!(it.state, ReplicaState::Failed | ReplicaState::Lost));
+        if let Some((_, replica)) = node.replicas().next().filter(|_| runs && !directory.exists()) {
             let (replica, facts) = self.watch.look(now, replica);
-            (id, view.replicas, view.facts) = (Some(NodeId(replica.id.0)), vec![replica], facts);
+            (id, view.replicas) = (id.or(Some(NodeId(replica.id.0))), vec![replica]);
+            view.facts.extend(facts);
         }
         view.facts.extend(Fact::of_clock(clock::locked().state()));
         view.facts.extend(report.facts.values().flatten().cloned());
+        self.is_withdrawn = view.facts.contains(&Fact::KeyWithdrawn);
         report.edge_not_ready = view.refuses_clients();
         let node = Surveyed::new(&report.host.name, id, Presence::Up(view));
         report.not_ready = health::unready(&directory, &node).map(|finding| printable(&finding.text));

@@ -5,7 +5,8 @@ import signal
 import pytest
 
 from accidents import Fragile
-from servers import wait_until
+from servers import get, wait_until
+from transports import Refused, Rest
 
 
 def test_a_second_recovery_from_a_stale_survivor_keeps_what_the_operator_knows(tmp_path):
@@ -57,3 +58,25 @@ def test_volumes_from_before_a_recovery_serve_only_after_another(tmp_path, shard
         site.heals()
         assert site.call("a", "connect", cluster=cluster)["error"]["code"] == 14008
         site.expect("one", "two", "three")
+
+
+def test_removed_nodes_that_return_with_their_old_quorum_serve_no_clients(tmp_path):
+    with Fragile(tmp_path / "cluster", shards=1) as site:
+        site.begin().kill("bc")
+        site.ctl("recover", "--yes")
+        for name in "df":
+            site.add_node(name)
+        for name in "bc":
+            site.ctl("node", "remove", name, "--yes")
+        site.kill("a")
+        site.resume("a")
+        for name in "bc":
+            site.spawn(name)
+        for node in (site["b"], site["c"]):
+            wait_until("it is told", lambda node=node: "key_withdrawn" in (node.admin("/health") or ""))
+            assert "this node serves no clients" in node.log.read_text()
+            assert node.admin("/readyz") is get(f"http://127.0.0.1:{node.port}/readyz") is None
+            with pytest.raises(Refused):
+                Rest(node, node.mint("ada"))("GET", f"/rooms/{site.rooms[1]}/messages")
+        site.heals()
+        site.publish_everywhere("three", 3)

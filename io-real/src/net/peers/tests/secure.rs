@@ -9,7 +9,7 @@ use zerocopy::IntoBytes as _;
 use super::*;
 use crate::crypto::signing::Signer;
 use crate::net::endpoint::Endpoint;
-use crate::net::tls::TrustedNode;
+use crate::net::tls::{self, TrustedNode};
 
 const NONCE: EdgeNonce = EdgeNonce([1; 16]);
 
@@ -104,6 +104,14 @@ fn both_sides_learn_why_a_node_is_refused() {
         b.until(&mut [&mut a], |side| side.rejected(at_b) > 0);
         assert!(a.peers.routes.is_empty() && b.peers.routes.is_empty());
     }
+}
+
+#[test]
+fn a_withdrawal_is_believed_only_from_an_authenticated_peer() {
+    let (_, pinned) = tls::handshake(&Arc::new(credentials("a", 0, nodes())), true);
+    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRevoked);
+    assert!(matches!(pinned.explain(alert.clone(), true), LinkError::Withdrawn));
+    assert!(matches!(pinned.explain(alert, false), LinkError::Distrusted));
 }
 
 #[test]
