@@ -29,9 +29,10 @@ resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_N
 
 def wait_until(what, is_true):
     deadline = time.monotonic() + PATIENCE
-    while not is_true():
+    while not (result := is_true()):
         assert time.monotonic() < deadline, f"not yet: {what}"
         time.sleep(0.02)
+    return result
 
 
 def free_ports(count, offset=0):

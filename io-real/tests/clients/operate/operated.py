@@ -82,6 +82,15 @@ class Site(contextlib.ExitStack):
     def status(self):
         return json.loads(subprocess.run(self.command("status", "--json"), stdout=subprocess.PIPE).stdout)
 
+    def serving_status(self):
+        """The first status in which every shard has a leader. The balancer may be moving one at any time."""
+
+        def serving():
+            status = self.status()
+            return status["primary"] and all(status["leaders"].values()) and status
+
+        return wait_until("every shard has a leader", serving)
+
     def shards(self):
         return self.rows("shards")[0]
 

@@ -33,7 +33,8 @@ def test_a_drain_moves_leader_and_clients_and_undrain_reverses_it(site):
     chat = site.chat(name)
     site.ctl("drain", name)
     assert close_code(chat) == 3000 and site[name].admin("/readyz") is None
-    assert site.status()["primary"] != name and f"`tigerctl undrain {name}`" in site.status()["summary"]
+    status = site.serving_status()
+    assert status["primary"] != name and f"`tigerctl undrain {name}`" in " ".join(status["problems"])
     assert "16018" in site.ctl("drain", other, code=1) and site[other].admin("/readyz")
     assert site.actions(other, "operator_refused")[-1]["command"] == "drain"
 

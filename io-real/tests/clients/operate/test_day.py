@@ -20,9 +20,9 @@ def rolling_restart(site):
 def kill_the_primary(site):
     name = site.status()["primary"]
     site.stop(name, signal.SIGKILL)
-    wait_until("another node leads", lambda: site.status()["primary"])
-    first_line = site.ctl("status", code=1).splitlines()[0]
-    assert f"node {name} is down" in first_line and f"`tigerctl replace {name}`" in first_line
+    assert f"node {name} is down" in site.serving_status()["summary"]
+    # That is advised only when the other backup follows the new primary.
+    wait_until("it can be replaced", lambda: f"`tigerctl replace {name}`" in site.ctl("status", code=1).splitlines()[0])
     site.spawn(name)
     site.ctl("wait", name)
 

@@ -74,7 +74,7 @@ def test_disks_can_be_replaced_in_turn_as_soon_as_the_probe_or_wait_allows(tmp_p
 @ONE_AND_MANY
 def test_nodes_stay_ready_while_a_quorum_remains_and_all_become_ready_after_a_restart(tmp_path, flags):
     with Site(tmp_path, "abce", flags=flags) as site:
-        first = site.start().status()["primary"]
+        first = site.start().serving_status()["primary"]
         second, third = sorted(set("abc") - {first})
         site.stop(first, signal.SIGKILL)
 

@@ -23,7 +23,7 @@ def test_the_survivor_continues_and_old_replicas_are_refused(tmp_path, shards):
         assert site.call("a", "connect", cluster=site.id)["error"]["code"] == 14008
         cluster = site.call("a", "connect")["connect"]["cluster"]
         site.publish_everywhere("three", 3)
-        assert site.status()["state"] == "degraded"
+        assert site.serving_status()["state"] == "degraded"
         assert any(action["command"] == "recover" for action in site.actions("a"))
 
         site.resume("bc")
