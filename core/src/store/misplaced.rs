@@ -50,25 +50,14 @@ mod tests {
     use alloc::vec;
 
     use super::*;
-    use crate::shard::limits::Limits;
-    use crate::store::layout::Layout;
     use crate::store::sealing::toy::Toy;
     use crate::store::sector::Stamp;
-    use crate::types::{ClusterId, ReplicaId, ShardId};
+    use crate::store::testing::config;
 
     #[test]
     fn h42_a_misplaced_sector_is_traced_and_a_corrupt_one_is_not() {
-        let layout = Layout { wal_slots: 8, slot_sectors: 2, block_sectors: 2, blocks_max: 64, grid_step: 8 };
-        let config = ShardConfig {
-            cluster: ClusterId(1),
-            shard: ShardId(2),
-            replica: ReplicaId(1),
-            pipeline: 4,
-            sessions: 4,
-            window: 4,
-            layout,
-            limits: Limits::tiny(),
-        };
+        let config = config();
+        let layout = config.layout;
         let toy = Toy::new(1);
         let (entry, block) = (layout.slot_offset(3), layout.grid().offset_of(5));
         let of_entry = Stamp { op: 19, view: 2, witness: 18, index: 0 };

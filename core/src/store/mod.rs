@@ -20,6 +20,8 @@ pub mod sealing;
 pub mod sector;
 pub mod slot;
 pub mod superblock;
+#[cfg(test)]
+mod testing;
 
 // Paths that release 0.1.0 published.
 #[doc(hidden)]

@@ -229,14 +229,12 @@ mod tests {
     use alloc::collections::BTreeSet;
 
     use super::*;
-    use crate::shard::limits::Limits;
     use crate::shard::membership::Members;
-    use crate::store::layout::{Layout, PAYLOAD};
+    use crate::store::layout::PAYLOAD;
     use crate::store::sealing::toy::Toy;
     use crate::store::sealing::{NodeKeyBefore, SALT, WRAPPED};
     use crate::store::sector::{Found, Stamp};
-    use crate::store::superblock::ShardConfig;
-    use crate::types::{ClusterId, ReplicaId, ShardId};
+    use crate::store::testing::config;
 
     /// An in-memory file that can crash in the middle of a write and lose unflushed sectors.
     struct Memory {
@@ -321,20 +319,6 @@ mod tests {
     fn envelope(sealing: &Toy) -> Envelope {
         let before = sealing.before().map(|old| NodeKeyBefore { check: old.check(), wrapped: [2; WRAPPED] });
         Envelope { master: [7; 8], check: sealing.check(), wrapped: [1; WRAPPED], before }
-    }
-
-    fn config() -> ShardConfig {
-        let layout = Layout { wal_slots: 8, slot_sectors: 2, block_sectors: 2, blocks_max: 64, grid_step: 8 };
-        ShardConfig {
-            cluster: ClusterId(1),
-            shard: ShardId(2),
-            replica: ReplicaId(1),
-            pipeline: 4,
-            sessions: 4,
-            window: 4,
-            layout,
-            limits: Limits::tiny(),
-        }
     }
 
     /// An encrypted file with some written sectors, two blank ones and a corrupt one.

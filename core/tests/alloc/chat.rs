@@ -1,8 +1,5 @@
 //! Checks that a warm chat state machine does not allocate, even when its tables are full and evicting.
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
-
 use tigerchat_core::chat::{Chat, Limits};
 use tigerchat_core::machine::{At, Machine};
 use tigerchat_core::store::layout;
@@ -10,27 +7,7 @@ use tigerchat_core::types::TenantId;
 use tigerchat_core::wire::chat::{Command, KIND_MESSAGE, Key, OUTCOME, Outcome, Publish};
 use tigerchat_core::wire::codec::Reader;
 
-struct Counting;
-
-thread_local! {
-    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
-}
-
-// SAFETY: every call is handed to the system's allocator unchanged; the counter needs no memory of its own.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller upholds the allocator's contract.
-        unsafe { System.alloc(layout) }
-    }
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller upholds the allocator's contract.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+use crate::ALLOCATIONS;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const BODY: [u8; 200] = [7; 200];

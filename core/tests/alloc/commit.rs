@@ -1,41 +1,25 @@
 //! Checks that, after warm-up, commits through `Node::turn` do not allocate: decode, batch, log, flush,
 //! acknowledge, execute, reply, feed. Allocations of the harness, its sockets and its disks are not counted.
 
-#[allow(dead_code, reason = "other test programs use the rest")]
-#[path = "../support/mod.rs"]
-mod support;
-
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-use support::cluster::Cluster;
-use support::gateway::{World, seqs};
 use tigerchat_core::io::EdgeEvent;
 
-struct Counting;
+use crate::ALLOCATIONS;
+use crate::support::cluster::Cluster;
+use crate::support::gateway::{World, seqs};
 
 thread_local! {
-    static IN_TURN: Cell<bool> = const { Cell::new(false) };
-    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    static IN_TURNS: Cell<u64> = const { Cell::new(0) };
 }
 
-// SAFETY: every call is handed to the system's allocator unchanged; the counters need no memory of their own.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if IN_TURN.get() {
-            ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        }
-        // SAFETY: the caller upholds the allocator's contract.
-        unsafe { System.alloc(layout) }
-    }
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller upholds the allocator's contract.
-        unsafe { System.dealloc(pointer, layout) }
+/// Called before and after each turn. Adds the allocations in between to `IN_TURNS`.
+fn count_turn(begins: bool) {
+    let since_last_call = ALLOCATIONS.take();
+    if !begins {
+        IN_TURNS.set(IN_TURNS.get() + since_last_call);
     }
 }
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 #[test]
 fn ten_thousand_commits_of_three_replicas_allocate_nothing() {
@@ -53,7 +37,7 @@ fn ten_thousand_commits_of_three_replicas_allocate_nothing() {
         tick(&mut cluster);
         cluster.publish(number).expect("acknowledged");
     }
-    cluster.around_turn = |inside| IN_TURN.set(inside);
+    cluster.around_turn = count_turn;
     for number in 6_001..=16_000 {
         tick(&mut cluster);
         let outcome = cluster.publish(number).expect("acknowledged");
@@ -61,7 +45,7 @@ fn ten_thousand_commits_of_three_replicas_allocate_nothing() {
     }
     cluster.around_turn = |_| {};
     assert_eq!(cluster.view(0).checkpoint, 0);
-    assert_eq!(ALLOCATIONS.get(), 0);
+    assert_eq!(IN_TURNS.take(), 0);
 }
 
 /// The full path: a JSON frame into the edge, the request, replication and execution on three replicas, the
@@ -85,13 +69,13 @@ fn ten_thousand_publishes_through_edge_and_replicas_allocate_nothing() {
     for number in 1..=6_000 {
         publish(&mut world, number);
     }
-    world.around_turn = |inside| IN_TURN.set(inside);
-    world.cluster.around_turn = |inside| IN_TURN.set(inside);
+    world.around_turn = count_turn;
+    world.cluster.around_turn = count_turn;
     for number in 6_001..=16_000 {
         publish(&mut world, number);
     }
     world.around_turn = |_| {};
     world.cluster.around_turn = |_| {};
     assert_eq!(world.cluster.view(0).checkpoint, 0);
-    assert_eq!(ALLOCATIONS.get(), 0);
+    assert_eq!(IN_TURNS.take(), 0);
 }

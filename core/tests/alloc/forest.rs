@@ -1,9 +1,6 @@
 //! Checks that ops on a warm forest (messages, slots, cuts, erasures) do not allocate, even while the previous
 //! interval's checkpoint is being written and pages must be copied on write.
 
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
-
 use tigerchat_core::store::forest::{Forest, ForestShape, Standing};
 use tigerchat_core::store::grid::GridShape;
 use tigerchat_core::store::history::Key;
@@ -11,27 +8,7 @@ use tigerchat_core::store::history::record::{Record, State};
 use tigerchat_core::store::pages::TableShape;
 use tigerchat_core::wire::entry::Digest;
 
-struct Counting;
-
-thread_local! {
-    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
-}
-
-// SAFETY: every call is handed to the system's allocator unchanged; the counter needs no memory of its own.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
-        // SAFETY: the caller upholds the allocator's contract.
-        unsafe { System.alloc(layout) }
-    }
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller upholds the allocator's contract.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+use crate::ALLOCATIONS;
 
 const ROOMS: u32 = 16;
 

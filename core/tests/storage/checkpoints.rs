@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::grid::flip_bit;
 use crate::support::cluster::{CLUSTER, Cluster, EDGE, SCRUB_CYCLE, SHARD, replica, say};
 use tigerchat_core::io::{DiskOp, Fatal};
 use tigerchat_core::machine::Machine as _;
@@ -57,12 +58,6 @@ fn superblock(cluster: &Cluster, at: usize) -> Superblock {
 
 fn references(cluster: &Cluster, at: usize) -> Vec<BlockRef> {
     cluster.replica(at).machine().forest().references().copied().collect()
-}
-
-/// Damages a block in a file, or undoes that.
-fn flip(cluster: &mut Cluster, at: usize, block: &BlockRef) {
-    let offset = usize::try_from(cluster.config.layout.grid().offset_of(block.address)).unwrap();
-    cluster.outside[at].disk[offset + 40] ^= 4;
 }
 
 fn is_block_write(cluster: &Cluster, op: &DiskOp) -> bool {
@@ -217,13 +212,13 @@ fn an_unavailable_block_is_requested_again_when_it_is_next_needed() {
         references(&cluster, 0).into_iter().filter(|block| is_message(&cluster, block)).collect();
     for at in 0..3 {
         cluster.crash(at);
-        messages.iter().for_each(|block| flip(&mut cluster, at, block));
+        messages.iter().for_each(|block| flip_bit(&mut cluster, at, block));
     }
     (0..3).for_each(|at| cluster.start(at));
     cluster.pass(LONG);
     assert!(!answers(&mut cluster, 0), "nobody has them");
     cluster.pass(LONG * 2);
-    messages.iter().for_each(|block| flip(&mut cluster, 1, block));
+    messages.iter().for_each(|block| flip_bit(&mut cluster, 1, block));
     assert!(answers(&mut cluster, 0), "one has them");
 }
 
@@ -236,7 +231,7 @@ fn a_checkpoint_with_an_unavailable_block_is_abandoned() {
     let root = superblock(&cluster, 2).checkpoint.root;
     for at in 0..3 {
         assert_eq!(superblock(&cluster, at).checkpoint.root, root);
-        flip(&mut cluster, at, &root);
+        flip_bit(&mut cluster, at, &root);
     }
     cluster.start(2);
     let mut questions = Vec::new();
@@ -256,7 +251,7 @@ fn a_checkpoint_with_an_unavailable_block_is_abandoned() {
     let attempts: Vec<usize> = questions.split(|offer| *offer).skip(1).map(<[bool]>::len).collect();
     assert_eq!(attempts[..3], [IN_VAIN; 3], "{attempts:?}");
     assert!(cluster.view(2).state_lost);
-    flip(&mut cluster, 1, &root);
+    flip_bit(&mut cluster, 1, &root);
     cluster.pass(LONG * 3);
     assert!(!cluster.view(2).state_lost);
     assert_eq!(cluster.state(2), cluster.state(0));
@@ -324,7 +319,7 @@ fn h34_a_block_repair_after_another_checkpoint_is_written_if_still_referenced() 
             if is_named { stays.contains(block) } else { grid.offset_of(block.address) == root }
         };
         let block = *references(&cluster, 1).iter().find(is_it).expect("there is one");
-        flip(&mut cluster, 1, &block);
+        flip_bit(&mut cluster, 1, &block);
         cluster.lost.push(Command::Block);
         let waits_for = |cluster: &mut Cluster, what: Mark| {
             for _ in 0..3_000 {
@@ -374,7 +369,7 @@ fn h34_a_single_replica_exits_if_its_checkpoint_lacks_a_block() {
     let mut cluster = ready(1, 60);
     let messages: Vec<BlockRef> =
         references(&cluster, 0).into_iter().filter(|block| is_message(&cluster, block)).collect();
-    messages.iter().for_each(|block| flip(&mut cluster, 0, block));
+    messages.iter().for_each(|block| flip_bit(&mut cluster, 0, block));
     for number in 61..=160 {
         if cluster.outside[0].stopped.is_some() {
             break;

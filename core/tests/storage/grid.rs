@@ -75,7 +75,8 @@ fn references(cluster: &Cluster, at: usize) -> Vec<BlockRef> {
     all
 }
 
-fn damage(cluster: &mut Cluster, at: usize, block: &BlockRef) {
+/// Damages a block in a file, or undoes that.
+pub(super) fn flip_bit(cluster: &mut Cluster, at: usize, block: &BlockRef) {
     let offset = usize::try_from(cluster.config.layout.grid().offset_of(block.address)).unwrap();
     cluster.outside[at].disk[offset + 40] ^= 4;
 }
@@ -128,7 +129,7 @@ fn h34_a_damaged_block_is_repaired_from_a_peer() {
     cluster.start(1);
     cluster.pass(LONG);
     let all = references(&cluster, 1);
-    all.iter().for_each(|block| damage(&mut cluster, 1, block));
+    all.iter().for_each(|block| flip_bit(&mut cluster, 1, block));
     assert_eq!(ask(&mut cluster, 1, 1, 50).expect("an answer").1, numbers(1..=50));
     assert!(cluster.replica(1).marks().has(Mark::BlockRepaired));
     // Scrubbing repairs the rest.
@@ -242,7 +243,7 @@ fn h40_a_block_damaged_on_all_replicas_is_never_served() {
         let messages = all.iter().filter(|block| kind_of(&cluster, at, block) == Kind::Records as u8);
         let messages: Vec<BlockRef> = messages.copied().collect();
         assert!(messages.len() >= 2);
-        messages.iter().for_each(|block| damage(&mut cluster, at, block));
+        messages.iter().for_each(|block| flip_bit(&mut cluster, at, block));
     }
     (0..3).for_each(|at| cluster.start(at));
     cluster.pass(LONG * 3);
@@ -584,7 +585,7 @@ fn h34_a_single_replica_reports_damaged_history() {
     cluster.crash(0);
     for block in &all {
         if kind_of(&cluster, 0, block) == Kind::Records as u8 {
-            damage(&mut cluster, 0, block);
+            flip_bit(&mut cluster, 0, block);
         }
     }
     cluster.start(0);
@@ -653,7 +654,7 @@ fn h34_read_repairs_do_not_delay_a_checkpoint() {
     cluster.crash(1);
     cluster.start(1);
     cluster.pass(LONG);
-    references(&cluster, 1).iter().for_each(|block| damage(&mut cluster, 1, block));
+    references(&cluster, 1).iter().for_each(|block| flip_bit(&mut cluster, 1, block));
     cluster.blocks_held = vec![1];
     assert_eq!(ask(&mut cluster, 1, 1, 4).expect("an answer").1, numbers(1..=4));
     assert!(!cluster.outside[1].submitted.is_empty(), "repairs are on their way");
@@ -705,7 +706,7 @@ fn h34_an_unbuildable_checkpoint_is_transferred_despite_later_executed_ops() {
         cluster.pass(LONG);
     }
     for at in 0..3 {
-        merged.iter().for_each(|block| damage(&mut cluster, at, block));
+        merged.iter().for_each(|block| flip_bit(&mut cluster, at, block));
     }
     cluster.blocks_held.clear();
     cluster.start(1);

@@ -29,7 +29,7 @@ pub(crate) fn read_from(disk: &[u8]) -> impl FnMut(u64, &mut [u8]) -> bool + '_ 
     }
 }
 
-fn bodies(stopped: &Stopped, disk: &[u8]) -> Vec<String> {
+pub(crate) fn bodies(stopped: &Stopped, disk: &[u8]) -> Vec<String> {
     let mut read = read_from(disk);
     let mut blocks = FileBlocks::new(&stopped.superblock.config, &mut read);
     let mut bodies = Vec::new();

@@ -1,6 +1,5 @@
 //! Tests of blocks, the free set, the block writer and the cache.
 
-use tigerchat_core::chat::Limits;
 use tigerchat_core::store::grid::block::{self, BlockRef, Fault, Kind};
 use tigerchat_core::store::grid::cache::Cache;
 use tigerchat_core::store::grid::free_set::FreeSet;
@@ -9,8 +8,7 @@ use tigerchat_core::store::grid::{GridFull, GridShape};
 use tigerchat_core::store::layout::{Layout, PAYLOAD, SECTOR};
 use tigerchat_core::store::misplaced::home;
 use tigerchat_core::store::sector::{self, Place, Stamp, Zone};
-use tigerchat_core::store::superblock::ShardConfig;
-use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
+use tigerchat_core::types::{ClusterId, ShardId};
 use tigerchat_core::wire::codec::Reader;
 use tigerchat_core::wire::entry::Digest;
 
@@ -232,16 +230,7 @@ fn a_cache_evicts_unused_blocks_in_insertion_order() {
 #[test]
 fn h29_any_misplaced_sector_is_traced_to_its_origin() {
     let layout = Layout { wal_slots: 4, slot_sectors: 3, block_sectors: 2, blocks_max: 5, grid_step: 1 };
-    let config = ShardConfig {
-        cluster: ClusterId(1),
-        shard: ShardId(2),
-        replica: ReplicaId(0),
-        pipeline: 4,
-        sessions: 4,
-        window: 4,
-        layout,
-        limits: Limits::tiny(),
-    };
+    let config = super::config(layout);
     let slots = (0..4).map(|slot| (Zone::Wal, layout.slot_offset(slot), 8 + u64::from(slot), 1, 3));
     let blocks = (1..=5).map(|block| (Zone::Grid, layout.grid().offset_of(block), 1, block, 2));
     let strays: Vec<u64> = slots.clone().chain(blocks.clone()).map(|(_, offset, ..)| offset).collect();

@@ -10,3 +10,21 @@ mod sealed;
 mod sizes;
 mod slots;
 mod superblocks;
+
+use tigerchat_core::shard::limits::Limits;
+use tigerchat_core::store::layout::Layout;
+use tigerchat_core::store::superblock::ShardConfig;
+use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
+
+fn config(layout: Layout) -> ShardConfig {
+    ShardConfig {
+        cluster: ClusterId(1),
+        shard: ShardId(2),
+        replica: ReplicaId(0),
+        pipeline: 4,
+        sessions: 4,
+        window: 4,
+        layout,
+        limits: Limits::tiny(),
+    }
+}

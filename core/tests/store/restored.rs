@@ -3,37 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tigerchat_core::offline::{FileBlocks, Stopped};
+use tigerchat_core::offline::Stopped;
 use tigerchat_core::restore::Reborn;
 use tigerchat_core::store::grid::block::{self, BlockRef};
 use tigerchat_core::store::layout::SUPERBLOCK_ZONE;
 use tigerchat_core::store::sector::Zone;
 use tigerchat_core::store::slot::{self, SlotFound};
 use tigerchat_core::store::superblock::Superblock;
-use tigerchat_core::types::{ClusterId, ReplicaId, TenantId};
+use tigerchat_core::types::{ClusterId, ReplicaId};
 
+use crate::storage::offline::{bodies, read_from};
 use crate::support::cipher::Key;
 use crate::support::cluster::Cluster;
-
-/// Reads from a file in memory.
-fn read_from(disk: &[u8]) -> impl FnMut(u64, &mut [u8]) -> bool + '_ {
-    |offset, into| {
-        let from = usize::try_from(offset).unwrap();
-        into.copy_from_slice(&disk[from..from + into.len()]);
-        true
-    }
-}
-
-fn bodies(stopped: &Stopped, disk: &[u8]) -> Vec<String> {
-    let mut read = read_from(disk);
-    let mut blocks = FileBlocks::new(&stopped.superblock.config, &mut read);
-    let mut bodies = Vec::new();
-    let mut sink = |message: tigerchat_core::wire::chat::MessageEvent<'_>| {
-        bodies.push(String::from_utf8(message.body.to_vec()).unwrap());
-    };
-    stopped.chat().messages(TenantId(1), "general", &mut blocks, &mut sink).unwrap();
-    bodies
-}
 
 /// The payload of a block, from a file of any cluster.
 fn payload(superblock: &Superblock, disk: &[u8], reference: &BlockRef) -> Option<Vec<u8>> {

@@ -1,14 +1,12 @@
 //! Tests of offline key rotation: a file of any length is completely re-encrypted under the next key.
 
 use crate::support::cipher::Key;
-use tigerchat_core::chat::Limits;
 use tigerchat_core::io::DiskError;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::store::layout::{Layout, SECTOR, SUPERBLOCK_ZONE};
 use tigerchat_core::store::rotation::{Counts, DataFile, finish, replace, superblock};
 use tigerchat_core::store::sector::{self, Found, Stamp, Zone};
 use tigerchat_core::store::superblock::{ShardConfig, Superblock};
-use tigerchat_core::types::{ClusterId, ReplicaId, ShardId};
 
 struct Memory(Vec<u8>);
 
@@ -31,16 +29,7 @@ impl DataFile for Memory {
 }
 
 fn config() -> ShardConfig {
-    ShardConfig {
-        cluster: ClusterId(1),
-        shard: ShardId(2),
-        replica: ReplicaId(0),
-        pipeline: 4,
-        sessions: 4,
-        window: 4,
-        layout: Layout { wal_slots: 4, slot_sectors: 1, block_sectors: 1, blocks_max: 300, grid_step: 1 },
-        limits: Limits::tiny(),
-    }
+    super::config(Layout { wal_slots: 4, slot_sectors: 1, block_sectors: 1, blocks_max: 300, grid_step: 1 })
 }
 
 /// The result of decrypting each complete sector after the superblock with `key`.

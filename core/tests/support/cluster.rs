@@ -1,8 +1,6 @@
 //! A single-threaded test cluster: in-memory disks, in-order frame delivery and manually advanced time. It
 //! tests one behavior at a time; randomized fault injection is in `io-sim`.
 
-#![allow(dead_code, reason = "each test uses another part of it")]
-
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! A single-threaded harness of edges in front of a test cluster, driven by raw client bytes.
 
-#![allow(dead_code, reason = "each test uses another part of it")]
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 

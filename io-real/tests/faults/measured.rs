@@ -24,10 +24,6 @@ pub enum Measured {
     Throughput { left: Vec<f64> },
 }
 
-fn ms(time: Duration) -> f64 {
-    (time.as_secs_f64() * 10_000.0).round() / 10.0
-}
-
 /// The nearest-rank percentile.
 fn percentile(times: &[Duration], percent: usize) -> Duration {
     let mut times = times.to_vec();

@@ -13,7 +13,7 @@ pub struct Table {
     rows: Vec<(Row, Outcome)>,
 }
 
-fn ms(time: Duration) -> f64 {
+pub(crate) fn ms(time: Duration) -> f64 {
     (time.as_secs_f64() * 10_000.0).round() / 10.0
 }
 

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use crate::signed::recompute_checksums;
 use crate::support::Folder;
 use crate::support::port::free_port;
 use crate::support::process::{Process, rpc, tigerchat, times_in_file};
@@ -426,12 +427,7 @@ fn a_backup_of_an_encrypted_file_is_encrypted_and_restores_under_any_key() {
         let mut changed = bytes.clone();
         changed[at] ^= 1;
         std::fs::write(&path, changed).unwrap();
-        let sums = Command::new("sha256sum")
-            .args(["backup.json", "superblock", "blocks", "log"])
-            .current_dir(&backup)
-            .output()
-            .unwrap();
-        std::fs::write(format!("{backup}/SHA256SUMS"), sums.stdout).unwrap();
+        recompute_checksums(&backup);
         let complaint = restore("none", &["--key", &key]).unwrap_err();
         assert!(complaint.contains("log"), "byte {at}: {complaint}");
     }

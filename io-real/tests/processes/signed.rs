@@ -70,12 +70,7 @@ fn a_backup_is_restored_only_if_the_named_key_signed_it() {
     let about = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, about.replace("\"lineage\": 0", "\"lineage\": 7")).unwrap();
     assert_ne!(std::fs::read_to_string(&path).unwrap(), about);
-    let sums = Command::new("sha256sum")
-        .args(["backup.json", "superblock", "blocks", "log"])
-        .current_dir(&backup)
-        .output()
-        .unwrap();
-    std::fs::write(format!("{backup}/SHA256SUMS"), sums.stdout).unwrap();
+    recompute_checksums(&backup);
     for named in [&["--signed-by", public.as_str()][..], &["--unverified"]] {
         let changed = restore(named).unwrap_err();
         assert!(changed.contains("17010") && changed.contains("SHA256SUMS.sig"), "{changed}");
@@ -85,4 +80,14 @@ fn a_backup_is_restored_only_if_the_named_key_signed_it() {
     let gone = restore(&["--signed-by", &public]).unwrap_err();
     assert!(gone.contains("17010") && gone.contains("found none"), "{gone}");
     assert!(restore(&[]).unwrap_err().contains("it is not signed"));
+}
+
+/// Rewrites a backup's `SHA256SUMS` to match its files.
+pub(crate) fn recompute_checksums(backup: &str) {
+    let sums = Command::new("sha256sum")
+        .args(["backup.json", "superblock", "blocks", "log"])
+        .current_dir(backup)
+        .output()
+        .unwrap();
+    std::fs::write(format!("{backup}/SHA256SUMS"), sums.stdout).unwrap();
 }

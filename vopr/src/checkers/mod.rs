@@ -41,7 +41,9 @@ pub trait Checker: fmt::Debug {
     fn name(&self) -> &'static str;
 
     /// Checks the next observation.
-    fn observe(&mut self, seen: &Observation) -> Result<(), Violation>;
+    fn observe(&mut self, _seen: &Observation) -> Result<(), Violation> {
+        Ok(())
+    }
 
     /// Checks the next client event. Observations and client events arrive in the order in which they happened.
     fn observe_client(&mut self, _event: &ClientEvent) -> Result<(), Violation> {
@@ -49,7 +51,9 @@ pub trait Checker: fmt::Debug {
     }
 
     /// Checks the final state of the healed replicas, after the run became quiescent or was abandoned.
-    fn finish(&mut self, end: &Final) -> Result<(), Violation>;
+    fn finish(&mut self, _end: &Final) -> Result<(), Violation> {
+        Ok(())
+    }
 }
 
 /// The run's parameters that checkers need in advance.

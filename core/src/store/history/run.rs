@@ -472,22 +472,12 @@ mod tests {
     use super::*;
     use crate::store::grid::block;
     use crate::store::grid::free_set::FreeSet;
+    use crate::store::testing::{Disk, drain};
     use crate::wire::entry::Digest;
-    use alloc::collections::BTreeMap;
     use alloc::vec;
     use proptest::prelude::*;
 
     const SHAPE: GridShape = GridShape { offset: 0, block_sectors: 1, blocks_max: 500, step: 1 };
-
-    type Disk = BTreeMap<u64, Vec<u8>>;
-
-    fn drain(writer: &mut Writer, disk: &mut Disk) {
-        while let Some((reference, payload)) = writer.next_write() {
-            let (address, payload) = (reference.address, payload.to_vec());
-            disk.insert(address, payload);
-            writer.written(address);
-        }
-    }
 
     fn read_back(run: &Run, disk: &Disk) -> Run {
         let mut bytes = Vec::new();

@@ -225,8 +225,8 @@ mod tests {
     use super::*;
     use crate::store::grid::block;
     use crate::store::grid::free_set::FreeSet;
+    use crate::store::testing::{Disk, drain};
     use crate::wire::entry::Digest;
-    use alloc::collections::BTreeMap;
     use proptest::prelude::*;
 
     const SHAPE: GridShape = GridShape { offset: 0, block_sectors: 1, blocks_max: 200, step: 1 };
@@ -234,16 +234,6 @@ mod tests {
         [TableShape { slot_bytes: 40, slots: 300 }, TableShape { slot_bytes: 300, slots: 20 }];
     /// Seven slots or one to a page, ten pages to a block.
     const PAGE: usize = 380;
-
-    type Disk = BTreeMap<u64, Vec<u8>>;
-
-    fn drain(writer: &mut Writer, disk: &mut Disk) {
-        while let Some((reference, payload)) = writer.next_write() {
-            let (address, payload) = (reference.address, payload.to_vec());
-            disk.insert(address, payload);
-            writer.written(address);
-        }
-    }
 
     fn read_back(log: &PageLog, disk: &Disk) -> (Pages, PageLog) {
         let mut pages = Pages::new(PAGE, &TABLES);

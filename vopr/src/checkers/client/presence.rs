@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use io_sim::observe::history::{Final, Observation, Violation};
+use io_sim::observe::history::{Final, Violation};
 
 use crate::checkers::{Checker, violated};
 
@@ -15,10 +15,6 @@ pub struct Presence;
 impl Checker for Presence {
     fn name(&self) -> &'static str {
         NAME
-    }
-
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
     }
 
     fn finish(&mut self, end: &Final) -> Result<(), Violation> {

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use io_sim::observe::history::clients::ClientEvent;
-use io_sim::observe::history::{CallId, Final, Observation, UserId, Violation};
+use io_sim::observe::history::{CallId, Final, UserId, Violation};
 use tigerchat_core::types::{ConnectionId, Instant};
 
 use crate::checkers::{Checker, violated};
@@ -48,10 +48,6 @@ struct Level {
 impl Checker for RateLimit {
     fn name(&self) -> &'static str {
         NAME
-    }
-
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
     }
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {

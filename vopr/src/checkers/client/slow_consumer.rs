@@ -1,8 +1,8 @@
 //! The `slow-consumer` checker (I51). A client that reads at full speed on an intact connection is never
 //! closed as a slow consumer, however many users enter or leave its rooms at once.
 
+use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
-use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::io::CloseCode;
 
 use crate::checkers::{Checker, violated};
@@ -17,10 +17,6 @@ impl Checker for SlowConsumer {
         NAME
     }
 
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
-    }
-
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         match event {
             ClientEvent::Closed { user, code: CloseCode::SLOW_CONSUMER, healthy: true } => violated(
@@ -29,10 +25,6 @@ impl Checker for SlowConsumer {
             ),
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::webhooks::{EntryId, WebhookEvent};
-use io_sim::observe::history::{Final, Observation, Violation};
 
 use crate::checkers::{Checker, violated};
 
@@ -32,10 +32,6 @@ impl Checker for Webhooks {
         NAME
     }
 
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
-    }
-
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         match event {
             ClientEvent::Webhook(WebhookEvent::Received { id, entry, time, is_accepted }) => {
@@ -44,10 +40,6 @@ impl Checker for Webhooks {
             ClientEvent::Webhook(WebhookEvent::Owed(owed)) => self.check(owed),
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

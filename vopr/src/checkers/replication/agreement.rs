@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::types::ReplicaId;
 use tigerchat_core::wire::entry::Digest;
 
@@ -36,10 +36,6 @@ impl Checker for Agreement {
             }
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The `bounds` checker (I21). Every queue and table of a replica or edge stays within its limit.
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::metrics::Load;
 
 use crate::checkers::{Checker, violated};
@@ -23,10 +23,6 @@ impl Checker for Bounds {
             }
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@
 //! entries that the frame claims would survive a power loss. A do_view_change also neither nacks an entry
 //! that its sender acknowledged nor understates its log_view (H02, H27, H32).
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::wire::frame::Command;
 
 use crate::checkers::{Checker, violated};
@@ -43,10 +43,6 @@ impl Checker for Claims {
             return says(format!("it nacks op {op}, which it acknowledged in log_view {log_view}"));
         }
         missing.map_or(Ok(()), |op| says(format!("it claims op {op}, which is not durable on its disk")))
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! The `convergence` checker (I04, I13). At quiescence, all healed replicas have the same commit number,
 //! state digest and rooms.
 
-use io_sim::observe::history::{Final, FinalReplica, Observation, Violation};
+use io_sim::observe::history::{Final, FinalReplica, Violation};
 
 use crate::checkers::{Checker, violated};
 
@@ -13,10 +13,6 @@ pub struct Convergence;
 impl Checker for Convergence {
     fn name(&self) -> &'static str {
         NAME
-    }
-
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
     }
 
     fn finish(&mut self, end: &Final) -> Result<(), Violation> {

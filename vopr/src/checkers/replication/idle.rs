@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
-use io_sim::observe::history::{Final, Observation, Violation};
 
 use crate::checkers::{Checker, violated};
 
@@ -21,10 +21,6 @@ impl Checker for Idle {
         NAME
     }
 
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
-    }
-
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         match event {
             ClientEvent::Idled { changed_view: true } => {
@@ -39,10 +35,6 @@ impl Checker for Idle {
             ),
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::ReplicaId;
 
@@ -48,10 +48,6 @@ impl Checker for Membership {
         self.chain.insert(number, members.clone());
         let neighbours = [number.checked_sub(1).map(|before| (before, number)), Some((number, number + 1))];
         neighbours.into_iter().flatten().try_for_each(|(one, next)| self.follow(one, next))
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

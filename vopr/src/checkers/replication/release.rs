@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::types::ReplicaId;
 
 use crate::checkers::{Checker, violated};
@@ -27,10 +27,6 @@ impl Checker for Release {
             What::Release { replica, op, release } => self.executed(replica, op, release),
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use io_sim::observe::history::{CallId, Final, Observation, Violation, What};
+use io_sim::observe::history::{CallId, Observation, Violation, What};
 use tigerchat_core::types::Instant;
 
 use crate::checkers::{Checker, violated};
@@ -84,10 +84,6 @@ impl Checker for Service {
             NAME,
             format!("a healed quorum committed nothing for {bound} s while {waiting} publishes waited"),
         )
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 
 use crate::checkers::{Checker, violated};
 
@@ -73,10 +73,6 @@ impl Checker for Storms {
                 );
             }
         }
-        Ok(())
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
         Ok(())
     }
 }

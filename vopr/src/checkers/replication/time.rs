@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use io_sim::world::clock::wall;
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Instant, ReplicaId};
@@ -54,10 +54,6 @@ impl Checker for Time {
             }
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

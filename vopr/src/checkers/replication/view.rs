@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::types::ReplicaId;
 
 use crate::checkers::{Checker, violated};
@@ -53,10 +53,6 @@ impl Checker for View {
             Some(Err(what)) => violated(NAME, format!("replica {}: {what}", replica.0)),
             _ => Ok(()),
         }
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

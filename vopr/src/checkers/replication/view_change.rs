@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::shard::membership::Members;
 use tigerchat_core::types::{Instant, ReplicaId};
 
@@ -85,10 +85,6 @@ impl Checker for ViewChange {
             _ => {}
         }
         self.in_time(seen.at)
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

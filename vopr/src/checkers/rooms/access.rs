@@ -1,9 +1,9 @@
 //! The `access` checker (I28). Nothing of a room reaches a user who may not read it, and every entry's author
 //! had the right to add it. Both are judged by the entries of that incarnation of the room, in that tenant.
 
+use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::teams::{Entry, TeamEvent};
-use io_sim::observe::history::{Final, Observation, Violation};
 use serde_json::Value;
 
 use super::model::{self, EDIT, ERASURE, MEMBER, MESSAGE, REACTION, Role, Room, Rooms};
@@ -21,19 +21,11 @@ impl Checker for Access {
         NAME
     }
 
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
-    }
-
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         let ClientEvent::Team(event) = event else { return Ok(()) };
         let verdict = self.check(event);
         self.rooms.observe(event);
         verdict
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -1,9 +1,9 @@
 //! The `key-search` checker (I54). A retry gets its first result even if the shard has forgotten its key, and
 //! `committed: false` is never said of a message that is, or later gets, in the room's history.
 
+use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::teams::{Entry, PublishResult, TeamEvent};
-use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::wire::chat::Key;
 
 use super::model::{Room, Rooms};
@@ -23,19 +23,11 @@ impl Checker for KeySearch {
         NAME
     }
 
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
-    }
-
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         let ClientEvent::Team(event) = event else { return Ok(()) };
         let verdict = self.check(event);
         self.rooms.observe(event);
         verdict
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

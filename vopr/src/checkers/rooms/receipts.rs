@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::teams::TeamEvent;
-use io_sim::observe::history::{Final, Observation, Violation};
 use tigerchat_core::wire::entry::Digest;
 
 use crate::checkers::{Checker, violated};
@@ -19,10 +19,6 @@ pub struct Receipts(BTreeMap<(String, u64, u64), Digest>);
 impl Checker for Receipts {
     fn name(&self) -> &'static str {
         NAME
-    }
-
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
     }
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
@@ -45,10 +41,6 @@ impl Checker for Receipts {
             return Ok(());
         }
         violated(NAME, format!("a receipt for entry {entry:?} has a chain value that the entry does not"))
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use io_sim::observe::history::Violation;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::teams::{InboxRoom, TeamEvent};
-use io_sim::observe::history::{Final, Observation, Violation};
 
 use super::model::{MESSAGE, Role, Room, Rooms};
 use crate::checkers::{Checker, violated};
@@ -26,19 +26,11 @@ impl Checker for Unread {
         NAME
     }
 
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
-    }
-
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {
         let ClientEvent::Team(event) = event else { return Ok(()) };
         let verdict = self.check(event);
         self.rooms.observe(event);
         verdict
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
-        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::sessions::{Outcome, SessionEvent};
 use io_sim::observe::history::teams::{Entry, TeamEvent};
-use io_sim::observe::history::{Final, Observation, UserId, Violation};
+use io_sim::observe::history::{Final, UserId, Violation};
 use tigerchat_core::errors::ErrorCode;
 
 use super::model::Rooms;
@@ -33,10 +33,6 @@ pub struct Outbox {
 impl Checker for Outbox {
     fn name(&self) -> &'static str {
         NAME
-    }
-
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
     }
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use io_sim::observe::history::clients::ClientEvent;
 use io_sim::observe::history::sessions::{Feed, SessionEvent};
-use io_sim::observe::history::{Final, Observation, UserId, Violation};
+use io_sim::observe::history::{Final, UserId, Violation};
 use tigerchat_core::errors::ErrorCode;
 
 use super::model::Rooms;
@@ -32,10 +32,6 @@ pub struct Resume {
 impl Checker for Resume {
     fn name(&self) -> &'static str {
         NAME
-    }
-
-    fn observe(&mut self, _: &Observation) -> Result<(), Violation> {
-        Ok(())
     }
 
     fn observe_client(&mut self, event: &ClientEvent) -> Result<(), Violation> {

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use io_sim::observe::history::{Final, Observation, Violation, What};
+use io_sim::observe::history::{Observation, Violation, What};
 use tigerchat_core::types::{Instant, ReplicaId};
 
 use crate::checkers::{Checker, Setup, violated};
@@ -71,10 +71,6 @@ impl Checker for Room {
             }
             _ => {}
         }
-        Ok(())
-    }
-
-    fn finish(&mut self, _: &Final) -> Result<(), Violation> {
         Ok(())
     }
 }
